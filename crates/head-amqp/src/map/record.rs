@@ -210,6 +210,12 @@ impl Writer {
                 return;
             }
             b"x-key" if matches!(field.tag, b'S' | b'x') => found.record_key = Some(headers.slice_ref(field.value)),
+            // Clients choose the width of an integer, so only its digits make equal keys.
+            b"x-key" => {
+                if let Some(super::Number::Int(key)) = super::number(field) {
+                    found.record_key = Some(key.to_string().into());
+                }
+            }
             SUBJECT => found.has_own_subject = true,
             b"x-delay" => found.delay_ms = delay_ms(field),
             name => found.may_be_event |= name.ends_with(b"specversion"),

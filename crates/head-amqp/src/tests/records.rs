@@ -5,7 +5,7 @@ use crate::map::record::{Writer, message};
 use crate::session::{ChannelKey, Content, Publish, PublishTicket};
 use crate::wire::methods::BasicPublish;
 use crate::wire::sample::{Sample, Sampler};
-use crate::wire::{Properties, ShortString, TableWriter, Value, frame};
+use crate::wire::{Properties, RawField, ShortString, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
 use kernel::command::Origin;
 use kernel::queue::{DeadLetterRoute, Death, Deaths, Delivery, Lease};
@@ -41,6 +41,20 @@ fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
         topic: None,
         deaths: None,
         remaining: None,
+    }
+}
+
+#[test]
+fn an_integer_of_any_width_is_the_same_key_as_its_digits() {
+    for (tag, value) in [(b'b', &[17][..]), (b'I', &[0, 0, 0, 17]), (b'S', b"17")] {
+        let (mut publish, mut writer) = (publish(Vec::new(), b""), Writer::default());
+        let headers = Some(TableWriter::new().raw(&RawField { name: b"x-key", tag, value }).table());
+        publish.properties = Properties { headers, ..Properties::default() };
+        publish.content.properties = frame::properties_bytes(&publish.properties);
+        assert_eq!(writer.put(Now::default(), &publish, None), Ok(true));
+        let batch = writer.finish().unwrap().batch;
+        let records = batch::inflate(batch.bytes(), batch.header()).unwrap();
+        assert_eq!(Records::of(&records, batch.header()).next().unwrap().unwrap().key, Some(&b"17"[..]));
     }
 }
 
