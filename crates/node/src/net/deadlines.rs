@@ -29,6 +29,10 @@ const TICKET_MIN: u64 = u64::MAX - (1 << 49);
 const LINE_BYTES_MAX: usize = 1024 * 1024;
 const COMMAND_OVERHEAD_BYTES: usize = 256;
 const GAPS_MAX: usize = 4_096;
+/// A producer that retries at another node never closes its gap here. The batches that were in flight behind the
+/// refused batch have timed out by then, so the gap would only refuse a producer that has come back.
+const GAP_LIFE_US: u64 = 60_000_000;
+const SWEEP_US: u64 = 1_000_000;
 /// A connection whose publishes pass asks for their wait at this interval, so that it is hurried before a delay.
 const SCOUT_US: u64 = 1_000_000;
 /// No event tells that the cluster's window has room again.
@@ -51,8 +55,18 @@ pub struct Deadlines {
     is_window_full: bool,
     refusals: VecDeque<(Ticket, Reply)>,
     refused_us: u64,
-    /// The first refused sequence number of each producer.
-    gaps: BTreeMap<(PartitionId, ProducerId), (ProducerEpoch, i32)>,
+    gaps: BTreeMap<(PartitionId, ProducerId), Gap>,
+    /// The next search for gaps that are too old.
+    sweep_at_us: u64,
+}
+
+/// The first refused batch of a producer.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    epoch: ProducerEpoch,
+    sequence: i32,
+    /// The end of the delay that last refused that batch.
+    since_us: u64,
 }
 
 #[derive(Debug)]
@@ -162,6 +176,10 @@ impl Deadlines {
     }
 
     pub fn push(&mut self, now_us: u64, submission: Submission) {
+        if !self.gaps.is_empty() && self.sweep_at_us <= now_us {
+            self.sweep_at_us = now_us + SWEEP_US;
+            self.gaps.retain(|_, gap| now_us < gap.since_us + GAP_LIFE_US);
+        }
         let limit = match &submission.command {
             Command::PublishIf { condition: Condition::Within { wait_ms }, .. } => {
                 self.is_hurried = true;
@@ -286,9 +304,10 @@ impl Deadlines {
                     continue;
                 }
                 let header = publish.batch.header();
-                let refused = (header.producer_epoch, header.base_sequence);
+                let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
+                let refused = Gap { epoch, sequence, since_us: earliest_start_us };
                 let first = self.gaps.entry((publish.partition, header.producer_id)).or_insert(refused);
-                if first.0 < refused.0 || (first.0 == refused.0 && follows(first.1, refused.1)) {
+                if first.epoch < epoch || (first.epoch == epoch && !follows(sequence, first.sequence)) {
                     *first = refused;
                 }
             }
@@ -304,7 +323,7 @@ impl Deadlines {
         let publish = publish_of(command).filter(|_| !self.gaps.is_empty())?;
         let header = publish.batch.header();
         let producer = (publish.partition, header.producer_id);
-        let (epoch, sequence) = *self.gaps.get(&producer)?;
+        let Gap { epoch, sequence, .. } = *self.gaps.get(&producer)?;
         if header.producer_epoch > epoch || (header.producer_epoch, header.base_sequence) == (epoch, sequence) {
             self.gaps.remove(&producer);
         }
@@ -366,6 +385,15 @@ mod tests {
         [1, 0, 1].into_iter().for_each(|sequence| line.push(45 * MS, batch(sequence, 10)));
         assert_eq!(actions(&mut line, 45 * MS, debt), ["gap 1", "charge 0", "charge 1"]);
         assert_eq!(line.held_bytes(), None);
+    }
+
+    #[test]
+    fn a_producer_that_has_retried_at_another_node_may_come_back() {
+        let mut line = Deadlines::default();
+        line.push(MS, batch(0, 10));
+        assert_eq!(actions(&mut line, MS, Delay { until_us: 50 * MS, ..Delay::default() }), ["refuse 0"]);
+        line.push(50 * MS + GAP_LIFE_US, batch(9, 10));
+        assert_eq!(actions(&mut line, 50 * MS + GAP_LIFE_US, Delay::default()), ["charge 9"]);
     }
 
     #[test]
