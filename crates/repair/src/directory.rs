@@ -85,6 +85,14 @@ impl Directory {
             Err(IdentityError::Corrupt(corrupt)) => (Some(corrupt.at), corrupt.why),
             Err(error) => return Err(CannotRun(error.to_string())),
         };
+        // Without a ring, encrypted files would pass for damage, and clear text would pass for encrypted.
+        if outer_keys.first().is_some() && !directory.cipher.is_on() {
+            return Err(CannotRun(format!(
+                "{} has neither an intact identity nor a key ring, but an encryption key is set. If the data is \
+                 encrypted, bring back the file `encryption.keys`. Otherwise, remove the setting",
+                path.display()
+            )));
+        }
         let consequence = "the broker will not start; cluster id and shard count were inferred from the other files";
         directory.findings.push(Finding::damage(FileName::Identity, why.0, why.1, consequence));
         directory.guess(&mut disk)?;

@@ -214,6 +214,8 @@ fn a_directory_in_clear_text_shows_the_marker_and_refuses_a_key() {
     node.kill();
     assert_ne!(site.leaks(), [""; 0]);
     site.assert_refused("key", "is not encrypted", &["fsck data"]);
+    fs::remove_file(site.dir.data().join("identity")).unwrap();
+    site.assert_refused("key", "identity", &["salvage data --out saved"]);
 }
 
 #[test]
