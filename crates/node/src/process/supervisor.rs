@@ -63,11 +63,8 @@ pub fn limits(settings: &Settings) -> Limits {
     Limits {
         memory_bytes_max: settings.sql_memory_bytes_max,
         child_memory_bytes_max: settings.sql_child_memory_bytes_max,
-        // The spill files of an encrypted broker lie in memory.
-        spill_bytes_max: match settings.wants_encryption() {
-            true => settings.sql_spill_bytes_max.min(settings.sql_child_memory_bytes_max),
-            false => settings.sql_spill_bytes_max,
-        },
+        // Spill files hold records in clear text.
+        spill_bytes_max: if settings.wants_encryption() { 0 } else { settings.sql_spill_bytes_max },
         query_ms_max: settings.sql_query_ms_max,
         sessions_max: settings.sql_sessions_max as u32,
         jobs_max: settings.sql_jobs_max as u32,

@@ -17,8 +17,6 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-const MEMORY_FOLDER: &str = "/dev/shm";
-
 /// The state of SQL at the node's start.
 pub struct Started {
     /// The worker's address for PostgreSQL clients.
@@ -52,10 +50,7 @@ pub fn start(loaded: &Loaded, server: Arc<Server>, shared: Arc<Shared>) -> Resul
         note_own_port(address.port());
     }
     let postgres = free.or(wanted).map(|bind| Postgres { bind, tls_certificate, tls_key });
-    let scratch = if settings.wants_encryption() {
-        // The worker spills records in clear text, so its files stay in memory.
-        PathBuf::from(MEMORY_FOLDER).join(format!("polylog-sql-{}", random::secret()))
-    } else if settings.storage.uses_directory() {
+    let scratch = if settings.storage.uses_directory() {
         std::path::absolute(settings.data_dir.join("sql-scratch")).map_err(|error| format!("data_dir: {error}"))?
     } else {
         std::env::temp_dir().join(format!("polylog-sql-{}", random::secret()))

@@ -19,6 +19,7 @@ use crate::system_tables;
 use control::Control;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
@@ -96,9 +97,14 @@ impl Session {
             .enable_all()
             .build()
             .map_err(|error| failure(error.into()))?;
+        // The engine checks a spill file's size only after a write, and an encrypted broker allows no such write.
+        let spills = match limits.spill_bytes_max {
+            0 => DiskManagerMode::Disabled,
+            _ => DiskManagerMode::Directories(vec![start.scratch.clone()]),
+        };
         let environment = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(FairSpillPool::new((limits.child_memory_bytes_max / 2) as usize)))
-            .with_temp_file_path(&start.scratch)
+            .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(spills))
             .with_max_temp_directory_size(limits.spill_bytes_max)
             .build_arc()
             .map_err(failure)?;
