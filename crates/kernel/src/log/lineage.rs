@@ -50,7 +50,11 @@ pub(crate) fn fork(own: &Lineage, source: &Lineage) -> Option<Fork> {
 
     let epoch = own.epochs.last().map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
     // A mirror of a mirror can get a term's records before it hears of the term's gap.
-    let has_followed = |gap: &Gap| own_gap.is_none() && epoch.0 >= epoch_base(gap.term);
+    // A home that was promoted into the same term has such epochs too, but they begin inside the gap.
+    let has_followed = |gap: &Gap| {
+        let in_term = own.epochs.iter().find(|(epoch, _)| epoch.0 >= epoch_base(gap.term));
+        own_gap.is_none() && in_term.is_some_and(|(_, first)| *first >= gap.to)
+    };
     let missed = source.gaps.iter().filter(is_reached).find(|gap| !is_in(gap, &own.gaps) && !has_followed(gap));
 
     let later = source.epochs.iter().find(|(other, _)| *other > epoch && own.start < own.end);
