@@ -111,6 +111,8 @@ pub trait Coordinator: Any + Send {
     /// A mirrored note may name topics by id, and queues and users by name. Its value must hold no id of a namespace,
     /// a partition or a queue. A mirror applies the notes in the order of their keys, and the notes of different
     /// namespaces may come from different sites. A coordinator with timers also needs [`Coordinator::set_resting`].
+    ///
+    /// A note with a message that a client has published must be a [`Mirroring::Message`], or a failback loses it.
     fn mirroring(&self, key: &[u8]) -> Mirroring;
 
     /// True if a mirror needs the notes before the records that follow them, as with a schema. Other notes wait for
@@ -262,7 +264,7 @@ pub trait Coordinator: Any + Send {
 }
 
 /// The owner of a note, as far as mirrors are concerned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum Mirroring {
     /// The note concerns only this site.
     Stays,
@@ -274,7 +276,13 @@ pub enum Mirroring {
     Topic(TopicId),
     /// The key names this topic and no namespace. The note lies on the shard of the partition with this index.
     Partition(TopicId, u32),
+    /// Like [`Mirroring::AFTER_KIND`], for a note that holds a client's message. A former home keeps the message as an
+    /// orphan if the new home has never had the note.
+    Message(RouteOf),
 }
+
+/// The publish that stands for a note's value at this wall-clock time. `None` if the message has expired.
+pub type RouteOf = fn(value: &Bytes, now_ms: u64) -> Option<Route>;
 
 impl Mirroring {
     /// The usual key: one byte for the kind, and then the namespace.

@@ -5,6 +5,7 @@
 //!
 //! A queue has one [`Uid`] at all sites. A **fork** is a random number for a namespace's history since its latest
 //! forced promotion. That promotion notes each queue's end: the former home's records from there on are orphans.
+//! The promotion also stores a digest of each note with a message. The former home's other such notes are orphans.
 //!
 //! A site that is restored from a backup gives used offsets to other records. A [`Stamp`] on each page reveals this.
 //!
@@ -16,8 +17,9 @@
 //! 3 | namespace u64 | queue u64     the former name, or nothing for delays        a queue of orphans
 //! 4 | namespace u64                 count u64                                     the last stamp that has left
 //! 5 | namespace u64                 salt u64 | count u64                          the last stamp that has arrived
+//! 6 | namespace u64 | first digest  ascending digests, u64 each                   messages at a forced promotion
 //! ```
-//! Bound: a queue has one note of kind 1 or 3, which ends with the queue. A promotion replaces all notes of kind 2.
+//! Bound: a queue has one note of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
 
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
@@ -32,6 +34,8 @@ use std::sync::Arc;
 pub const LINEAGES: u8 = 146;
 /// The memory of one note in a half-full tree.
 const ROW_BYTES: u64 = 112;
+/// One note holds this many digests, which take 32 KiB.
+const DIGESTS_MAX: usize = 4_096;
 
 /// Names a queue at all sites: the salt of the site that has created the queue, and the queue's id there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +70,7 @@ pub(crate) enum Key {
     Orphans(NamespaceId, PartitionId),
     Sent(NamespaceId),
     Heard(NamespaceId),
+    Had(NamespaceId, u64),
 }
 
 impl Key {
@@ -77,6 +82,7 @@ impl Key {
             Key::Orphans(namespace, queue) => (3, &[namespace.0, queue.0]),
             Key::Sent(namespace) => (4, &[namespace.0]),
             Key::Heard(namespace) => (5, &[namespace.0]),
+            Key::Had(namespace, first) => (6, &[namespace.0, first]),
         };
         [kind].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
     }
@@ -92,6 +98,7 @@ impl Key {
             (3, [namespace, queue]) => Key::Orphans(NamespaceId(number(namespace)), PartitionId(number(queue))),
             (4, [namespace]) => Key::Sent(NamespaceId(number(namespace))),
             (5, [namespace]) => Key::Heard(NamespaceId(number(namespace))),
+            (6, [namespace, first]) => Key::Had(NamespaceId(number(namespace)), number(first)),
             _ => return None,
         })
     }
@@ -142,23 +149,33 @@ impl Lineage {
     }
 }
 
-/// The entry for a queue of orphans. Delayed records have no `former_name`.
+/// The entry for a queue of orphans. Records with their own routes have no `former_name`.
 pub(crate) fn orphans_entry(namespace: NamespaceId, queue: PartitionId, former_name: Option<&str>) -> Entry {
     Key::Orphans(namespace, queue).entry(Some(Bytes::copy_from_slice(former_name.unwrap_or_default().as_bytes())))
 }
 
+/// The entries for the digests of the notes that hold a message at a forced promotion.
+pub(crate) fn had_entries(namespace: NamespaceId, mut digests: Vec<u64>) -> Vec<Entry> {
+    digests.sort_unstable();
+    digests.dedup();
+    digests.chunks(DIGESTS_MAX).map(|chunk| Key::Had(namespace, chunk[0]).put(chunk)).collect()
+}
+
 /// A cell's lineages.
 #[derive(Debug, Default)]
-pub(crate) struct Lineages(BTreeMap<Key, Box<[u8]>>);
+pub(crate) struct Lineages {
+    notes: BTreeMap<Key, Box<[u8]>>,
+    digest_bytes: usize,
+}
 
 impl Lineages {
     fn numbers<const N: usize>(&self, key: Key) -> Option<[u64; N]> {
-        let numbers: [[u8; 8]; N] = self.0.get(&key)?.as_chunks().0.try_into().ok()?;
+        let numbers: [[u8; 8]; N] = self.notes.get(&key)?.as_chunks().0.try_into().ok()?;
         Some(numbers.map(u64::from_le_bytes))
     }
 
     pub(crate) fn has(&self, key: Key) -> bool {
-        self.0.contains_key(&key)
+        self.notes.contains_key(&key)
     }
 
     pub(crate) fn branch(&self, namespace: NamespaceId) -> Branch {
@@ -178,7 +195,7 @@ impl Lineages {
 
     /// The namespaces that have had a link.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = NamespaceId> {
-        self.0.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
+        self.notes.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
     }
 
     /// A received queue keeps its own fork only until its namespace takes another. A failback can therefore stop
@@ -201,9 +218,18 @@ impl Lineages {
         }
     }
 
+    /// True if this site had a note with this digest at its latest forced promotion.
+    pub(crate) fn has_had(&self, namespace: NamespaceId, digest: u64) -> bool {
+        let chunk = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
+        let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
+        chunk.is_some_and(|(_, digests)| digests.as_chunks().0.binary_search_by_key(&digest, number).is_ok())
+    }
+
+    /// The notes of the latest forced promotion.
     pub(crate) fn forked_keys(&self, namespace: NamespaceId) -> Vec<Key> {
         let range = Key::Forked(namespace, Uid(0, 0))..=Key::Forked(namespace, Uid(u64::MAX, u64::MAX));
-        self.0.range(range).map(|(key, _)| *key).collect()
+        let had = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
+        self.notes.range(range).chain(had).map(|(key, _)| *key).collect()
     }
 
     /// The queues of orphans from this id on, with their former names.
@@ -212,7 +238,7 @@ impl Lineages {
         namespace: NamespaceId,
         from: PartitionId,
     ) -> impl Iterator<Item = (PartitionId, Option<Arc<str>>)> {
-        let rows = self.0.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
+        let rows = self.notes.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
         rows.filter_map(|(key, name)| {
             let Key::Orphans(_, queue) = key else { return None };
             Some((*queue, (!name.is_empty()).then(|| String::from_utf8_lossy(name).into())))
@@ -240,7 +266,7 @@ impl Coordinator for Lineages {
     }
 
     fn held_bytes(&self) -> u64 {
-        self.0.len() as u64 * ROW_BYTES
+        self.notes.len() as u64 * ROW_BYTES + self.digest_bytes as u64
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
@@ -249,19 +275,23 @@ impl Coordinator for Lineages {
 
     fn apply(&mut self, note: &Note) {
         let Some(key) = Key::decode(&note.key) else { return };
-        match &note.value {
-            Some(value) => self.0.insert(key, value[..].into()),
-            None => self.0.remove(&key),
+        let before = match &note.value {
+            Some(value) => self.notes.insert(key, value[..].into()),
+            None => self.notes.remove(&key),
         };
+        if let Key::Had(..) = key {
+            self.digest_bytes += note.value.as_ref().map_or(0, Bytes::len);
+            self.digest_bytes -= before.map_or(0, |digests| digests.len());
+        }
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (key, value) in &self.0 {
+        for (key, value) in &self.notes {
             emit(Note { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
         }
     }
 
     fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.0.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
+        self.notes.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
     }
 }

@@ -293,7 +293,11 @@ impl Coordinator for Sessions {
     }
 
     fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if key.first() == Some(&PURGE) { Mirroring::Stays } else { Mirroring::AFTER_KIND }
+        match key.first() {
+            Some(&PURGE) => Mirroring::Stays,
+            Some(&RETAINED) => Mirroring::Message(publishing::route_of_retained),
+            _ => Mirroring::AFTER_KIND,
+        }
     }
 
     fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {

@@ -12,6 +12,7 @@ use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::wire::Reason;
 use crate::{errors, record};
+use bytes::Bytes;
 use kernel::coordinator::{Note, PaidBy};
 use kernel::queue::{Promise, Route};
 use kernel::refusal::Requester;
@@ -31,6 +32,12 @@ pub(super) fn retained_note(namespace: NamespaceId, message: &Message<'_>) -> No
     let note = MessageNote { due_ms: message.expires_ms().unwrap_or(NEVER), sender: &[], message: *message };
     let value = (!message.payload.is_empty()).then(|| note.encode().into());
     Note { key: Key::new(RETAINED, namespace, message.topic.as_bytes()).0, value }
+}
+
+/// The publish that has left this retained note, for a former home's orphans.
+pub(super) fn route_of_retained(value: &Bytes, now_ms: u64) -> Option<Route> {
+    let note = MessageNote::decode(value).filter(|note| now_ms < note.due_ms)?;
+    Some(record::route(note.message.since_ms, &note.message, 0))
 }
 
 pub(super) fn route_of(now_ms: u64, publish: &Publish<'_>) -> Route {

@@ -267,17 +267,10 @@ impl Registry {
     }
 
     fn give_up(&mut self, now: Now, number: u64, entry: &Entry) {
-        let Some(mut message) = self.half_message(entry.namespace, number) else { return };
-        message.properties.set(properties::REAL_TOPIC, &entry.half.topic);
-        message.properties.set(properties::REAL_QUEUE_ID, &entry.half.queue.to_string());
+        let Some(message) = self.half_message(entry.namespace, number) else { return };
         // Unchecked: the broker owns this topic, and the route's sender brings the producer's denials.
         let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, holder: HolderId::default() };
-        let mut sender = sender_of(&entry.half);
-        if let Some(sender) = &mut sender {
-            sender.original.get_or_insert_with(|| entry.half.topic.as_str().into());
-        }
-        let route = send::route(topics::UNDECIDED, 0, &message, now.wall_ms);
-        let command = Command::Route(Box::new(Route { sender, ..route }));
+        let command = Command::Route(Box::new(undecided_route(&entry.half, message, now.wall_ms)));
         self.publish_half(ctx, number, command);
     }
 
@@ -293,6 +286,22 @@ impl Registry {
         let (_, batch) = verbs::open::<Half>(self.notes.raw(&key(namespace, number).into_bytes())?)?;
         Message::from_batch(&batch)
     }
+}
+
+/// A former home's half message counts as undecided, because its producer may have rolled back at the new home.
+pub(super) fn route_of_orphan(value: &Bytes, now_ms: u64) -> Option<Route> {
+    let (half, batch) = verbs::open::<Half>(value)?;
+    Some(undecided_route(&half, Message::from_batch(&batch)?, now_ms))
+}
+
+fn undecided_route(half: &Half, mut message: Message, now_ms: u64) -> Route {
+    message.properties.set(properties::REAL_TOPIC, &half.topic);
+    message.properties.set(properties::REAL_QUEUE_ID, &half.queue.to_string());
+    let mut sender = sender_of(half);
+    if let Some(sender) = &mut sender {
+        sender.original.get_or_insert_with(|| half.topic.as_str().into());
+    }
+    Route { sender, ..send::route(topics::UNDECIDED, 0, &message, now_ms) }
 }
 
 /// A reused message object keeps its id. Other properties do not count, because tracers change them with each attempt.

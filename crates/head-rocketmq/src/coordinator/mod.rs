@@ -221,8 +221,9 @@ impl Coordinator for Registry {
         NUMBER
     }
 
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::AFTER_KIND
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        let is_half = key.first() == Some(&(notes::Kind::Half as u8));
+        if is_half { Mirroring::Message(halves::route_of_orphan) } else { Mirroring::AFTER_KIND }
     }
 
     /// The members leave with their connections, and write no note.

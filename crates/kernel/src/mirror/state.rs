@@ -126,7 +126,7 @@ pub struct RoundEnd {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct OrphanQueue {
     pub id: PartitionId,
-    /// `None` for delayed records, which name their own destinations.
+    /// `None` for delayed records and for the messages of notes, which name their own destinations.
     pub queue: Option<Arc<str>>,
     pub record_count: u64,
 }

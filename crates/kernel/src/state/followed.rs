@@ -73,6 +73,8 @@ impl<K: Ord> Sweep<K> {
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     // Definitions, in the order in which they leave.
+    /// The mirror's notes with a message that this site has never had.
+    pub unseen: BTreeSet<(u8, Bytes)>,
     pub routed_gone: BTreeSet<Arc<str>>,
     pub routed: BTreeSet<Arc<str>>,
     pub topics: BTreeSet<TopicId>,
@@ -281,6 +283,7 @@ impl State {
         match mirroring {
             Mirroring::Stays => None,
             Mirroring::Namespace { at } => id_at(at).map(u64::from_be_bytes).map(NamespaceId),
+            Mirroring::Message(_) => self.namespace_of_note(Mirroring::AFTER_KIND, key),
             Mirroring::NamespaceLittleEndian { at } => id_at(at).map(u64::from_le_bytes).map(NamespaceId),
             Mirroring::Topic(id) => self.topics.get(id).map(|topic| topic.namespace),
             Mirroring::Partition(id, _) => self.hosted.get(&id).map(|topic| topic.hosted.namespace),

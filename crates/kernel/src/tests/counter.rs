@@ -10,7 +10,7 @@ use model::{Now, Ticket};
 use std::collections::BTreeMap;
 
 pub const COUNTER: u8 = 9;
-/// Begins the name of a counter that a mirror gets. The namespace follows.
+/// Begins the name of a counter that a mirror gets. The namespace follows, and then `!` if the count is a message.
 pub const MIRRORED: u8 = 0xfe;
 
 /// The input `name` increments a counter and returns it. `-name` deletes the counter, and `?name` reads it.
@@ -34,7 +34,13 @@ impl Coordinator for Counter {
     }
 
     fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if key.first() == Some(&MIRRORED) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
+        match (key.first(), key.get(9)) {
+            (Some(&MIRRORED), Some(b'!')) => {
+                Mirroring::Message(|count, _| Some(super::client::route("x", str::from_utf8(count).ok()?)))
+            }
+            (Some(&MIRRORED), _) => Mirroring::AFTER_KIND,
+            _ => Mirroring::Stays,
+        }
     }
 
     fn hand_over(&self) -> Parting {

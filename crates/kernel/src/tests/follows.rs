@@ -496,6 +496,43 @@ fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() 
     assert!(old.orphans().is_empty());
 }
 
+#[test]
+fn a_failback_keeps_the_messages_of_the_notes_that_the_new_home_has_never_had() {
+    let count = |site: &mut Site, names: &[&str]| names.iter().for_each(|name| drop(site.counter("", name)));
+    let (mut old, mut new) = linked([plain("q"), routed_topic("x"), Command::Bind(binding("x", "q"))]);
+    count(&mut old, &["!same", "!replaced", "!deleted", "!changed"]);
+    round(&mut old, &mut new);
+    // A mirror that is only behind keeps nothing.
+    count(&mut old, &["!same"]);
+    connect(&mut old, &mut new);
+    round(&mut old, &mut new);
+    assert!(new.orphans().is_empty());
+
+    count(&mut old, &["!changed", "!lost", "!lost", "!lost", "plain"]);
+    new.set(SiteRole::Home, 2, Some(2_000));
+    count(&mut new, &["!replaced"]);
+    new.counter("-", "!deleted");
+    old.set(SiteRole::Mirror, 2, None);
+    // The failback stops halfway, and both sites restart.
+    connect(&mut new, &mut old);
+    open_round(&mut new, &mut old);
+    for site in [&mut old, &mut new] {
+        spill(&mut site.system);
+        site.system.crash(0);
+    }
+    connect(&mut new, &mut old);
+    round(&mut new, &mut old);
+    connect(&mut new, &mut old);
+    assert_eq!(round(&mut new, &mut old), [], "the notes are equal");
+
+    switch(&mut new, &mut old, 3);
+    old.system.advance(60_000);
+    assert_eq!(old.take_all("q"), [""; 0]);
+    let orphans = old.orphans();
+    old.succeed(orphans.into_iter().flat_map(|(_, routes)| routes).map(send));
+    assert_eq!(old.take_all("q"), ["2", "3"]);
+}
+
 /// The restored site is a twin of the home that has missed the last round.
 #[test]
 fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {

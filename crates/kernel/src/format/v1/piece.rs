@@ -23,6 +23,7 @@
 //! 16 has            digest u64 | the object's deletion, as a piece
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
 //! 18 stamp          salt | count
+//! 19 unseen note    coordinator u8 | key bytes | fork
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and a routed topic's name text, or 2 and a topic's id 16 B
@@ -108,6 +109,12 @@ pub(crate) enum Fact {
     HasQueue(QueueRow),
     /// Begins a page. An inventory begins with the last stamps that the mirror's site has sent and has got.
     Stamp(Stamp),
+    /// The home has never had the message in the mirror's note with this key.
+    Unseen {
+        which: u8,
+        key: Bytes,
+        fork: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -263,6 +270,11 @@ impl Fact {
             }
             Fact::HasQueue(row) => row.put(begin(out, 17)),
             Fact::Stamp(stamp) => put_numbers(begin(out, STAMP_KIND), [stamp.salt, stamp.count]),
+            Fact::Unseen { which, key, fork } => {
+                begin(out, 19).push(*which);
+                put_bytes(out, key);
+                write_u64(out, *fork);
+            }
         }
     }
 
@@ -320,6 +332,7 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         15 => Fact::Fork(fields.varint()),
         17 => Fact::HasQueue(QueueRow::read(fields)),
         STAMP_KIND => Fact::Stamp(Stamp { salt: fields.varint(), count: fields.varint() }),
+        19 => Fact::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
     })

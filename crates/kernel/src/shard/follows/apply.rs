@@ -87,6 +87,9 @@ impl FollowOps<'_> {
                 }
             }
             Fact::Note { which, note, payer } => return self.put_note(ctx, which, note, payer),
+            // A mirror on the home's fork is only behind.
+            Fact::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
+            Fact::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
             Fact::Fork(fork) => {
                 let before = self.journal.state().lineages().branch(ctx.namespace);
                 if before.fork != fork {
@@ -280,7 +283,14 @@ impl FollowOps<'_> {
         Ok(())
     }
 
-    fn log_batch(&mut self, id: PartitionId, from: (Origin, u8), arrival_ms: u64, batch: &Batch, first: u64) {
+    pub(super) fn log_batch(
+        &mut self,
+        id: PartitionId,
+        from: (Origin, u8),
+        arrival_ms: u64,
+        batch: &Batch,
+        first: u64,
+    ) {
         // An append's time sets the queue clock of the next start, which another site's clock must not move.
         let now = self.queues.with(self.journal).queue_time(self.now);
         let leader_epoch = LeaderEpoch(i32::try_from(self.journal.epoch().0).unwrap_or(i32::MAX));

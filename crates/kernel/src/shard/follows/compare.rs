@@ -12,6 +12,7 @@
 //! Bound: the home remembers one number for each of its own objects.
 
 use super::objects::{Object, Objects};
+use crate::coordinator::Mirroring;
 use crate::format::v1::piece::{Fact, History, QueueRow};
 use crate::mirror::state::Error;
 use crate::routing::Destination;
@@ -47,12 +48,18 @@ impl Comparison {
                 }
             },
             Fact::Has { digest, deletion } if exists(objects, &deletion)? => {
+                mark_unseen(objects, marks, digest, &deletion);
                 if self.digests.len() < DIGESTS_MAX {
                     self.digests.insert(digest);
                 }
                 return Ok(());
             }
-            Fact::Has { deletion, .. } => *deletion,
+            Fact::Has { digest, deletion } => {
+                if marks.deleted_bytes <= DELETED_BYTES_MAX {
+                    mark_unseen(objects, marks, digest, &deletion);
+                }
+                *deletion
+            }
             // `stamps.rs` has judged this row.
             Fact::Stamp(_) => return Ok(()),
             _ => return Err(Error::Malformed),
@@ -142,6 +149,18 @@ fn exists(objects: Objects<'_>, deletion: &Fact) -> Result<bool, Error> {
             .is_none_or(|key| objects.note_value(*which, &key).is_some()),
         _ => return Err(Error::Malformed),
     })
+}
+
+/// Marks a row that stands for a message, unless the home has that message or had it at the forced promotion.
+fn mark_unseen(objects: Objects<'_>, marks: &mut Marks, digest: u64, deletion: &Fact) {
+    if let Fact::Note { which, note, .. } = deletion
+        && let Mirroring::Message(_) = objects.mirroring(*which, &note.key)
+        && let Some(key) = objects.key_in(objects.namespace, *which, &note.key)
+        && !objects.state.lineages().has_had(objects.namespace, digest)
+        && objects.note(*which, &key).is_none_or(|own| own.digest() != digest)
+    {
+        marks.unseen.insert((*which, key));
+    }
 }
 
 fn mark_deletion(objects: Objects<'_>, marks: &mut Marks, deletion: Fact) {

@@ -195,6 +195,7 @@ impl<'a> Objects<'a> {
         let (at, id) = match self.mirroring(which, key) {
             Mirroring::Stays => return None,
             Mirroring::Namespace { at } => (at, namespace.0.to_be_bytes()),
+            Mirroring::Message(_) => (1, namespace.0.to_be_bytes()),
             Mirroring::NamespaceLittleEndian { at } => (at, namespace.0.to_le_bytes()),
             Mirroring::Topic(_) | Mirroring::Partition(..) => return Some(Bytes::copy_from_slice(key)),
         };
@@ -256,6 +257,21 @@ impl<'a> Objects<'a> {
             self.state.holdings().and_then(|holdings| holdings.payer_of(which, Life::Durable, key)?.user.clone());
         let note = Note { key: self.key_in(NamespaceId(0), which, key)?, value: self.note_value(which, key) };
         Some(Fact::Note { which, note, payer })
+    }
+
+    /// The digests of the namespace's notes that hold a client's message.
+    pub fn message_digests(self) -> Vec<u64> {
+        let (mut walk, mut digests) = (Walk::Notes { which: 0, after: None }, Vec::new());
+        while !matches!(walk, Walk::Over) {
+            walk.step(self, &mut |object| {
+                if let Object::Note(which, key) = object
+                    && let Mirroring::Message(_) = self.mirroring(which, key)
+                {
+                    digests.extend(self.note(which, &Bytes::copy_from_slice(key)).map(|note| note.digest()));
+                }
+            });
+        }
+        digests
     }
 
     pub fn topic_fact(topic: &Topic, fork: u64) -> Fact {

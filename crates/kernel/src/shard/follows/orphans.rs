@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lists, reads and deletes the orphans of queues.
+//! Lists, reads and deletes the orphans of queues, and makes orphans of the messages in notes.
 //!
 //! Owns: the publish that an orphan stands for. Must not know: how a queue has come to keep orphans.
 //!
@@ -8,14 +8,16 @@
 use super::FollowOps;
 use super::records::{Span, Stop};
 use crate::command::Ctx;
+use crate::coordinator::{Mirroring, Note};
 use crate::format::v1::entry::Entry;
 use crate::format::v1::piece::{Fact, QueueName, QueueRecords, QueueRef};
 use crate::journal::MirrorRead;
-use crate::lineages::Uid;
+use crate::lineages::{self, Key, Uid};
 use crate::mirror::state::{Answer, Error, Orphan, OrphanQueue};
-use crate::queue::Route;
+use crate::queue::{Queue, Route};
 use crate::queue_ledger::Ledger;
-use crate::record_meta::{self, RecordMeta};
+use crate::record_meta::{self, DelayedRoute, RecordMeta};
+use crate::state::followed::ORPHANS_PREFIX;
 use bytes::Bytes;
 use model::batch::{Builder, HEADER_BYTES, Record, Records};
 use model::{HolderId, PartitionId, Ticket};
@@ -38,6 +40,43 @@ pub(super) struct OrphanRead {
 }
 
 impl FollowOps<'_> {
+    /// Moves the message of a note among the orphans. The note ends, so a repeat changes nothing.
+    pub(super) fn keep_message(&mut self, ctx: &Ctx, which: u8, key: &[u8]) -> Result<(), Error> {
+        let objects = self.objects(ctx);
+        let Mirroring::Message(route_of) = objects.mirroring(which, key) else { return Ok(()) };
+        let key = objects.key_in(ctx.namespace, which, key).ok_or(Error::Malformed)?;
+        let Some(route) = objects.note_value(which, &key).and_then(|value| route_of(&value, self.now.wall_ms)) else {
+            return Ok(());
+        };
+        // A small piece can stand for a large message. After a refusal, the next comparison finds the other notes.
+        self.check_log_room()?;
+        let Route { topic, keys, batch, origin, priority, ttl_ms, partition, id, sender, client, .. } = route;
+        let later = DelayedRoute { due_ms: 0, topic, ttl_ms, partition, id, sender, client, queue: None };
+        let record_meta = RecordMeta { keys, priority, later: Some(later), ..RecordMeta::default() };
+        let batch = record_meta.attach_to(&batch).ok_or(Error::Unreadable)?;
+        let queue = self.queue_for_messages(ctx)?;
+        let end = self.orphans(ctx, queue)?.1.end();
+        self.log_batch(queue, (origin, 0), self.now.wall_ms, &batch, end);
+        self.queues.with(self.journal).recount(queue);
+        self.journal.log(Entry::Note { which, note: Note { key, value: None } });
+        Ok(())
+    }
+
+    /// Finds or creates the namespace's queue for the messages of notes. Its records carry their routes, as delays do.
+    fn queue_for_messages(&mut self, ctx: &Ctx) -> Result<PartitionId, Error> {
+        let name: Arc<str> = format!("{ORPHANS_PREFIX}notes").into();
+        let hidden = self.objects(ctx).filed_under(true);
+        let id = self.journal.state().queue_named(hidden, &name).or_else(|| {
+            let queue = Queue { id: PartitionId(0), name, settings: Arc::default(), owner: None };
+            self.queues.with(self.journal).create_mirrored(hidden, queue)
+        });
+        let id = id.ok_or_else(|| Error::Unfit("its orphans: the shard has too many queues".into()))?;
+        if !self.journal.state().lineages().has(Key::Orphans(ctx.namespace, id)) {
+            self.journal.log(lineages::orphans_entry(ctx.namespace, id, None));
+        }
+        Ok(id)
+    }
+
     /// The former name and the ledger of one of the caller's queues of orphans.
     fn orphans(&self, ctx: &Ctx, id: PartitionId) -> Result<(Option<Arc<str>>, &Ledger), Error> {
         let state = self.journal.state();
@@ -59,7 +98,7 @@ impl FollowOps<'_> {
         let (outcomes, has_more) =
             (ledger.settling_below(before), ledger.unsettled_ranges(before.min(ledger.end()), 0).1);
         self.check_log_room()?;
-        let object = queue.map_or("delayed messages".to_owned(), |name| format!("queue {name}"));
+        let object = queue.map_or("messages without a queue".to_owned(), |name| format!("queue {name}"));
         if has_more.is_none() {
             ctx.audit(format_args!("orphans of {object}"), "deleted");
             self.queues.with(self.journal).delete_mirrored(ctx.namespace, id);

@@ -8,7 +8,7 @@ use super::FollowOps;
 use super::objects::Objects;
 use crate::auth::Access;
 use crate::format::v1::entry::Entry;
-use crate::lineages::{Branch, Key};
+use crate::lineages::{self, Branch, Key};
 use crate::payer::Payer;
 use crate::writers::{self, WRITERS, Writers};
 use model::{NamespaceId, PartitionId};
@@ -41,6 +41,10 @@ impl FollowOps<'_> {
             let granted = live.ledger.granting_all().into_iter().map(|outcome| Entry::Outcome { queue: id, outcome });
             let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
             self.journal.log_group(entries);
+        }
+        let digests = Objects { state: self.journal.state(), namespace }.message_digests();
+        for entry in lineages::had_entries(namespace, digests) {
+            self.journal.log(entry);
         }
         let salt = if before.salt == 0 { self.random(namespace, fork) } else { before.salt };
         Branch { salt, fork }.entry(namespace)

@@ -157,7 +157,10 @@ impl Follower {
     /// Adds the marked definitions to the page. Returns false if the page is full first.
     fn define(&mut self, objects: Objects<'_>, marks: &mut Marks) -> bool {
         while self.page.bytes < PAGE_BYTES {
-            let fact = if let Some(name) = marks.routed_gone.pop_first() {
+            // The messages go first, because a displaced topic takes its notes along.
+            let fact = if let Some((which, key)) = marks.unseen.pop_first() {
+                objects.key_in(NamespaceId(0), which, &key).map(|key| Fact::Unseen { which, key, fork: objects.fork() })
+            } else if let Some(name) = marks.routed_gone.pop_first() {
                 Some(Fact::RoutedGone(name))
             } else if let Some(name) = marks.routed.pop_first() {
                 objects.routed(&name).map(|topic| Fact::Routed((**topic).clone()))

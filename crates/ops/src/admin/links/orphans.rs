@@ -23,11 +23,11 @@ const READ_BYTES_MAX: u32 = 256 * 1024;
 pub struct OrphanSet {
     /// The id, which changes when the set changes.
     pub id: String,
-    /// The topic; null for a queue and for delayed messages.
+    /// The topic; null for a queue, and for delayed, retained or half messages.
     pub topic: Option<String>,
     /// The partition's index.
     pub partition: Option<u32>,
-    /// The queue; null for a topic and for delayed messages.
+    /// The queue; null for a topic, and for delayed, retained or half messages.
     pub queue: Option<String>,
     /// The number of records. In a topic, the number also counts markers and the other records between orphans.
     pub record_count: u64,
