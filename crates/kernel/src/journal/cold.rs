@@ -14,6 +14,7 @@ use crate::effect::Effect;
 use crate::error::{LocateError, ReadError};
 use crate::log::locate::{self, TimeSearch};
 use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, VerifiedBlocks};
+use crate::log::released::Released;
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use crate::trace;
@@ -719,7 +720,13 @@ impl Journal {
     }
 
     /// Sends a read reply, and sets the watch if the reader has caught up.
-    pub(super) fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply) {
+    pub(super) fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, mut reply: ReadReply) {
+        if let Some(history) = self.state.sites().history(read.partition)
+            && let Some(partition) = self.state.partitions.get(read.partition)
+        {
+            Released { history, stable: reply.stable, transactions: partition.transactions.as_deref() }
+                .hide(&mut reply);
+        }
         let next = reply.next;
         assert!(
             reply.pieces.is_empty() || next <= reply.high || any_planted(),

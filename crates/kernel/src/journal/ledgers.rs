@@ -11,8 +11,9 @@ use crate::journal::cold::LedgerEvent;
 use crate::journal::watches::POLLS;
 use crate::journal::{Journal, LoggedRecords};
 use crate::live_queue::LiveQueue;
+use crate::log::released::Released;
 use crate::log::transactions::Transactions;
-use model::PartitionId;
+use model::{Offset, PartitionId};
 use std::sync::Arc;
 
 /// A read-only view of the partition under a borrowed ledger.
@@ -25,6 +26,7 @@ pub(crate) struct LedgerSource<'a> {
     pub records: LoggedRecords<'a>,
     pub queue: Option<&'a LiveQueue>,
     pub transactions: Option<&'a Transactions>,
+    pub released: Option<Released<'a>>,
     /// See [`crate::state::transactions::TransactionIndex::forget_count`].
     pub forget_count: u64,
 }
@@ -42,7 +44,9 @@ impl Journal {
         let records = LoggedRecords { entries: &partition.tail, runs: &partition.runs, frames: &self.tail, open: &[] };
         let hosted = partition.ledgers.as_mut()?.get_mut(group)?;
         let (transactions, forget_count) = (partition.transactions.as_deref(), self.state.transactions.forget_count);
-        Some((&mut hosted.ledger, LedgerSource { id, end, high, records, queue, transactions, forget_count }))
+        let history = self.state.topics.catalog.sites().history(id);
+        let released = history.map(|history| Released { history, stable: Offset(end), transactions });
+        Some((&mut hosted.ledger, LedgerSource { id, end, high, records, queue, transactions, released, forget_count }))
     }
 
     /// Logs a delta that the ledger has already applied.

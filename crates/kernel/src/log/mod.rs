@@ -16,6 +16,7 @@ pub mod partition;
 pub mod partition_producers;
 pub mod producers;
 pub mod read;
+pub(crate) mod released;
 pub mod scan;
 pub mod tail;
 pub mod term_search;

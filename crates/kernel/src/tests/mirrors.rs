@@ -8,6 +8,7 @@ use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::{Catalog, Placement};
 use crate::command::{Command, Compaction, Ctx, Isolation, Origin, Publish, Read, TopicSettings, Trim};
 use crate::error::{PublishError, ReadError};
+use crate::lease::{Acquire, Source};
 use crate::log::read::Walk;
 use crate::mirror::logs::{
     Aligned, Answer, Append, Appended, Batches, Divergence, End, Error, KEPT_MS, KeptFor, Lineage, Orphans, Request,
@@ -317,6 +318,38 @@ fn a_failback_keeps_every_acknowledged_record_and_copies_only_the_new_ones() {
     }
     sync(b, a);
     assert_eq!((orphans(a).len(), end(a, 1).lineage.start), (0, Offset(2_002)));
+}
+
+#[test]
+fn after_the_release_of_its_orphans_the_old_home_reads_like_the_new_home() {
+    let (a, b) = &mut pair();
+    let mut writer = Client::begin(a, "w", true);
+    writer.write(a, 0, "late commit");
+    (0..2).for_each(|index| write_plain(a, index, "shared"));
+    sync(a, b);
+    writer.end(a, Marker::Commit);
+    writer.run(a, "aborted orphan", Marker::Abort);
+    (0..2).for_each(|index| write_plain(a, index, "orphan"));
+    set(b, Home, 2, Some(GAP));
+    (0..2).for_each(|index| write_plain(b, index, "new"));
+    set(a, Mirror, 2, None);
+    sync(b, a);
+    assert_eq!(orphans(a), ["late commit", "orphan", "orphan"]);
+    for (shard, row) in listed_orphans(a) {
+        request(a, shard, Request::ForgetOrphans { partition: row.partition }).unwrap();
+    }
+    set(b, Mirror, 3, None);
+    set(a, Home, 3, None);
+    // The spill packs a shared record and an orphan into one batch.
+    for _ in 0..2 {
+        assert_eq!([log(a, 0), log(a, 1)], [log(b, 0), log(b, 1)]);
+        assert_eq!(read(a, 0, Offset(0), Isolation::Stable, 1 << 20).aborted, []);
+        restart(a);
+    }
+    let at = a.placement("t", 1);
+    let acquire = Acquire::plain("g".into(), vec![Source::Partition(at.partition)], 1_000);
+    let Reply::Acquired(Ok(acquired)) = ask(a, at.shard, Command::Acquire(Box::new(acquire))) else { panic!() };
+    assert_eq!(acquired.records.len(), 2);
 }
 
 #[test]

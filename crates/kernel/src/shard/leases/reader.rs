@@ -5,7 +5,7 @@
 //! Must not know: polls, leases, or how a disk read starts.
 //!
 //! Unlike a queue, a topic has compressed batches in its tail, gaps from compaction, and readers at many positions.
-//! All groups share the cache. Markers, aborted batches and undecodable records count as gaps.
+//! All groups share the cache. Markers, aborted batches, released orphans and undecodable records count as gaps.
 
 use crate::find::StoredRecord;
 use crate::group_ledger::{Log, Slot};
@@ -190,6 +190,9 @@ impl<'a> Reader<'a> {
             let next = live.ledger.unsettled_from(HolderId(0), offset).map_or(u64::MAX, |(grant, _)| grant.handle.key);
             return Ok(Slot::Gap { end: next.min(self.end()).max(offset + 1) });
         }
+        if let Some(gap) = self.source.released.and_then(|released| released.gap_at(Offset(offset))) {
+            return Ok(Slot::Gap { end: gap.to.0 });
+        }
         let is_ahead = |open: &OpenBatch| (open.offset..open.header.next_offset().0).contains(&offset);
         let mut open = match self.open.take().filter(is_ahead) {
             Some(open) => open,
@@ -260,7 +263,8 @@ impl<'a> Reader<'a> {
         };
         if let Content::Stored(header, _) | Content::Inflated(header, ..) = &span.content
             && !self.reads_uncommitted
-            && self.source.transactions.is_some_and(|transactions| transactions.is_aborted(header))
+            && (self.source.transactions.is_some_and(|transactions| transactions.is_aborted(header))
+                || self.source.released.is_some_and(|released| released.is_late_commit(header)))
             && !planted(Bug::AbortedLeased)
         {
             return Ok(Span { end: span.end, content: Content::Nothing });
