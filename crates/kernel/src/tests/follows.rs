@@ -6,9 +6,10 @@ use super::counter::{COUNTER, MIRRORED};
 use super::system::{Out, System, ctx};
 use crate::auth::facts::{self, FactKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
+use crate::catalog::Placement;
 use crate::command::{Command, Ctx, Isolation, Read};
 use crate::format::v1::piece::Fact;
-use crate::lease::{Acquire, Resolution, Resolve, Source};
+use crate::lease::{Acquire, Leased, Resolution, Resolve, Source};
 use crate::mirror::state::{Answer, Error, Page, Piece, Place, Request, RoundEnd};
 use crate::mirror::{self, SiteId, SiteRole, Standing, logs};
 use crate::queue::{DeadLetter, Delivery, QueueSettings, Route, Settle, SettleAction};
@@ -570,40 +571,68 @@ fn a_namespace_that_becomes_a_mirror_keeps_its_own_messages_as_orphans() {
     assert!(matches!(&mirror.orphans()[..], [(name, routes)] if name == "q" && routes.len() == 1));
 }
 
+fn at(site: &Site, index: usize) -> Placement {
+    site.system.catalog.by_name(&site.ctx(1), "t").expect("a topic").partitions[index]
+}
+
+fn write(site: &mut Site, index: usize, text: &str) {
+    let to = at(site, index);
+    site.ask_at(to.shard, 1, publish(to.partition, text));
+}
+
+fn poll(site: &mut Site, index: usize) -> Vec<Leased> {
+    let from = at(site, index);
+    let acquire = Acquire::plain("g".into(), vec![Source::Partition(from.partition)], 1_000);
+    let Reply::Acquired(Ok(acquired)) = site.ask_at(from.shard, 1, Command::Acquire(Box::new(acquire))) else {
+        panic!()
+    };
+    acquired.records
+}
+
+fn copy_records(home: &mut Site, mirror: &mut Site, index: usize) {
+    let (from, to) = (at(home, index), at(mirror, index));
+    let (partition, isolation) = (from.partition, Isolation::High);
+    let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
+    let Reply::Read(Ok(read)) = home.ask_at(from.shard, LINK, Command::Read(read)) else { panic!() };
+    let (batches, start) = (logs::Batches::check(read.pieces).expect("batches"), Offset(0));
+    let append = logs::Append { partition: to.partition, from: start, next: read.next, start, batches, foreign: None };
+    mirror.logs(to.shard, logs::Request::Append { term: 1, appends: vec![append] });
+}
+
 #[test]
 fn a_group_continues_its_timed_leases_on_whichever_shard() {
     let (mut home, mut mirror) = linked([topic("t", 3)]);
-    let at =
-        |site: &Site, index: usize| site.system.catalog.by_name(&site.ctx(1), "t").expect("a topic").partitions[index];
-    let poll = |site: &mut Site, index| {
-        let at = at(site, index);
-        let acquire = Acquire::plain("g".into(), vec![Source::Partition(at.partition)], 1_000);
-        let Reply::Acquired(Ok(acquired)) = site.ask_at(at.shard, 1, Command::Acquire(Box::new(acquire))) else {
-            panic!()
-        };
-        acquired.records
-    };
     for index in 0..3 {
-        let (from, to) = (at(&home, index), at(&mirror, index));
-        ["acked", "leased"]
-            .into_iter()
-            .for_each(|text| drop(home.ask_at(from.shard, 1, publish(from.partition, text))));
+        ["acked", "leased"].into_iter().for_each(|text| write(&mut home, index, text));
         let resolve = Resolve::each("g".into(), vec![poll(&mut home, index)[0].receipt], Resolution::Ack);
-        home.ask_at(from.shard, 1, Command::Resolve(Box::new(resolve)));
-
-        let (partition, isolation) = (from.partition, Isolation::High);
-        let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
-        let Reply::Read(Ok(read)) = home.ask_at(from.shard, LINK, Command::Read(read)) else { panic!() };
-        let (batches, start) = (logs::Batches::check(read.pieces).expect("batches"), Offset(0));
-        let append =
-            logs::Append { partition: to.partition, from: start, next: read.next, start, batches, foreign: None };
-        mirror.logs(to.shard, logs::Request::Append { term: 1, appends: vec![append] });
+        home.ask_at(at(&home, index).shard, 1, Command::Resolve(Box::new(resolve)));
+        copy_records(&mut home, &mut mirror, index);
     }
     switch(&mut home, &mut mirror, 2);
     mirror.system.advance(1_000);
     for index in 0..3 {
         let leased = poll(&mut mirror, index);
         assert!(matches!(&leased[..], [record] if record.record.ends_with(b"leased\0") && record.deliveries == 2));
+    }
+}
+
+#[test]
+fn a_former_home_whose_group_was_ahead_starts_again_after_the_failback() {
+    let (mut old, mut new) = linked([topic("t", 1)]);
+    write(&mut old, 0, "both");
+    assert_eq!(poll(&mut old, 0).len(), 1);
+    copy_records(&mut old, &mut new, 0);
+    round(&mut old, &mut new);
+    write(&mut old, 0, "orphan");
+    assert_eq!(poll(&mut old, 0).len(), 1);
+
+    new.set(SiteRole::Home, 2, Some(2_000));
+    old.set(SiteRole::Mirror, 2, None);
+    let has_ledger = |facts: Vec<Fact>| facts.iter().any(|fact| matches!(fact, Fact::Ledger { .. }));
+    for is_due in [true, false] {
+        connect(&mut new, &mut old);
+        assert_eq!(has_ledger(round(&mut new, &mut old)), is_due);
+        old.system.crash(0);
     }
 }
 

@@ -336,7 +336,9 @@ impl FollowOps<'_> {
         let mut wanted = GroupLedger::default();
         wanted.apply(&snapshot);
         wanted.trim(partition.start.0);
-        let delta = wanted.changes_from(known);
+        // A former home may have delivered more than the new home. No delta can name an offset beyond its frontier.
+        let is_ahead = known.is_some_and(|known| known.summary().frontier > snapshot.summary.frontier);
+        let delta = wanted.changes_from(known.filter(|_| !is_ahead));
         if known.is_some_and(|known| delta.entries.is_empty() && delta.summary == *known.summary()) {
             return Ok(());
         }
@@ -344,7 +346,9 @@ impl FollowOps<'_> {
         let more_bytes = more_count as u64 * ENTRY_BYTES + if known.is_none() { LEDGER_BYTES } else { 0 };
         let room = self.journal.ledger_room(ctx.principal.clone(), None);
         room.check(format_args!("group {group}"), more_bytes).map_err(Error::Full)?;
-        self.journal.log(Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) });
+        let deletion = is_ahead.then(|| Entry::LedgerDelete { partition: id, group: group.clone() });
+        let put = Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
+        self.journal.log_group(deletion.into_iter().chain([put]).collect());
         Ok(())
     }
 
