@@ -459,10 +459,16 @@ impl State {
             }
         }
         // Settings are shared by all of the topic's partitions here.
+        let mut arrived = Vec::new();
         for id in &topic.partitions {
             if let Some(partition) = self.partitions.by_id.get_mut(id) {
+                arrived.extend((partition.hosted.namespace != hosted.namespace).then_some(*id));
                 partition.hosted = hosted.clone();
             }
+        }
+        // A link asks only for changed partitions, and must not overlook the records of a restored topic.
+        for id in arrived {
+            self.change(id, lsn);
         }
     }
 

@@ -127,6 +127,7 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     assert!(heard.starts_with("publish lamp/set on"), "{heard}");
     run(&b, "link kept restore mistake", "");
     assert_eq!(kafka.fetch_all("mistake", 0), ["zero", "one"]);
+    until(|| get(&a, "topics/mistake")["partitions"][0]["end_offset"] == 2);
 
     // The home accepts two records that the mirror never sees, and fails.
     run(&b, "link wait dr", "");
