@@ -179,7 +179,11 @@ pub fn strike(stage: &Stage, mishap: Mishap) {
         Mishap::Trouble { site, trouble } => match trouble {
             Trouble::Die { death, after_operations } => sites.crash(site, death, after_operations, 0),
             Trouble::Full { ms } => sites.all[site].world.disk.fill_until(now_us + ms * 1000),
-            Trouble::FailSync => sites.all[site].world.fail_next_sync(),
+            // Syncs fail until the process ends, and a process that only prepares a slot never ends by itself.
+            Trouble::FailSync => {
+                sites.all[site].world.fail_next_sync();
+                sites.crash(site, Death::Kill, 12, 0);
+            }
             Trouble::Pause { ms } => sites.all[site].world.pause_until(now_us + ms * 1000),
             Trouble::WallJump { .. } | Trouble::Rival { .. } | Trouble::Quiet { .. } => {}
         },

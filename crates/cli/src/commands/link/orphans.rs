@@ -32,7 +32,7 @@ pub enum OrphansCommand {
     Export(Chosen),
     /// Publish an export at the home site, or this site's own orphans
     Republish(Republish),
-    /// Delete orphans for good
+    /// Delete orphans, so that no consumer gets them
     Discard(Discard),
 }
 

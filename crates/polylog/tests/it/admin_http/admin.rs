@@ -155,6 +155,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     succeeded.extend(of_sql.map(|id| json!(id).to_string()));
     // These operations need a second site, as in `node/sites.rs`.
     succeeded.extend(["restore_topic", "discard_topic", "orphan_records"].map(|id| json!(id).to_string()));
+    // A rotation needs a key, as in `polylog/encryption.rs`.
+    succeeded.insert(json!("rotate_keys").to_string());
     let mut binding = String::new();
     let mut device = None;
     for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {

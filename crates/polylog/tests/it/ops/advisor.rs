@@ -224,7 +224,8 @@ fn a_shell_and_the_command_line_read_every_command_and_every_hostile_name_back()
                     "{words:?}"
                 );
             }
-            let is_named = !matches!(words[1].as_str(), "shard" | "user") && !words.contains(&"close".to_owned());
+            let is_named =
+                !matches!(words[1].as_str(), "shard" | "user" | "encryption") && !words.contains(&"close".to_owned());
             if is_named && name.contains('\0') && finding.code != Code::ConnectionPerMessage {
                 assert_eq!(words.last().unwrap(), "list", "no argument can hold a zero byte");
             }
