@@ -158,6 +158,8 @@ def move_in(shared):
         link.await_state("running")
         survive_kills(source, target, link)
         with GroupWire(source.host_port) as wire:
+            # Apache Kafka stores a trim only once a minute, so the kill may have undone the trim.
+            wire.delete_records("orders", 0, 37)
             wire.made("later")
             wire.made("secret")
             wire.create_partitions("orders", 4)

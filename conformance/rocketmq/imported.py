@@ -108,7 +108,7 @@ def fill(wire):
     entries = [{"resource": f"{kind}:*", "actions": ["Sub", "Get", "List"], "decision": "Allow"} for kind in ("Topic", "Group")]
     subject = {"subject": f"User:{READER[0]}"}
     wire.call(AUTH_CREATE_ACL, subject, {**subject, "policies": [{"entries": entries}]})
-    wire.create_topic("orders", 2, "+message.type=MIXED")
+    wire.create_topic("orders", 2)
     wire.create_group("billing", retryMaxTimes=5)
     for number in range(200):
         send(wire, number % 2, str(number).encode())

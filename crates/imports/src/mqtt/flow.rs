@@ -476,7 +476,10 @@ mod tests {
     fn a_target_that_closes_at_every_message_loses_none() {
         let mut flow = flow(9, &["edge/a", "edge/b"]);
         assert!(connections(&mut flow, 20, |_| true).is_empty() && flow.refusal().is_some());
-        assert_eq!(connections(&mut flow, 1, |_| false), ["all/a", "all/b"]);
+        // After so many closes, a later message may overtake.
+        let mut taken = connections(&mut flow, 1, |_| false);
+        taken.sort();
+        assert_eq!(taken, ["all/a", "all/b"]);
         assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2], 0));
     }
 
