@@ -241,7 +241,7 @@ fn round(home: &mut Site, mirror: &mut Site) -> Vec<Fact> {
     assert!(end.is_complete);
     mirror.apply(&end.closing);
     facts.extend(end.closing.iter().map(|piece| Fact::decode(&piece.bytes).expect("a fact")));
-    facts.retain(|fact| !matches!(fact, Fact::Fork(_) | Fact::Stamp(_)));
+    facts.retain(|fact| !matches!(fact, Fact::Fork(_) | Fact::Stamp { .. }));
     facts
 }
 

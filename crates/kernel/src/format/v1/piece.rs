@@ -22,7 +22,7 @@
 //! 15 fork           fork
 //! 16 has            digest u64 | the object's deletion, as a piece
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
-//! 18 stamp          salt | count
+//! 18 stamp          is own u8 | salt | count
 //! 19 unseen note    coordinator u8 | key bytes | fork
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
@@ -107,8 +107,12 @@ pub(crate) enum Fact {
         deletion: Box<Fact>,
     },
     HasQueue(QueueRow),
-    /// Begins a page. An inventory begins with the last stamps that the mirror's site has sent and has got.
-    Stamp(Stamp),
+    /// Begins a page. An inventory begins with the last stamps that the mirror's site has got and has sent.
+    Stamp {
+        stamp: Stamp,
+        /// The site that sends this piece has issued the stamp.
+        is_own: bool,
+    },
     /// The home has never had the message in the mirror's note with this key.
     Unseen {
         which: u8,
@@ -269,7 +273,9 @@ impl Fact {
                 deletion.put(out);
             }
             Fact::HasQueue(row) => row.put(begin(out, 17)),
-            Fact::Stamp(stamp) => put_numbers(begin(out, STAMP_KIND), [stamp.salt, stamp.count]),
+            Fact::Stamp { stamp, is_own } => {
+                put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
+            }
             Fact::Unseen { which, key, fork } => {
                 begin(out, 19).push(*which);
                 put_bytes(out, key);
@@ -331,7 +337,9 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         }
         15 => Fact::Fork(fields.varint()),
         17 => Fact::HasQueue(QueueRow::read(fields)),
-        STAMP_KIND => Fact::Stamp(Stamp { salt: fields.varint(), count: fields.varint() }),
+        STAMP_KIND => {
+            Fact::Stamp { is_own: fields.varint() != 0, stamp: Stamp { salt: fields.varint(), count: fields.varint() } }
+        }
         19 => Fact::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),

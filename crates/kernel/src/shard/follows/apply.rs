@@ -97,7 +97,7 @@ impl FollowOps<'_> {
                     self.journal.log(Branch { salt, fork }.entry(ctx.namespace));
                 }
             }
-            Fact::Stamp(stamp) => {
+            Fact::Stamp { stamp, .. } => {
                 self.journal.log(stamp.heard(ctx.namespace));
             }
             Fact::Has { .. } | Fact::HasQueue(_) => return Err(Error::Malformed),

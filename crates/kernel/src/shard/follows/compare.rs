@@ -61,7 +61,7 @@ impl Comparison {
                 *deletion
             }
             // `stamps.rs` has judged this row.
-            Fact::Stamp(_) => return Ok(()),
+            Fact::Stamp { .. } => return Ok(()),
             _ => return Err(Error::Malformed),
         };
         if marks.deleted_bytes > DELETED_BYTES_MAX {

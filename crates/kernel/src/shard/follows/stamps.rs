@@ -13,8 +13,8 @@ use crate::mirror::state::{Error, Page, Piece, Place};
 use bytes::Bytes;
 use model::NamespaceId;
 
-fn piece(stamp: Stamp) -> Piece {
-    Piece { place: Place::Cell, bytes: Fact::Stamp(stamp).encode().into() }
+fn piece(stamp: Stamp, is_own: bool) -> Piece {
+    Piece { place: Place::Cell, bytes: Fact::Stamp { stamp, is_own }.encode().into() }
 }
 
 impl FollowOps<'_> {
@@ -26,7 +26,7 @@ impl FollowOps<'_> {
         let last = self.journal.state().lineages().sent(namespace);
         let stamp = Stamp { count: last.count.saturating_add(1), ..last };
         self.journal.log(stamp.sent(namespace));
-        page.pieces.insert(0, piece(stamp));
+        page.pieces.insert(0, piece(stamp, true));
     }
 
     /// The first rows of an inventory.
@@ -35,7 +35,8 @@ impl FollowOps<'_> {
             return Vec::new();
         }
         let lineages = self.journal.state().lineages();
-        lineages.heard(ctx.namespace).into_iter().chain([lineages.sent(ctx.namespace)]).map(piece).collect()
+        let heard = lineages.heard(ctx.namespace).map(|stamp| piece(stamp, false));
+        heard.into_iter().chain([piece(lineages.sent(ctx.namespace), true)]).collect()
     }
 
     /// Begins a new fork if either site has forgotten a page that the other site has got.
@@ -44,7 +45,7 @@ impl FollowOps<'_> {
     pub(super) fn compare_stamps(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
         let namespace = ctx.namespace;
         for row in rows.iter().filter(|row| row.first() == Some(&STAMP_KIND)) {
-            let Ok(Fact::Stamp(theirs)) = decode(row) else { continue };
+            let Ok(Fact::Stamp { stamp: theirs, is_own }) = decode(row) else { continue };
             let lineages = self.journal.state().lineages();
             let branch = lineages.branch(namespace);
             // Each of these entries keeps the next comparison from finding the same loss.
@@ -52,7 +53,8 @@ impl FollowOps<'_> {
                 continue;
             } else if theirs.follows(lineages.sent(namespace)) {
                 (theirs.sent(namespace), "has lost data that its mirror has, and copies its queues afresh")
-            } else if lineages.heard(namespace).is_some_and(|heard| heard.follows(theirs)) {
+            } else if is_own && lineages.heard(namespace).is_some_and(|heard| heard.follows(theirs)) {
+                // A stamp that the other site has only got proves nothing, because two mirrors get different stamps.
                 (Key::Heard(namespace).removal(), "copies its queues afresh, because its former home has lost data")
             } else {
                 continue;
