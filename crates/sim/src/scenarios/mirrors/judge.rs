@@ -6,6 +6,7 @@
 //! 2. No site shows a refused or aborted record. A record that a client has appended is stored once, beside orphans.
 //! 3. Each mirror ends with the home site's topics, offsets, queues and users.
 //! 4. Removals follow records: the position of a group or a copy never lies behind a record that its site lacks.
+//!    After several forced promotions, that record may be an orphan.
 //! 5. A site's term never falls.
 //!
 //! Up to one forced promotion: an offset names the same record on every site and at all times.
@@ -143,7 +144,11 @@ impl Book {
             };
             return Err(format!("{wrong}: record {number} for {target:?}"));
         }
-        if let Some(number) = self.copied[..copied_count].iter().find(|number| !logged.contains_key(number)) {
+        // A site that is promoted in the middle of its failback keeps the positions that its orphans have caused.
+        let is_lacking = |number: &u64| {
+            !(logged.contains_key(number) || (self.promotion_count > 1 && orphans.of_topics.contains(number)))
+        };
+        if let Some(number) = self.copied[..copied_count].iter().find(|number| is_lacking(number)) {
             return Err(ahead(*number));
         }
         let is_torn = |numbers: &&Range<u64>| {
@@ -152,7 +157,7 @@ impl Book {
         };
         match (self.transactions.iter().find(is_torn), committed) {
             (Some(numbers), _) if is_exact => Err(format!("a transaction is torn: records {numbers:?}")),
-            (_, Some(number)) if !logged.contains_key(&number) => Err(ahead(number)),
+            (_, Some(number)) if is_lacking(&number) => Err(ahead(number)),
             (_, Some(number)) if is_exact && self.superseded_commits.contains(&number) => {
                 Err(format!("a group's position has gone back to record {number}"))
             }
