@@ -5,6 +5,7 @@ A quick run takes a second Polylog for the other broker. A full run also takes M
 """
 
 import contextlib
+import signal
 import threading
 
 import paho.mqtt.client as paho
@@ -90,10 +91,15 @@ def survive_kill(link, near, far, victim, name, count):
     payloads = [b"%d" % number for number in range(count)]
     link.operate("POST", "/pause", {})
     link.await_state("paused")
-    near.publish(f"in/{name}/up", payloads)
+    # Mosquitto acknowledges a message before it saves, so its kill must not follow an acknowledgement closely.
+    saves_late = isinstance(victim, Lasting)
+    near.publish(f"in/{name}/up", [] if saves_late else payloads)
     far.publish(f"edge/{name}/down", payloads)
     link.operate("POST", "/resume", {})
     link.until(lambda: near.got(f"in/{name}/down") or far.got(f"edge/{name}/up"), "the first messages cross")
+    if saves_late:
+        victim.processes[0].send_signal(signal.SIGSTOP)
+        near.publish(f"in/{name}/up", payloads)
     victim.kill()
     victim.start()
     for device, topic in ((near, f"in/{name}/down"), (far, f"edge/{name}/up")):
