@@ -311,9 +311,12 @@ fn property_of<'a>((header, value): (&'a [u8], Option<&'a [u8]>)) -> Option<(&'a
         Some((name, _)) => name,
         // The kernel states the source of a dead letter in a plain header.
         None if header == properties::DLQ_ORIGIN_TOPIC.as_bytes() => properties::DLQ_ORIGIN_TOPIC,
-        None => str::from_utf8(header).ok().filter(|name| !properties::is_reserved(name))?,
+        None => {
+            let name = str::from_utf8(header).ok()?;
+            (!properties::is_reserved(name) && properties::is_expressible(name, "")).then_some(name)?
+        }
     };
-    properties::is_expressible(name, value).then_some((name, value))
+    properties::is_plain(value).then_some((name, value))
 }
 
 #[cfg(test)]

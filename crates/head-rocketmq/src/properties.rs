@@ -111,8 +111,12 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Properties {
 
 /// False if the name is empty or the pair contains a separator.
 pub fn is_expressible(name: &str, value: &str) -> bool {
-    let is_plain = |text: &str| !text.bytes().any(|byte| byte == 1 || byte == 2);
     !name.is_empty() && is_plain(name) && is_plain(value)
+}
+
+/// True if `text` has no separator of the text form.
+pub(crate) fn is_plain(text: &str) -> bool {
+    !text.bytes().any(|byte| byte == 1 || byte == 2)
 }
 
 /// Splits the text form, and skips pieces without a name.
