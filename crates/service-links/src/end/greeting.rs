@@ -11,6 +11,7 @@ use crate::requests::{Answer, Request};
 use crate::wire::{Frame, Hello, MAGIC, Open, Purpose, Site, VERSIONS};
 use contract::login::{Proof, Question, Refusal, Secret, Verdict};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
+use model::NamespaceId;
 use model::format::Format;
 use model::partitioner::stable_hash;
 use std::sync::Arc;
@@ -38,7 +39,9 @@ pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<Str
     };
     let remote = remote.ok_or("the other site dials this link")?;
     let own_namespace = line.catalog().access.namespace_name(line.ctx().namespace).cloned();
-    let own_namespace = own_namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
+    // A catalog can lack the name just after a start. Another name would make another twin, or reach another vhost.
+    let default = (line.ctx().namespace == NamespaceId::DEFAULT).then(|| DEFAULT_NAMESPACE.into());
+    let own_namespace = own_namespace.or(default).ok_or("this node does not know the link's vhost yet")?;
     let namespace = remote.namespace.map_or_else(|| own_namespace.clone(), Arc::from);
     let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
     let (version_min, version_max) = VERSIONS.into_inner();
