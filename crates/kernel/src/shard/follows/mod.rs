@@ -148,7 +148,9 @@ impl FollowOps<'_> {
     /// A number that is never 0, and that no other site or promotion draws.
     fn random(&self, namespace: NamespaceId, seed: u64) -> u64 {
         let (epoch, frame) = (self.journal.epoch().0.into(), self.journal.state().applied.0);
-        let numbers = [self.now.wall_ms, self.now.mono_us, namespace.0, epoch, frame, seed];
+        // Two mirrors of one home can be alike in everything but their prefixes.
+        let site = self.journal.config().producer_prefix.into();
+        let numbers = [self.now.wall_ms, self.now.mono_us, site, namespace.0, epoch, frame, seed];
         stable_hash(numbers.map(u64::to_le_bytes).as_flattened()).max(1)
     }
 
