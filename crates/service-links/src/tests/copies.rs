@@ -122,6 +122,27 @@ fn retention_that_overtakes_a_broken_link_is_reported_at_both_sites() {
 }
 
 #[test]
+fn an_edge_catches_up_after_a_day_offline_and_a_restart() {
+    const HOUR_MS: u64 = 3_600_000;
+    let mut world = World::new();
+    world.declare(A, "heat", 1, TopicSettings::default());
+    world.link(copy(Direction::Out, "heat", "edge.heat"));
+    world.pass(2_000);
+    world.is_cut = true;
+    let hours: Vec<String> = (0..24).map(|hour| hour.to_string()).collect();
+    for hour in &hours {
+        world.publish(A, "heat", 0, hour).unwrap();
+        (world.now.mono_us, world.now.wall_ms) = (world.now.mono_us_after_ms(HOUR_MS), world.now.wall_ms + HOUR_MS);
+        world.pass(100);
+    }
+    world.crash(A);
+    world.is_cut = false;
+    world.pass(20_000);
+    assert_eq!(world.bodies(B, "edge.heat", 0), hours);
+    assert_eq!(world.report(B).counts.missed_records, 0);
+}
+
+#[test]
 fn the_trimmed_front_of_a_batch_does_not_cross() {
     let mut world = World::new();
     world.declare(A, "orders", 1, TopicSettings::default());

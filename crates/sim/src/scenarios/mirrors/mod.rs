@@ -221,9 +221,10 @@ impl Run {
         let stage = &self.stage;
         let attempt = async || {
             let standings: Vec<_> = (0..stage.site_count()).map(|site| self.standing(site)).collect();
-            let homes = self.sites_with(SiteRole::Home);
+            let (homes, mut has_order) = (self.sites_with(SiteRole::Home), false);
             for site in homes.iter().copied().chain(0..stage.site_count()) {
                 let links = stage.connect(site).links().await.unwrap_or_default();
+                has_order |= links.iter().any(|shown| shown.link.order.is_some());
                 if self.options.has_promotions && links.iter().any(|shown| shown.status.report.state == State::Split) {
                     stage.saw_if(true, "two home sites in one term");
                     self.promote(site).await?;
@@ -232,8 +233,9 @@ impl Run {
                     return Err("a split does not end".to_owned());
                 }
             }
-            if let Some(site) = self.sites_with(SiteRole::Stopped).first().filter(|_| self.options.has_promotions) {
-                // A promotion that failed has withdrawn the order. Repeating the command finishes the switch.
+            let is_order_gone = self.options.has_promotions || !has_order;
+            if let Some(site) = self.sites_with(SiteRole::Stopped).first().filter(|_| is_order_gone) {
+                // A failed promotion withdraws an order, and a long outage outlasts one. A repeat finishes the switch.
                 self.order_switch(*site, 0).await;
             }
             let term = |standing: &Option<Standing>| standing.map(|standing| (standing.term, standing.home));
