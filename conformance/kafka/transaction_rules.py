@@ -222,6 +222,7 @@ def an_operators_marker_aborts_the_whole_transaction_and_never_commits(place):
     expect(place.wire.write_marker(writer.but(epoch=writer.epoch + 7), place.name, 0, False) != 0, "a wrong epoch is accepted")
     equal(place.wire.ends(place.name), (0, 1), "the ends after the refused markers")
     equal(place.wire.write_marker(writer, place.name, 0, commits=False), 0, "the error of the abort marker")
+    place.wire.await_markers(place.name, len(EVERY))
     equal([place.wire.ends(place.name, partition) for partition in EVERY], [(2, 2)] * len(EVERY), "the ends")
     expect(writer.end(commits=True) != 0, "the aborted transaction has committed")
     place.shows()
