@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 /// A count that takes longer is abandoned, so that the scraper still gets the other metrics.
 pub const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
@@ -61,6 +62,15 @@ impl<T> Cache<T> {
             }
         }
         self.latest()
+    }
+
+    /// Like [`Self::refresh`], within [`COUNT_TIME_MAX`]. The figures are empty until a count has succeeded.
+    pub async fn figures(&self, count: impl Future<Output = Option<T>>) -> Arc<T>
+    where
+        T: Default,
+    {
+        let counted = self.refresh(async { timeout(COUNT_TIME_MAX, count).await.ok()? }).await;
+        counted.map(|counted| counted.figures).unwrap_or_default()
     }
 
     /// Returns `None` until a count has succeeded.

@@ -3,7 +3,7 @@
 //!
 //! Owns: the names of these metrics, and the bound on their series. Must not know: how a link carries records.
 
-use crate::exporter::{COUNT_TIME_MAX, Cache, Exporter, Scrape};
+use crate::exporter::{Cache, Exporter, Scrape};
 use ops::admin::host::{Host, Pending};
 use ops::admin::links::shapes::Link;
 use ops::admin::links::{SiteFigures, all_links, all_sites};
@@ -12,7 +12,6 @@ use ops::metrics::page::Measure::{Bytes, Count, Seconds};
 use ops::metrics::page::{Label, Page, Samples, render};
 use std::fmt;
 use std::sync::Arc;
-use tokio::time::timeout;
 
 /// A link's figure with its further labels. `None` leaves the link out.
 type Sample = Option<(Vec<Label>, u64)>;
@@ -30,8 +29,7 @@ impl Exporter for LinkExporter {
     fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(Arc::default()) };
-            let counting = async { timeout(COUNT_TIME_MAX, count(host, scrape.series_max)).await.ok()? };
-            text(self.0.refresh(counting).await.map(|counted| counted.figures).unwrap_or_default())
+            text(self.0.figures(count(host, scrape.series_max)).await)
         })
     }
 }
