@@ -13,12 +13,14 @@
 //! | `Once` | blocks after their first read from storage | 1/4, 16 MiB | evicts the oldest, and remembers its keys |
 //! | `Main` | large batches of spills, and remembered blocks | the rest | evicts the least recently used |
 //!
-//! A scan passes through the first two classes, and so cannot flush the third.
+//! A scan passes through the first two classes, and so cannot flush the third. Evicted frames serve new frames
+//! (`spare_bodies.rs`), and meanwhile take the unused part of the budget and a quarter more.
 //!
 //! Invariant: a key names its segment, and a segment never changes. No read can therefore be stale, and trims, merges
 //! and deletes drop blocks only to free memory.
 
 use crate::format::v1::segment::{Block, BlockLocation, SHARED};
+use crate::journal::spare_bodies::SpareBodies;
 use crate::log::read::{BlockRange, Stretch};
 use bytes::Bytes;
 use model::limits::PAGE_BYTES;
@@ -35,6 +37,8 @@ const KEPT_US: u64 = 1_000_000;
 const UNUSED_US_MAX: u64 = 300_000_000;
 /// The cache keeps this part of its budget while the node is short of memory, so that read-ahead goes on.
 const PRESSED_PART: u64 = 4;
+/// By default, this part of the budget equals the tail, which is the most that one spill evicts.
+const SPARE_PART: u64 = 4;
 /// A block's entry in `blocks`, in half-filled nodes, and its key in its buffer.
 const BLOCK_ENTRY_BYTES: u64 = 160;
 
@@ -56,6 +60,12 @@ pub(super) enum Class {
     Main,
 }
 
+/// A new buffer, by its origin.
+enum Source {
+    Frame(Bytes),
+    Read(Bytes),
+}
+
 #[derive(Debug)]
 struct Buffer {
     bytes: Bytes,
@@ -66,6 +76,8 @@ struct Buffer {
     /// The number of entries in `blocks` that still point here.
     live_count: usize,
     class: Class,
+    /// Only frames are recycled. The buffers of a scan would rarely fit a frame, and would only take up memory.
+    is_frame: bool,
     turn: u64,
     used_us: u64,
 }
@@ -118,6 +130,7 @@ pub(super) struct BlockCache {
     now_us: u64,
     budget_bytes: u64,
     is_pressed: bool,
+    spare: SpareBodies,
 }
 
 impl BlockCache {
@@ -131,6 +144,7 @@ impl BlockCache {
             now_us: 0,
             budget_bytes,
             is_pressed: false,
+            spare: SpareBodies::default(),
         }
     }
 
@@ -200,7 +214,7 @@ impl BlockCache {
         let places = blocks.iter().map(|block| (key(range, block), (block.pos() - first.pos()) as usize));
         // A read of encrypted data keeps whole pages at both ends, and room for the tags of all pages.
         let allocated_bytes = stretch.bytes.len() + stretch.bytes.len() / 64 + 2 * PAGE_BYTES;
-        self.put(class, stretch.bytes.clone(), allocated_bytes, places.collect());
+        self.put(class, Source::Read(stretch.bytes.clone()), allocated_bytes, places.collect());
     }
 
     /// Keeps a spilled frame. Each range has one block, which lies at the given position of the frame's body.
@@ -209,8 +223,19 @@ impl BlockCache {
     pub(super) fn put_frame(&mut self, body: &Bytes, allocated_bytes: usize, blocks: &[(BlockRange, usize)]) {
         if 2 * blocks.iter().map(|(range, _)| range.bytes() as usize).sum::<usize>() >= allocated_bytes {
             let places = blocks.iter().map(|(range, pos)| (key(range, &range.blocks[0]), *pos));
-            self.put(Class::Main, body.clone(), allocated_bytes, places.collect());
+            self.put(Class::Main, Source::Frame(body.clone()), allocated_bytes, places.collect());
         }
+    }
+
+    /// Takes memory that has become free, for a later frame.
+    pub(super) fn recycle(&mut self, body: Bytes) {
+        self.spare.keep(body);
+        self.shrink_spare();
+    }
+
+    /// Returns an empty buffer for a frame that begins with a large batch.
+    pub(super) fn new_body(&mut self, bytes: usize) -> Vec<u8> {
+        self.spare.take(bytes)
     }
 
     /// Evicts old prefetches until `more_bytes` fit beside the others. Returns false if they cannot fit.
@@ -227,6 +252,7 @@ impl BlockCache {
     /// Drops the buffers that nobody has used for a long time.
     pub(super) fn expire(&mut self, now: Now) {
         self.now_us = now.mono_us;
+        self.spare.expire();
         for class in [Class::Ahead, Class::Once, Class::Main] {
             while let Some(number) = self.first(class)
                 && self.buffers[&number].used_us + UNUSED_US_MAX <= now.mono_us
@@ -275,7 +301,9 @@ impl BlockCache {
         self.line(class).buffers.values().next().copied()
     }
 
-    fn put(&mut self, class: Class, bytes: Bytes, allocated_bytes: usize, places: Vec<(Key, usize)>) {
+    fn put(&mut self, class: Class, source: Source, allocated_bytes: usize, places: Vec<(Key, usize)>) {
+        let is_frame = matches!(source, Source::Frame(_));
+        let (Source::Frame(bytes) | Source::Read(bytes)) = source;
         let price_bytes = allocated_bytes as u64 + places.len() as u64 * BLOCK_ENTRY_BYTES;
         let keys: Vec<Key> = places.iter().map(|(key, _)| *key).collect();
         if keys.is_empty() || price_bytes > self.bytes_max(Class::Main) {
@@ -286,7 +314,8 @@ impl BlockCache {
         }
         self.turn_last += 1;
         let (number, used_us) = (self.turn_last, self.now_us);
-        let buffer = Buffer { bytes, price_bytes, live_count: keys.len(), keys, class, turn: number, used_us };
+        let buffer =
+            Buffer { bytes, price_bytes, live_count: keys.len(), keys, class, is_frame, turn: number, used_us };
         self.buffers.insert(number, buffer);
         self.lines[class as usize].buffers.insert(number, number);
         self.lines[class as usize].bytes += price_bytes;
@@ -326,6 +355,12 @@ impl BlockCache {
                 self.evict(number);
             }
         }
+        self.shrink_spare();
+    }
+
+    fn shrink_spare(&mut self) {
+        let bytes_max = self.bytes_max(Class::Main);
+        self.spare.shrink((bytes_max + bytes_max / SPARE_PART).saturating_sub(self.bytes()));
     }
 
     fn remember(&mut self, keys: &[Key], price_bytes: u64) {
@@ -353,6 +388,9 @@ impl BlockCache {
             if self.blocks.get(key).is_some_and(|(of, _)| *of == number) {
                 self.blocks.remove(key);
             }
+        }
+        if buffer.is_frame {
+            self.recycle(buffer.bytes);
         }
     }
 }

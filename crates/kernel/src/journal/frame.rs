@@ -11,6 +11,7 @@ use crate::effect::Effect;
 use crate::format::v1::entry::{self, Entry, ShareTarget};
 use crate::journal::Journal;
 use crate::journal::release::{ClosedFrame, Touched};
+use crate::journal::spare_bodies::LARGE_BYTES;
 use crate::log::tail::frame_bytes;
 use crate::origin::Origin;
 use crate::trace::{Event, Step};
@@ -21,8 +22,7 @@ use model::planted::{Bug, planted};
 use model::storage::WalOp;
 use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId};
 
-/// A frame of this size is closed even while the WAL is busy. A flush costs the same up to about this size, and a
-/// larger batch should not force a shared body to grow.
+/// A frame of this size is closed even while the WAL is busy. A flush costs the same up to about this size.
 const HELD_BYTES_MAX: usize = 64 * 1024;
 
 /// A spill may expand to this multiple of the tail limit through fan-out. Beyond that the tail counts as full, because
@@ -71,9 +71,15 @@ impl Journal {
 
     /// Returns the tail's fill level and the extra bytes that a batch of this size needs.
     pub(crate) fn frame_need(&self, batch_bytes: usize) -> (u64, u64) {
-        let open = self.frame.bytes();
-        let with = frame_bytes(self.frame.body.len() + entry::entry_bytes(batch_bytes));
-        (self.tail_fill_bytes(), with - open)
+        let bytes = entry::entry_bytes(batch_bytes);
+        let joined_bytes = frame_bytes(self.frame.body.len() + bytes) - self.frame.bytes();
+        (self.tail_fill_bytes(), if self.may_close_frame(bytes) { frame_bytes(bytes) } else { joined_bytes })
+    }
+
+    /// False if entries of `bytes` together are sure to join the open frame.
+    #[inline]
+    pub(crate) fn may_close_frame(&self, bytes: usize) -> bool {
+        bytes >= LARGE_BYTES || self.frame.body.len() + bytes > FRAME_BODY_BYTES_TARGET
     }
 
     /// True if the frame may stay open while the WAL syncs an earlier frame. Small batches then share one header and
@@ -86,17 +92,23 @@ impl Journal {
             && !self.is_write_due()
     }
 
-    /// Closes the open frame if `bytes` more would exceed the size target.
+    /// Closes the open frame if `bytes` more would exceed the size target, or if a large batch would move the body.
     fn make_room(&mut self, bytes: usize) {
         // A group cannot foresee every copy that a feed makes. Such a group splits rather than overflows.
         if self.is_in_group() && bytes <= self.frame_room_bytes() {
             return;
         }
-        if !self.frame.is_empty() && self.frame.body.len() + bytes > FRAME_BODY_BYTES_TARGET {
+        let needs_buffer = bytes >= LARGE_BYTES && self.frame.body.len() + bytes > self.frame.body.capacity();
+        if needs_buffer || self.frame.body.len() + bytes > FRAME_BODY_BYTES_TARGET {
             self.close_frame();
         }
-        let guess = self.frame.last_bytes.min(FRAME_BODY_BYTES_TARGET);
-        if self.frame.is_empty() {
+        if !self.frame.is_empty() {
+            return;
+        }
+        if bytes >= LARGE_BYTES {
+            self.frame.body = self.cold.cache.new_body(bytes);
+        } else {
+            let guess = self.frame.last_bytes.min(FRAME_BODY_BYTES_TARGET);
             self.frame.body.reserve_exact(bytes.max(guess).next_multiple_of(64));
         }
     }

@@ -40,6 +40,7 @@ mod partitions;
 mod release;
 mod room;
 mod searches;
+mod spare_bodies;
 pub(crate) mod spill;
 mod starved;
 mod stored;

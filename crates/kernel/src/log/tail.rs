@@ -190,8 +190,8 @@ impl Tail {
         number.map_or(Origin::VERBATIM, Origin)
     }
 
-    /// Frees frames up to and including `through`, about `bytes_max` per call. Returns true once all of them are freed.
-    pub fn free(&mut self, through: Lsn, bytes_max: u64) -> bool {
+    /// Gives up the frames through `through`, about `bytes_max` per call. Returns true once all of them are gone.
+    pub fn free(&mut self, through: Lsn, bytes_max: u64, mut take: impl FnMut(Bytes)) -> bool {
         let bytes = self.bytes;
         while self.first <= through
             && let Some(frame) = self.frames.pop_front()
@@ -199,6 +199,7 @@ impl Tail {
             self.bytes -= frame_bytes(frame.body.len());
             self.batches -= frame.batches;
             self.first = self.first.next();
+            take(frame.body);
             if bytes - self.bytes >= bytes_max {
                 break;
             }

@@ -11,8 +11,6 @@
 //! glibc releases small blocks only from the end of a heap. Fragmentation retained 222 MiB after a million short-lived
 //! idempotent producers. `malloc_trim` releases every free page but blocks allocations for some milliseconds. The node
 //! therefore trims only when the process has grown, and either traffic is low or memory is short.
-//!
-//! Each thread's arena keeps its own freed frames. Under bulk load, the process grew to four times the block cache.
 
 use crate::node::Node;
 use crate::process::machine;
@@ -24,11 +22,10 @@ use std::time::Duration;
 /// Large enough for frame bodies, segment parts and blob reads.
 const BUFFER_BYTES_KEPT: i32 = 4 * 1024 * 1024;
 
-/// Interval between checks.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between comparisons of the resident size with the memory limit.
-const PRESSURE_INTERVAL: Duration = Duration::from_secs(1);
-/// Most traffic per interval that counts as quiet.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Traffic is judged over a period of this many checks.
+const PERIOD_CHECKS: u32 = 10;
+/// Most traffic per period that counts as quiet.
 const QUIET_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Least growth that justifies a trim.
 const GROWN_BYTES_MIN: u64 = 32 * 1024 * 1024;
@@ -50,69 +47,63 @@ pub fn set_bounds() {
 #[cfg(not(target_env = "gnu"))]
 pub fn set_bounds() {}
 
-/// Starts the tasks that trim and that watch for pressure. Both end with the runtime.
+/// Starts the task that trims, and that makes the shards shrink their caches. The task ends with the runtime.
 pub fn start(node: &Arc<Node>, limits: &Limits) {
-    node.runtime.spawn(watch_pressure(node.clone(), limits.total_bytes_max, limits.block_cache_bytes_max));
-    let for_task = node.clone();
-    node.runtime.spawn(async move {
-        let mut trigger = TrimTrigger::default();
+    let mut watch = Watch::new(limits.total_bytes_max, limits.block_cache_bytes_max);
+    let node = node.clone();
+    node.runtime.clone().spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let resident_bytes = machine::resident_bytes().unwrap_or(0);
-            if trigger.is_due(for_task.metrics.moved_bytes(), resident_bytes) {
-                trigger.trim(resident_bytes).await;
+            let mut left_bytes = resident_bytes;
+            if watch.should_trim(node.metrics.moved_bytes(), resident_bytes) {
+                // Trim on a blocking thread, so other tasks keep running.
+                let _ = tokio::task::spawn_blocking(give_back).await;
+                left_bytes = machine::resident_bytes().unwrap_or(0);
+                watch.least_bytes = left_bytes;
+                tracing::debug!(resident_bytes, left_bytes, "returned free memory to the system");
+            }
+            if let Some(is_pressed) = watch.judge_pressure(left_bytes) {
+                node.shards.iter().for_each(|mailbox| mailbox.send(&node, Mail::MemoryPressure(is_pressed)));
             }
         }
     });
 }
 
-/// Returns free memory, and makes the shards shrink their caches, while the node is short of memory.
-async fn watch_pressure(node: Arc<Node>, limit_bytes: u64, cache_bytes: u64) {
-    let (mut was_pressed, mut trigger, short_bytes) = (false, TrimTrigger::default(), limit_bytes / 8 * 7);
-    loop {
-        tokio::time::sleep(PRESSURE_INTERVAL).await;
-        let mut resident_bytes = machine::resident_bytes().unwrap_or(0);
-        if trigger.has_grown(resident_bytes) && resident_bytes > short_bytes {
-            resident_bytes = trigger.trim(resident_bytes).await;
-        }
-        // Pressure ends only if the whole cache fits again, or the cache would grow and shrink in turn.
-        let wanted_bytes = resident_bytes + if was_pressed { cache_bytes } else { 0 };
-        let is_pressed = wanted_bytes > short_bytes;
-        // The mail repeats, because the node may have gained a shard.
-        if is_pressed || was_pressed {
-            node.shards.iter().for_each(|mailbox| mailbox.send(&node, Mail::MemoryPressure(is_pressed)));
-        }
-        was_pressed = is_pressed;
-    }
-}
-
+/// Judges the resident size once in each `CHECK_INTERVAL`.
 #[derive(Default)]
-struct TrimTrigger {
-    /// Total traffic at the last check.
+struct Watch {
+    /// The node is short of memory above this resident size.
+    short_bytes: u64,
+    cache_bytes: u64,
+    /// Total traffic at the start of the current period, and the checks since then.
     moved_bytes: u64,
+    check_count: u32,
     /// Lowest resident size since the last trim.
-    left_bytes: u64,
+    least_bytes: u64,
+    is_pressed: bool,
 }
 
-impl TrimTrigger {
-    fn is_due(&mut self, moved_bytes: u64, resident_bytes: u64) -> bool {
-        let is_quiet = moved_bytes - self.moved_bytes <= QUIET_BYTES_MAX;
-        self.moved_bytes = moved_bytes;
-        self.has_grown(resident_bytes) && is_quiet
+impl Watch {
+    fn new(limit_bytes: u64, cache_bytes: u64) -> Watch {
+        Watch { short_bytes: limit_bytes / 8 * 7, cache_bytes, ..Watch::default() }
     }
 
-    fn has_grown(&mut self, resident_bytes: u64) -> bool {
-        self.left_bytes = self.left_bytes.min(resident_bytes);
-        resident_bytes >= self.left_bytes + GROWN_BYTES_MIN
+    fn should_trim(&mut self, moved_bytes: u64, resident_bytes: u64) -> bool {
+        self.check_count = (self.check_count + 1) % PERIOD_CHECKS;
+        let ends_quiet_period = self.check_count == 0
+            && moved_bytes - std::mem::replace(&mut self.moved_bytes, moved_bytes) <= QUIET_BYTES_MAX;
+        self.least_bytes = self.least_bytes.min(resident_bytes);
+        resident_bytes >= self.least_bytes + GROWN_BYTES_MIN && (ends_quiet_period || resident_bytes > self.short_bytes)
     }
 
-    /// Returns the new resident size.
-    async fn trim(&mut self, resident_bytes: u64) -> u64 {
-        // Trim on a blocking thread, so other tasks keep running.
-        let _ = tokio::task::spawn_blocking(give_back).await;
-        self.left_bytes = machine::resident_bytes().unwrap_or(0);
-        tracing::debug!(resident_bytes, left_bytes = self.left_bytes, "returned free memory to the system");
-        self.left_bytes
+    /// Returns the news for the shards. Pressure is repeated, because the node may have gained a shard.
+    fn judge_pressure(&mut self, resident_bytes: u64) -> Option<bool> {
+        // Pressure ends only if the whole cache fits again, or the cache would grow and shrink in turn. The quarter
+        // that the cache keeps meanwhile equals the spare frames beyond its budget.
+        let wanted_bytes = resident_bytes + if self.is_pressed { self.cache_bytes } else { 0 };
+        let was_pressed = std::mem::replace(&mut self.is_pressed, wanted_bytes > self.short_bytes);
+        (was_pressed || self.is_pressed).then_some(self.is_pressed)
     }
 }
 
@@ -138,16 +129,29 @@ mod tests {
 
     #[test]
     fn memory_is_given_back_when_the_node_has_grown_and_is_quiet() {
-        let mut trigger = TrimTrigger::default();
-        assert!(trigger.is_due(0, 40 * MIB), "startup leaves free memory behind");
-        trigger.left_bytes = 30 * MIB;
-        assert!(!trigger.is_due(MIB, 50 * MIB), "the growth is too small");
-        assert!(!trigger.is_due(500 * MIB, 400 * MIB), "traffic is high");
-        assert!(trigger.is_due(510 * MIB, 400 * MIB));
-        trigger.left_bytes = 200 * MIB;
-        assert!(!trigger.is_due(511 * MIB, 200 * MIB), "no growth since the last trim");
-        assert!(!trigger.is_due(512 * MIB, 100 * MIB));
-        assert!(trigger.is_due(513 * MIB, 140 * MIB), "growth counts from the lowest size");
+        let mut watch = Watch::new(8_000 * MIB, 0);
+        let mut trims = |least_mib: Option<u64>, moved_mib, resident_mib| {
+            watch.least_bytes = least_mib.map_or(watch.least_bytes, |mib| mib * MIB);
+            (0..PERIOD_CHECKS).filter(|_| watch.should_trim(moved_mib * MIB, resident_mib * MIB)).count()
+        };
+        assert_eq!(trims(None, 0, 40), 1, "startup leaves free memory behind");
+        assert_eq!(trims(Some(30), 1, 50), 0, "the growth is too small");
+        assert_eq!(trims(None, 500, 400), 0, "traffic is high");
+        assert_eq!(trims(None, 510, 400), 1);
+        assert_eq!(trims(Some(200), 511, 200), 0, "no growth since the last trim");
+        assert_eq!(trims(None, 512, 100), 0);
+        assert_eq!(trims(None, 513, 140), 1, "growth counts from the lowest size");
+    }
+
+    #[test]
+    fn a_busy_node_near_its_limit_trims_at_once_and_is_pressed_until_its_cache_fits() {
+        let mut watch = Watch::new(800 * MIB, 50 * MIB);
+        assert!(!watch.should_trim(500 * MIB, 700 * MIB));
+        assert!(watch.should_trim(1_000 * MIB, 701 * MIB));
+        watch.least_bytes = 701 * MIB;
+        assert!(!watch.should_trim(1_500 * MIB, 710 * MIB), "a trim that has freed nothing is not repeated");
+        let news = [700, 701, 651, 650, 690].map(|resident_mib| watch.judge_pressure(resident_mib * MIB));
+        assert_eq!(news, [None, Some(true), Some(true), Some(false), None]);
     }
 
     #[test]

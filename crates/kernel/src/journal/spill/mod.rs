@@ -616,7 +616,7 @@ impl Journal {
             return;
         }
         let through = self.cache_frames(cut);
-        if self.tail.free(through, BYTES_FREED_A_SLICE) && through == cut {
+        if self.tail.free(through, BYTES_FREED_A_SLICE, |body| self.cold.cache.recycle(body)) && through == cut {
             self.end_spill();
         }
     }
