@@ -53,7 +53,7 @@ pub(crate) fn open(
     now: Now,
 ) -> Result<Journal, OpenError> {
     check_reach(&config, &loaded, &wal)?;
-    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
+    let Loaded { mut checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
     let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
     let key_words = coordinators.iter().filter_map(|coordinator| coordinator.key_words()).collect();
@@ -78,8 +78,9 @@ pub(crate) fn open(
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()
     });
     state.make_room(&checkpoints.objects);
-    for (key, value) in &checkpoints.objects {
-        let object = Object::decode(key, value).map_err(|error| error.named(&name))?;
+    // Each object is freed at once, so that the growing state reuses its memory.
+    for (key, value) in std::mem::take(&mut checkpoints.objects) {
+        let object = Object::decode(&key, &value).map_err(|error| error.named(&name))?;
         match object {
             Object::Spill { segment_next: next } => segment_next = segment_next.max(next),
             Object::Compacted(id, row) => drop(compacted.insert(id, row)),

@@ -18,6 +18,8 @@ const TAIL_BYTES: u64 = 64 * 1024;
 /// Among many segments, that read covers this part of a segment. Full blocks make a footer of a third of that size.
 const TAIL_DIVISOR: u64 = 2_048;
 const TAIL_BYTES_MIN: u64 = 8 * 1024;
+/// A start with more segments checks no heads, which halves its reads. `polylog fsck` still checks each head.
+const HEADS_MAX: usize = 1_024;
 /// The most reads in flight in a bucket. At 50 ms a read, a start opens 5,000 segments a second.
 const BUCKET_READS_MAX: usize = 256;
 
@@ -56,8 +58,8 @@ impl SegmentIndexes {
         let tail_bytes_min = if files.len() <= reads_max { TAIL_BYTES } else { TAIL_BYTES_MIN };
         let mut reader = Reader::new(reads_max);
         for &(name, length) in files {
-            // The trailer repeats the head's name, version and features, so a bucket saves that request.
-            if !is_in_bucket {
+            // The trailer repeats the head's name, version and features.
+            if !is_in_bucket && files.len() <= HEADS_MAX {
                 let bytes = if planted(Bug::RecoveryReadsAll) { length } else { length.min(HEAD_BYTES as u64) };
                 reader.push((name, length, Part::Head), Range { name, at: 0, bytes });
             }

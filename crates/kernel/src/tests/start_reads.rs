@@ -124,6 +124,15 @@ fn a_start_rereads_bytes_that_were_damaged_in_transit() {
 }
 
 #[test]
+fn only_a_start_with_few_segments_reads_their_heads() {
+    for (segment_count, head_count) in [(1_024, 1_024), (1_025, 0)] {
+        let mut store = stored(segment_count);
+        assert_eq!(Loaded::load(&ShardConfig::default(), &mut store).unwrap().segments() as u64, segment_count);
+        assert_eq!(store.lengths.iter().filter(|length| **length == 64).count(), head_count);
+    }
+}
+
+#[test]
 fn only_a_start_with_few_segments_reads_long_tails() {
     for (segment_count, tail_bytes) in [(256, 65_536), (257, 8_192)] {
         let mut store = stored(segment_count);

@@ -5,6 +5,7 @@
 //! Bound: `READS_MAX` threads. At the bound, or if the system refuses a thread, the caller performs the read.
 //! The caller also reads while the page cache answers, because waking a thread then costs more than the read.
 
+use crate::shards::read_budget::DiskMeter;
 use kernel::segments::read_blob::READS_MAX;
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -12,14 +13,24 @@ use std::time::{Duration, Instant};
 
 /// A read that ends within this time has not waited for a disk.
 const QUICK: Duration = Duration::from_micros(50);
-/// After this many quick reads in a row, the caller reads until a read is slow.
+/// A read of this length has waited, even on a file system that counts no bytes. In between, the count decides, because
+/// 64 threads slow each other down.
+const SLOW: Duration = Duration::from_millis(1);
+/// After this many quick reads in a row, the caller reads until a read has waited.
 const QUICK_STREAK: usize = 16;
 
 struct Answer {
     /// The reader that has become idle.
     reader: Option<usize>,
-    took: Duration,
+    has_waited: bool,
     done: (BlobTag, BlobDone),
+}
+
+/// One thread's handle, with that thread's count of bytes from the disk.
+struct Reader {
+    blobs: Box<dyn Blobs + Send>,
+    meter: DiskMeter,
+    disk_bytes: Option<u64>,
 }
 
 /// Spreads operations over threads that each own a handle from `open`.
@@ -28,7 +39,7 @@ pub struct ReadPool<F> {
     readers: Vec<Sender<(BlobTag, BlobOp)>>,
     idle: Vec<usize>,
     /// The caller's own handle.
-    own: Option<Box<dyn Blobs + Send>>,
+    own: Option<Reader>,
     quick_count: usize,
     answer: Sender<Answer>,
     answers: Receiver<Answer>,
@@ -46,10 +57,11 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> ReadPool<F> {
             return None;
         }
         let (sender, ops) = channel();
-        let (mut blobs, answer) = ((self.open)(), self.answer.clone());
+        let (blobs, answer) = ((self.open)(), self.answer.clone());
         let serve = move || {
+            let mut own = Reader::new(blobs);
             for (tag, op) in ops {
-                if answer.send(perform(&mut *blobs, Some(reader), tag, op)).is_err() {
+                if answer.send(own.perform(Some(reader), tag, op)).is_err() {
                     return;
                 }
             }
@@ -59,24 +71,38 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> ReadPool<F> {
         Some(reader)
     }
 
-    fn note(&mut self, took: Duration) {
-        self.quick_count = if took <= QUICK { self.quick_count + 1 } else { 0 };
+    fn note(&mut self, has_waited: bool) {
+        self.quick_count = if has_waited { 0 } else { self.quick_count + 1 };
     }
 
-    fn take(&mut self, Answer { reader, took, done }: Answer) -> (BlobTag, BlobDone) {
+    fn take(&mut self, Answer { reader, has_waited, done }: Answer) -> (BlobTag, BlobDone) {
         if let Some(reader) = reader {
             self.idle.push(reader);
-            self.note(took);
+            self.note(has_waited);
         }
         done
     }
 }
 
-fn perform(blobs: &mut dyn Blobs, reader: Option<usize>, tag: BlobTag, op: BlobOp) -> Answer {
-    let began = Instant::now();
-    blobs.submit(tag, op);
-    let done = blobs.wait_done();
-    Answer { reader, took: began.elapsed(), done }
+impl Reader {
+    /// Call on the thread that reads.
+    fn new(blobs: Box<dyn Blobs + Send>) -> Reader {
+        let meter = DiskMeter::of_this_thread();
+        Reader { blobs, disk_bytes: meter.bytes(), meter }
+    }
+
+    fn perform(&mut self, reader: Option<usize>, tag: BlobTag, op: BlobOp) -> Answer {
+        let began = Instant::now();
+        self.blobs.submit(tag, op);
+        let done = self.blobs.wait_done();
+        let took = began.elapsed();
+        Answer { reader, has_waited: took > QUICK && (self.may_have_read_disk() || took > SLOW), done }
+    }
+
+    fn may_have_read_disk(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.disk_bytes, self.meter.bytes());
+        before.is_none() || before != self.disk_bytes
+    }
 }
 
 impl<F: Fn() -> Box<dyn Blobs + Send>> Blobs for ReadPool<F> {
@@ -86,8 +112,8 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> Blobs for ReadPool<F> {
         {
             return self.readers[reader].send((tag, op)).expect("a reader lives as long as the pool");
         }
-        let answer = perform(&mut **self.own.get_or_insert_with(&self.open), None, tag, op);
-        self.note(answer.took);
+        let answer = self.own.get_or_insert_with(|| Reader::new((self.open)())).perform(None, tag, op);
+        self.note(answer.has_waited);
         self.answer.send(answer).expect("the pool holds the receiver");
     }
 
@@ -154,12 +180,12 @@ mod tests {
     fn the_caller_reads_only_while_reads_are_quick() {
         let arrived = Arc::new((Mutex::new(READS_MAX), Condvar::new()));
         let mut pool = ReadPool::new(|| Box::new(Gate { arrived: Arc::clone(&arrived), passed: None }));
-        let mut readers_after = |times: &[Duration]| {
-            times.iter().for_each(|took| pool.note(*took));
+        let mut readers_after = |waits: &[bool]| {
+            waits.iter().for_each(|has_waited| pool.note(*has_waited));
             pool.submit(BlobTag(0), BlobOp::List { shard: ShardId(0), kind: BlobKind::Segment });
             pool.readers.len()
         };
-        assert_eq!(readers_after(&[QUICK; QUICK_STREAK]), 0);
-        assert_eq!(readers_after(&[2 * QUICK, QUICK]), 1);
+        assert_eq!(readers_after(&[false; QUICK_STREAK]), 0);
+        assert_eq!(readers_after(&[true, false]), 1);
     }
 }
