@@ -101,7 +101,7 @@ pub fn comparison() -> Comparison {
         start: StartRow {
             name: "mqtt-restart",
             title: "start after `kill -9` with those offline sessions",
-            first_answer_ms_max: 4_000.0,
+            first_answer_ms_max: size::RESTART_MS_MAX,
             // The idle allowance, and 2 KB for each of 500,000 sessions.
             memory_mb_max: 100.0 + 1_000.0,
         },

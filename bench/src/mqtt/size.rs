@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use std::{io, thread};
 
+pub const RESTART_MS_MAX: f64 = 4_000.0;
 const BYSTANDER_PER_S: u32 = 2_000;
 const BROADCAST_P99_MS_MAX: f64 = 10.0;
 const REPLAY_P99_MS_MAX: f64 = 5.0;
@@ -60,7 +61,12 @@ pub fn offline_sessions(trial: &mut Trial) -> io::Result<()> {
     fleet.join(0..1, resume, resumed)?;
     let (first_answer_ms, idle_rss_mb) = (started.elapsed().as_secs_f64() * 1e3, trial.resident_bytes()? / 1e6);
     fleet.join((1..count).rev().step_by(1_000), resume, resumed)?;
-    trial.start = Some(StartFigures { broker: POLYLOG.to_owned(), first_answer_ms, idle_rss_mb });
+    // The row of the start cannot show a size, so only a full run fills that row.
+    if trial.is_scaled_down() {
+        trial.bound("first answer after `kill -9`", first_answer_ms, RESTART_MS_MAX, "ms");
+    } else {
+        trial.start = Some(StartFigures { broker: POLYLOG.to_owned(), first_answer_ms, idle_rss_mb });
+    }
     Ok(())
 }
 

@@ -120,9 +120,13 @@ impl Trial {
         self.bounds.push(BoundFigure { group, what, value, unit, max: Some(max) });
     }
 
+    pub fn is_scaled_down(&self) -> bool {
+        self.count < self.workload.count
+    }
+
     /// Adds the real size to the text of a run that is below its full size.
     pub fn labelled(&self, text: &str) -> String {
-        match self.count < self.workload.count {
+        match self.is_scaled_down() {
             true => format!("**scaled down to {}:** {text}", self.count),
             false => text.to_owned(),
         }
