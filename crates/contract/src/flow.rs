@@ -117,8 +117,16 @@ mod tests {
     fn the_first_command_that_may_wait_announces_the_pipeline() {
         let batch = build(&[NewRecord::default()], Numbering::NONE);
         let (partition, origin) = (PartitionId(0), Origin(0));
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: false, writer: None };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin,
+            feeds_queues: false,
+            needs_sync: false,
+            writer: None,
+        };
         let ctx = Arc::new(crate::login::nobody(HolderId(1)));
         for (command, may_wait) in [
             (Command::Publish(publish.clone()), true),

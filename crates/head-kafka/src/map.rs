@@ -205,6 +205,7 @@ pub fn publish(
         has_keys,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
     };
     let command = match condition {
         None => Command::Publish(publish),

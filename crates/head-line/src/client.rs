@@ -216,6 +216,7 @@ impl Client {
                     has_keys: false,
                     origin,
                     feeds_queues: true,
+                    needs_sync: false,
                     writer: None,
                 };
                 (shard, Command::Publish(publish))

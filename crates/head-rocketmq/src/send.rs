@@ -12,11 +12,11 @@ use crate::message::{Message, Writer};
 use crate::properties;
 use crate::settings::Settings;
 use crate::tasks::Broker;
-use crate::topics::{self, Topic};
+use crate::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
 use crate::traffic::{Event, Stored};
 use bytes::Bytes;
 use kernel::auth::Action;
-use kernel::command::Publish;
+use kernel::command::{Ack, Publish};
 use kernel::error::PublishError;
 use kernel::queue::{Attributes, Promise, Recall, Route};
 use kernel::{Command, Ctx, Reply, overload};
@@ -75,12 +75,19 @@ impl Timing {
     }
 }
 
-/// The command that appends the builder's records. `wait_ms` limits the wait under overload.
-pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool, wait_ms: Option<u32>) -> Command {
-    let batch = builder.finish(ORIGIN.numbering());
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys, origin: ORIGIN, feeds_queues: true, writer: None };
-    overload::publish_within(publish, wait_ms)
+/// Appends the builder's records.
+pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Publish {
+    let (batch, origin) = (builder.finish(ORIGIN.numbering()), ORIGIN);
+    Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    }
 }
 
 /// Reads the reply to a [`publish`].
@@ -156,7 +163,10 @@ impl Broker {
             has_keys &= writer.push(&mut builder, message, store_ms);
         }
         let wait_ms = overload::wait_ms(&topic.stored.settings.stored).filter(|_| topic.is_answered);
-        let command = publish(at.partition, builder, has_keys, wait_ms);
+        // The group's offset passes a message once its copy is in one of the group's own topics.
+        let needs_sync = [DEAD_LETTER_PREFIX, RETRY_PREFIX].iter().any(|prefix| topic.name().starts_with(prefix));
+        let command =
+            overload::publish_within(Publish { needs_sync, ..publish(at.partition, builder, has_keys) }, wait_ms);
         first_offset(self.acting_as(topic.ctx.clone()).ask(at.shard, command).await)
     }
 
@@ -190,10 +200,16 @@ impl Broker {
     }
 
     /// Stores a copy in the group's retry topic after a delay. The caller has checked the rights on the group.
-    pub async fn retry(&self, group: &str, message: Message, delay: Option<Delay>) -> Result<Sent, Error> {
+    pub async fn retry(&self, group: &str, mut message: Message, delay: Option<Delay>) -> Result<Sent, Error> {
         let name = format!("{}{group}", topics::RETRY_PREFIX);
         self.check_attached(&name, Action::Write)?;
-        self.delay(&self.own_topic(&name).await?, 0, message, delay).await
+        let topic = self.own_topic(&name).await?;
+        if delay.is_none() && topic.stored.settings.ack() == Ack::Written {
+            // A route without a delay would get its reply before the sync.
+            delays::clear(&mut message.properties);
+            return self.append(&topic, 0, &[message]).await.map(|_| Sent::default());
+        }
+        self.delay(&topic, 0, message, delay).await
     }
 
     /// The group's dead-letter topic. The caller has checked the rights on the group.

@@ -368,6 +368,10 @@ pub struct Publish {
     pub origin: Origin,
     /// The kernel also routes the records to the queues that are bound to the topic.
     pub feeds_queues: bool,
+    /// The reply waits for the sync even under [`Ack::Written`], because the sender then gives up another copy of the
+    /// records. No link carries this field, because a cluster never answers early.
+    #[borsh(skip)]
+    pub needs_sync: bool,
     /// The writer of a transactional batch. The batch's header has the producer id and the epoch.
     pub writer: Option<Box<InTransaction>>,
 }

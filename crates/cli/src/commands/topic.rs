@@ -9,6 +9,7 @@ use crate::remote::api::{Api, NodeInVhost, parse};
 use crate::terminal::output::{Column, Output, Table, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
+use kernel::command::ACK_SETTING;
 use ops::admin::dialect::SettingChanges;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
 use ops::admin::topics::{TopicAck, TopicAnswer, TopicSummary};
@@ -156,10 +157,12 @@ impl TopicCommand {
 
 impl Create {
     fn run(&self) -> Result<(), CommandError> {
+        let mut settings = with_ack(&self.config, self.ack.as_deref())?;
+        settings.extend(self.pool.iter().map(|pool| (kernel::pools::POOL.to_owned(), pool.clone())));
         let (api, _) = self.node.connect()?;
         let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for name in &self.names {
-            match self.create(&api, name) {
+            match self.create(&api, name, &settings) {
                 Ok((TopicAnswer { topic_id, partition_count: count, .. }, created)) => {
                     rows.push(json!({ "name": name, "id": topic_id, "partitions": count, "created": created }));
                     let verb = if created { "created" } else { "exists" };
@@ -173,10 +176,13 @@ impl Create {
     }
 
     /// Returns the topic, and whether this call created the topic.
-    fn create(&self, api: &Api, name: &str) -> Result<(TopicAnswer, bool), CommandError> {
-        let mut settings = with_ack(&self.config, self.ack.as_deref());
-        settings.extend(self.pool.iter().map(|pool| (kernel::pools::POOL.to_owned(), pool.clone())));
-        let created = api.call(&subject(name), "PUT", &path(name), Some(&change(self.partitions, &settings, &[])));
+    fn create(
+        &self,
+        api: &Api,
+        name: &str,
+        settings: &[(String, String)],
+    ) -> Result<(TopicAnswer, bool), CommandError> {
+        let created = api.call(&subject(name), "PUT", &path(name), Some(&change(self.partitions, settings, &[])));
         match (created, api.find(&subject(name), &path(name))?) {
             (Ok(_), Some(topic)) => Ok((topic, true)),
             (Ok(_), None) => Err(api.missing("topic", "name", name)),
@@ -222,7 +228,7 @@ impl Describe {
 
 impl Alter {
     fn run(&self) -> Result<(), CommandError> {
-        let settings = with_ack(&self.config, self.ack.as_deref());
+        let settings = with_ack(&self.config, self.ack.as_deref())?;
         if self.partitions.is_none() && settings.is_empty() && self.delete_config.is_empty() && self.index.is_none() {
             let why = "nothing to change: pass --partitions, --ack, --config, --delete-config or --index";
             return Err(CommandError::usage(why));
@@ -294,9 +300,12 @@ fn subject(name: &str) -> String {
     format!("topic {name:?}")
 }
 
-fn with_ack(config: &[(String, String)], ack: Option<&str>) -> Vec<(String, String)> {
-    let ack = ack.map(|ack| (kernel::command::ACK_SETTING.to_owned(), ack.to_owned()));
-    config.iter().cloned().chain(ack).collect()
+fn with_ack(config: &[(String, String)], ack: Option<&str>) -> Result<Vec<(String, String)>, CommandError> {
+    let Some(ack) = ack else { return Ok(config.to_vec()) };
+    if config.iter().any(|(name, value)| name == ACK_SETTING && value != ack) {
+        return Err(CommandError::usage(format!("--ack and --config {ACK_SETTING} disagree: pass only one")));
+    }
+    Ok(config.iter().cloned().chain([(ACK_SETTING.to_owned(), ack.to_owned())]).collect())
 }
 
 fn change(partition_count: Option<i32>, set: &[(String, String)], delete: &[String]) -> Value {

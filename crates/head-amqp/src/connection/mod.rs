@@ -473,6 +473,7 @@ impl Connection {
             has_keys,
             origin,
             feeds_queues: false,
+            needs_sync: false,
             writer: None,
         };
         let wait_ms = ticket.confirm.and_then(|_| overload::wait_ms(&topic.settings.stored));

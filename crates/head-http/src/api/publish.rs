@@ -166,6 +166,7 @@ async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>
         has_keys: messages.into_iter().all(|message| message.key.is_some()),
         origin: ORIGIN,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, &topic.settings)).await else {

@@ -243,6 +243,7 @@ fn append(client: &mut Client, index: usize, value: &str) {
         has_keys: false,
         origin: kernel::command::Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     client.kernel.take(model::Ticket(u64::MAX), Command::Publish(publish));

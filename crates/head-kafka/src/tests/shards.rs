@@ -390,6 +390,7 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
                 has_keys: false,
                 origin: kernel::command::Origin::VERBATIM,
                 feeds_queues: true,
+                needs_sync: false,
                 writer: None,
             };
             client.kernel.submit(client.now, place.shard, Ticket(u64::MAX), Command::Publish(publish));

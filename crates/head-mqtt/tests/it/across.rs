@@ -63,8 +63,16 @@ pub fn record(key: &'static [u8], headers: &[(&'static str, &'static [u8])]) -> 
 /// Writes like a log client, and returns the lines of client `a`.
 pub fn append(rig: &mut Rig, partition: PartitionId, batch: Batch) -> Vec<String> {
     let origin = Origin::VERBATIM;
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: false,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    };
     assert!(matches!(rig.operate(Command::Publish(publish)), Reply::Published(Ok(_))));
     rig.take("a")
 }

@@ -104,7 +104,8 @@ impl Appends {
         let Open { ctx, shard, builder, has_keys, wait_ms, senders } = next?;
         let partition = senders.partition;
         let ticket = self.in_flight.put((senders, ctx.clone(), builder.bytes()));
-        Some(Submission { shard, ctx, ticket, command: send::publish(partition, builder, has_keys, wait_ms) })
+        let command = overload::publish_within(send::publish(partition, builder, has_keys), wait_ms);
+        Some(Submission { shard, ctx, ticket, command })
     }
 
     pub fn handle_reply(

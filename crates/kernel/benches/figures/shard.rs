@@ -148,6 +148,7 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         bench.shard.submit(bench.now, &holder, Ticket(number), Command::Publish(publish));
@@ -220,6 +221,7 @@ pub fn reading_the_tail() {
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         bench.shard.submit(bench.now, &ctx(1), Ticket(number), Command::Publish(publish));

@@ -34,7 +34,16 @@ impl copies::Append {
     pub(crate) fn publish(&self) -> Option<Publish> {
         let (partition, batch) = (self.partition, self.batch.clone()?);
         let origin = Origin::of_stored(batch.header());
-        Some(Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None })
+        Some(Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin,
+            feeds_queues: true,
+            needs_sync: false,
+            writer: None,
+        })
     }
 }
 

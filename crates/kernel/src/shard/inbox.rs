@@ -160,7 +160,16 @@ fn carry_out(
     };
     let place = (log.next, log.leader_epoch(journal.epoch()));
     let (feeds_queues, batch) = (namespace.is_some(), batch.clone());
-    let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: false,
+        origin,
+        feeds_queues,
+        needs_sync: false,
+        writer: None,
+    };
     // The cell has checked the records of an `Append` when it routed them.
     let screened = if feeds_queues { queues.with(journal).screen_append(now, &publish) } else { Screened::Passes };
     match screened {

@@ -947,6 +947,12 @@ impl Shard {
             .min()
     }
 
+    /// True while each timeout appends a slice of a wide fan-out, and no parked command waits for the last slice.
+    /// A slice takes about a millisecond, and the driver may rest between slices.
+    pub fn has_slices(&self) -> bool {
+        !self.queues.fanouts.is_empty() && self.gate.is_empty()
+    }
+
     /// Requests an immediate spill and checkpoint, for a clean shutdown. `idle()` reports completion.
     pub fn request_checkpoint(&mut self, _now: Now) {
         self.journal.request_checkpoint();

@@ -85,8 +85,16 @@ pub fn declare(system: &mut System, name: &str, partition_count: u32, settings: 
 
 pub fn publish(system: &mut System, to: Placement, batch: Batch) {
     let (partition, origin) = (to.partition, Origin::of_stored(batch.header()));
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    };
     assert!(matches!(ask(system, to.shard, Command::Publish(publish)), Reply::Published(Ok(_))));
 }
 
@@ -148,6 +156,7 @@ impl System {
             has_keys: true,
             origin: WRITER,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.call_shard(shard, Command::Publish(publish))

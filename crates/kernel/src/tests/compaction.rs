@@ -81,6 +81,7 @@ impl Run {
                 has_keys: true,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                needs_sync: false,
                 writer: None,
             };
             self.system.submit(ShardId(0), 1, 2, Command::Publish(publish));

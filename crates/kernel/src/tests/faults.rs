@@ -37,6 +37,7 @@ pub fn publish(system: &mut System) {
         has_keys: false,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));

@@ -374,8 +374,16 @@ fn an_idle_round_writes_nothing_and_a_comparison_sends_only_the_differences() {
 fn publish(partition: PartitionId, text: &str) -> Command {
     let Route { batch, origin, .. } = route("", text);
     let (leader_epoch, writer) = (None, None);
-    let publish =
-        crate::command::Publish { partition, leader_epoch, batch, has_keys: true, origin, feeds_queues: true, writer };
+    let publish = crate::command::Publish {
+        partition,
+        leader_epoch,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer,
+    };
     Command::Publish(publish)
 }
 

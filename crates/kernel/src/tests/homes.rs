@@ -86,6 +86,7 @@ fn append_to_all(system: &mut System, topic: &Topic) {
             has_keys: true,
             origin: WRITER,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         system.submit_as(at.shard, &within(topic.namespace), 1, Command::Publish(publish));

@@ -33,6 +33,7 @@ fn publish(partition: u64, producer: i64, base_sequence: i32) -> Command {
         has_keys: false,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     })
 }

@@ -32,6 +32,7 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
         has_keys: false,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));

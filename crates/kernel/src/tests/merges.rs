@@ -44,6 +44,7 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
         has_keys: false,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
@@ -230,6 +231,7 @@ fn load(partition_count: u32, spills: u64) -> Load {
                 has_keys: false,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                needs_sync: false,
                 writer: None,
             };
             let now = system.now;
@@ -281,6 +283,7 @@ fn a_delete_in_the_open_frame_does_not_fail_merge_verification() {
                 has_keys: false,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                needs_sync: false,
                 writer: None,
             };
             system.submit(ShardId(0), 1, ticket, Command::Publish(publish));

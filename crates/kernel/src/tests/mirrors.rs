@@ -167,8 +167,16 @@ fn orphans(site: &mut System) -> Vec<String> {
 
 fn publish(site: &mut System, index: usize, batch: Batch) -> Result<Offset, PublishError> {
     let (Placement { partition, shard, .. }, origin) = (site.placement("t", index), Origin::of_stored(batch.header()));
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    };
     let Reply::Published(published) = ask(site, shard, Command::Publish(publish)) else { panic!("no reply") };
     published.map(|published| published.base_offset)
 }

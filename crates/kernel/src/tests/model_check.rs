@@ -180,6 +180,7 @@ impl Check {
             has_keys: false,
             origin,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.submit(self.shard_of(partition), asked, Command::Publish(publish));

@@ -44,8 +44,16 @@ fn with_topic(compaction: Option<Compaction>) -> System {
 
 fn publish(system: &mut System, batch: Batch, origin: Origin) {
     let partition = PartitionId(0);
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: false, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: false,
+        needs_sync: false,
+        writer: None,
+    };
     assert!(matches!(ask(system, Command::Publish(publish)), Reply::Published(Ok(_))));
 }
 

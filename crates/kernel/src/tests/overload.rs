@@ -30,6 +30,7 @@ const CARRIERS: [Carrier; 4] = [
             has_keys: true,
             origin: WRITER,
             feeds_queues: false,
+            needs_sync: false,
             writer: None,
         };
         Command::Publish(publish)

@@ -213,6 +213,7 @@ impl Script {
                     has_keys,
                     origin: Origin::VERBATIM,
                     feeds_queues: true,
+                    needs_sync: false,
                     writer: None,
                 };
                 let command = match line.options.get("if") {

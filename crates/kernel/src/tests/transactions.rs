@@ -104,7 +104,16 @@ fn record(text: &str) -> NewRecord {
 
 fn publish(to: Placement, batch: model::batch::Batch) -> Publish {
     let (partition, origin) = (to.partition, Origin::VERBATIM);
-    Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None }
+    Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    }
 }
 
 pub(super) fn write_plain(system: &mut System, index: usize, text: &str) {

@@ -39,6 +39,7 @@ fn publish(system: &System, topic: &str, batch: Batch) -> Command {
         has_keys: true,
         origin,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     })
 }
@@ -97,6 +98,18 @@ fn only_the_written_topic_answers_before_the_sync_and_its_frame_passes_a_running
     assert_eq!(answered(system), [1, 2]);
     let figures = system.members[0].shard.figures();
     assert_eq!((figures.written_topics, figures.early_acks, figures.unsynced_bytes), (1, 3, 0));
+}
+
+#[test]
+fn a_publish_that_needs_the_sync_gets_no_early_reply() {
+    let system = &mut system();
+    let Command::Publish(plain) = publish(system, "w", batch("x")) else { unreachable!() };
+    system.submit(ShardId::META, 1, 1, Command::Publish(Publish { needs_sync: true, ..plain }));
+    append(system, 2, "w");
+    write(system);
+    assert_eq!(answered(system), [2]);
+    system.pump();
+    assert_eq!(answered(system), [1]);
 }
 
 #[test]

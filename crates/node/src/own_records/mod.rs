@@ -137,6 +137,7 @@ fn publish(place: Placement, records: &[NewRecord]) -> Command {
         has_keys: true,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     })
 }

@@ -244,7 +244,7 @@ contract::declare_settings! {
          read-ahead. Shrinks while the node is short of memory. auto = 1/16 of the memory limit, at most 256MiB.";
 
     wal_slot_bytes: Option<u64> = "wal.slot_bytes", Kind::SizeOrAuto { min: MIB, max: 4 * GIB }, "auto", None,
-        "Size of one file of the write-ahead log. auto = a quarter of a shard's tail, at least 1MiB.";
+        "Size of one file of the write-ahead log. auto = a sixteenth of a shard's tail, at least 1MiB.";
     retention_check_ms: u64 = "retention.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "5s", None,
         "Interval between retention checks.";
     inventory_check_ms: u64 = "inventory.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,

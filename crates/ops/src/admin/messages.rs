@@ -486,6 +486,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         has_keys: true,
         origin,
         feeds_queues: false,
+        needs_sync: false,
         writer: None,
     };
     match scope.ask_shard(placement.shard, kernel::overload::publish(publish, &topic.settings)).await? {

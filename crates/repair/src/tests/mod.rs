@@ -245,6 +245,7 @@ impl Broker {
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         match self.ask(shard, Command::Publish(publish)) {

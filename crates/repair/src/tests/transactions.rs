@@ -30,8 +30,16 @@ impl Writer {
                 transactional(&build(&[NewRecord { value: Some(value.into()), ..NewRecord::default() }], numbering));
             let writer = Some(Box::new(InTransaction { name: self.0.into(), joins: true }));
             let ((partition, shard), origin) = (broker.placement("t", index), Origin::VERBATIM);
-            let publish =
-                Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer };
+            let publish = Publish {
+                partition,
+                leader_epoch: None,
+                batch,
+                has_keys: false,
+                origin,
+                feeds_queues: true,
+                needs_sync: false,
+                writer,
+            };
             let reply = broker.ask(shard, Command::Publish(publish));
             assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
         }

@@ -26,11 +26,10 @@ use contract::{CallId, Close, Event, Served, Session, Submission};
 use endpoint::{Death, Endpoint};
 use hook::{Call, Calls, Hook};
 use kernel::auth::Access;
-use kernel::command::{Ack, Describe};
 use kernel::lease::{LeaseError, Leased, ReceiptError, Resolution};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
-use model::{NamespaceId, Now, PartitionId, ShardId};
+use model::{NamespaceId, Now};
 use outbox::{Asked, Outbox, UNTRIED};
 use pace::Pace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -77,12 +76,8 @@ struct Answer {
 
 struct Storing {
     answer: Answer,
-    /// The commands without a reply.
-    open_count: usize,
+    publish_count: usize,
     verdict: Verdict,
-    ctx: Arc<Ctx>,
-    /// The partitions that acknowledge before the sync. A description of each follows, because that waits for the sync.
-    unsynced: Vec<(ShardId, PartitionId)>,
 }
 
 /// At most one monotonic deadline for each hook.
@@ -203,12 +198,7 @@ impl Sender {
         let publishes = verdict::publishes(topic, records, self.random.u64() as usize);
         let bytes = publishes.iter().map(|(_, publish)| publish.batch.bytes().len()).sum();
         self.debts.add(self.now, &catalog.access, (call.endpoint.namespace, &call.endpoint.owner), bytes);
-        let unsynced = match topic.settings.ack() {
-            Ack::Synced => Vec::new(),
-            Ack::Written => publishes.iter().map(|(shard, publish)| (*shard, publish.partition)).collect(),
-        };
-        let (open_count, verdict) = (publishes.len(), Verdict::Delivered);
-        self.storing.insert(id, Storing { answer, open_count, verdict, ctx: ctx.clone(), unsynced });
+        self.storing.insert(id, Storing { answer, publish_count: publishes.len(), verdict: Verdict::Delivered });
         for (shard, publish) in publishes {
             self.out.ask(Some(shard), ctx.clone(), Asked::Publish(id), Command::Publish(publish));
         }
@@ -217,18 +207,11 @@ impl Sender {
 
     fn take_published(&mut self, id: CallId, reply: &Reply) {
         let Some(mut storing) = self.storing.remove(&id) else { return };
-        storing.open_count -= 1;
+        storing.publish_count -= 1;
         if storing.verdict == Verdict::Delivered {
             storing.verdict = Verdict::of_publish(reply);
         }
-        if storing.open_count == 0 && storing.verdict == Verdict::Delivered {
-            for (shard, partition) in std::mem::take(&mut storing.unsynced) {
-                let describe = Command::Describe(Describe { partition, producers_max: 0 });
-                self.out.ask(Some(shard), storing.ctx.clone(), Asked::Publish(id), describe);
-                storing.open_count += 1;
-            }
-        }
-        if storing.open_count == 0 {
+        if storing.publish_count == 0 {
             self.conclude(id, storing.answer, storing.verdict);
         } else {
             self.storing.insert(id, storing);
@@ -410,8 +393,7 @@ impl Session for Sender {
         }
         self.out.report(u64::MAX);
         let last = std::iter::from_fn(|| self.out.poll_command());
-        last.filter(|last| !matches!(last.command, Command::Acquire(_) | Command::Publish(_) | Command::Describe(_)))
-            .collect()
+        last.filter(|last| !matches!(last.command, Command::Acquire(_) | Command::Publish(_))).collect()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {

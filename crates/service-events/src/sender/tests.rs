@@ -8,11 +8,10 @@ use crate::signature::{self, Key};
 use contract::memory::Budget;
 use contract::service::Failure;
 use kernel::catalog::{Placement, Topic};
-use kernel::command::{ACK_SETTING, TopicSettings};
-use kernel::error::{DescribeError, PublishError};
+use kernel::command::TopicSettings;
+use kernel::error::PublishError;
 use kernel::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Receipt, Source};
 use kernel::origin::Origin;
-use kernel::reply::{Described, Published};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
 use model::{HolderId, Offset, PartitionId, ShardId, Ticket, TopicId};
 
@@ -359,6 +358,7 @@ fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     let stored = Records::of(&publish.batch.bytes()[HEADER_BYTES..], publish.batch.header()).next().unwrap().unwrap();
     assert!(sent.shard == ShardId(1) && stored.headers().any(|header| header == (b"ce_hops", Some(b"4"))));
     assert!(stored.headers().skip(1).any(|(name, _)| name == b"subject"), "consumers skip the first header");
+    assert!(publish.needs_sync, "a reply topic may acknowledge before the sync");
     rig.reply(sent.ticket, Reply::Published(Err(PublishError::LogFailed)));
     assert!(matches!(rig.resolutions.pop(), Some(Resolution::Release { counts: true, .. })));
 
@@ -369,29 +369,6 @@ fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     assert!(matches!(rig.attempt(record, cut).1, Some(Resolution::Release { .. })));
     let record = rig.record(&[]);
     assert_eq!(rig.attempt(record, answer(200, &[])).1, Some(Resolution::AckLate));
-}
-
-#[test]
-fn a_record_stays_until_its_reply_is_synced_although_the_reply_topic_acknowledges_earlier() {
-    let mut rig = Rig::new([Webhook { reply_topic: Some("replies".into()), ..webhook("a") }]);
-    let partitions = [Placement { partition: PartitionId(9), shard: ShardId(1), epoch_base: 0 }].into();
-    let settings =
-        TopicSettings { stored: [(ACK_SETTING.into(), "written".into())].into(), ..TopicSettings::default() };
-    let (id, namespace) = (TopicId([1; 16]), NamespaceId::DEFAULT);
-    let topic = Topic { id, namespace, name: "replies".into(), partitions, settings, owner: None };
-    rig.catalog = rig.catalog.clone().with(Arc::new(topic));
-    let (start, high) = (Offset(0), Offset(1));
-    let synced = Described { start, high, stored_bytes: 0, pinned_bytes: 0, drops: None, producers: Vec::new() };
-    for described in [Ok(synced), Err(DescribeError::LogFailed)] {
-        let (record, is_synced) = (rig.record(&[]), described.is_ok());
-        assert_eq!(rig.attempt(record, answer(200, &REPLY)).1, None);
-        let ticket = rig.others.iter().rfind(|sent| matches!(sent.command, Command::Publish(_))).unwrap().ticket;
-        rig.reply(ticket, Reply::Published(Ok(Published { base_offset: start, start, duplicate: false })));
-        assert!(rig.resolutions.is_empty());
-        let ticket = rig.others.iter().rfind(|sent| matches!(sent.command, Command::Describe(_))).unwrap().ticket;
-        rig.reply(ticket, Reply::Described(described));
-        assert_eq!(rig.resolutions.pop().unwrap() == Resolution::AckLate, is_synced);
-    }
 }
 
 #[test]

@@ -55,12 +55,12 @@ impl Verdict {
         }
     }
 
-    /// The verdict after the publish of a reply, or after the description that waits for its sync.
+    /// The verdict after the publish of a reply.
     pub fn of_publish(reply: &Reply) -> Verdict {
         let dead = |why: &str| Verdict::Dead(format!("the reply topic refuses the reply: {why}"));
         let failed = |why: &str| Verdict::failed(format!("the reply is not stored: {why}"));
         match reply {
-            Reply::Published(Ok(_)) | Reply::Described(Ok(_)) => Verdict::Delivered,
+            Reply::Published(Ok(_)) => Verdict::Delivered,
             Reply::Published(Err(PublishError::TooLarge { .. })) => dead("it is too large"),
             Reply::Published(Err(PublishError::Invalid(_))) => dead("it violates the topic's schema"),
             Reply::Published(Err(PublishError::KeysUnknown | PublishError::KeyMissing { .. })) => {
@@ -110,6 +110,7 @@ pub fn publishes(topic: &Topic, records: Vec<NewRecord>, spare: usize) -> Vec<(S
             has_keys: records.iter().all(|record| record.key.is_some()),
             origin: ORIGIN,
             feeds_queues: true,
+            needs_sync: true,
             writer: None,
         };
         Some((placement.shard, publish))

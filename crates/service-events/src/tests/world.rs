@@ -441,8 +441,16 @@ impl World {
     pub fn append(&mut self, topic: &str, index: usize, batch: Batch) {
         let placement = self.topic(topic).partitions[index];
         let (partition, origin) = (placement.partition, Origin::VERBATIM);
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin,
+            feeds_queues: true,
+            needs_sync: false,
+            writer: None,
+        };
         let reply = self.ask(placement.shard, Command::Publish(publish));
         assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
     }

@@ -325,8 +325,16 @@ impl World {
             |body: &str| NewRecord { value: Some(body.to_owned().into()), timestamp_ms, ..NewRecord::default() };
         let batch = batch::build(&Vec::from_iter(bodies.iter().copied().map(record)), Numbering::NONE);
         let (partition, origin) = (at.partition, Origin(0));
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin,
+            feeds_queues: true,
+            needs_sync: false,
+            writer: None,
+        };
         match self.ask(site, at.shard, Command::Publish(publish)) {
             Reply::Published(published) => published.ok().map(|published| published.base_offset.0),
             other => panic!("{other:?}"),

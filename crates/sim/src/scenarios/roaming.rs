@@ -204,8 +204,16 @@ impl Run {
 
     fn publish(&mut self, holder: HolderId, at: usize, errand: Errand, batch: Batch) {
         let (Placement { partition, shard, .. }, origin) = (self.partitions[at].placement, Origin::VERBATIM);
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin,
+            feeds_queues: true,
+            needs_sync: false,
+            writer: None,
+        };
         self.submit(holder, shard, errand, Command::Publish(publish));
     }
 

@@ -247,7 +247,16 @@ pub async fn declare(stage: &Stage, site: usize, commands: Vec<Command>) -> Chec
 
 pub fn publish(partition: PartitionId, batch: Batch) -> Publish {
     let origin = Origin::of_stored(batch.header());
-    Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None }
+    Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    }
 }
 
 /// Writes batches in one transaction, which commits, aborts, or with `None` waits for its timeout.

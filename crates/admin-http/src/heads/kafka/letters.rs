@@ -6,17 +6,17 @@
 
 use kernel::auth::Action;
 use kernel::catalog::Topic;
-use kernel::command::{Ack, Describe, Isolation, Locate, LocateBy, Origin, Publish, Read};
-use kernel::error::{DescribeError, PublishError, ReadError};
+use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
+use kernel::error::{PublishError, ReadError};
 use kernel::{Command, Reply};
 use model::batch::{self, Builder, Header, Record, Records};
 use model::partitioner::place_of;
-use model::{Offset, PartitionId, ShardId};
+use model::{Offset, ShardId};
 use ops::admin::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
 use ops::admin::dialect::{LetterDialect, ReadLetters};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Counts a record's redrives as decimal text. Every convention copies this header into the next dead letter.
@@ -143,7 +143,7 @@ impl LetterDialect for KafkaLetters {
     ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>> {
         Box::pin(async move {
             let (Some(&first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(Vec::new()) };
-            let (mut outcomes, mut copies) = (Vec::new(), BTreeMap::<ShardId, (Vec<u64>, Vec<_>, BTreeSet<_>)>::new());
+            let (mut outcomes, mut copies) = (Vec::new(), BTreeMap::<ShardId, (Vec<u64>, Vec<_>)>::new());
             let (mut seen, mut copied_bytes) = (Vec::new(), 0);
             let visit = |offset: u64, record: &Record<'_>, origin| {
                 if offsets.binary_search(&offset).is_err() {
@@ -154,12 +154,9 @@ impl LetterDialect for KafkaLetters {
                     return;
                 }
                 match copy_of(scope, record, origin) {
-                    Copied::Goes(shard, publish, ack) => {
+                    Copied::Goes(shard, publish) => {
                         copied_bytes += publish.batch.bytes().len();
-                        let (places, commands, unsynced) = copies.entry(shard).or_default();
-                        if ack == Ack::Written {
-                            unsynced.insert((shard, publish.partition));
-                        }
+                        let (places, commands) = copies.entry(shard).or_default();
                         places.push(offset);
                         commands.push((shard, Command::Publish(publish)));
                     }
@@ -172,8 +169,8 @@ impl LetterDialect for KafkaLetters {
             outcomes.extend(gone.map(|offset| (*offset, JobOutcome::Gone)));
             // One request for each shard, because a silent shard must not hide the replies of the other shards.
             let mut trouble = None;
-            for (places, commands, unsynced) in copies.into_values() {
-                match publish_synced(scope, commands, unsynced).await {
+            for (places, commands) in copies.into_values() {
+                match scope.ask_shards(commands).await {
                     Ok(replies) => {
                         for (offset, reply) in places.into_iter().zip(replies) {
                             match outcome_of(reply) {
@@ -188,27 +185,6 @@ impl LetterDialect for KafkaLetters {
             trouble.filter(|_| outcomes.is_empty()).map_or(Ok(outcomes), Err)
         })
     }
-}
-
-/// Returns the replies once the copies are durable, because the job then records the letters as sent.
-///
-/// The partitions in `unsynced` acknowledge before the sync. A description of a partition waits for that sync.
-async fn publish_synced(
-    scope: &Scope,
-    commands: Vec<(ShardId, Command)>,
-    unsynced: BTreeSet<(ShardId, PartitionId)>,
-) -> Result<Vec<Reply>> {
-    let replies = scope.ask_shards(commands).await?;
-    let mut describes = Vec::new();
-    for (shard, partition) in unsynced {
-        describes.push((shard, Command::Describe(Describe { partition, producers_max: 0 })));
-    }
-    for reply in scope.ask_shards(describes).await? {
-        if let Reply::Described(Err(error @ (DescribeError::LogFailed | DescribeError::NotOwner))) = reply {
-            return Err(AdminError::unavailable(format!("the destination has not synced the records: {error:?}")));
-        }
-    }
-    Ok(replies)
 }
 
 /// Visits up to `count_max` committed records of one read, in ascending order. An unreadable batch ends the scan.
@@ -291,7 +267,7 @@ fn letter_of(partition: u32, offset: u64, record: &Record<'_>) -> Option<DeadLet
 }
 
 enum Copied {
-    Goes(ShardId, Publish, Ack),
+    Goes(ShardId, Publish),
     Stays(JobOutcome),
 }
 
@@ -337,9 +313,10 @@ fn copy_of(scope: &Scope, record: &Record<'_>, origin: Origin) -> Copied {
         has_keys: record.key.is_some(),
         origin,
         feeds_queues: true,
+        needs_sync: true,
         writer: None,
     };
-    Copied::Goes(place.shard, publish, topic.settings.ack())
+    Copied::Goes(place.shard, publish)
 }
 
 fn outcome_of(reply: Reply) -> Result<JobOutcome> {

@@ -268,8 +268,16 @@ pub fn batch(number: u64) -> Batch {
 
 pub fn publish(at: Placement, number: u64) -> (ShardId, Command) {
     let (partition, batch, origin) = (at.partition, batch(number), Origin::VERBATIM);
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: false,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer: None,
+    };
     (at.shard, Command::Publish(publish))
 }
 

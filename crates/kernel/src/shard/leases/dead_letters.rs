@@ -180,6 +180,7 @@ fn publish(to: Place, batch: Batch) -> Publish {
         has_keys: true,
         origin,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     }
 }

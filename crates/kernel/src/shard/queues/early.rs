@@ -4,7 +4,7 @@
 //! Owns: that one rule. Must not know: when such a reply leaves (`journal/written.rs`).
 //!
 //! A reply leaves early only if the publish stores nothing but records of topics with [`Ack::Written`].
-//! Queues, delays, transactions and the notes of coordinators always wait for the sync.
+//! Queues, delays, transactions, moved records and the notes of coordinators always wait for the sync.
 //! Source: `docs/user/running.md`, "Acknowledge before the sync".
 
 use crate::command::{Ack, Publish};
@@ -15,7 +15,8 @@ use model::PartitionId;
 impl QueueOps<'_> {
     /// True if the publish's own records allow an early reply. Their topic must have [`Ack::Written`].
     pub(super) fn may_answer_early(&self, publish: &Publish) -> bool {
-        !self.journal.config().is_in_bucket && !publish.batch.header().transactional() && !self.is_owed(publish)
+        let needs_sync = publish.needs_sync || publish.batch.header().transactional() || self.is_owed(publish);
+        !needs_sync && !self.journal.config().is_in_bucket
     }
 
     /// True if these destinations, and the destinations of these copies and conversions, allow an early reply.

@@ -69,7 +69,7 @@ use crate::effect::Effect;
 use crate::footprint::Footprint;
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
-use crate::live_queue::{Counted, LiveQueue};
+use crate::live_queue::{Counted, LiveQueue, RefusingQueues};
 use crate::queue::{
     Alter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
@@ -116,6 +116,8 @@ pub(super) struct Queues {
     volatile: HashMap<PartitionId, Box<VolatileQueue>, FixedState>,
     volatile_names: HashMap<NamespaceId, HashMap<Arc<str>, PartitionId, FixedState>, FixedState>,
     volatile_next: u64,
+    /// Holds only volatile queues. The state has the durable queues.
+    refusing: RefusingQueues,
     /// The memory of volatile queues beside `payloads`: their rows, and scratch files that are being written.
     volatile_bytes: u64,
     volatile_part: UsagePart,
@@ -515,6 +517,7 @@ impl QueueOps<'_> {
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
             let queue = Arc::new(Queue { id, name, settings, owner });
+            queues.refusing.put(&queue);
             let live = LiveQueue::new(namespace, queue.clone());
             queues.volatile.insert(id, Box::new(VolatileQueue { live, held: VolatileRecords::default() }));
             (queue, Lsn(0))
@@ -556,6 +559,7 @@ impl QueueOps<'_> {
             self.has_room_for_queues()?;
             self.journal.log(Entry::QueuePut { namespace, queue })
         } else {
+            self.queues.refusing.put(&queue);
             if let Some(live) = self.queue_for_change(id) {
                 live.set_queue(queue);
             }
@@ -612,6 +616,7 @@ impl QueueOps<'_> {
                 queue.owner.as_ref(),
                 Footprint::of_queue(&queue.name, &queue.settings),
             );
+            self.queues.refusing.remove(id);
             if let Some(queue) = self.queues.volatile.remove(&id) {
                 self.queues.volatile_bytes -= queue.held.row_bytes();
                 queue.held.in_memory().for_each(|batch| self.queues.payloads.release(batch));

@@ -93,6 +93,7 @@ impl QueueOps<'_> {
             clock,
             // The next owner derives these fields from the fields above, or from the log.
             volatile_names: _,
+            refusing: _,
             volatile_bytes: _,
             volatile_part: _,
             owner_bytes: _,
@@ -195,6 +196,7 @@ impl QueueOps<'_> {
         queues.volatile_bytes += held.row_bytes();
         held.in_memory().for_each(|batch| queues.payloads.hold(batch));
         queues.volatile_names.entry(namespace).or_default().insert(queue.name.clone(), queue.id);
+        queues.refusing.put(&queue);
         queues.volatile.insert(queue.id, Box::new(VolatileQueue { live: LiveQueue::new(namespace, queue), held }));
     }
 }

@@ -12,7 +12,7 @@ use kernel::command::Publish;
 use kernel::error::PublishError;
 use kernel::mirror::{logs, state};
 use kernel::origin::Origin;
-use kernel::queue::{AttributeValue, Attributes, QueueError, Route};
+use kernel::queue::{Atomic, AttributeValue, Attributes, QueueError, Route};
 use kernel::reply::ReadReply;
 use kernel::{Command, Reply};
 use model::batch::{self, Header, NewRecord};
@@ -329,8 +329,16 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
             let place = topics::placement(&topic, index)?;
             // The messages that the record has fed to queues are orphans of those queues.
             let (partition, feeds_queues) = (place.partition, false);
-            let publish =
-                Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues, writer: None };
+            let publish = Publish {
+                partition,
+                leader_epoch: None,
+                batch,
+                has_keys,
+                origin,
+                feeds_queues,
+                needs_sync: true,
+                writer: None,
+            };
             Ok((place.shard, Command::Publish(publish)))
         }
         (None, Some(way)) if !way.keys.is_empty() => {
@@ -345,7 +353,8 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
                 id: optional(&way.id)?,
                 ..Route::plain(way.exchange.as_str().into(), keys, batch, origin)
             };
-            Ok((scope.shard(), Command::Route(Box::new(route))))
+            // A commit waits for the sync, even if the route reaches only topics that acknowledge earlier.
+            Ok((scope.shard(), Command::Atomic(Box::new(Atomic { routes: vec![route], settles: Vec::new() }))))
         }
         _ => Err(AdminError::invalid("a record has either a topic, or a route with a key")),
     }
@@ -358,9 +367,11 @@ fn outcome(reply: Reply) -> Result<()> {
         Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
         Reply::Published(Err(PublishError::Full(full))) => Err(QueueError::Full(full).into()),
         Reply::Published(Err(error)) => Err(not_now(&error)),
-        Reply::Routed(routed) => match routed? {
-            routed if routed.refused > 0 => Err(AdminError::conflict("the queue is full")),
-            routed if routed.queues == 0 => Err(AdminError::conflict("no queue takes the message; declare the queue")),
+        Reply::Committed(routed) => match routed?[..] {
+            [routed] if routed.refused > 0 => Err(AdminError::conflict("the queue is full")),
+            [routed] if routed.queues == 0 => {
+                Err(AdminError::conflict("no queue takes the message; declare the queue"))
+            }
             _ => Ok(()),
         },
         _ => Err(AdminError::wrong_reply()),

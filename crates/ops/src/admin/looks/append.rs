@@ -113,6 +113,7 @@ async fn append(
         has_keys,
         origin,
         feeds_queues: true,
+        needs_sync: false,
         writer: None,
     };
     let command = kernel::overload::publish(publish, &topic.settings);

@@ -50,4 +50,5 @@ fn every_protocol_gets_early_replies_and_a_kill_loses_none_of_their_records() {
     assert_eq!(cli.run("topic list --json").json()["topics"][0]["ack"], "written");
     assert_eq!(cli.run("topic alter fast --ack synced --json").json()["topics"][0]["ack"], "synced");
     cli.run("topic alter fast --config polylog.ack=1").fails(1, "synced, written");
+    cli.run("topic create other --ack written --config polylog.ack=synced").fails(2, "disagree");
 }

@@ -161,6 +161,7 @@ impl<'a> Run<'a> {
             has_keys: true,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.ask(HolderId(10 + producer as u64), placement.shard, asked, Command::Publish(publish));

@@ -152,6 +152,7 @@ impl<'a> Run<'a> {
             has_keys: true,
             origin: stage::ORIGIN,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.ask(shard, Asked::Publish(numbers), Command::Publish(publish));

@@ -464,6 +464,7 @@ impl<'a> Run<'a> {
             // A spill repacks batches that a head built, so cover both kinds.
             origin: if producer.is_multiple_of(2) { Origin::VERBATIM } else { Origin::of_head(2) },
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.ask(producer_holder(producer), placement.shard, asked, Command::Publish(publish));

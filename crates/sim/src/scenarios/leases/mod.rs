@@ -152,6 +152,7 @@ impl<'a> Run<'a> {
             has_keys: true,
             origin: ORIGIN,
             feeds_queues: true,
+            needs_sync: false,
             writer: None,
         };
         self.ask(shard, Request::Publish { numbers }, Command::Publish(publish));

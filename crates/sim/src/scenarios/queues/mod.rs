@@ -260,6 +260,7 @@ impl<'a> Run<'a> {
                     has_keys: true,
                     origin: Origin::VERBATIM,
                     feeds_queues: true,
+                    needs_sync: false,
                     writer: None,
                 };
                 self.ask(ADMIN, RequestKind::Write { queue, first, count: records }, Command::Publish(publish));

@@ -210,6 +210,7 @@ impl Run {
                     has_keys: true,
                     origin,
                     feeds_queues: true,
+                    needs_sync: false,
                     writer: None,
                 };
                 (shard, Command::Publish(publish))

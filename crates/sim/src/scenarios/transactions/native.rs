@@ -58,6 +58,7 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
                 has_keys: true,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                needs_sync: false,
                 writer: writer.map(|(name, _)| in_transaction(name)),
             });
             publishes.map(|publish| (place.shard, Command::Publish(publish))).collect()
