@@ -4,9 +4,10 @@
 //! Owns: the fields that durable and volatile queues share. Must not know: where the queue's records are.
 
 use crate::queue::Queue;
-use crate::queue_ledger::{Ledger, Outcome};
+use crate::queue_ledger::{Ledger, Outcome, Overflow};
 use crate::survey::Flow;
-use model::{Lsn, NamespaceId};
+use model::{Lsn, NamespaceId, PartitionId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A queue with its ledger and runtime state.
@@ -42,6 +43,28 @@ pub struct LiveQueue {
 pub struct Counted {
     pub ready: u64,
     pub unsettled: u64,
+}
+
+/// The queues that may refuse records when they are full.
+#[derive(Debug, Default)]
+pub(crate) struct RefusingQueues(BTreeSet<PartitionId>);
+
+impl RefusingQueues {
+    /// Call for each new or changed queue.
+    pub(crate) fn put(&mut self, queue: &Queue) {
+        match queue.settings.ledger.overflow {
+            Overflow::DropHead => self.0.remove(&queue.id),
+            Overflow::Reject | Overflow::RejectToDeadLetters => self.0.insert(queue.id),
+        };
+    }
+
+    pub(crate) fn remove(&mut self, id: PartitionId) {
+        self.0.remove(&id);
+    }
+
+    pub(crate) fn contains(&self, id: PartitionId) -> bool {
+        self.0.contains(&id)
+    }
 }
 
 impl LiveQueue {

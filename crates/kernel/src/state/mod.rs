@@ -30,6 +30,7 @@ use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::entry::{Append, Entry};
 use crate::format::v1::object::{self, Object, PartitionObject};
 use crate::holdings::{HOLDINGS, Holdings, Life, has_payers};
+use crate::live_queue::RefusingQueues;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::producers;
@@ -146,6 +147,7 @@ pub struct State {
     pub ledgers: LedgerIndex,
     pub transactions: TransactionIndex,
     pub queue_settings: SettingsInterner,
+    pub(crate) refusing: RefusingQueues,
     /// The memory of all queues, including the volatile queues.
     pub queue_tally: Tally,
     /// The newest tables of the meta shard. Their quotas limit new objects, and their denials stop dead letters.
@@ -190,6 +192,7 @@ impl State {
             ledgers: LedgerIndex::default(),
             transactions: TransactionIndex::default(),
             queue_settings: SettingsInterner::default(),
+            refusing: RefusingQueues::default(),
             queue_tally: Tally::default(),
             published_access: Arc::default(),
             queue_logs: BTreeMap::new(),

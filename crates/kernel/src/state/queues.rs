@@ -181,6 +181,7 @@ impl State {
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
         self.untally_queue(queue.id);
+        self.refusing.put(queue);
         self.queue_tally.add(namespace, queue.owner.as_ref(), Footprint::of_queue(&queue.name, &queue.settings));
         let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
@@ -212,6 +213,7 @@ impl State {
         // A checkpoint that omits the queue's records must wait until this deletion is durable.
         (self.placement_lsn, self.queue_names.last_lsn) = (lsn, lsn);
         self.untally_queue(id);
+        self.refusing.remove(id);
         if let Some(live) = live(&self.partitions, id) {
             self.queue_names.remove(id, live);
             self.queue_logs.remove(&id);
@@ -268,6 +270,7 @@ impl State {
         let owner = self.queue_tally.shared_name(object.namespace, owner);
         let settings = self.queue_settings.shared(object.queue.settings);
         let queue = Arc::new(Queue { settings, owner, ..object.queue });
+        self.refusing.put(&queue);
         let ledger = Ledger::decode(queue.settings.ledger.clone(), &object.ledger)?;
         let live = LiveQueue { expires: object.expires, ..LiveQueue::with(object.namespace, queue, ledger) };
         partition.queue = Some(Box::new(live));

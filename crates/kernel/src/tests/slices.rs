@@ -7,7 +7,7 @@ use crate::Reply;
 use crate::command::{Command, Publish};
 use crate::coordinator::Act;
 use crate::fanout_notes::{FANOUTS, FanoutNotes};
-use crate::queue::{Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
+use crate::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
 use crate::queue_ledger::{Overflow, Settings};
 use crate::shard::ShardConfig;
 use model::format::{Format, FormatGate};
@@ -50,7 +50,16 @@ fn act(system: &mut System, route: Route) -> Command {
 fn append(system: &System, text: &str) -> Command {
     let (partition, batch, origin) = (system.placement("t", 0).partition, batch(text), WRITER);
     let (leader_epoch, writer) = (None, None);
-    Command::Publish(Publish { partition, leader_epoch, batch, has_keys: true, origin, feeds_queues: true, writer })
+    Command::Publish(Publish {
+        partition,
+        leader_epoch,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        needs_sync: false,
+        writer,
+    })
 }
 
 /// Runs one timeout, and ends the drain.
@@ -116,6 +125,40 @@ fn a_command_on_a_queue_sees_a_confirmed_copy_and_a_full_queue_answers_at_once()
     system.submit(ShardId::META, 2, 3, Command::DeleteQueue { name: "d".into(), if_unused: false, if_empty: false });
     system.call_all([queue("d", QueueSettings::default()), Command::Bind(binding("t", "d"))]);
     assert_eq!(QUEUES.map(|name| system.take_all(name).len()), [1, 1, 1, 0, 0, 1]);
+}
+
+#[test]
+fn a_queue_that_has_come_to_refuse_records_answers_at_once_also_after_a_start() {
+    let ledger = Arc::new(Settings { records_max: Some(0), overflow: Overflow::Reject, ..Settings::default() });
+    let starts: [fn(&mut System); 3] = [
+        |_| {},
+        |system| system.crash(0),
+        |system| {
+            system.checkpoint();
+            system.pump();
+            system.crash(0);
+        },
+    ];
+    let cases = starts.map(|start| ("e", Lifetime::Durable, start)).into_iter();
+    for (name, life, start) in cases.chain([("volatile", Lifetime::Volatile, starts[0])]) {
+        let (mut system, seen) = (bound(config()), QueueSettings { life, ..QueueSettings::default() });
+        let settings = Arc::new(QueueSettings { ledger: ledger.clone(), ..seen.clone() });
+        system.call_all([Command::AlterQueue(Alter { name: name.into(), seen: Arc::new(seen), settings })]);
+        start(&mut system);
+        let Reply::Committed(Ok(routed)) = system.call(commit(route("t", "x"))) else { panic!() };
+        assert_eq!(routed[0].refused, 1, "{name}");
+    }
+}
+
+#[test]
+fn a_large_record_reaches_a_log_and_its_queues_in_one_frame() {
+    for config in [config(), ShardConfig::default()] {
+        let mut system = bound(config);
+        system.submit(ShardId::META, 1, 1, send(route("t", &"x".repeat(100_000))));
+        system.sync(1);
+        system.crash(0);
+        assert_eq!((system.read_all("t", 0).len(), system.take_all("a").len()), (1, 1));
+    }
 }
 
 #[test]

@@ -356,6 +356,7 @@ mod tests {
             has_keys: true,
             origin: Origin::VERBATIM,
             feeds_queues: false,
+            needs_sync: false,
             writer: None,
         };
         submission(sequence as u64, overload::publish_within(publish, Some(wait_ms)))

@@ -31,6 +31,10 @@ pub struct Receivers {
 }
 
 impl Receivers {
+    pub fn is_empty(&self) -> bool {
+        self.line.lock().is_empty()
+    }
+
     fn push(&self, mailbox: Arc<ConnectionMailbox>) {
         self.line.lock().push_back(mailbox);
         self.bell.notify_one();

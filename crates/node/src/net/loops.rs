@@ -271,6 +271,11 @@ impl Loops {
         self.all.get(place.0).map(|own| &own.receivers)
     }
 
+    /// True if receivers of a fan-out wait on any loop.
+    pub fn has_waiting_receivers(&self) -> bool {
+        self.all.iter().any(|own| !own.receivers.is_empty())
+    }
+
     /// The long steps of the calling thread's loop.
     pub fn long_steps(&self) -> Option<&LongSteps> {
         self.all.get(LoopId::here().0).map(|own| &own.long_steps)

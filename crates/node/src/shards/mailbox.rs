@@ -41,6 +41,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 use storage::tiered::Tier;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -48,6 +49,8 @@ use tokio::sync::mpsc::UnboundedSender;
 const DRAIN_US_MAX: u64 = 200;
 /// Most mail handled between two clock checks, and in one call of `finish`.
 const MAIL_MAX: usize = 256;
+/// The timer waits this long for the token, to run a slice on its own thread. Afterwards any thread runs the slice.
+const SLICE_WAIT: Duration = Duration::from_millis(10);
 /// A command that ends this long after the command before is slow.
 const SLOW_US: u64 = 2_000;
 /// Creating, changing or removing this many partitions costs about one publish. A request for 100 topics of 100
@@ -203,6 +206,8 @@ pub struct ShardMailbox {
     handed_over: AtomicBool,
     /// The shard's next deadline in monotonic microseconds, or `u64::MAX` for none.
     timeout_us: AtomicU64,
+    /// The value of [`Shard::has_slices`] after the last drain.
+    has_slices: AtomicBool,
     /// Notified when `timeout_us` moves earlier.
     pub timeout_earlier: tokio::sync::Notify,
 }
@@ -246,6 +251,7 @@ impl ShardMailbox {
             broken: AtomicBool::new(false),
             handed_over: AtomicBool::new(false),
             timeout_us: AtomicU64::new(u64::MAX),
+            has_slices: AtomicBool::new(false),
             timeout_earlier: tokio::sync::Notify::new(),
         }
     }
@@ -334,17 +340,30 @@ impl ShardMailbox {
 
     /// Clears the deadline and sends `Mail::Timeout`.
     pub fn send_timeout(&self, node: &Arc<Node>) {
+        // An event loop that found a slice in the mailbox would run that slice, and read no socket meanwhile.
+        let token = if self.has_slices() { self.token.try_lock_for(SLICE_WAIT) } else { None };
         self.timeout_us.store(u64::MAX, Ordering::Release);
-        self.send(node, Mail::Timeout);
+        self.put(Mail::Timeout);
+        self.drain_with(node, token);
+    }
+
+    /// See [`Shard::has_slices`].
+    pub fn has_slices(&self) -> bool {
+        self.has_slices.load(Ordering::Relaxed)
     }
 
     /// Handles the mail, unless another thread holds the token.
     pub fn drain(&self, node: &Arc<Node>) {
+        self.drain_with(node, None);
+    }
+
+    #[inline]
+    fn drain_with(&self, node: &Arc<Node>, mut held: Option<MutexGuard<'_, Option<Occupant>>>) {
         loop {
             if self.broken.load(Ordering::Acquire) {
                 return;
             }
-            let Some(token) = self.token.try_lock() else { return };
+            let Some(token) = held.take().or_else(|| self.token.try_lock()) else { return };
             let mut after = DeferredWakeups::default();
             let stopped = self.drain_held(node, token, &mut after);
             self.finish_after(node, after);
@@ -487,6 +506,7 @@ impl ShardMailbox {
         };
         let timeout_us = shard.poll_timeout().filter(|_| stopped != Stopped::NoLease).unwrap_or(u64::MAX);
         after.timeout_earlier = timeout_us < self.timeout_us.swap(timeout_us, Ordering::AcqRel);
+        self.has_slices.store(shard.has_slices(), Ordering::Relaxed);
         drop(token);
         node.metrics.shard_drain.add_us(spent_us);
         std::mem::forget(panic_is_fatal);
@@ -776,7 +796,7 @@ pub mod tests {
                 node.shards[0].start(&node);
                 sender.send(node.catalog.load().shard_count()).unwrap();
             });
-            assert!(started.recv_timeout(std::time::Duration::from_millis(50)).is_err(), "the start did not wait");
+            assert!(started.recv_timeout(Duration::from_millis(50)).is_err(), "the start did not wait");
             drop(token);
         });
         assert_eq!(started.recv(), Ok(1));

@@ -4,6 +4,12 @@
 use crate::node::Node;
 use model::ShardId;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A fan-out rests this long at a time while earlier receivers wait for their event loops. Running ahead would only
+/// take the processor from those loops. After `RESTS_MAX` rests, the shard gets its timeout all the same.
+const REST: Duration = Duration::from_millis(1);
+const RESTS_MAX: usize = 4;
 
 /// Starts the tasks, which end with the runtime.
 pub fn start(node: &Arc<Node>) {
@@ -26,6 +32,9 @@ async fn keep(node: &Arc<Node>, shard: ShardId) {
                 mailbox.send_timeout(node);
                 // During a long job, a shard requests its next timeout immediately.
                 tokio::task::yield_now().await;
+                for _ in (0..RESTS_MAX).take_while(|_| mailbox.has_slices() && node.loops.has_waiting_receivers()) {
+                    tokio::time::sleep(REST).await;
+                }
             }
             Some(at) => {
                 let due = tokio::time::sleep_until(node.clock.instant(at).into());

@@ -20,7 +20,6 @@ use crate::config::ShardConfig;
 use crate::fanout_notes::{FANOUTS, FanoutNotes, FanoutRecords, Slices, records_entry, slice_entry};
 use crate::format::v1::entry::{Entry, entry_bytes, put_bytes};
 use crate::queue::{QueueError, Route, Routed, VOLATILE_FROM};
-use crate::queue_ledger::Overflow;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::copies::ChosenPartition;
@@ -32,10 +31,11 @@ use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A slice has this fraction of [`ShardConfig::whole_queues_max`], so that one drain can also deliver the slice.
-const SLICE_DIVISOR: usize = 4;
-/// Each slice logs the batch again, so a slice grows with each such part of the batch: 64 bytes for each of 512 queues.
-const SLICE_BATCH_BYTES: usize = 32 * 1024;
+/// A slice has this fraction of [`ShardConfig::whole_queues_max`]. Appending to 128 queues and delivering from them
+/// holds the shard for about a millisecond.
+const SLICE_DIVISOR: usize = 16;
+/// Each slice logs the batch again, so a slice grows with each such part of the batch: 64 bytes for each of 128 queues.
+const SLICE_BATCH_BYTES: usize = 8 * 1024;
 /// The memory of a fan-out beside its batch and its queues.
 const FANOUT_BYTES: usize = 256;
 /// The longest varint.
@@ -291,8 +291,13 @@ impl QueueOps<'_> {
 
     /// Splits destinations into the queues that get the records later, and the rest.
     fn split(&self, queues: &[PartitionId], is_wide: bool) -> (Vec<PartitionId>, Vec<PartitionId>) {
-        let takes_all = |id| self.queue(id).is_some_and(|live| live.ledger.settings().overflow == Overflow::DropHead);
-        queues.iter().partition(|id| (is_wide && takes_all(**id)) || self.queues.fanouts.owes(**id))
+        // A look at each of 100,000 queues would miss the processor's cache, and hold the shard for 15 ms.
+        let state = self.journal.state();
+        let may_refuse = |id| {
+            let refusing = if id < PartitionId(VOLATILE_FROM) { &state.refusing } else { &self.queues.refusing };
+            refusing.contains(id) || state.topics.of_log(id).is_some()
+        };
+        queues.iter().partition(|id| (is_wide && !may_refuse(**id)) || self.queues.fanouts.owes(**id))
     }
 
     /// An upper bound on the frame bytes of `append_in_order`.

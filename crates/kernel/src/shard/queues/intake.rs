@@ -153,7 +153,25 @@ impl QueueOps<'_> {
         }
         match plan.held {
             Some(_) => self.in_one_frame(self.frame_bytes_of_plan(plan), |ops| ops.execute_plan(now, plan)),
+            None if self.may_span_frames(plan) => self.append_in_one_frame(now, plan),
             None => self.append_planned(now, plan, WhenFull::DispatchFirst),
+        }
+    }
+
+    /// False for most publishes, which thus save the look at each destination that a frame's group needs.
+    #[inline]
+    fn may_span_frames(&self, plan: &Plan<'_>) -> bool {
+        let bytes = || plan.queues.len().saturating_mul(entry_bytes(plan.batch.bytes().len()) + OUTCOME_BYTES);
+        plan.conversions.is_some() || (plan.queues.len() > 1 && self.journal.may_close_frame(bytes()))
+    }
+
+    /// Keeps the records of all destinations in one frame, unless no frame can hold those records.
+    #[inline(never)]
+    fn append_in_one_frame(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        let append = |ops: &mut Self| ops.append_planned(now, plan, WhenFull::DispatchFirst);
+        match self.frame_bytes_of_plan(plan) {
+            bytes @ 1..=FRAME_BODY_BYTES_MAX => self.in_one_frame(bytes, append),
+            _ => append(self),
         }
     }
 
