@@ -8,17 +8,15 @@
 
 use crate::routing::hash::HashTable;
 use crate::routing::headers::HeaderTable;
-use crate::routing::members::Members;
+use crate::routing::members::{ByKey, Members};
 use crate::routing::shapes::Shapes;
 use crate::routing::trie::Trie;
 use crate::routing::{Arguments, Binding, BindingPosition, Destination, HashOf, Kind, Message};
-use foldhash::fast::FixedState;
 use model::{NamespaceId, PartitionId};
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::RedBlackTreeMapSync;
 use std::ops::Bound;
 use std::sync::Arc;
 
-type ByKey = HashTrieMapSync<Arc<[u8]>, Members, FixedState>;
 /// Bindings that differ only in their arguments.
 type Row = Arc<[Arc<Binding>]>;
 
@@ -50,7 +48,7 @@ pub(super) struct Facet {
 impl Facet {
     pub(super) fn new(name: (NamespaceId, Arc<str>), kind: Kind, alternate: Option<(NamespaceId, Arc<str>)>) -> Facet {
         let table = match kind {
-            Kind::Direct => Table::Direct(HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0))),
+            Kind::Direct => Table::Direct(ByKey::default()),
             Kind::Fanout => Table::Fanout(Members::default()),
             Kind::Pattern => Table::Pattern(Trie::default()),
             Kind::Headers => Table::Headers(HeaderTable::default()),
@@ -112,7 +110,7 @@ impl Facet {
         self.count += 1;
         let destination = binding.target();
         match &mut self.table {
-            Table::Direct(by_key) => change(by_key, &binding.key, |members| members.add(destination)),
+            Table::Direct(by_key) => by_key.change(&binding.key, |members| members.add(destination)),
             Table::Fanout(members) => members.add(destination),
             Table::Pattern(trie) => {
                 trie.add(&binding.key, destination);
@@ -136,7 +134,7 @@ impl Facet {
         self.count -= 1;
         let destination = binding.target();
         match &mut self.table {
-            Table::Direct(by_key) => change(by_key, &binding.key, |members| members.remove(destination)),
+            Table::Direct(by_key) => by_key.change(&binding.key, |members| members.remove(destination)),
             Table::Fanout(members) => members.remove(destination),
             Table::Pattern(trie) => {
                 trie.remove(&binding.key, destination);
@@ -157,13 +155,7 @@ impl Facet {
     pub(super) fn each(&self, message: &Message<'_>, steps_left: &mut usize, take: &mut impl FnMut(Destination)) {
         *steps_left = steps_left.saturating_sub(1);
         match &self.table {
-            Table::Direct(by_key) => {
-                for key in message.keys {
-                    if let Some(members) = by_key.get(*key) {
-                        members.each(take);
-                    }
-                }
-            }
+            Table::Direct(by_key) => message.keys.iter().for_each(|key| by_key.each(key, take)),
             Table::Fanout(members) => members.each(take),
             Table::Pattern(trie) => message.keys.iter().for_each(|key| {
                 trie.each(key, steps_left, take);
@@ -196,15 +188,5 @@ impl Facet {
             Table::Headers(headers) => headers.is_empty(),
             Table::Hash(hash) => hash.len() == 0,
         }
-    }
-}
-
-fn change(by_key: &mut ByKey, key: &Arc<[u8]>, change: impl FnOnce(&mut Members)) {
-    let mut members = by_key.get(key).cloned().unwrap_or_default();
-    change(&mut members);
-    if members.is_empty() {
-        by_key.remove_mut(key);
-    } else {
-        by_key.insert_mut(key.clone(), members);
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A multiset of destinations: each destination with the number of bindings that lead to it.
 //!
-//! Owns: the container.
+//! Owns: the container, and a table of such containers by key.
 //! Must not know: how a message was matched.
 //!
 //! A set usually has one member, but a fanout may have a hundred thousand. A single queue needs no allocation, and a
@@ -11,8 +11,9 @@
 //! Invariant: rows in the tree are non-empty and at most `ROW_MAX` long, and the concatenated rows are sorted.
 
 use crate::routing::Destination;
+use foldhash::fast::FixedState;
 use model::PartitionId;
-use rpds::RedBlackTreeMapSync;
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::sync::Arc;
 
 /// A longer row is split, because each change copies the whole row (4 KiB).
@@ -127,6 +128,38 @@ fn put(rows: &mut RedBlackTreeMapSync<Destination, Row>, row: &[(Destination, u3
     for part in [&row[..at], &row[at..]] {
         if let Some((first, _)) = part.first() {
             rows.insert_mut(*first, part.into());
+        }
+    }
+}
+
+/// The destinations of each key that a message's key must equal. The table shares its keys with the bindings.
+#[derive(Clone, Debug)]
+pub(super) struct ByKey(HashTrieMapSync<Arc<[u8]>, Members, FixedState>);
+
+impl Default for ByKey {
+    fn default() -> ByKey {
+        ByKey(HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0)))
+    }
+}
+
+impl ByKey {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn each(&self, key: &[u8], take: &mut impl FnMut(Destination)) {
+        if let Some(members) = self.0.get(key) {
+            members.each(take);
+        }
+    }
+
+    pub(super) fn change(&mut self, key: &Arc<[u8]>, change: impl FnOnce(&mut Members)) {
+        let mut members = self.0.get(key).cloned().unwrap_or_default();
+        change(&mut members);
+        if members.is_empty() {
+            self.0.remove_mut(key);
+        } else {
+            self.0.insert_mut(key.clone(), members);
         }
     }
 }

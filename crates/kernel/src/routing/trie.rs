@@ -16,9 +16,11 @@
 //! other node has one parent, so each word reaches it at most once. The cost is therefore at most nodes times words for
 //! any patterns: the longest `#.a.#.a...` has 129 nodes. Ten thousand variants of that pattern are still too expensive,
 //! so `shapes.rs` bounds the variants, and matching a long key stops at the caller's step budget.
+//!
+//! A pattern without wildcards needs no nodes, which saves 290 bytes for each device with a topic of its own.
 
 use crate::routing::Destination;
-use crate::routing::members::Members;
+use crate::routing::members::{ByKey, Members};
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use rpds::HashTrieMapSync;
@@ -32,6 +34,7 @@ const SCANNED_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trie {
     root: Node,
+    literals: ByKey,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -196,22 +199,36 @@ impl<'a> Reached<'a> {
 }
 
 impl Trie {
-    pub(super) fn add(&mut self, pattern: &[u8], destination: Destination) {
-        self.root.change(&ordered(pattern), &mut |members| members.add(destination));
+    pub(super) fn add(&mut self, pattern: &Arc<[u8]>, destination: Destination) {
+        self.change(pattern, |members| members.add(destination));
     }
 
-    pub(super) fn remove(&mut self, pattern: &[u8], destination: Destination) {
-        self.root.change(&ordered(pattern), &mut |members| members.remove(destination));
+    pub(super) fn remove(&mut self, pattern: &Arc<[u8]>, destination: Destination) {
+        self.change(pattern, |members| members.remove(destination));
+    }
+
+    fn change(&mut self, pattern: &Arc<[u8]>, mut change: impl FnMut(&mut Members)) {
+        if words(pattern).any(|word| matches!(word, b"*" | b"#")) {
+            self.root.change(&ordered(pattern), &mut change);
+        } else {
+            self.literals.change(pattern, change);
+        }
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.root.is_empty()
+        self.root.is_empty() && self.literals.is_empty()
     }
 
-    /// Visits the destination of each matching pattern, possibly more than once. Visits nothing if `steps_left` reaches
-    /// zero.
+    /// Visits the destination of each matching pattern, possibly more than once. Visits no pattern with wildcards if
+    /// `steps_left` reaches zero.
     pub(super) fn each(&self, key: &[u8], steps_left: &mut usize, take: &mut impl FnMut(Destination)) {
+        if !self.literals.is_empty() {
+            self.literals.each(key, take);
+        }
+        if self.root.is_empty() {
+            return;
+        }
         let mut reached = Reached {
             nodes: vec![&self.root],
             staying: Vec::new(),
@@ -292,12 +309,12 @@ mod tests {
             let queue = |number: usize| Destination::Queue(PartitionId(number as u64));
             let mut trie = Trie::default();
             for (number, (pattern, _)) in patterns.iter().enumerate() {
-                trie.add(pattern.as_bytes(), queue(number));
+                trie.add(&pattern.as_bytes().into(), queue(number));
             }
             let all = trie.clone();
             for (number, (pattern, stays)) in patterns.iter().enumerate() {
                 if !stays {
-                    trie.remove(pattern.as_bytes(), queue(number));
+                    trie.remove(&pattern.as_bytes().into(), queue(number));
                 }
             }
             for key in &keys {
@@ -314,10 +331,10 @@ mod tests {
             }
             for (number, (pattern, stays)) in patterns.iter().enumerate() {
                 if *stays {
-                    trie.remove(pattern.as_bytes(), queue(number));
+                    trie.remove(&pattern.as_bytes().into(), queue(number));
                 }
             }
-            prop_assert!(trie.root.is_empty());
+            prop_assert!(trie.is_empty());
         }
     }
 
@@ -325,7 +342,7 @@ mod tests {
     fn a_bomb_costs_nodes_times_words() {
         let bomb = ["#.a"; 64].join(".");
         let mut trie = Trie::default();
-        trie.add(bomb.as_bytes(), Destination::Queue(PartitionId(1)));
+        trie.add(&bomb.as_bytes().into(), Destination::Queue(PartitionId(1)));
         let key = ["a"; 128].join(".");
         let mut found = 0;
         let mut steps_left = 129 * 129;
