@@ -20,9 +20,11 @@ use std::process::Command;
 
 const BUILD: &[&str] = &["build", "--profile", "dist", "--locked", "--package", "polylog"];
 /// A sample of each kind of workload. None needs a peer or a third-party client.
-const LOADS: [(&str, &[&str]); 2] = [
+const LOADS: [(&str, &[&str]); 4] = [
     ("amqp", &["confirmed-1k", "transient-16b", "fanout-100", "calls-direct", "calls-queue-8", "declare"]),
     ("kafka", &["bulk-128k", "crowd"]),
+    ("mqtt", &["mqtt-qos", "mqtt-fanout", "mqtt-broadcast"]),
+    ("rocketmq", &["send-lean"]),
 ];
 
 /// `cargo xtask dist [--fresh | --target TARGET]`.
