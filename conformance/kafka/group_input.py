@@ -65,7 +65,8 @@ class Member:
 
 
 def ready(wire, group, topic):
-    joined = wire.join(group, protocols=names([topic]))
+    # The member sends no heartbeat while its case runs, so its session must outlast the case on a slow machine.
+    joined = wire.join(group, protocols=names([topic]), session_ms=300_000)
     return joined if joined.error == 0 else None
 
 
