@@ -488,11 +488,18 @@ fn goals(out: &mut String, all: &[Judged], reasons: &Reasons) {
 }
 
 fn start_source(recorded: &[Recorded]) -> Option<&Recorded> {
-    recorded.iter().find(|file| !file.starts().is_empty())
+    let mut files = recorded.iter().filter(|file| !file.starts().is_empty());
+    files.clone().find(|file| file.runs().iter().any(|run| !run.disturbed)).or_else(|| files.next())
 }
 
+/// The preferred file with an undisturbed run of `workload`. Without one, the preferred file with any run of it.
 fn source<'a>(recorded: &'a [Recorded], workload: &str) -> Option<&'a Recorded> {
-    recorded.iter().find(|file| file.runs().iter().any(|run| run.workload == workload && run.broker == POLYLOG))
+    let with = |is_disturbed: bool| {
+        let fits =
+            |run: &&RunFigures| run.workload == workload && run.broker == POLYLOG && run.disturbed == is_disturbed;
+        recorded.iter().find(|file| file.runs().iter().any(fits))
+    };
+    with(false).or_else(|| with(true))
 }
 
 fn head(out: &mut String, file: &Recorded) {
@@ -625,6 +632,15 @@ mod tests {
             load: String::new(),
         };
         Recorded { machine, lines }
+    }
+
+    #[test]
+    fn a_disturbed_run_fills_a_row_only_if_no_run_of_that_row_was_undisturbed() {
+        let newer = recorded("it", 2, vec![run("write", POLYLOG, 900.0, true), run("again", POLYLOG, 900.0, true)]);
+        let older = recorded("it", 1, vec![run("write", POLYLOG, 100.0, false), run("again", POLYLOG, 100.0, true)]);
+        let files = [newer, older];
+        let unix_s = |workload| source(&files, workload).map(|file| file.machine.unix_s);
+        assert_eq!((unix_s("write"), unix_s("again")), (Some(1), Some(2)));
     }
 
     fn no_reasons() -> Reasons {
