@@ -87,6 +87,9 @@ class Served:
         except subprocess.TimeoutExpired:
             self.kill()
             raise AssertionError(f"SIGTERM did not end the broker within {self.stop_s_max} s:\n{self.log()}") from None
+        self.clean_up()
+
+    def clean_up(self):
         if self.own_data:
             shutil.rmtree(self.data_dir, ignore_errors=True)
 
@@ -99,8 +102,7 @@ class Served:
         else:
             if any(process.poll() is None for process in self.processes):
                 self.kill()
-            if self.own_data:
-                shutil.rmtree(self.data_dir, ignore_errors=True)
+            self.clean_up()
 
 
 class Broker(Served):
@@ -127,11 +129,10 @@ class Broker(Served):
         # A suite abandons a broker of which one node has died.
         atexit.register(self.kill)
 
-    def start(self, settings=None, keeps_ports=True):
+    def start(self, settings=None):
         """Starts the broker, reusing the previous ports after a restart so that clients can reconnect."""
         self.settings.update(settings or {})
         for node in self.nodes:
-            node.ready = node.ready if keeps_ports else None
             node.launch(self.settings)
         try:
             for node in self.nodes:
@@ -141,6 +142,11 @@ class Broker(Served):
         except BaseException:
             self.kill()
             raise
+
+    def clean_up(self):
+        super().clean_up()
+        for node in self.nodes:
+            node.release_ports()
 
     def demoted(self):
         """Takes the administrator tag from `guest`, so that every client must get by with an ordinary user's grants."""

@@ -4,6 +4,7 @@
 import json
 import os
 import select
+import socket
 import subprocess
 import time
 import urllib.request
@@ -19,18 +20,37 @@ class Node:
         self.command, self.data_dir, self.log_path = command, data_dir, log_path
         self.environment = environment or {}
         self.process = self.pipe = None
-        # The ready line of the last start. None makes the next start choose new ports.
+        # The ready line of the last start.
         self.ready = None
+        self.reservations = []
+
+    def reserved_address(self):
+        """A new address that stays free while the node is down, until `release_ports`.
+
+        Linux gives a bound port to no other listener on port 0, and to no outgoing connection. The node can still bind
+        the port, because both sockets set SO_REUSEADDR and this one never listens.
+        """
+        reservation = socket.socket()
+        self.reservations.append(reservation)
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        return "{}:{}".format(*reservation.getsockname())
+
+    def release_ports(self):
+        while self.reservations:
+            self.reservations.pop().close()
 
     def launch(self, settings):
         read_end, write_end = os.pipe()
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("POLYLOG_", "AWS_"))}
-        for name, value in settings.items():
+        # Beside a fixed HTTP port, every node would otherwise want the usual port of SQL.
+        for name, value in {"sql.bind": "127.0.0.1:0", **settings}.items():
             environment["POLYLOG_" + name.upper().replace(".", "_")] = str(value)
         environment.update(self.environment)
         command = [*self.command, "--data-dir", self.data_dir, "--ready-json", str(write_end)]
         for door in ("kafka", "amqp", "mqtt", "rocketmq", "web", "http"):
-            command += [f"--{door}", self.served_at(door) if self.ready else settings.get(f"{door}.bind", "127.0.0.1:0")]
+            address = self.served_at(door) if self.ready else settings.get(f"{door}.bind")
+            command += [f"--{door}", address or self.reserved_address()]
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=[write_end], env=environment

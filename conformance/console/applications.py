@@ -6,6 +6,7 @@ import json
 
 import confluent_kafka
 import paho.mqtt.client as mqtt
+import paho_loop
 import pika
 import rocketmq
 from rocketmq.v5.client.connection import RpcClient
@@ -93,8 +94,7 @@ def device(broker, stack):
     client = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, "pump-3")
     client.connect(*host_port(broker, "mqtt"))
     client.loop_start()
-    stack.callback(client.loop_stop)
-    stack.callback(client.disconnect)
+    stack.callback(paho_loop.close, client)
     client.subscribe("site/south/cmd", qos=1)
     client.publish("site/south/state", "running", qos=1, retain=True).wait_for_publish(WAIT_S)
 

@@ -29,6 +29,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
+import paho_loop
 from case import equal, expect
 from shared import SECRET, USER
 
@@ -267,8 +268,7 @@ class Clients(contextlib.ExitStack):
         host, port = self.broker.served_at("mqtt").rsplit(":", 1)
         client.connect(host, int(port))
         client.loop_start()
-        self.callback(client.loop_stop)
-        self.callback(client.disconnect)
+        self.callback(paho_loop.close, client)
         answers.get(timeout=WAIT_S)
         for subscription in filters:
             client.subscribe(subscription, qos=1)

@@ -15,6 +15,7 @@ import subprocess
 import threading
 
 import paho.mqtt.client as mqtt
+import paho_loop
 import pika
 import rocketmq
 
@@ -83,8 +84,7 @@ class MqttSubscriber(Reader):
         client.connect(*host_port(self.broker, "mqtt"))
         client.subscribe(f"{self.topic}/#", qos=1)
         client.loop_start()
-        self.callback(client.loop_stop)
-        self.callback(client.disconnect)
+        self.callback(paho_loop.close, client)
         expect(subscribed.wait(WAIT_S), "the subscription is not confirmed")
 
 

@@ -9,6 +9,7 @@ import signal
 import threading
 
 import paho.mqtt.client as paho
+import paho_loop
 from brokers import CA, Mosquitto, Polylog
 from case import equal, expect
 from link import WAIT_S_MAX, Link
@@ -23,8 +24,10 @@ class Device:
     """A client of MQTT 5 with a persistent session, which collects all messages."""
 
     def __init__(self, broker, name):
-        self.messages, is_subscribed = [], threading.Event()
+        self.broker, self.messages, self.has_connected = broker, [], threading.Event()
+        is_subscribed = threading.Event()
         self.client = paho.Client(paho.CallbackAPIVersion.VERSION2, name, protocol=paho.MQTTv5)
+        self.client.on_connect = lambda *_: self.has_connected.set()
         self.client.on_message = lambda _client, _data, message: self.messages.append(message)
         self.client.on_subscribe = lambda *_: is_subscribed.set()
         self.client.reconnect_delay_set(0.1, 0.5)
@@ -46,23 +49,12 @@ class Device:
         return [message.payload for message in self.got(topic)]
 
     def close(self):
-        self.client.disconnect()
-        self.client.loop_stop()
+        paho_loop.close(self.client)
 
 
 class Lasting(Mosquitto):
     def start(self, more=DURABLE):
         super().start(more, keeps_ports=True)
-
-
-class Steady(Polylog):
-    """Keeps its port for the link and the devices."""
-
-    def __init__(self):
-        super(Polylog, self).__init__()
-
-    def start(self, settings=None):
-        super(Polylog, self).start(settings)
 
 
 def carry_single_messages(link, near, far, version):
@@ -101,7 +93,11 @@ def survive_kill(link, near, far, victim, name, count):
         victim.processes[0].send_signal(signal.SIGSTOP)
         near.publish(f"in/{name}/up", payloads)
     victim.kill()
+    # All messages may have crossed before the kill, so their arrival does not prove that the device is back.
+    cut_off = near if victim is near.broker else far
+    cut_off.has_connected.clear()
     victim.start()
+    expect(cut_off.has_connected.wait(WAIT_S_MAX), "the device does not connect again")
     for device, topic in ((near, f"in/{name}/down"), (far, f"edge/{name}/up")):
         link.until(lambda: len(set(device.payloads(topic))) == count, f"all messages of {topic} arrive")  # noqa: B023
         equal(list(dict.fromkeys(device.payloads(topic))), payloads, f"the first copies of {topic}")
@@ -111,7 +107,7 @@ def survive_kill(link, near, far, victim, name, count):
 
 
 def bridge(kind, version, count):
-    with Steady().demoted() as here, kind() as there:
+    with Polylog().demoted() as here, kind() as there:
         with contextlib.closing(Device(here, "near")) as near, contextlib.closing(Device(there, "far")) as far:
             near.publish("in/own", [b"here"], retain=True)
             far.publish("edge/old", [b"there"], retain=True)
@@ -130,6 +126,6 @@ def bridge(kind, version, count):
 
 def cases(is_quick):
     """Names and functions."""
-    for kind, count in [(Steady, 100)] + ([] if is_quick else [(Lasting, 100)]):
+    for kind, count in [(Polylog, 100)] + ([] if is_quick else [(Lasting, 100)]):
         for version in ("3.1.1", "5"):
             yield f"mqtt/bridge/{kind.brand}/{version}", lambda given=(kind, version, count): bridge(*given)

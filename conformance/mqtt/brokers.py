@@ -30,10 +30,6 @@ class Polylog(Broker):
         keys = f'tls_certificate = "{KEYS}/server.pem"\ntls_key = "{KEYS}/server.key"\n'
         super().__init__(arguments=["--config", written(listeners + keys)])
 
-    def start(self, settings=None):
-        # Another process may have taken the old ports, and each connect asks for the current port.
-        super().start(settings, keeps_ports=False)
-
     def port(self, transport="tcp"):
         return int(self.ready["mqtt"][transport == "tls"]["address"].rsplit(":", 1)[1])
 

@@ -7,6 +7,7 @@ A driver has one connection at a time, and changes no default of its library wit
 
 import queue
 
+import paho_loop
 from case import Refused, expect
 from paho.mqtt import client as mqtt
 from paho.mqtt.packettypes import PacketTypes
@@ -105,8 +106,7 @@ class Paho:
 
     def disconnect(self):
         if self.client:
-            self.client.disconnect()
-            self.client.loop_stop()
+            paho_loop.close(self.client)
         self.client = None
 
     kill = disconnect

@@ -35,8 +35,7 @@ class Polylog(Broker):
             with Wire(self.address) as wire:
                 wire.call(AUTH_CREATE_USER, {"username": admin[0]}, {"password": admin[1], "userType": "Super"})
             self.kill()
-            # No client knows the ports yet, and another process may take a port while the broker is down.
-            self.start({"auth.require_login": "true"}, keeps_ports=False)
+            self.start({"auth.require_login": "true"})
 
     @property
     def address_list(self):
