@@ -7,6 +7,9 @@ use std::fmt::Write as _;
 
 /// Maximum lines printed per failure. The step's log has the rest.
 const DETAIL_LINES_MAX: usize = 120;
+/// Maximum lines and letters per line that the summary repeats for one failure. A CI service may keep only a run's end.
+const REPEATED_LINES_MAX: usize = 8;
+const REPEATED_LETTERS_MAX: usize = 300;
 /// Maximum names printed for one reason to skip. A missing client skips dozens of cases.
 const SKIPPED_NAMES_MAX: usize = 3;
 
@@ -14,7 +17,8 @@ const SKIPPED_NAMES_MAX: usize = 3;
 pub struct Report {
     policy: Policy,
     pub passed: usize,
-    pub failed: Vec<String>,
+    /// The name of each failure, and the end of its output.
+    pub failed: Vec<(String, String)>,
     skipped: Vec<(String, Missing)>,
 }
 
@@ -40,7 +44,9 @@ impl Report {
         }
         // One call keeps the lines of other lanes out.
         print!("{text}");
-        self.failed.push(name.to_string());
+        let repeated = lines[lines.len().saturating_sub(REPEATED_LINES_MAX)..].iter();
+        let end = repeated.map(|line| format!("    {line:.REPEATED_LETTERS_MAX$}\n")).collect();
+        self.failed.push((name.to_owned(), end));
     }
 
     /// Records a check that cannot run. The policy decides between a skip and a failure.
@@ -104,8 +110,8 @@ impl Report {
         if !line.is_empty() {
             let _ = writeln!(text, "This line installs the missing tools on Debian or Ubuntu:\n    {line}");
         }
-        for name in &self.failed {
-            let _ = writeln!(text, "failed: {name}");
+        for (name, end) in &self.failed {
+            let _ = write!(text, "failed: {name}\n{end}");
         }
         text + &self.last_line()
     }
@@ -143,9 +149,18 @@ mod tests {
             "This line installs the missing tools on Debian or Ubuntu:",
             "    sudo apt-get update && sudo apt-get install -y kcat",
             "failed: tidy: edges",
+            "    kernel -> node",
             "3 passed, 1 failed, 5 skipped",
         ];
         assert_eq!(report.summary(), summary.join("\n"));
+    }
+
+    #[test]
+    fn the_summary_repeats_only_the_end_of_a_long_failure() {
+        let mut report = Report::new(Policy::default());
+        report.fail("long", &format!("first\n{}{}", "line\n".repeat(REPEATED_LINES_MAX), "ü".repeat(1_000)));
+        let end = format!("{}    {}\n", "    line\n".repeat(REPEATED_LINES_MAX - 1), "ü".repeat(REPEATED_LETTERS_MAX));
+        assert_eq!(report.summary(), format!("failed: long\n{end}0 passed, 1 failed, 0 skipped"));
     }
 
     #[test]
@@ -153,7 +168,7 @@ mod tests {
         let mut report = Report::new(Policy::new(Some("true"), false));
         assert_eq!(report.needs::<()>("kcat", Err(no_kcat())), None);
         report.missing("container image", Missing::optional("no builder works"));
-        assert_eq!(report.failed, ["kcat"]);
+        assert_eq!(report.failed[0].0, "kcat");
         assert_eq!(report.last_line(), "0 passed, 1 failed, 1 skipped");
     }
 }

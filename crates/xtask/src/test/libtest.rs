@@ -113,6 +113,7 @@ test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; 
             "skipped: a::c, because the test is ignored, needs a disk",
             "skipped: a::f, because no route",
             "failed: ops: a::d",
+            "    left is not right",
             "1 passed, 1 failed, 3 skipped",
         ];
         assert_eq!(report.summary(), summary.join("\n"));
