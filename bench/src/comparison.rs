@@ -643,6 +643,18 @@ mod tests {
         assert_eq!((unix_s("write"), unix_s("again")), (Some(1), Some(2)));
     }
 
+    #[test]
+    fn starts_come_from_a_disturbed_file_only_if_no_other_file_has_any() {
+        let file = |unix_s, disturbed| {
+            let start = StartFigures { broker: POLYLOG.into(), first_answer_ms: 1.0, idle_rss_mb: 1.0 };
+            recorded("it", unix_s, vec![Line::Start(start), run("write", POLYLOG, 1.0, disturbed)])
+        };
+        let without_starts = recorded("it", 4, vec![run("write", POLYLOG, 1.0, false)]);
+        let files = [without_starts, file(3, true), file(2, true), file(1, false)];
+        let unix_s = |files| start_source(files).map(|file| file.machine.unix_s);
+        assert_eq!((unix_s(&files), unix_s(&files[..3])), (Some(1), Some(3)));
+    }
+
     fn no_reasons() -> Reasons {
         Reasons(BTreeMap::new())
     }
