@@ -17,12 +17,12 @@ use head_kafka::wire::messages::{
 use head_kafka::wire::{ApiKey, Field, Format, Nullable, Text, Writer};
 use kernel::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use kernel::format::v1::segment::SegmentWriter;
-use storage::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
-use storage::local::wal::slot::SlotHeader;
 use model::batch::{self, NewRecord, Numbering};
 use model::storage::{BlobKind, BlobName};
 use model::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId};
 use std::path::Path;
+use storage::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
+use storage::local::wal::slot::SlotHeader;
 
 const MQTT_TALK: &str = "connect id=a durable will=w:x will.delay=1 alias-max=1 receive-max=2; \
     subscribe 1 t/#:2 $share/g/+:2 $SYS/#:20 subscription=3; publish t x qos=2 id=1 retain user=k:v alias=1; pubrel 1; \

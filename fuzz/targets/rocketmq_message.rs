@@ -6,7 +6,7 @@ use bytes::Bytes;
 use head_rocketmq::message::{Message, UNKNOWN_HOST, View};
 use head_rocketmq::remoting::wire::stored::{self, Place};
 use head_rocketmq::{ORIGIN, Settings};
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use libfuzzer_sys::fuzz_target;
 use model::batch::{HEADER_BYTES, Record, Records};
 

@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use kernel::format::v1::entry::Entries;
 use libfuzzer_sys::fuzz_target;
-use storage::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
-use storage::local::wal::offline::{SlotIdentity, inspect_slot};
 use model::{Lsn, ShardEpoch, ShardId};
+use storage::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
+use storage::local::wal::offline::{SlotIdentity, inspect_slot};
 
 fuzz_target!(|data: &[u8]| {
     let of = SlotIdentity { cluster_id: [7; 16], shard: ShardId(0), slot: 3 };

@@ -10,7 +10,7 @@ use axum::extract::ConnectInfo;
 use axum::http::header;
 use axum::http::request::Parts;
 use contract::users::GUEST;
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use model::base64;
 use node::Node;
 use node::access::failures::LoginFailure;

@@ -4,8 +4,8 @@
 //! Policies, definitions and the console then work on such a queue as on any other.
 //! Must not know: either head.
 
-use kernel::auth::facts::Namespace;
-use kernel::queue::QueueSettings;
+use kernel::api::queue::QueueSettings;
+use kernel::auth::entries::Namespace;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Stops a client's input while a shard asks for a pause. Every driver puts one [`Flow`] beside each session.
 //!
-//! Owns: the driver's half of the dialogue in `kernel::backpressure`.
+//! Owns: the driver's half of the dialogue in `kernel::limits::backpressure`.
 //! Must not know: any protocol, or why a shard waits.
 //!
 //! A head takes no part. Overload therefore slows the clients of every head, on the shard's node or on another node,
 //! and no record overtakes a refused record before the session has seen the refusal.
 
 use crate::{Event, Session, Submission, Tickets};
-use kernel::backpressure::batch_bytes;
-use kernel::queue::Notice;
+use kernel::api::queue::Notice;
+use kernel::limits::backpressure::batch_bytes;
 use kernel::{Command, Ctx};
 use model::{Now, ShardId};
 use std::sync::Arc;
@@ -109,7 +109,7 @@ fn unanswered(shard: ShardId, ctx: &Arc<Ctx>, command: Command) -> Submission {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kernel::command::{Condition, Origin, Publish};
+    use kernel::api::command::{Condition, Origin, Publish};
     use model::batch::{NewRecord, Numbering, build};
     use model::{HolderId, PartitionId};
 

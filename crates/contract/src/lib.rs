@@ -23,16 +23,16 @@ pub mod memory;
 pub mod numbers;
 mod outage;
 pub mod redrives;
+mod request_ids;
 pub mod service;
 mod session;
 pub mod settings;
 pub mod tasks;
-mod tickets;
 pub mod users;
 pub mod view;
 
 pub use flow::Flow;
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
 pub use outage::{is_outage, site_refusal};
+pub use request_ids::Tickets;
 pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};
-pub use tickets::Tickets;

@@ -19,7 +19,7 @@
 //! Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};

@@ -4,15 +4,15 @@
 //! On a single node these errors mean a broken disk. In a cluster another node takes over, so a head must react as it
 //! does to the event, and must not report a permanent failure first.
 
-use kernel::error::{
+use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
     ReadError, TrimError,
 };
-use kernel::find::FindError;
-use kernel::lease::LeaseError;
+use kernel::api::find::FindError;
+use kernel::api::lease::LeaseError;
+use kernel::api::queue::QueueError;
+use kernel::api::transaction::TransactionError;
 use kernel::mirror::MirrorError;
-use kernel::queue::QueueError;
-use kernel::transaction::TransactionError;
 use kernel::{Catalog, Reply};
 use model::NamespaceId;
 

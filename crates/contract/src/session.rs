@@ -17,7 +17,7 @@
 use crate::login::{Question, Revocation, Verdict};
 use crate::view::ClientView;
 use bytes::{Bytes, BytesMut};
-use kernel::queue::{Delivery, Notice};
+use kernel::api::queue::{Delivery, Notice};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, ShardId, Ticket};
 use std::sync::Arc;

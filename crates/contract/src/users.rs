@@ -5,7 +5,7 @@
 
 use crate::login::{Mechanism, Secret};
 use kernel::Ctx;
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use std::sync::Arc;
 
 /// Name and password of the initial user.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use core::net::SocketAddr;
-use kernel::queue_ledger::ConsumerId;
+use kernel::ledger::queue::ConsumerId;
 use model::batch::Header;
 use model::compression::Compression;
 use model::{HolderId, NamespaceId};

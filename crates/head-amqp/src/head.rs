@@ -8,7 +8,7 @@ use crate::traces::Traces;
 use contract::arguments::QueueArguments;
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The configured AMQP head.

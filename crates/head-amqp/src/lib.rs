@@ -31,18 +31,18 @@ pub use settings::Settings;
 use wire::Table;
 
 /// The type and the arguments that a queue was declared with.
-pub fn queue_arguments(settings: &kernel::queue::QueueSettings) -> (&'static str, Table) {
+pub fn queue_arguments(settings: &kernel::api::queue::QueueSettings) -> (&'static str, Table) {
     let (queue_type, arguments) = map::queue::declared(settings);
     (map::queue::type_name(queue_type), arguments)
 }
 
 /// The arguments that a stream was declared with. `None` if the topic is not a stream.
-pub fn stream_arguments(settings: &kernel::command::TopicSettings) -> Option<Table> {
+pub fn stream_arguments(settings: &kernel::api::command::TopicSettings) -> Option<Table> {
     map::queue::log_arguments(settings)
 }
 
 /// The policies that apply to a queue.
-pub fn policies_of_queue<'a>(policies: &'a Policies, queue: &kernel::queue::Queue) -> Applied<'a> {
+pub fn policies_of_queue<'a>(policies: &'a Policies, queue: &kernel::api::queue::Queue) -> Applied<'a> {
     policies.of_queue(queue.name.as_bytes(), map::queue::declared(&queue.settings).0)
 }
 
@@ -52,6 +52,6 @@ pub fn policies_of_stream<'a>(policies: &'a Policies, name: &str) -> Applied<'a>
 }
 
 /// The type and the arguments that an exchange was declared with.
-pub fn exchange_arguments(settings: &kernel::queue::RoutedTopicSettings) -> (wire::ShortString, Table) {
+pub fn exchange_arguments(settings: &kernel::api::queue::RoutedTopicSettings) -> (wire::ShortString, Table) {
     map::exchange_stored(settings)
 }

@@ -10,7 +10,7 @@
 use crate::json;
 use crate::wire::Table;
 use crate::{Policies, Policy, WrittenPolicy};
-use kernel::auth::facts::Namespace;
+use kernel::auth::entries::Namespace;
 use model::NamespaceId;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
+use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
 use kernel::auth::{Original, OriginalOf};
-use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
 use model::{Now, Ticket};
 
 pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";

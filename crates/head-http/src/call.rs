@@ -10,7 +10,7 @@ use bytes::Bytes;
 use contract::NodeInfo;
 use contract::memory::ClientMemory;
 use contract::tasks::{OWN_WATCH_MIN, Shared, Task};
-use kernel::lease::{Acquired, LeaseError};
+use kernel::api::lease::{Acquired, LeaseError};
 use std::ops::Deref;
 use std::sync::Arc;
 

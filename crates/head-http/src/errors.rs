@@ -5,9 +5,9 @@
 
 use crate::message::Response;
 use contract::login;
-use kernel::error::{LocateError, PublishError, ReadError};
-use kernel::lease::LeaseError;
-use kernel::queue::QueueError;
+use kernel::api::error::{LocateError, PublishError, ReadError};
+use kernel::api::lease::LeaseError;
+use kernel::api::queue::QueueError;
 use serde_json::{Value, json};
 
 /// A failed request.

@@ -5,7 +5,7 @@ use crate::sqs::Deduplicator;
 use crate::{Session, Settings};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The configured HTTP head.

@@ -33,4 +33,4 @@ pub use settings::Settings;
 
 /// The protocol's name in settings, metrics and logs. `http` is the administration.
 pub const NAME: &str = "web";
-pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(5);
+pub const ORIGIN: kernel::api::origin::Origin = kernel::api::origin::Origin::of_head(5);

@@ -6,7 +6,7 @@
 //! ```
 //! A receipt is no secret and grants nothing: the kernel checks the caller's rights on the receipt's source.
 
-use kernel::lease::Receipt;
+use kernel::api::lease::Receipt;
 use model::{Offset, PartitionId, base64};
 
 pub fn write(receipt: Receipt) -> String {

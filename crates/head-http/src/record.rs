@@ -13,7 +13,7 @@
 
 use crate::{ORIGIN, cloud_events};
 use bytes::Bytes;
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use model::base64;
 use model::batch::{self, Batch, Builder, Record};
 use model::cloud_event::{self, Spelling};

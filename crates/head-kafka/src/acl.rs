@@ -11,9 +11,9 @@ use crate::map::Refusal;
 use crate::wire::messages::acls::{AclBinding, AclFilter};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::registry::{self, Change};
 use kernel::auth::{self, Action, EVERYONE, Kind, Names, Resource, Rule, Verdict, views};
-use kernel::error::CoordinatorError;
 use kernel::{Catalog, Command, Ctx};
 use model::ShardId;
 

@@ -8,7 +8,7 @@ use crate::config::{TopicConfig, topic};
 use crate::map;
 use crate::verbs::topic_defaults;
 use bytes::Bytes;
-use kernel::command::TopicSettings;
+use kernel::api::command::TopicSettings;
 use kernel::{Catalog, Command, Ctx};
 use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;

@@ -7,12 +7,12 @@
 
 use crate::map::Refusal;
 use crate::wire::{ApiKey, ErrorCode};
-use kernel::error::{
+use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
     PublishError, ReadError, TrimError, WriterError,
 };
-use kernel::lease::{LeaseError, ReceiptError};
-use kernel::transaction::TransactionError;
+use kernel::api::lease::{LeaseError, ReceiptError};
+use kernel::api::transaction::TransactionError;
 use model::batch::BatchError;
 
 fn epoch(mismatch: &EpochMismatch) -> ErrorCode {

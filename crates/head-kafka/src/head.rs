@@ -7,8 +7,8 @@ use crate::settings::{Declared, PROTOCOL_NAME, Settings, group_settings, session
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
 use core::net::IpAddr;
-use kernel::coordinator::Coordinator;
-use kernel::origin::Origin;
+use kernel::api::coordinator::Coordinator;
+use kernel::api::origin::Origin;
 use std::sync::Arc;
 
 /// The Kafka head, configured for one listener.

@@ -18,16 +18,16 @@ use crate::wire::messages::produce::{BatchIndexAndErrorMessage, PartitionProduce
 use crate::wire::{ErrorCode, Records, Text, Uuid};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use kernel::auth::{Action, Resource};
-use kernel::catalog::{Placement, Topic};
-use kernel::command::{
+use kernel::api::command::{
     AlterTopic, Compaction, Condition, DeclareTopic, Describe, Isolation, Locate, LocateBy, Origin, Publish, Read,
     TopicSettings, Trim,
 };
-use kernel::error::PublishError;
-use kernel::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
-use kernel::transaction::{Identity, InTransaction};
-use kernel::{Catalog, Command, Ctx, pools};
+use kernel::api::error::PublishError;
+use kernel::api::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
+use kernel::api::transaction::{Identity, InTransaction};
+use kernel::auth::{Action, Resource};
+use kernel::catalog::{Placement, Topic};
+use kernel::{Catalog, Command, Ctx, catalog::pools};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
 use model::format::{Format, FormatGate};
@@ -215,7 +215,7 @@ pub fn publish(
 }
 
 /// Names each invalid record with its own reason. The bound keeps a small batch from causing a large response.
-fn invalid(index: i32, rejection: &kernel::check::Rejection) -> PartitionProduceResponse {
+fn invalid(index: i32, rejection: &kernel::api::check::Rejection) -> PartitionProduceResponse {
     const RECORD_ERRORS_MAX: usize = 256;
     let record_errors = rejection.flaws.iter().take(RECORD_ERRORS_MAX).map(|flaw| BatchIndexAndErrorMessage {
         batch_index: flaw.index as i32,
@@ -529,7 +529,7 @@ pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&
 ///
 /// A cell of the previous version would store the pool without checking a right.
 pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
-    if let Some(setting) = kernel::overload::newer_setting(config.given()) {
+    if let Some(setting) = kernel::limits::overload::newer_setting(config.given()) {
         format.require(Format::V4, setting)?;
     }
     let pool = pools::named_in(config.given());

@@ -27,7 +27,7 @@ use contract::login::{self, Question, Verdict};
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::{self, ClientView, Habits};
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
-use kernel::transaction::Identity;
+use kernel::api::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, PartitionId, ShardId, Ticket};

@@ -15,7 +15,7 @@ use crate::map::{PartitionRef, Refusal};
 use crate::wire::messages::share_acknowledge::AcknowledgementBatch;
 use crate::wire::{ErrorCode, Text, Uuid};
 use contract::memory::{Charge, ClientMemory};
-use kernel::lease::{self, LeasedBatches, Receipt};
+use kernel::api::lease::{self, LeasedBatches, Receipt};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -12,7 +12,7 @@ impl Head for Line {
     const PROTOCOL: &'static Protocol = &Protocol {
         name: "line",
         title: "Line",
-        origin: kernel::origin::Origin::of_head(255),
+        origin: kernel::api::origin::Origin::of_head(255),
         settings: Settings::LIST,
         is_example: true,
         start_note: "an example protocol",

@@ -6,15 +6,15 @@
 use crate::wire::{Fault, Reason};
 use contract::login::Refusal;
 use kernel::Reply;
-use kernel::check::Rejection;
-use kernel::error::CoordinatorError;
-use kernel::queue::{QueueError, Routed};
+use kernel::api::check::Rejection;
+use kernel::api::error::CoordinatorError;
+use kernel::api::queue::{QueueError, Routed};
 
 /// The outcome of a queue command.
 pub fn of_reply(reply: &Reply) -> Reason {
     match reply {
         // An acknowledgement cannot say that the server is busy.
-        _ if kernel::overload::is_refusal(reply) => Reason::QUOTA_EXCEEDED,
+        _ if kernel::limits::overload::is_refusal(reply) => Reason::QUOTA_EXCEEDED,
         Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) => Reason::NO_MATCHING_SUBSCRIBERS,
         // One full queue among several is that subscriber's loss. A refusal would make the publisher send duplicates.
         Reply::Routed(Ok(Routed { queues: 0, .. })) => Reason::QUOTA_EXCEEDED,

@@ -7,7 +7,7 @@ use crate::{Connection, Settings};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
 use kernel::Command;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The configured MQTT head.

@@ -29,4 +29,4 @@ pub use settings::Settings;
 const NAME: &str = "mqtt";
 
 /// Marks the records that this head writes. The number is stored and never changes.
-pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(4);
+pub const ORIGIN: kernel::api::origin::Origin = kernel::api::origin::Origin::of_head(4);

@@ -6,8 +6,8 @@
 //! Source: MQTT 5.0, sections 4.7 and 4.8.2.
 
 use kernel::Ctx;
+use kernel::api::queue::{DeclareRoutedTopic, RoutedTopicSettings};
 use kernel::auth::{Action, Original, Resource};
-use kernel::queue::{DeclareRoutedTopic, RoutedTopicSettings};
 use kernel::routing::Kind;
 use model::TopicId;
 use sha2::{Digest, Sha256};

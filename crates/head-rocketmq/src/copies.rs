@@ -26,8 +26,8 @@ use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, TRACE, Topic, UNDECIDED};
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::find::TermKind;
 use kernel::auth::{Action, Original, Resource, Sender};
-use kernel::find::TermKind;
 use std::sync::Arc;
 
 /// A producer that reuses a message object gives several messages one id. A search compares this many of them.

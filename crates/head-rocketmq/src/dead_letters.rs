@@ -16,10 +16,10 @@ use crate::properties::{DLQ_ORIGIN_TOPIC, LITE_TOPIC, RETRY_TOPIC};
 use crate::read::{Pull, Pulled};
 use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
+use kernel::api::command::LocateBy;
+use kernel::api::lease::{LedgerAction, Start};
 use kernel::auth::Action;
 use kernel::catalog::Placement;
-use kernel::command::LocateBy;
-use kernel::lease::{LedgerAction, Start};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

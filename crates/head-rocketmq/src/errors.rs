@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The refusals that both protocols share, and their causes in the kernel. Each protocol adds its own codes.
 
-use kernel::auth::Action;
-use kernel::error::{
+use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, Full, LocateError, PublishError, ReadError,
 };
-use kernel::lease::LeaseError;
-use kernel::queue::QueueError;
+use kernel::api::lease::LeaseError;
+use kernel::api::queue::QueueError;
+use kernel::auth::Action;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -8,7 +8,7 @@ use crate::settings::{Declared, PROTOCOL_NAME, Settings};
 use contract::settings::Values;
 use contract::{Head, MachineHead, NodeInfo, Peer, Protocol};
 use kernel::Command;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The RocketMQ head, configured for one listener.

@@ -40,4 +40,4 @@ pub use settings::{Declared, Settings};
 pub use tasks::Broker;
 
 /// Marks the batches that this head writes.
-pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(3);
+pub const ORIGIN: kernel::api::origin::Origin = kernel::api::origin::Origin::of_head(3);

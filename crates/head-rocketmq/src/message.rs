@@ -24,7 +24,7 @@ use crate::properties::{self, CORRELATION_ID, KEYS, LITE_TOPIC, Properties, SHAR
 use bytes::Bytes;
 use contract::memory::ClientMemory;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use model::batch::{self, Batch, Builder, Record};
 use model::varint;
 use std::io::Read;

@@ -9,13 +9,13 @@ use crate::message::{Message, View};
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use bytes::Bytes;
+use kernel::api::command::{Isolation, Locate, LocateBy, Read};
+use kernel::api::error::ReadError;
+use kernel::api::find::{Find, FindError, TermKind};
+use kernel::api::origin::Origin;
+use kernel::api::reply::ReadReply;
 use kernel::auth::Action;
 use kernel::catalog;
-use kernel::command::{Isolation, Locate, LocateBy, Read};
-use kernel::error::ReadError;
-use kernel::find::{Find, FindError, TermKind};
-use kernel::origin::Origin;
-use kernel::reply::ReadReply;
 use kernel::{Command, Ctx, Reply};
 use model::Offset;
 use model::batch::{self, Header, Record, Records};
@@ -235,7 +235,7 @@ impl Broker {
         self.pull(Pull { topic, queue, offset, count_max: 1, bytes_max: 1, filter, until_us: 0 }, deliver).await
     }
 
-    async fn position(&self, topic: &Topic, queue: u32, by: LocateBy) -> Result<kernel::reply::Located, Error> {
+    async fn position(&self, topic: &Topic, queue: u32, by: LocateBy) -> Result<kernel::api::reply::Located, Error> {
         let at = topic.queue(queue)?;
         let locate = Locate { partition: at.partition, by, isolation: Isolation::Committed, leader_epoch: None };
         match self.acting_as(topic.ctx.clone()).ask(at.shard, Command::Locate(locate)).await {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The kernel's invariants as predicates. Property tests and the simulator check them at every step.
 
+use crate::ledger::queue::Ledger;
 use crate::log::partition::Partition;
-use crate::queue_ledger::Ledger;
 use crate::shard::Shard;
 use model::Offset;
 use std::collections::BTreeMap;
@@ -103,7 +103,7 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks a ledger (`queue_ledger/lane.rs`): every record is in exactly one state, and all counts match.
+/// Checks a ledger (`ledger/queue/lane.rs`): every record is in exactly one state, and all counts match.
 pub fn ledger(ledger: &Ledger) -> Result<(), String> {
     ledger.check_invariants()
 }

@@ -9,7 +9,7 @@ use contract::service::Open;
 use contract::settings::{Declaration, Values};
 use contract::{Head, Protocol};
 use kernel::Command;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::fmt;
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
 use crate::process::machine;
-use crate::shards::asker;
+use crate::shards::client;
 use contract::memory::Owner;
 use contract::service::{Failure, Open, Opening, Outcome, Service, Slots};
 use contract::settings::Values;
@@ -217,7 +217,7 @@ impl Running {
         self.fetches.settle(holder, self.session.held_bytes() as u64, Appetite::Ordinary);
         wave.extend(self.fetches.poll_command(ctx));
         if !wave.is_empty() {
-            asker::send(&self.node, &self.mailbox, wave);
+            client::send(&self.node, &self.mailbox, wave);
         }
     }
 }
@@ -225,6 +225,6 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let last = if std::thread::panicking() { Vec::new() } else { self.session.handle_end() };
-        asker::leave(&self.node, self.session.ctx(), last);
+        client::leave(&self.node, self.session.ctx(), last);
     }
 }

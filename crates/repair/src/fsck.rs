@@ -37,7 +37,7 @@ use storage::disk::{Disk, FileName, read_all};
 use storage::encrypted::Cipher;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::WalOpenError;
-use storage::local::wal::survey::{Survey, SurveyRequest, survey};
+use storage::local::wal::scan::{Survey, SurveyRequest, survey};
 use storage::tiered::{self, stub::WithStubs};
 
 /// Most findings that a report lists.

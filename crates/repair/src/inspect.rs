@@ -9,12 +9,12 @@
 use super::directory::read_remains;
 use super::{CannotRun, count, thousands};
 use head_kafka::coordinator;
+use kernel::api::queue::RoutedTopic;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
 use kernel::format::v1::head::{self, FileHead, HEAD_BYTES};
 use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
-use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
 use model::ShardId;
 use model::base64;

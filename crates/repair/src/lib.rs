@@ -26,7 +26,7 @@ pub use shared_values::KeyPlace;
 use std::fmt;
 
 /// Makes the coordinators of all heads for one shard.
-pub type Coordinators = fn() -> Vec<Box<dyn kernel::coordinator::Coordinator>>;
+pub type Coordinators = fn() -> Vec<Box<dyn kernel::api::coordinator::Coordinator>>;
 
 /// An error that prevented a tool from running (exit code 2).
 #[derive(Clone, Debug, PartialEq, Eq)]

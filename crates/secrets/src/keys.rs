@@ -17,7 +17,7 @@ use crate::private_file;
 use crate::random;
 use contract::login::{Secret, SigV4};
 use contract::users::{ACCESS_KEY, TOKEN};
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use model::base64;
 use ops::admin::AdminError;
 use parking_lot::Mutex;

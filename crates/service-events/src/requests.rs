@@ -13,9 +13,9 @@
 
 use crate::definitions::{Cause, EVENTS, Kind, Owner, Pause, Sealed, Secrets, Trigger, Webhook};
 use borsh::{BorshDeserialize, BorshSerialize};
+use kernel::api::command::{Isolation, Locate, LocateBy};
+use kernel::api::error::{CoordinatorError, Full};
 use kernel::catalog::Topic;
-use kernel::command::{Isolation, Locate, LocateBy};
-use kernel::error::{CoordinatorError, Full};
 use kernel::{Command, Reply};
 use model::{NamespaceId, ShardId, TopicId};
 use std::fmt;

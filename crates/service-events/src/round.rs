@@ -13,7 +13,7 @@ use crate::requests::{Position, Request};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::Command;
-use kernel::queue::{FailedRoute, Lease};
+use kernel::api::queue::{FailedRoute, Lease};
 use model::TopicId;
 use model::batch::Batch;
 

@@ -27,7 +27,7 @@ pub use end::End;
 pub use wire::{Site, check_frames};
 
 use kernel::Command;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 
 /// Makes the coordinator of one shard.
 pub fn coordinator() -> Box<dyn Coordinator> {

@@ -15,7 +15,7 @@
 use crate::definitions::{Definition, Link, Order};
 use crate::report::{Report, Status};
 use bytes::Bytes;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use kernel::{Command, Reply};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -16,12 +16,12 @@ use crate::shapes::{Applied, Config, Digest, Guid, Mode, NUMBER_MAX, SCHEMA_BYTE
 use crate::state::{self, Counters, Entry, Heading, Key, Space};
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::account::Payer;
+use kernel::api::coordinator::{DECISION_BYTES_MAX, Decision, Note, PaidBy};
+use kernel::api::error::CoordinatorError;
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::{DECISION_BYTES_MAX, Decision, Note, PaidBy};
-use kernel::error::CoordinatorError;
-use kernel::payer::Payer;
-use kernel::refusal::Values;
-use kernel::room::Room;
+use kernel::limits::capacity::Room;
+use kernel::telemetry::refusal::Values;
 use std::collections::BTreeSet;
 
 /// A namespace with this many bytes of keys takes no new note, so that one decision can always delete all notes.

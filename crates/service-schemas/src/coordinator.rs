@@ -10,9 +10,9 @@ use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListU
 use crate::shapes::NUMBER_MAX;
 use crate::state::{self, Counters, Key, Space};
 use bytes::Bytes;
-use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::room::Room;
+use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
+use kernel::limits::capacity::Room;
 use kernel::{Command, Ctx};
 use model::{NamespaceId, Now, Ticket};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! Owns: their words. Must not know: the status codes of any API.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use std::fmt;
 
 /// A refused request has changed nothing.

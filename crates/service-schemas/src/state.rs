@@ -14,7 +14,7 @@
 
 use crate::shapes::{Applied, Config, Definition, Digest, Format, Guid, Mode, Reference, Schema, Settings, Version};
 use bytes::Bytes;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,8 +5,8 @@ use crate::RegistryError::{self, *};
 use crate::requests::*;
 use crate::shapes::*;
 use crate::{Registry, Request};
+use kernel::api::coordinator::Coordinator;
 use kernel::auth::{Action, Kind, Names, Principal, Rule, Verdict};
-use kernel::coordinator::Coordinator;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, Now, Ticket};
 

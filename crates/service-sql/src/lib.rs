@@ -22,7 +22,7 @@ mod workers;
 pub use coordinator::SQL_JOBS;
 
 use kernel::Command;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 
 /// Makes the coordinator of one shard.
 pub fn coordinator() -> Box<dyn Coordinator> {

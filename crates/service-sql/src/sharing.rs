@@ -11,8 +11,8 @@
 use crate::message::{Assigned, Beat, Reported, WorkerId};
 use crate::store::{Entry, Halt, Holder, Key, Run, Steering, Store};
 use crate::workers::Workers;
+use kernel::api::coordinator::{LogRoom, Note};
 use kernel::auth::Access;
-use kernel::coordinator::{LogRoom, Note};
 use sql_api::job::{End, Status};
 use std::collections::BTreeMap;
 

@@ -11,8 +11,8 @@
 
 use crate::message::{Fixed, Name, OWNER_MARK, Owner, WorkerId, json};
 use bytes::Bytes;
+use kernel::api::coordinator::Note;
 use kernel::auth::Access;
-use kernel::coordinator::Note;
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use sql_api::job::{Kind, Status};

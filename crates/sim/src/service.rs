@@ -11,7 +11,7 @@ use crate::rng::Rng;
 use crate::world::{Death, World};
 use bytes::{Bytes, BytesMut};
 use contract::{Close, Event, Flow, Head, Peer, Session, Stream, Submission, login};
-use kernel::queue::Notice;
+use kernel::api::queue::Notice;
 use model::{HolderId, Now};
 use std::collections::BTreeMap;
 

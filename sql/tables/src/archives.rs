@@ -8,12 +8,12 @@
 //! Must not know: how a file is scanned.
 
 use crate::draft::now_ms;
+use crate::error::Result;
 use crate::folder::Folder;
 use crate::layout::{Layout, PARTITION};
 use crate::parts::Part;
 use crate::scan::{Archived, Listed};
 use crate::table::Table;
-use crate::trouble::Result;
 use async_trait::async_trait;
 use datafusion::common::DataFusionError;
 use iceberg::spec::{Datum, ManifestEntry, PrimitiveLiteral};

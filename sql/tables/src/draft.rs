@@ -4,10 +4,10 @@
 //! Invariant: a draft writes each manifest at once and keeps only its row, so a change of any size needs little memory.
 //! Must not know: why files come or go, or their contents. Source: Apache Iceberg's table specification, version 2.
 
+use crate::error::Result;
 use crate::layout::Layout;
 use crate::parts::Part;
 use crate::table::{POSITION, Position, Table};
-use crate::trouble::Result;
 use futures::executor::block_on;
 use iceberg::io::FileIO;
 use iceberg::spec::{

@@ -4,7 +4,7 @@
 //! Invariant: a file is whole and durable when its write returns, and no reader sees a part of a file.
 //! Must not know: Iceberg, or the meaning of a name.
 
-use crate::trouble::{Result, Trouble};
+use crate::error::{Result, Trouble};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};

@@ -4,10 +4,10 @@
 //! Must not know: the contents of a table.
 
 use crate::draft::now_ms;
+use crate::error::{Result, Trouble};
 use crate::keeper::Keeper;
+use crate::maintenance::Reach;
 use crate::records::day_of;
-use crate::trouble::{Result, Trouble};
-use crate::upkeep::Reach;
 use sql_api::job::{End, Object, Status};
 use sql_api::worker::Limits;
 use std::convert::Infallible;

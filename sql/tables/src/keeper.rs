@@ -6,13 +6,13 @@
 //! Must not know: when a step is due.
 
 use crate::draft::{Change, Draft, TOTAL_BYTES, TOTAL_RECORDS};
+use crate::error::{Result, Trouble};
 use crate::folder::Folder;
 use crate::layout::{self, Layout};
+use crate::maintenance::{self, Reach};
 use crate::parts;
 use crate::records::Records;
 use crate::table::{HINT, Position, Table};
-use crate::trouble::{Result, Trouble};
-use crate::upkeep::{self, Reach};
 use iceberg::spec::Operation;
 use kafka_client::fetcher::{Fetcher, OffsetReset, Visit};
 use kafka_client::groups::Committer;
@@ -63,7 +63,7 @@ impl Keeper {
             return Err(Trouble::Lasting(why.to_owned()));
         }
         if table.metadata.location() != location {
-            table = upkeep::relocate(&table)?;
+            table = maintenance::relocate(&table)?;
         }
         let position = table.position()?;
         let mut keeper = Keeper {
@@ -156,7 +156,7 @@ impl Keeper {
         // The buffer empties first, which makes room for a rewrite.
         let added = parts::write(&self.broker, &self.table.folder, &layout, std::mem::take(&mut self.records))?;
         if needs_rewrite {
-            upkeep::rewrite(&self.broker, &mut draft)?;
+            maintenance::rewrite(&self.broker, &mut draft)?;
         }
         draft.write_manifest(Change { added, ..Change::default() })?;
         draft.position.next_offsets = self.fetcher.positions();
@@ -170,7 +170,7 @@ impl Keeper {
 
     /// Merges small files and manifests. Returns whether the table changed. Needs the memory of an empty buffer.
     pub fn merge(&mut self, reach: Reach) -> Result<bool> {
-        let Some(table) = upkeep::merge(&self.table, reach, self.buffer_bytes_max)? else {
+        let Some(table) = maintenance::merge(&self.table, reach, self.buffer_bytes_max)? else {
             return Ok(false);
         };
         self.position = table.position()?;
@@ -181,7 +181,7 @@ impl Keeper {
     /// Deletes the files that no version of the day before `now` needs.
     pub fn sweep(&self, now: SystemTime) -> Result<()> {
         self.table.mend_hint()?;
-        upkeep::sweep(&self.table, now)
+        maintenance::sweep(&self.table, now)
     }
 
     /// Notices the commits of another writer, and mends a hint that such a writer has set back.

@@ -5,10 +5,10 @@
 //! Invariants: a layout never changes. A field keeps its id as long as Iceberg allows the change of its type.
 //! Must not know: files, or which types can be joined. Source: Apache Iceberg's table specification, schema evolution.
 
+use crate::error::{Result, Trouble};
 use crate::evolution::{self, FIELDS_MAX, OnConflict};
 use crate::folder::Folder;
 use crate::table::Table;
-use crate::trouble::{Result, Trouble};
 use iceberg::spec::{
     FormatVersion, ListType, MapType, NestedField, NestedFieldRef, PartitionSpec, PrimitiveType, Schema, SchemaRef,
     SortOrder, StructType, TableMetadataBuilder, Transform, Type as Stored,

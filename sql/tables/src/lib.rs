@@ -14,21 +14,21 @@
 
 mod archives;
 mod draft;
+mod error;
 mod evolution;
 mod folder;
 mod job;
 mod keeper;
 mod layout;
+mod maintenance;
 mod parts;
 mod records;
 mod scan;
 mod table;
-mod trouble;
-mod upkeep;
 
 pub use archives::Archives;
+pub use error::Trouble;
 pub use job::keep;
 pub use keeper::Keeper;
+pub use maintenance::Reach;
 pub use table::{Position, Table};
-pub use trouble::Trouble;
-pub use upkeep::Reach;

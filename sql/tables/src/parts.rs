@@ -7,11 +7,11 @@
 //! ```
 //! Must not know: snapshots, or which files a table needs.
 
+use crate::error::{Result, Trouble};
 use crate::folder::Folder;
 use crate::layout::Layout;
 use crate::records::{self, Day, Held, RAW_COLUMNS, Records};
 use crate::table::name_in;
-use crate::trouble::{Result, Trouble};
 use datafusion::arrow::array::{ArrayRef, LargeBinaryBuilder, RecordBatch};
 use datafusion::arrow::compute::CastOptions;
 use datafusion::arrow::datatypes::SchemaRef;

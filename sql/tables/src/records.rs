@@ -9,8 +9,8 @@
 //! ```
 //! Invariant: `_envelope` is NULL if all of this is zero. Must not know: files, or a body's format.
 
+use crate::error::{Result, Trouble};
 use crate::layout::{ENVELOPE, PARTITION};
-use crate::trouble::{Result, Trouble};
 use datafusion::arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type, TimestampMicrosecondType};

@@ -14,8 +14,8 @@
 //!
 //! Must not know: topics, or the contents of a data file. Source: Apache Iceberg's table specification, version 2.
 
+use crate::error::{Result, Trouble};
 use crate::folder::Folder;
-use crate::trouble::{Result, Trouble};
 use bytes::Bytes;
 use iceberg::spec::{FormatVersion, Manifest, ManifestEntry, ManifestFile, ManifestList, Snapshot, TableMetadata};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@
 //! Owns: the cookie's text, and the token of forms. Must not know: HTTP, pages, rights.
 
 use contract::users;
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use model::base64;
 use node::Node;
 use ops::admin::logouts::LoginId;

@@ -4,8 +4,8 @@
 //! Owns: the translation of ledgers into administration's shapes. Must not know: rights, paging, lag.
 //! `group` is always the name of the ledgers, with the head's scope.
 
+use kernel::api::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::catalog::Topic;
-use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};
 use ops::admin::dialect::{Commits, Committed};

@@ -110,7 +110,7 @@ impl Outlet for NodeOutlet {
             let stored = timeout(STORE_TIMEOUT, changes::change_access(&self.node, &[], &changes)).await;
             if !matches!(stored, Ok(Ok(_))) {
                 let outcome = "not stored yet: a restart may repeat a notification";
-                kernel::refusal::Requester::default().refused("the state of alerts", "storage", outcome);
+                kernel::telemetry::refusal::Requester::default().refused("the state of alerts", "storage", outcome);
             }
         })
     }

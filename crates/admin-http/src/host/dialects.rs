@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Sorts the dialects that the heads bring into the roles that `ops::admin` asks for.
 
-use kernel::auth::facts::Namespace;
+use kernel::auth::entries::Namespace;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! Gives the jobs of `ops::admin::dead_letters` their tasks and their clock.
 //!
 //! Owns: the moments at which the node looks for jobs, and one task for each job. Must not know: what a job does.
-//! Bound: `kernel::jobs` limits the running jobs of each namespace.
+//! Bound: `kernel::tables::jobs` limits the running jobs of each namespace.
 
 use node::Node;
 use ops::admin::dead_letters::Runner;

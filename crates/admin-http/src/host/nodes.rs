@@ -10,7 +10,7 @@ use cluster::members::{Members, NodeState, NodeView, OrderError, Profile, ShardS
 use model::layout::Layout;
 use model::{NodeId, ShardEpoch, ShardId};
 use node::Node;
-use node::shards::asker::NoReply;
+use node::shards::client::NoReply;
 use ops::admin::cluster::{Cluster, ClusterNode, ClusterShard, NodeWord, ShardWord};
 use ops::admin::{AdminError, ErrorKind, Result};
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 use cluster::members::{Move, NodeState, PlannedMove, Reason, Traffic, View, Wait};
 use model::NodeId;
 use node::Node;
-use node::shards::asker::NoReply;
+use node::shards::client::NoReply;
 use ops::admin::Result;
 use ops::admin::placement::{MoveReason, MoveWait, NodeShare, Placement, PlacementMove};
 

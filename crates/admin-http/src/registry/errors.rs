@@ -3,7 +3,7 @@
 
 use crate::answer::Refused;
 use axum::http::StatusCode;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use ops::admin::AdminError;
 use ops::admin::schemas::SchemaError;
 use serde::Serialize;

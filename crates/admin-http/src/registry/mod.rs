@@ -125,7 +125,7 @@ fn without_credentials(pages: &Pages, head: &Parts, listener: &ListenerLogin) ->
     let is_page = ["origin", "referer", "sec-fetch-site"].iter().any(|name| head.headers.contains_key(*name));
     let Some(user) = user.filter(|_| !(is_page && guard::may_be_rebound(&head.headers))) else {
         let requester =
-            kernel::refusal::Requester { address: Some(peer), protocol: Some("http"), ..Default::default() };
+            kernel::telemetry::refusal::Requester { address: Some(peer), protocol: Some("http"), ..Default::default() };
         LoginFailure::Absent.report(requester);
         return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
     };

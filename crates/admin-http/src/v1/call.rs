@@ -6,13 +6,13 @@
 use crate::pages::Pages;
 use axum::http::Uri;
 use bytes::Bytes;
+use kernel::api::query::QueueMeasure;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use kernel::survey::QueueMeasure;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::groups::GroupName;
 use ops::admin::history::{HistoryQuery, Subject};
+use ops::admin::inspect::Place;
 use ops::admin::listing::{NameFilter, Sort};
-use ops::admin::looks::Place;
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::Operation;

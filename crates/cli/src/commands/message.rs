@@ -7,7 +7,7 @@ use crate::remote::api::{cell, parse};
 use crate::terminal::interrupt;
 use crate::terminal::output::{Column, Output, Progress, Table, facts, plain};
 use clap::{ArgGroup, Args, Subcommand};
-use ops::admin::looks::{Matches, MessageAnswer, StoredMessage, Tailed};
+use ops::admin::inspect::{Matches, MessageAnswer, StoredMessage, Tailed};
 use ops::admin::messages::{Encoding, Payload};
 use ops::admin::schemas::Decoded;
 use ops::admin::trace::Trace;

@@ -9,7 +9,7 @@ use crate::remote::api::{Api, NodeInVhost, parse};
 use crate::terminal::output::{Column, Output, Table, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
-use kernel::command::ACK_SETTING;
+use kernel::api::command::ACK_SETTING;
 use ops::admin::dialect::SettingChanges;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
 use ops::admin::topics::{TopicAck, TopicAnswer, TopicSummary};
@@ -158,7 +158,7 @@ impl TopicCommand {
 impl Create {
     fn run(&self) -> Result<(), CommandError> {
         let mut settings = with_ack(&self.config, self.ack.as_deref())?;
-        settings.extend(self.pool.iter().map(|pool| (kernel::pools::POOL.to_owned(), pool.clone())));
+        settings.extend(self.pool.iter().map(|pool| (kernel::catalog::pools::POOL.to_owned(), pool.clone())));
         let (api, _) = self.node.connect()?;
         let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for name in &self.names {

@@ -11,7 +11,7 @@
 
 use super::leader::{self, Leader};
 use super::objects::{self, Finished, Order, Running};
-use super::questions::{Question, Report, Step};
+use super::requests::{Question, Report, Step};
 use super::restraint::Restraint;
 use bytes::Bytes;
 use model::planted::{Bug, planted};

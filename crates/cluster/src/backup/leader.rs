@@ -12,7 +12,7 @@
 //! Two leaders at once are harmless: each cut is sound, and the first put wins.
 
 use super::objects::{self, Cut};
-use super::questions::{Question, Report, Step};
+use super::requests::{Question, Report, Step};
 use bytes::Bytes;
 use model::{NodeId, Now, ShardEpoch, ShardId};
 use std::collections::BTreeMap;

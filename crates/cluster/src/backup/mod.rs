@@ -11,11 +11,11 @@
 mod agent;
 mod leader;
 pub mod objects;
-mod questions;
+mod requests;
 mod restraint;
 #[cfg(test)]
 mod tests;
 
 pub use agent::{Agent, HOLD_US_MAX, ORDER_LIFE_US, Shards};
-pub use questions::is_question;
+pub use requests::is_question;
 pub use restraint::{Restraint, Withheld};

@@ -9,9 +9,9 @@
 use super::shared_reads::SharedRead;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use kernel::api::queue::{Delivery, Notice};
 use kernel::auth::Caller;
 use kernel::catalog::update::Update;
-use kernel::queue::{Delivery, Notice};
 use kernel::shard::ShardMessage;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, ShardEpoch, ShardId, Ticket};

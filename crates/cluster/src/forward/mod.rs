@@ -30,9 +30,9 @@ pub use message::{Event, Message, Request, Tenure, VERSION, Version};
 
 use gateway::Gateway;
 use hosting::{Hosting, Phase};
+use kernel::api::coordinator::Coordinator;
+use kernel::api::live_state::Holders;
 use kernel::auth::Access;
-use kernel::coordinator::Coordinator;
-use kernel::live_state::Holders;
 use kernel::shard::ShardMessage;
 use kernel::{Catalog, Command, Ctx, Effect, Reply};
 use model::nodes::NodeTable;

@@ -22,7 +22,7 @@
 use super::{Event, Figures, Message, Tenure};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use kernel::reply::ReadReply;
+use kernel::api::reply::ReadReply;
 use kernel::{Command, Reply};
 use model::batch::{HEADER_BYTES, Header};
 use model::nodes::NodeTable;

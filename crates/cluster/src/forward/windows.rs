@@ -3,12 +3,12 @@
 //!
 //! Owns: two counts for each link. Must not know: any memory budget.
 //!
-//! A shard sends records without a reservation only while its node has spare fetch memory (`kernel::demand`), but those
-//! records may end up on a peer. The peer therefore returns the bytes with [`Message::Room`], and withholds that
+//! A shard sends records without a reservation only while its node has spare fetch memory (`kernel::api::demand`), but
+//! those records may end up on a peer. The peer therefore returns the bytes with [`Message::Room`], and withholds that
 //! message while its own memory is short. An owner with a full window has no spare memory.
 
 use super::{Event, Message};
-use kernel::demand::deliveries_price;
+use kernel::api::demand::deliveries_price;
 use model::NodeId;
 use std::collections::BTreeMap;
 

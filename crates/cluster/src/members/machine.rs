@@ -9,11 +9,11 @@
 //! - Every change of the own status goes to all peers in the same step.
 
 use super::balance::{Balance, Move, Placer, PlannedMove, Reason};
+use super::cluster_view::Survey;
 use super::config::{BEAT_US, Config, SECOND_US, TICK_US};
 use super::pulse::Pulse;
 use super::roster::{Roster, Verdict};
 use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
-use super::survey::Survey;
 use super::view::{self, View};
 use crate::layout::{self, Change, Edit};
 use model::format::FormatGate;

@@ -10,6 +10,7 @@
 //! Must not know: the contents of shards.
 
 mod balance;
+mod cluster_view;
 mod config;
 mod joining;
 mod machine;
@@ -17,7 +18,6 @@ mod placement;
 mod pulse;
 mod roster;
 mod status;
-mod survey;
 #[cfg(test)]
 mod tests;
 mod view;

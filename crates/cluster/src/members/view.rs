@@ -4,9 +4,9 @@
 //! Must not know: how the view is shown.
 
 use super::balance::{Balance, Traffic};
+use super::cluster_view::Survey;
 use super::roster::{Roster, Verdict};
 use super::status::{Hold, Listener, NodeObject, Profile, Stage};
-use super::survey::Survey;
 use model::nodes::{Advertised, NodeEntry};
 use model::{NodeId, ShardEpoch, ShardId};
 use std::collections::BTreeMap;

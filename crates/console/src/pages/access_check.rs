@@ -2,7 +2,7 @@
 //! The card that answers "may this user do that?", and offers the rule that would allow the action.
 
 use crate::actions::{RESOURCES, RULE_ACTIONS, button};
-use crate::parts::question::{self, Entry};
+use crate::parts::query_form::{self, Entry};
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use maud::{Markup, html};
@@ -23,7 +23,7 @@ pub async fn show(view: &View<'_>) -> Markup {
         None => None,
         Some(_) => Some(answer(view, &entries).await),
     };
-    question::card(view, ("May this user do that?", "该用户能否执行此操作？"), &entries, ("Check", "检查"), answer)
+    query_form::card(view, ("May this user do that?", "该用户能否执行此操作？"), &entries, ("Check", "检查"), answer)
 }
 
 async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Markup> {

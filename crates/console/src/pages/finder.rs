@@ -12,7 +12,7 @@ use crate::view::{DEFAULT_NAMESPACE, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
-use ops::admin::looks::{Matches, StoredMessage, Tailed, split_terms};
+use ops::admin::inspect::{Matches, StoredMessage, Tailed, split_terms};
 use ops::admin::{AdminError, Result};
 use ops::text::moment::{read_time, write_rfc3339};
 use serde::Deserialize;

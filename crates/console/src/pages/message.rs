@@ -11,7 +11,7 @@ use crate::view::{Ask, Outcome, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
-use ops::admin::looks::{GroupStatus, MessageAnswer, Status};
+use ops::admin::inspect::{GroupStatus, MessageAnswer, Status};
 use ops::admin::messages::{MessageState, Payload};
 use ops::admin::{Fields, Result};
 use ops::text::body::{self, Form};

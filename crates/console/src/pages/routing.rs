@@ -4,7 +4,7 @@
 use crate::actions::{button, primary, typed};
 use crate::parts::chart::{self, tile};
 use crate::parts::frame::Screen;
-use crate::parts::question::{self, Entry};
+use crate::parts::query_form::{self, Entry};
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
@@ -87,7 +87,7 @@ async fn routing_test(view: &View<'_>) -> Markup {
         Some(key) => Some(reached(view, key).await),
     };
     let title = ("Where would a message go?", "消息会被路由到哪里？");
-    question::card(view, title, &entries, ("Test without publishing", "测试（不发送）"), answer)
+    query_form::card(view, title, &entries, ("Test without publishing", "测试（不发送）"), answer)
 }
 
 async fn reached(view: &View<'_>, key: &str) -> Result<Markup> {

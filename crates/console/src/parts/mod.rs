@@ -9,7 +9,7 @@ pub mod deliveries;
 pub mod difference;
 pub mod frame;
 pub mod outcomes;
-pub mod question;
+pub mod query_form;
 pub mod table;
 pub mod text;
 

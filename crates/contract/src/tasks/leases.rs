@@ -8,7 +8,7 @@
 
 use super::TaskId;
 use crate::Submission;
-use kernel::lease::{Acquire, Receipt, Resolution, Resolve};
+use kernel::api::lease::{Acquire, Receipt, Resolution, Resolve};
 use kernel::{Command, Ctx, Reply};
 use model::{ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};

@@ -5,8 +5,8 @@
 
 use super::{Asked, Task};
 use kernel::Reply;
-use kernel::lease::{Acquire, Acquired, LeaseError, Source};
-use kernel::spread_poll::SpreadPoll;
+use kernel::api::lease::{Acquire, Acquired, LeaseError, Source};
+use kernel::api::spread_poll::SpreadPoll;
 use model::{PartitionId, ShardId};
 use std::future::poll_fn;
 use std::pin::Pin;

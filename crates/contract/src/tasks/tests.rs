@@ -3,10 +3,10 @@
 
 use super::*;
 use crate::login::{Proof, Secret};
+use kernel::api::command::{Isolation, Read};
+use kernel::api::queue::QueueError;
+use kernel::api::reply::ReadReply;
 use kernel::auth::Principal;
-use kernel::command::{Isolation, Read};
-use kernel::queue::QueueError;
-use kernel::reply::ReadReply;
 use model::{HolderId, NamespaceId, Offset, PartitionId};
 use std::iter::from_fn;
 

@@ -7,7 +7,7 @@
 
 use crate::session::ChannelKey;
 use crate::wire::ShortString;
-use kernel::queue_ledger::ConsumerId;
+use kernel::ledger::queue::ConsumerId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The smallest credit that a consumer gets.

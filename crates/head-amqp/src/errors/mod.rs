@@ -374,7 +374,7 @@ pub enum Refusal {
     ChannelLimit {
         user: ShortString,
     },
-    Full(kernel::error::Full),
+    Full(kernel::api::error::Full),
     NoSessionMemory,
     Busy,
     StorageFull,

@@ -3,10 +3,10 @@
 
 use super::{Kind, Object, Refusal};
 use crate::wire::ShortString;
+use kernel::api::error::{DeclareError, DeleteError, Full, PublishError};
+use kernel::api::queue::{Denied, QueueError};
 use kernel::auth::Action;
 use kernel::auth::quotas::Party;
-use kernel::error::{DeclareError, DeleteError, Full, PublishError};
-use kernel::queue::{Denied, QueueError};
 use kernel::routing::BindError;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! Owns: their names and limits. Must not know: schemas, or whether a declaration or a policy gave the arguments.
 
 use crate::wire::{Table, Value};
-use kernel::check::{Check, KeyCheck, Rule};
+use kernel::api::check::{Check, KeyCheck, Rule};
 use std::sync::Arc;
 
 /// The subject for all messages.

@@ -8,8 +8,8 @@ use crate::errors::QueueType;
 use crate::stored_policies::PolicyCache;
 use crate::wire::{RawField, Table, TableWriter, Value};
 use contract::arguments::{CHECKED_BY, NAME_BYTES_MAX, OwnArguments, QueueArguments};
-use kernel::auth::facts::Namespace;
-use kernel::queue::{Lifetime, QueueSettings};
+use kernel::api::queue::{Lifetime, QueueSettings};
+use kernel::auth::entries::Namespace;
 use std::sync::Arc;
 
 /// A client's arguments without those that only another head may write.

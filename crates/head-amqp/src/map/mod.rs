@@ -21,8 +21,8 @@ use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::Command;
-use kernel::origin::Origin;
-use kernel::queue::{DeclareRoutedTopic, Lifetime, RoutedTopicSettings, SettleAction};
+use kernel::api::origin::Origin;
+use kernel::api::queue::{DeclareRoutedTopic, Lifetime, RoutedTopicSettings, SettleAction};
 use kernel::routing::{self, HashOf, HeaderConditions, Kind, Matching};
 use model::TopicId;
 use model::random::Random;
@@ -210,8 +210,8 @@ fn routing_value<'a>(field: &RawField<'a>) -> routing::Value<'a> {
 }
 
 /// The owned value of a header. `field` must point into `headers`.
-fn attribute_value(headers: &Table, field: &RawField<'_>) -> kernel::queue::AttributeValue {
-    use kernel::queue::AttributeValue;
+fn attribute_value(headers: &Table, field: &RawField<'_>) -> kernel::api::queue::AttributeValue {
+    use kernel::api::queue::AttributeValue;
     match routing_value(field) {
         routing::Value::Void => AttributeValue::Void,
         routing::Value::Bool(value) => AttributeValue::Bool(value),

@@ -14,9 +14,9 @@ use super::checks;
 use super::queue::{self, REPLY_TO};
 use crate::errors::{BadArgument, QueueType};
 use crate::wire::{ShortString, Table, TableWriter, Value};
+use kernel::api::command::TopicSettings;
+use kernel::api::queue::{QueueSettings, RoutedTopicSettings};
 use kernel::auth::Pattern;
-use kernel::command::TopicSettings;
-use kernel::queue::{QueueSettings, RoutedTopicSettings};
 use std::sync::Arc;
 
 /// Arguments where the lowest value wins.
@@ -356,7 +356,7 @@ mod tests {
                 other => panic!("{other:?}"),
             };
             let (free, bound) = (made(&Policies::default()), made(&limited));
-            let wait_ms = |settings: &TopicSettings| kernel::overload::wait_ms(&settings.stored).map(i64::from);
+            let wait_ms = |settings: &TopicSettings| kernel::limits::overload::wait_ms(&settings.stored).map(i64::from);
             assert_eq!((wait_ms(&free), wait_ms(&bound)), (own_ms, Some(own_ms.map_or(5, |ms| ms.min(5)))));
             assert_eq!(Policies::default().renewed_stream("events", &bound).unwrap_or(bound), free);
         }

@@ -10,10 +10,10 @@ use super::policy::{Applied, Policies};
 use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
 use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
-use kernel::command::TopicSettings;
-use kernel::overload;
-use kernel::queue::{DeadLetter, Lifetime, QueueSettings};
-use kernel::queue_ledger::{self, Overflow};
+use kernel::api::command::TopicSettings;
+use kernel::api::queue::{DeadLetter, Lifetime, QueueSettings};
+use kernel::ledger::queue::{self, Overflow};
+use kernel::limits::overload;
 use model::HolderId;
 use model::base64;
 use model::limits::BATCH_BYTES_MAX;
@@ -330,7 +330,7 @@ pub(super) fn made(
         unused_ms_max: number("x-expires"),
         priority_max: number("x-max-priority").and_then(|max| u8::try_from(max).ok()).unwrap_or(0),
         consumers_only: is_quorum && single_active,
-        ledger: Arc::new(queue_ledger::Settings {
+        ledger: Arc::new(queue::Settings {
             ttl_ms: number("x-message-ttl").into_iter().chain(number(RETENTION_MS)).min(),
             records_max: number("x-max-length"),
             bytes_max: number("x-max-length-bytes"),

@@ -33,7 +33,7 @@ use crate::wire::methods::{
 use crate::wire::{Method, MethodId, ShortString, Table};
 use contract::memory::Charge;
 use contract::view::ChannelView;
-use kernel::queue::Lease;
+use kernel::api::queue::Lease;
 use model::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;

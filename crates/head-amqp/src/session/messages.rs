@@ -6,7 +6,7 @@
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Properties, ShortString};
 use bytes::Bytes;
-use kernel::queue::Lease;
+use kernel::api::queue::Lease;
 
 /// A channel number and its generation, so a late reply cannot reach a reopened channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@
 //! Bound: all transactions of a connection add to one counter, which the caller checks.
 
 use super::messages::{Publish, Settlement};
-use kernel::queue::Lease;
+use kernel::api::queue::Lease;
 
 /// The deliveries covered by one ack, nack or reject.
 #[derive(Clone, Debug, PartialEq)]

@@ -22,7 +22,7 @@ use crate::wire::{Method, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Proof, Question, Refusal, Verdict};
 use contract::{Event, Session, Stream, Submission};
-use kernel::queue::QueueError;
+use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 use model::nodes::{NodeEntry, NodeTable};
 use model::{HolderId, Now, ShardId, Ticket};
@@ -425,11 +425,11 @@ fn partitions_of_a_topic_take_turns() {
     let mut broker = Broker::new();
     broker.send("a 1 basic.qos prefetch_count=1000");
     let ctx = broker.clients["a"].connection.ctx().clone();
-    let declare = kernel::command::DeclareTopic {
+    let declare = kernel::api::command::DeclareTopic {
         topic: model::TopicId([9; 16]),
         name: "wide".into(),
         partition_count: 50,
-        settings: kernel::command::TopicSettings::default(),
+        settings: kernel::api::command::TopicSettings::default(),
         validate_only: false,
     };
     broker.kernel.handle(broker.now, &ctx, Ticket(u64::MAX), Command::DeclareTopic(declare));

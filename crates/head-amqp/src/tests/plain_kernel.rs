@@ -3,16 +3,16 @@
 //! are immediate. Only the router is the real one.
 
 use bytes::Bytes;
-use kernel::auth::Principal;
-use kernel::catalog::{Placement, Topic};
-use kernel::command::{DeclareTopic, LocateBy, TopicSettings};
-use kernel::queue::{
+use kernel::api::command::{DeclareTopic, LocateBy, TopicSettings};
+use kernel::api::queue::{
     Atomic, AttributeValue, Bind, BindTo, Consume, Credit, DeadLetterRoute, Death, Deaths, DeclareQueue,
     DeclareRoutedTopic, Declared, Delivery, Lease, Lifetime, Notice, Queue, QueueError, Route, Routed, RoutedTopic,
     Settle, SettleAction, TakenRecord,
 };
-use kernel::queue_ledger::{ConsumerId, Handle, Overflow, SettleReason};
-use kernel::reply::{self as command_reply, Located, Published, ReadReply};
+use kernel::api::reply::{self as command_reply, Located, Published, ReadReply};
+use kernel::auth::Principal;
+use kernel::catalog::{Placement, Topic};
+use kernel::ledger::queue::{ConsumerId, Handle, Overflow, SettleReason};
 use kernel::routing::{BindError, Binding, Destination, Message, Router, Value};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header, NewRecord, Numbering, Record, Records};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 struct StoredMessage {
     record: Bytes,
     timestamp_ms: i64,
-    origin: kernel::command::Origin,
+    origin: kernel::api::command::Origin,
     redelivered: bool,
     failures: u32,
     deaths: Option<Arc<Deaths>>,
@@ -258,7 +258,7 @@ impl PlainKernel {
             self.append_to_log(shortest.expect("a partition").partition, &batch);
             return;
         }
-        let origin = kernel::command::Origin::VERBATIM;
+        let origin = kernel::api::command::Origin::VERBATIM;
         let keys = vec![name];
         let topic = Arc::from("");
         self.route(&Route::plain(topic, keys, batch, origin));

@@ -32,8 +32,8 @@ use crate::wire::methods::{ChannelOpen, ConnectionOpen, ConnectionStartOk, Conne
 use crate::wire::sample::quote;
 use crate::wire::{Method, MethodId, Properties, Table, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
-use kernel::queue::Lease;
-use kernel::queue_ledger::Handle;
+use kernel::api::queue::Lease;
+use kernel::ledger::queue::Handle;
 use model::{Now, PartitionId};
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -14,8 +14,8 @@ use crate::session::prefetch::Shared;
 use crate::wire::methods::{BasicConsume, QueueDeclare};
 use crate::wire::{ShortString, Table};
 use kernel::Command;
-use kernel::queue::{Consume, DeclareQueue, Pool};
-use kernel::queue_ledger::{Batching, ConsumerId};
+use kernel::api::queue::{Consume, DeclareQueue, Pool};
+use kernel::ledger::queue::{Batching, ConsumerId};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 

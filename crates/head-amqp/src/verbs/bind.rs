@@ -10,7 +10,7 @@ use crate::wire::methods::{
     ExchangeBind, ExchangeBindOk, ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueBindOk, QueueUnbind, QueueUnbindOk,
 };
 use crate::wire::{Method, ShortString, Table};
-use kernel::queue::{Bind, BindTo, QueueError};
+use kernel::api::queue::{Bind, BindTo, QueueError};
 use kernel::routing::BindError;
 use kernel::{Command, Reply};
 use std::sync::Arc;

@@ -6,9 +6,9 @@
 use crate::errors::{ErrorContext, Kind, Refusal, of_kernel};
 use crate::map::policy::Policies;
 use crate::wire::ShortString;
+use kernel::api::queue::{Denied, QueueError};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
-use kernel::queue::{Denied, QueueError};
 use kernel::{Catalog, Ctx};
 use model::random::Random;
 use std::sync::Arc;

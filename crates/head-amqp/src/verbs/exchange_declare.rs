@@ -9,7 +9,7 @@ use crate::errors::{Compared, ErrorContext, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};
 use crate::wire::{ShortString, Value};
-use kernel::queue::{DeclareRoutedTopic, Lifetime, QueueError, RoutedTopicSettings};
+use kernel::api::queue::{DeclareRoutedTopic, Lifetime, QueueError, RoutedTopicSettings};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 

@@ -12,9 +12,9 @@ use crate::errors::{ErrorContext, Kind, QueueType, Refusal, of_declare, of_kerne
 use crate::map;
 use crate::map::queue::{DeclaredSettings, REPLY_TO};
 use crate::wire::methods::{QueueDeclare, QueueDeclareOk};
-use kernel::command::{DeclareTopic, TopicSettings};
-use kernel::error::DeclareError;
-use kernel::queue::{DeclareQueue, Lifetime, QueueError};
+use kernel::api::command::{DeclareTopic, TopicSettings};
+use kernel::api::error::DeclareError;
+use kernel::api::queue::{DeclareQueue, Lifetime, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 

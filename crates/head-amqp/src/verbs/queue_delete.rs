@@ -8,7 +8,7 @@ use super::steps::{Finished, Running, Started, done};
 use crate::errors::{ErrorContext, Refusal, of_delete, of_kernel};
 use crate::map;
 use crate::wire::methods::{QueueDelete, QueueDeleteOk};
-use kernel::queue::QueueError;
+use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use super::steps::{Finished, Running, Started, done};
 use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{QueuePurge, QueuePurgeOk};
-use kernel::queue::QueueError;
+use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]

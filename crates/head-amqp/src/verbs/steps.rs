@@ -6,7 +6,7 @@
 use super::context::Cx;
 use crate::errors::Refusal;
 use crate::wire::{Method, ShortString};
-use kernel::queue::QueueError;
+use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 use std::fmt::Debug;
 
@@ -28,7 +28,7 @@ pub trait Running: Debug + Send {
 pub enum Finished {
     Answer(Method),
     /// The record for `basic.get`, or `None` if the queue is empty.
-    Got(ShortString, Option<Box<kernel::queue::TakenRecord>>),
+    Got(ShortString, Option<Box<kernel::api::queue::TakenRecord>>),
     /// The verb needs another command.
     Asked(Command, Box<dyn Running>),
 }

@@ -11,12 +11,12 @@ use crate::message::JSON_TYPE;
 use crate::record::{Delivery, json_line};
 use crate::sqs::queue::Queue;
 use crate::{Call, Request, Response, receipt};
-use kernel::auth::{Action, Resource};
-use kernel::catalog::Topic;
-use kernel::lease::{
+use kernel::api::lease::{
     self, Acquire, Acquired, LeaseError, Leased, Receipt, ReceiptError, Resolution, Resolve, Source, Start,
 };
-use kernel::queue::QueueError;
+use kernel::api::queue::QueueError;
+use kernel::auth::{Action, Resource};
+use kernel::catalog::Topic;
 use kernel::{Command, Ctx, Reply};
 use model::ShardId;
 use model::batch::Record;

@@ -18,12 +18,12 @@ use super::record::{Envelope, Outgoing};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
+use kernel::api::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note};
+use kernel::api::error::Full;
+use kernel::api::live_state::Parting;
+use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note};
-use kernel::error::Full;
-use kernel::live_state::Parting;
-use kernel::queue::{QueueError, Routed};
-use kernel::room::Room;
+use kernel::limits::capacity::Room;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, Now, PartitionId, Ticket};
 use sha2::{Digest, Sha256};
@@ -320,7 +320,7 @@ fn encode(answer: &Answer) -> Bytes {
 mod tests {
     use super::*;
     use contract::login::nobody;
-    use kernel::room::Bound;
+    use kernel::limits::capacity::Bound;
 
     const START_MS: u64 = 1_800_000_000_000;
 

@@ -6,8 +6,8 @@
 use super::wire::{Code, SqsError};
 use crate::errors::{Kind, Refusal};
 use contract::redrives::RedriveError;
-use kernel::error::CoordinatorError;
-use kernel::queue::QueueError;
+use kernel::api::error::CoordinatorError;
+use kernel::api::queue::QueueError;
 
 /// Takes an error of the kernel, or a refusal of the session.
 pub fn of(error: impl Into<Refusal>) -> SqsError {

@@ -9,10 +9,10 @@
 use super::attributes::{Attributes, PREFIX, RedrivePolicy, VISIBILITY_S};
 use crate::Call;
 use contract::tasks::Task;
+use kernel::api::lease::{Acquire, DeadLetters, Order, QUEUE_GROUP, Source};
+use kernel::api::query::{QueueFigures, Survey};
+use kernel::api::queue::QueueError;
 use kernel::auth::{Action, Resource};
-use kernel::lease::{Acquire, DeadLetters, Order, QUEUE_GROUP, Source};
-use kernel::queue::QueueError;
-use kernel::survey::{QueueFigures, Survey};
 use kernel::{Command, Ctx, Reply};
 use std::sync::Arc;
 

@@ -20,10 +20,10 @@ use super::wire::{AttributeValue, Code, MessageAttributes, NewMessage, SqsError,
 use crate::ORIGIN;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use kernel::api::find::ID_HEADER;
+use kernel::api::origin::Origin;
+use kernel::api::queue::{Promise, Route};
 use kernel::auth::Sender;
-use kernel::find::ID_HEADER;
-use kernel::origin::Origin;
-use kernel::queue::{Promise, Route};
 use model::batch::{self, Builder, Record};
 use model::varint;
 use std::sync::Arc;

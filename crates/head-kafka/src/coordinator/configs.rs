@@ -14,18 +14,18 @@
 //! config is deleted.
 
 use super::messages::numbered;
-use super::notes::GroupName;
+use super::pairs::GroupName;
 use crate::config::change::{self, Change, ConfigError, Operation, Overrides, Rules};
 use crate::config::{Definition, broker, group};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
+use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
 use kernel::auth::{self, Action};
-use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::refusal::Values;
-use kernel::room::{self, Room};
+use kernel::limits::capacity::{self, Room};
+use kernel::telemetry::refusal::Values;
 use model::{NamespaceId, Now, Ticket};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -174,7 +174,7 @@ impl Configs {
         // A change that shrinks a resource always succeeds.
         let fits = |setting, (max, used): (usize, usize), unit_bytes: u64, more_bytes| {
             let bound =
-                room::Bound { setting, bytes_max: max as u64 * unit_bytes, used_bytes: used as u64 * unit_bytes };
+                capacity::Bound { setting, bytes_max: max as u64 * unit_bytes, used_bytes: used as u64 * unit_bytes };
             self.room.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
         };
         let is_new = known.is_none() && !after.is_empty();

@@ -17,7 +17,7 @@
 //! 4. An instance id belongs to one member.
 //! 5. An Empty group has no members.
 
-use super::notes::{GroupNote, MemberNote};
+use super::pairs::{GroupNote, MemberNote};
 use super::subscription;
 use super::timers::Alarm;
 use crate::wire::Text;

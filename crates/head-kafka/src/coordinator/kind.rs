@@ -6,10 +6,10 @@
 //!
 //! A group without a kind note is classic. The note of another kind replaces the classic group's note.
 
-use super::notes::{self, GroupName, Key, KindNote};
+use super::pairs::{self, GroupName, Key, KindNote};
 use crate::wire::Malformed;
 use bytes::Bytes;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 
 /// The protocol of a group. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Head {
     /// # Errors
     /// The value is malformed, or names an unknown kind.
     pub fn read(value: &Bytes) -> Result<Head, Malformed> {
-        let note: KindNote = notes::decode(value.clone())?;
+        let note: KindNote = pairs::decode(value.clone())?;
         let kind = [Kind::Consumer, Kind::Share].into_iter().find(|kind| *kind as i8 == note.kind);
         let since_ms = u64::try_from(note.since_ms).map_err(|_| Malformed::Length)?;
         Ok(Head { kind: kind.ok_or(Malformed::Length)?, epoch: note.epoch, since_ms })
@@ -61,7 +61,7 @@ impl Head {
 
     pub fn note(&self, name: &GroupName) -> Note {
         let since_ms = i64::try_from(self.since_ms).unwrap_or(i64::MAX);
-        let value = notes::encode(&KindNote { kind: self.kind as i8, epoch: self.epoch, since_ms });
+        let value = pairs::encode(&KindNote { kind: self.kind as i8, epoch: self.epoch, since_ms });
         Note { key: Key::Kind(name.clone()).encode(), value: Some(value) }
     }
 }

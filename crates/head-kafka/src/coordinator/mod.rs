@@ -33,15 +33,15 @@ mod consumer;
 mod group;
 mod kind;
 pub mod messages;
-mod notes;
 mod offsets;
+mod pairs;
 mod rebalance;
-mod resting;
 mod settings;
 pub mod share;
 mod staged;
 mod stored;
 mod subscription;
+mod suspension;
 mod timers;
 mod topics;
 
@@ -63,10 +63,10 @@ use configs::GroupConfigs;
 use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
-use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::room::{Bound, Room};
-use kernel::transaction::Marker;
+use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
+use kernel::api::transaction::Marker;
+use kernel::limits::capacity::{Bound, Room};
 use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
@@ -74,7 +74,7 @@ use messages::{
     LeftMember, Sync,
 };
 use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
-use notes::GroupName;
+use pairs::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use staged::Staged;
 use std::collections::BTreeSet;
@@ -236,7 +236,7 @@ impl Groups {
         if let Some(group) = self.stored.get_mut(number) {
             let bytes = group.live_bytes();
             if std::mem::replace(&mut group.charged_live_bytes, bytes) != bytes {
-                out.volatile_bytes.insert(notes::Key::Group(group.name.clone()).encode(), bytes as u64 * COPIES);
+                out.volatile_bytes.insert(pairs::Key::Group(group.name.clone()).encode(), bytes as u64 * COPIES);
             }
         }
         self.settle(number);
@@ -497,7 +497,7 @@ impl Groups {
             }
             let before = out.notes.len();
             self.visit(now, *number, out, |turn| turn.expire_offsets());
-            note_bytes += out.notes[before..].iter().map(notes::removal_bytes).sum::<usize>();
+            note_bytes += out.notes[before..].iter().map(pairs::removal_bytes).sum::<usize>();
         }
         if looked_at == GROUPS_PER_SLICE || looked_at < numbers.len() {
             self.check_from = numbers.get(looked_at - 1).map_or(0, |number| number + 1);
@@ -513,7 +513,7 @@ impl Groups {
 /// version.
 pub fn note_text(which: u8, key: &[u8], value: &[u8]) -> Option<String> {
     match which {
-        GROUPS => notes::text(key, value),
+        GROUPS => pairs::text(key, value),
         _ => None,
     }
 }
@@ -530,7 +530,7 @@ impl Coordinator for Groups {
 
     /// No transaction stays open through a promotion, so a mirror needs no staged offsets.
     fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if staged::is_staged(key) { Mirroring::Stays } else { notes::mirroring(key) }
+        if staged::is_staged(key) { Mirroring::Stays } else { pairs::mirroring(key) }
     }
 
     fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
@@ -540,7 +540,7 @@ impl Coordinator for Groups {
     /// The notes hold the members. A member that waits in a rebalance looks for its coordinator, and joins again.
     fn hand_over(&self) -> Parting {
         let mut out = Decision::default();
-        self.stored.from(0).for_each(|(_, group)| resting::turn_away(group, &mut out));
+        self.stored.from(0).for_each(|(_, group)| suspension::turn_away(group, &mut out));
         Parting { state: Vec::new(), replies: out.replies }
     }
 
@@ -583,7 +583,7 @@ impl Coordinator for Groups {
         let mut out = Decision::default();
         let (mut counted, mut note_bytes) = (0, 0);
         for _ in 0..DEADLINES_PER_SLICE {
-            let size = |note: &Note| notes::removal_bytes(note) + note.value.as_ref().map_or(0, Bytes::len);
+            let size = |note: &Note| pairs::removal_bytes(note) + note.value.as_ref().map_or(0, Bytes::len);
             note_bytes += out.notes[counted..].iter().map(size).sum::<usize>();
             counted = out.notes.len();
             if note_bytes > SLICE_NOTES_BYTES_MAX {
@@ -659,7 +659,7 @@ impl Coordinator for Groups {
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        notes::is_known(key, value) || staged::is_known(key, value)
+        pairs::is_known(key, value) || staged::is_known(key, value)
     }
 
     fn apply(&mut self, note: &Note) {

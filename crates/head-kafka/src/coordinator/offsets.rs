@@ -16,14 +16,14 @@ use super::messages::{
     Answer, CodeOfPartition, CodesOfTopic, Commit, Committed as CommitDone, DeleteOffsets, DeletedOffsets,
     FetchOffsets, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic, PartitionsOfTopic,
 };
-use super::notes::{self, Key};
+use super::pairs::{self, Key};
 use super::rebalance::GroupContext;
 use super::staged;
 use super::stored::{Committed, Group, offset_note, topic_note};
 use crate::wire::{ErrorCode, Text};
 use kernel::Ctx;
-use kernel::coordinator::{DECISION_BYTES_MAX, Note};
-use kernel::refusal::Values;
+use kernel::api::coordinator::{DECISION_BYTES_MAX, Note};
+use kernel::telemetry::refusal::Values;
 use model::TopicId;
 use model::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,7 @@ impl GroupContext<'_> {
                 put.insert((id, partition.partition), committed.bytes());
                 notes.push(offset_note(self.name, id, partition.partition, &committed));
             }
-            let of_this = notes.iter().filter_map(|note| Some(notes::frame_bytes(&note.key, note.value.as_ref()?)));
+            let of_this = notes.iter().filter_map(|note| Some(pairs::frame_bytes(&note.key, note.value.as_ref()?)));
             frame_bytes += of_this.sum::<usize>();
             if frame_bytes > NOTES_BYTES_MAX {
                 break;
@@ -114,10 +114,10 @@ impl GroupContext<'_> {
         let before: usize = known.into_iter().map(Committed::bytes).sum();
         let more_bytes = put.values().sum::<usize>().saturating_sub(before);
         let offset_count = self.offsets.len() + self.staged_count + new_count;
-        let are_too_many = offset_count * notes::tombstone_bytes(&self.name.group) > NOTES_BYTES_MAX
+        let are_too_many = offset_count * pairs::tombstone_bytes(&self.name.group) > NOTES_BYTES_MAX
             || offset_count > self.settings.offsets_max as usize;
         // The shard keeps the key of each offset, which contains the group id.
-        let key_bytes = new_count * notes::tombstone_bytes(&self.name.group);
+        let key_bytes = new_count * pairs::tombstone_bytes(&self.name.group);
         let is_too_large = self.offset_bytes + more_bytes > self.settings.offsets_bytes_max as usize
             || !self.may_grow(more_bytes + key_bytes);
         let is_too_much =

@@ -18,7 +18,7 @@ use super::messages::{
     Answer, Assignment, Done, Heartbeat, Join, Joined, JoinedMember, Leave, LeavingMember, Left, LeftMember, Sync,
     Synced,
 };
-use super::notes::{self, GroupName, Key};
+use super::pairs::{self, GroupName, Key};
 use super::settings::GroupSettings;
 use super::stored::Committed;
 use super::timers::{Alarm, Timer, Timers};
@@ -26,8 +26,8 @@ use super::topics::Topics;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::coordinator::{Decision, Note};
-use kernel::room::Room;
+use kernel::api::coordinator::{Decision, Note};
+use kernel::limits::capacity::Room;
 use model::planted::{Bug, planted};
 use model::{Now, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -422,7 +422,7 @@ impl GroupContext<'_> {
 
     /// Adds a note with the group's current state to the decision.
     fn persist(&mut self) {
-        let (key, value) = (Key::Group(self.name.clone()).encode(), notes::encode(&self.live.note()));
+        let (key, value) = (Key::Group(self.name.clone()).encode(), pairs::encode(&self.live.note()));
         self.out.notes.push(Note { key, value: Some(value) });
     }
 

@@ -38,7 +38,7 @@ pub struct GroupSettings {
     /// Size of one member's ids, protocol names and metadata (10).
     pub member_bytes_max: u32,
     /// Size of a group's members and assignments (join 81, sync 10). A stable generation is one note, so keep this well
-    /// below `kernel::coordinator::DECISION_BYTES_MAX`.
+    /// below `kernel::api::coordinator::DECISION_BYTES_MAX`.
     pub group_bytes_max: u32,
     /// Size of the members and offsets of all groups (join 15, commit 28).
     pub memory_bytes_max: usize,

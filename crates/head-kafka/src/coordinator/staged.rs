@@ -5,17 +5,17 @@
 //! Source: KIP-447.
 //!
 //! ```text
-//! key:   16 u8 | producer id i64 | the key of the offset (`notes.rs`)
+//! key:   16 u8 | producer id i64 | the key of the offset (`pairs.rs`)
 //! value: version i16 | number i64 | rival count i32 | the value of the offset, as bytes
 //! ```
 //! Invariant: of two commits for one partition, the one that the coordinator heard later wins, staged or not.
 
 use super::messages::{Answer, Commit, OffsetOfPartition};
-use super::notes::{self, GroupName, Key};
+use super::pairs::{self, GroupName, Key};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
-use kernel::coordinator::{Decision, Note, PaidBy};
-use kernel::transaction::{Marker, STAGED_BYTES_MAX};
+use kernel::api::coordinator::{Decision, Note, PaidBy};
+use kernel::api::transaction::{Marker, STAGED_BYTES_MAX};
 use model::planted::{Bug, planted};
 use model::{ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,12 +51,12 @@ struct OfProducer {
 
 impl StagedNote {
     fn bytes(&self, key: &Bytes) -> usize {
-        notes::frame_bytes(key, &notes::encode(self))
+        pairs::frame_bytes(key, &pairs::encode(self))
     }
 
     /// The frame bytes of the note, and of the removals that its commit can cause.
     fn frame_bytes(&self, key: &Bytes) -> usize {
-        self.bytes(key) + self.rival_count.unsigned_abs() as usize * notes::frame_bytes(key, &Bytes::new())
+        self.bytes(key) + self.rival_count.unsigned_abs() as usize * pairs::frame_bytes(key, &Bytes::new())
     }
 }
 
@@ -79,7 +79,7 @@ pub fn is_staged(key: &[u8]) -> bool {
 }
 
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
-    let is_readable = |value| notes::decode::<StagedNote>(Bytes::copy_from_slice(value)).is_ok();
+    let is_readable = |value| pairs::decode::<StagedNote>(Bytes::copy_from_slice(value)).is_ok();
     decode_key(key).is_some() && value.is_none_or(is_readable)
 }
 
@@ -121,7 +121,7 @@ impl Staged {
             }
             more_bytes += staged.bytes(&key).saturating_sub(before.map_or(0, |before| before.bytes(&key)));
             frame_bytes += staged.frame_bytes(&key).saturating_sub(before.map_or(0, |before| before.frame_bytes(&key)));
-            *note = Note { key, value: Some(notes::encode(&staged)) };
+            *note = Note { key, value: Some(pairs::encode(&staged)) };
         }
         (frame_bytes <= STAGED_BYTES_MAX).then_some(more_bytes)
     }
@@ -186,7 +186,7 @@ impl Staged {
         // Copy both: a slice could pin a frame of megabytes.
         let key = Bytes::copy_from_slice(&note.key);
         let staged: Option<StagedNote> =
-            note.value.as_ref().and_then(|value| notes::decode(Bytes::copy_from_slice(value)).ok());
+            note.value.as_ref().and_then(|value| pairs::decode(Bytes::copy_from_slice(value)).ok());
         let is_readable = staged.is_some() == note.value.is_some();
         let group = self.by_group.entry(name.clone()).or_default();
         let of_producer = self.by_producer.entry(producer).or_default();
@@ -226,7 +226,7 @@ impl Staged {
 
     pub fn note(&self, key: &[u8]) -> Option<Bytes> {
         let (producer, name, place) = decode_key(key)?;
-        self.by_group.get(&name)?.get(&(place, producer)).map(notes::encode)
+        self.by_group.get(&name)?.get(&(place, producer)).map(pairs::encode)
     }
 
     pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
@@ -248,7 +248,7 @@ mod tests {
             let mut notes: Vec<_> = (0..200).map(|at| Note { key: key(at), value: Some(Bytes::new()) }).collect();
             let fits = staged.stage(*producer, &mut notes).is_some();
             notes.iter().filter(|_| fits).for_each(|note| assert!(staged.apply(note)));
-            let end_bytes: usize = staged.end(*producer, Marker::Commit).notes.iter().map(notes::removal_bytes).sum();
+            let end_bytes: usize = staged.end(*producer, Marker::Commit).notes.iter().map(pairs::removal_bytes).sum();
             assert!(end_bytes <= 2 * STAGED_BYTES_MAX, "{end_bytes}");
             !fits
         });

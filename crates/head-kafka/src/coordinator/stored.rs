@@ -8,15 +8,15 @@
 //! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable notes from a later version.
 //! 2. Deleting a topic deletes its offsets and its name.
 
-use super::consumer::note::ConsumerNote;
 use super::consumer::state::ConsumerGroup;
+use super::consumer::values::ConsumerNote;
 use super::group::ActiveGroup;
 use super::kind::{Head, Kind};
-use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
+use super::pairs::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
 use super::share;
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use model::planted::{Bug, planted};
 use model::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,13 +54,13 @@ impl StoredGroup {
     fn read(value: &Bytes) -> Result<StoredGroup, Malformed> {
         // Copy the value: a slice could pin a frame of megabytes.
         let value = Bytes::copy_from_slice(value);
-        let note: GroupNote = notes::decode(value.clone())?;
+        let note: GroupNote = pairs::decode(value.clone())?;
         let (has_members, generation) = (!note.members.is_empty(), note.generation);
         Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members, generation })
     }
 
     pub fn restore(&self) -> Option<ActiveGroup> {
-        notes::decode(self.value.clone()).ok().map(ActiveGroup::restore)
+        pairs::decode(self.value.clone()).ok().map(ActiveGroup::restore)
     }
 }
 
@@ -272,7 +272,7 @@ impl Stored {
                 committed.map(|_| None)
             }
             Key::Consumer { name, member } => {
-                let read = note.value.clone().map(notes::decode::<ConsumerNote>).transpose();
+                let read = note.value.clone().map(pairs::decode::<ConsumerNote>).transpose();
                 let number = self.make(&name);
                 let mut asleep = None;
                 if let Some(group) = self.groups.get_mut(&number) {
@@ -409,7 +409,7 @@ impl Stored {
 }
 
 fn read_offset(value: &Bytes) -> Result<Committed, Malformed> {
-    let note: OffsetNote = notes::decode(value.clone())?;
+    let note: OffsetNote = pairs::decode(value.clone())?;
     Ok(Committed {
         offset: note.offset,
         leader_epoch: note.leader_epoch,
@@ -419,13 +419,13 @@ fn read_offset(value: &Bytes) -> Result<Committed, Malformed> {
 }
 
 fn read_topic(value: &Bytes) -> Result<Text, Malformed> {
-    let note: TopicNote = notes::decode(value.clone())?;
+    let note: TopicNote = pairs::decode(value.clone())?;
     Ok(Text::from(note.name.as_str()))
 }
 
 pub fn offset_note(name: &GroupName, topic: TopicId, partition: i32, committed: &Committed) -> Note {
     let key = Key::Offset { name: name.clone(), topic, partition }.encode();
-    let value = notes::encode(&OffsetNote {
+    let value = pairs::encode(&OffsetNote {
         offset: committed.offset,
         leader_epoch: committed.leader_epoch,
         committed_ms: i64::try_from(committed.committed_ms).unwrap_or(i64::MAX),
@@ -435,5 +435,5 @@ pub fn offset_note(name: &GroupName, topic: TopicId, partition: i32, committed: 
 }
 
 pub fn topic_note(topic: TopicId, name: &Text) -> Note {
-    Note { key: Key::Topic(topic).encode(), value: Some(notes::encode(&TopicNote { name: name.clone() })) }
+    Note { key: Key::Topic(topic).encode(), value: Some(pairs::encode(&TopicNote { name: name.clone() })) }
 }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
     MetadataRequest, ProduceResponse,
 };
-use kernel::error::{CoordinatorError, PublishError};
+use kernel::api::error::{CoordinatorError, PublishError};
 use kernel::{Command, Reply};
 use model::batch::{NewRecord, Numbering, build};
 use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};

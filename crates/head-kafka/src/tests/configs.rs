@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     MetadataRequest,
 };
 use kernel::Reply;
-use kernel::error::AlterError;
+use kernel::api::error::AlterError;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -8,8 +8,8 @@ use crate::Settings;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ProduceRequest};
-use kernel::error::ReadError;
-use kernel::reply::ReadReply;
+use kernel::api::error::ReadError;
+use kernel::api::reply::ReadReply;
 use kernel::{Command, Reply};
 use model::batch::{Header, Records};
 use model::{Corrupt, Offset, ProducerId};
@@ -236,12 +236,12 @@ fn a_waiting_fetch_is_answered_when_something_comes() {
 fn append(client: &mut Client, index: usize, value: &str) {
     let batch = model::batch::Batch::check(batch_of(&[value]), 1 << 20).unwrap();
     let partition = client.kernel.topic("t").unwrap().partitions[index].partition;
-    let publish = kernel::command::Publish {
+    let publish = kernel::api::command::Publish {
         partition,
         leader_epoch: None,
         batch,
         has_keys: false,
-        origin: kernel::command::Origin::VERBATIM,
+        origin: kernel::api::command::Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
         writer: None,

@@ -25,7 +25,7 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest, SyncGroupResponse,
 };
 use kernel::Reply;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 
 type Member = Client<SharedShards>;
 

@@ -7,7 +7,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ListOffsetsRequest};
 use kernel::Reply;
-use kernel::error::{LocateError, ProducerError};
+use kernel::api::error::{LocateError, ProducerError};
 
 fn request(timestamp: i64) -> ListOffsetsRequest {
     request_for("t", 0, timestamp, -1)

@@ -4,12 +4,14 @@
 use super::client::{Event, Kernel};
 use crate::coordinator::{CONFIGS, Configs, GROUPS, GroupSettings, Groups};
 use bytes::Bytes;
+use kernel::api::command::{Isolation, LocateBy};
+use kernel::api::coordinator::{Coordinator, Decision};
+use kernel::api::error::{
+    DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, PublishError, ReadError,
+};
+use kernel::api::reply::{Altered, Declared, Located, ProducerReady, Published, ReadReply};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
-use kernel::command::{Isolation, LocateBy};
-use kernel::coordinator::{Coordinator, Decision};
-use kernel::error::{DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, PublishError, ReadError};
-use kernel::reply::{Altered, Declared, Located, ProducerReady, Published, ReadReply};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header};
 use model::{
@@ -159,7 +161,7 @@ impl PlainKernel {
         self.reply(ticket, reply);
     }
 
-    fn publish(&mut self, publish: kernel::command::Publish) -> Result<Published, PublishError> {
+    fn publish(&mut self, publish: kernel::api::command::Publish) -> Result<Published, PublishError> {
         let partition = self.partitions.get_mut(&publish.partition).ok_or(PublishError::NotFound)?;
         let base = partition.high();
         let mut bytes = publish.batch.bytes().to_vec();
@@ -179,7 +181,7 @@ impl PlainKernel {
         }
     }
 
-    fn read(&mut self, read: kernel::command::Read) -> Result<ReadReply, ReadError> {
+    fn read(&mut self, read: kernel::api::command::Read) -> Result<ReadReply, ReadError> {
         let partition = self.partitions.get(&read.partition).ok_or(ReadError::NotFound)?;
         epoch(read.leader_epoch).map_err(ReadError::Epoch)?;
         let (start, high) = (Offset(partition.start), Offset(partition.high()));
@@ -210,7 +212,7 @@ impl PlainKernel {
         Ok(ReadReply { pieces, bytes, next: reached, start, stable, high, aborted: Vec::new() })
     }
 
-    fn locate(&mut self, locate: &kernel::command::Locate) -> Result<Located, LocateError> {
+    fn locate(&mut self, locate: &kernel::api::command::Locate) -> Result<Located, LocateError> {
         let partition = self.partitions.get(&locate.partition).ok_or(LocateError::NotFound)?;
         epoch(locate.leader_epoch).map_err(LocateError::Epoch)?;
         let times = || {
@@ -235,7 +237,7 @@ impl PlainKernel {
         Ok(Located { offset, timestamp_ms, leader_epoch: LeaderEpoch(EPOCH) })
     }
 
-    fn declare(&mut self, declare: kernel::command::DeclareTopic) -> Result<Declared, DeclareError> {
+    fn declare(&mut self, declare: kernel::api::command::DeclareTopic) -> Result<Declared, DeclareError> {
         if self.topic(&declare.name).is_some() {
             return Err(DeclareError::Exists);
         }

@@ -278,7 +278,7 @@ fn every_request_is_counted_with_its_first_error_and_its_time() {
 #[test]
 fn replies_and_wakes_that_nobody_waits_for_change_nothing() {
     use kernel::Reply;
-    use kernel::error::PublishError;
+    use kernel::api::error::PublishError;
     let mut client = Client::with_topic("t", 1);
     let catalog = client.kernel.catalog.clone();
     for ticket in [0, 1, 1 << 32, u64::MAX] {

@@ -15,8 +15,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, FetchRequest, FetchResponse, InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest,
     ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
 };
-use kernel::drops::DropReason;
 use kernel::shard::{Loaded, ShardConfig, ShardMessage};
+use kernel::telemetry::drops::DropReason;
 use kernel::{Catalog, Command, Ctx, Effect, Shard};
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
@@ -383,12 +383,12 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
             client.send(7, &moved.with_session_id(id).with_session_epoch(epoch));
             assert!(client.output.is_empty());
             let place = client.kernel.catalog.by_name(&who(), "t").unwrap().partitions[2];
-            let publish = kernel::command::Publish {
+            let publish = kernel::api::command::Publish {
                 partition: place.partition,
                 leader_epoch: None,
                 batch: batch::Batch::check(batch_of(&["a"]), 1 << 20).unwrap(),
                 has_keys: false,
-                origin: kernel::command::Origin::VERBATIM,
+                origin: kernel::api::command::Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
                 writer: None,

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
     ApiVersionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, MetadataResponse,
 };
 use kernel::Reply;
-use kernel::error::{DeclareError, DeleteError};
+use kernel::api::error::{DeclareError, DeleteError};
 
 // ApiVersions
 

@@ -8,7 +8,7 @@ use super::context::Cx;
 use crate::coordinator::messages::{Answer, Ask};
 use crate::wire::ErrorCode;
 use crate::{errors, map};
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use std::collections::VecDeque;
 
 /// Coordinator requests in flight per client request.

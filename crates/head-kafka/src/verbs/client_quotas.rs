@@ -14,11 +14,11 @@ use crate::wire::messages::client_quotas::{
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::Command;
-use kernel::auth::facts::{Fact, FactKey};
+use kernel::api::error::CoordinatorError;
+use kernel::auth::entries::{Fact, FactKey};
 use kernel::auth::quotas::{Amount, Amounts, Measure, Party, Subject};
 use kernel::auth::registry::{self, ACCESS, Change};
 use kernel::auth::{Action, Resource};
-use kernel::error::CoordinatorError;
 use model::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 

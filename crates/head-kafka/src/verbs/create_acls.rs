@@ -7,8 +7,8 @@ use crate::acl;
 use crate::map::Refusal;
 use crate::wire::messages::acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use bytes::Bytes;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::Action;
-use kernel::error::CoordinatorError;
 
 /// A CreateAcls request in flight.
 pub struct Running {

@@ -12,9 +12,9 @@ use crate::wire::messages::create_partitions::{
 };
 use crate::wire::{ErrorCode, Text};
 use kernel::Command;
+use kernel::api::error::AlterError;
+use kernel::api::reply::Altered;
 use kernel::auth::Action;
-use kernel::error::AlterError;
-use kernel::reply::Altered;
 use model::ShardId;
 use std::collections::BTreeMap;
 

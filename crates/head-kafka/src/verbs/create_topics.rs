@@ -14,9 +14,9 @@ use crate::wire::messages::create_topics::{
 };
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::api::error::{CoordinatorError, DeclareError};
+use kernel::api::reply::Declared;
 use kernel::auth::Action;
-use kernel::error::{CoordinatorError, DeclareError};
-use kernel::reply::Declared;
 use std::collections::BTreeMap;
 
 /// Topics per request; a larger request fails entirely, because the response lists every config of every topic. Apache

@@ -12,9 +12,9 @@ use crate::wire::messages::acls::{
     AclBinding, AclFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
 };
 use bytes::Bytes;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::Action;
 use kernel::auth::registry::Change;
-use kernel::error::CoordinatorError;
 
 /// A request fails beyond this many comparisons of a filter with an ACL, because comparing blocks other connections.
 const COMPARISONS_MAX: usize = 10_000_000;

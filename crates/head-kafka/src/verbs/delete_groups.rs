@@ -10,7 +10,7 @@ use crate::coordinator::messages::{Answer, Ask, Delete, NamedGroup};
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use crate::wire::{ErrorCode, Text};
 use contract::tasks::Task;
-use kernel::lease::LedgerAction;
+use kernel::api::lease::LedgerAction;
 use std::collections::BTreeSet;
 
 /// The deletions that share a sync.

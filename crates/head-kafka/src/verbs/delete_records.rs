@@ -12,9 +12,9 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use kernel::api::error::TrimError;
+use kernel::api::reply::Trimmed;
 use kernel::auth::Action;
-use kernel::error::TrimError;
-use kernel::reply::Trimmed;
 use std::collections::BTreeSet;
 
 /// A DeleteRecords request in flight.

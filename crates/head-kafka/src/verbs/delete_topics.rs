@@ -8,8 +8,8 @@ use crate::errors;
 use crate::map;
 use crate::wire::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 use crate::wire::{ErrorCode, Text, Uuid};
+use kernel::api::error::DeleteError;
 use kernel::auth::Action;
-use kernel::error::DeleteError;
 use std::collections::BTreeSet;
 
 /// A DeleteTopics request in flight.

@@ -18,8 +18,8 @@ use crate::wire::messages::describe_configs::{
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use contract::memory::SMALL_BYTES_MAX;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::Action;
-use kernel::error::CoordinatorError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Configs per response, enough for 10,000 topics. Further resources fail with POLICY_VIOLATION. Each broker resource

@@ -13,9 +13,9 @@ use crate::wire::messages::describe_log_dirs::{
     DescribeLogDirsTopic,
 };
 use crate::wire::{ErrorCode, Text};
+use kernel::api::error::DescribeError;
+use kernel::api::reply::Described;
 use kernel::auth::Action;
-use kernel::error::DescribeError;
-use kernel::reply::Described;
 use std::sync::atomic::Ordering;
 
 /// A DescribeLogDirs request in flight.

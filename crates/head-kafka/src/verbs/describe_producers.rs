@@ -10,9 +10,9 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
+use kernel::api::error::DescribeError;
+use kernel::api::reply::Described;
 use kernel::auth::Action;
-use kernel::error::DescribeError;
-use kernel::reply::Described;
 
 /// Producers per response, split evenly over the partitions. Each partition lists its lowest ids.
 const PRODUCERS_MAX: usize = 200_000;

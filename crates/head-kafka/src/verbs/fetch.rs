@@ -20,9 +20,9 @@ use crate::wire::messages::fetch::{
 };
 use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
 use crate::wire::{ErrorCode, Text};
+use kernel::api::error::ReadError;
+use kernel::api::reply::ReadReply;
 use kernel::catalog::Topic;
-use kernel::error::ReadError;
-use kernel::reply::ReadReply;
 use model::{PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -8,10 +8,10 @@ use crate::errors;
 use crate::map;
 use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use crate::wire::{ErrorCode, Text};
+use kernel::api::error::ProducerError;
+use kernel::api::reply::ProducerReady;
+use kernel::api::transaction::{Answer, Request, TransactionError};
 use kernel::auth::Action;
-use kernel::error::ProducerError;
-use kernel::reply::ProducerReady;
-use kernel::transaction::{Answer, Request, TransactionError};
 
 pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Started<()> {
     let name = request.transactional_id.as_ref().map(Text::as_str);

@@ -12,8 +12,8 @@ use crate::wire::messages::list_config_resources::{
 };
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::Action;
-use kernel::error::CoordinatorError;
 
 /// A ListConfigResources request in flight.
 pub struct Running {

@@ -11,9 +11,9 @@ use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use kernel::api::error::LocateError;
+use kernel::api::reply::Located;
 use kernel::auth::Action;
-use kernel::error::LocateError;
-use kernel::reply::Located;
 use std::collections::BTreeSet;
 
 /// A ListOffsets request in flight.

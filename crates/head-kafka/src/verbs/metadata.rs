@@ -19,10 +19,10 @@ use crate::wire::messages::metadata::{
 use crate::wire::{ErrorCode, Field, Text, Uuid, Writer};
 use bytes::Bytes;
 use contract::memory::{Charge, SMALL_BYTES_MAX};
+use kernel::api::error::{CoordinatorError, DeclareError};
+use kernel::api::reply::Declared;
 use kernel::auth::Action;
 use kernel::catalog::Topic;
-use kernel::error::{CoordinatorError, DeclareError};
-use kernel::reply::Declared;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A Metadata request that is creating topics.

@@ -76,7 +76,7 @@ use bytes::Bytes;
 use contract::login::Verdict;
 use contract::tasks::Task;
 use kernel::Reply;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use outcome::unexpected_reply;
 
 /// A request that awaits replies.

@@ -14,9 +14,9 @@ use crate::wire::messages::transactions::{
 };
 use crate::wire::{ApiKey, ErrorCode};
 use crate::{errors, map};
+use kernel::api::transaction::{Identity, InTransaction};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
-use kernel::transaction::{Identity, InTransaction};
 
 /// An OffsetCommit request in flight.
 pub struct Running {

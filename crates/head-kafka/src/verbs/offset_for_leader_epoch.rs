@@ -10,9 +10,9 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use kernel::api::error::LocateError;
+use kernel::api::reply::Located;
 use kernel::auth::Action;
-use kernel::error::LocateError;
-use kernel::reply::Located;
 use std::collections::BTreeSet;
 
 /// An OffsetForLeaderEpoch request in flight.

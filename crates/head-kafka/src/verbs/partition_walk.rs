@@ -6,8 +6,8 @@
 use super::context::{Cx, Sender};
 use crate::map;
 use crate::wire::{ErrorCode, Text};
-use kernel::error::DescribeError;
-use kernel::reply::Described;
+use kernel::api::error::DescribeError;
+use kernel::api::reply::Described;
 use std::sync::Arc;
 
 /// Commands in flight at once.

@@ -15,11 +15,11 @@ use crate::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
+use kernel::api::command::Condition;
+use kernel::api::error::PublishError;
+use kernel::api::reply::Published;
 use kernel::auth::Action;
-use kernel::command::Condition;
-use kernel::error::PublishError;
-use kernel::reply::Published;
-use kernel::{Command, overload};
+use kernel::{Command, limits::overload};
 use model::batch::{self, Header};
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::errors;
 use crate::map;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 
 /// The `part` number of this lookup.
 pub const PART: u32 = u32::MAX;

@@ -16,9 +16,9 @@ use crate::wire::messages::transactions::{
     PartitionCode, PartitionCodesResponse, TopicCodes,
 };
 use crate::{errors, map};
+use kernel::api::error::WriterError;
+use kernel::api::transaction::{Answer, Marker, Request, Selection, TransactionError};
 use kernel::auth::Action;
-use kernel::error::WriterError;
-use kernel::transaction::{Answer, Marker, Request, Selection, TransactionError};
 
 /// The first version of these three requests that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

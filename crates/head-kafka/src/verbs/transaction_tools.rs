@@ -13,8 +13,8 @@ use crate::wire::messages::transactions::{
 };
 use crate::wire::{ErrorCode, Text};
 use crate::{errors, map};
+use kernel::api::transaction::{Answer, Marker, Request, Selection, Status, Target, TransactionError, WriterRow};
 use kernel::auth::{Action, Pattern};
-use kernel::transaction::{Answer, Marker, Request, Selection, Status, Target, TransactionError, WriterRow};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,10 +14,10 @@ use crate::record::{NAMED, SUBJECT, put_attributes};
 use crate::topic;
 use crate::wire::properties::{self, CORRELATION_DATA, MESSAGE_EXPIRY, RESPONSE_TOPIC, USER_PROPERTY, Value};
 use crate::wire::{Properties, Qos, as_text};
-use kernel::drops::DropReason;
-use kernel::origin::Origin;
-use kernel::queue::{Bind, BindTo};
-use kernel::survey::BindingFigures;
+use kernel::api::origin::Origin;
+use kernel::api::query::BindingFigures;
+use kernel::api::queue::{Bind, BindTo};
+use kernel::telemetry::drops::DropReason;
 use model::batch::Record;
 use model::cloud_event::{CloudEvent, Spelling};
 

@@ -8,9 +8,9 @@ use super::publishing::retained_note;
 use crate::conversion::{Options, commands, recording};
 use crate::message::Message;
 use crate::{record, topic};
-use kernel::coordinator::{Converted, Note, Unconverted};
-use kernel::drops::DropReason;
-use kernel::refusal::Requester;
+use kernel::api::coordinator::{Converted, Note, Unconverted};
+use kernel::telemetry::drops::DropReason;
+use kernel::telemetry::refusal::Requester;
 use model::batch::{self, Records};
 
 impl Sessions {

@@ -12,14 +12,14 @@
 //!
 //! Binding twice changes nothing, so a sweep stores no position.
 
-use super::notes::{Key, SUBSCRIPTION, SWEEP};
+use super::pairs::{Key, SUBSCRIPTION, SWEEP};
 use super::store::Table;
 use super::subscribing::foreign_binding;
 use super::{Sequel, Sessions, TIMER_BYTES_MAX};
 use crate::topic::{self, EXCHANGE, LOG};
 use bytes::Bytes;
+use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, QueueError};
 use kernel::auth::{Action, Principal};
-use kernel::queue::{Bind, BindTo, DeclareRoutedTopic, QueueError};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, TopicId};

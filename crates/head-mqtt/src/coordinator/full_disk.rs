@@ -12,11 +12,11 @@
 //! A late will would tell subscribers that a connected client is gone. A will's delay ends the same way.
 
 use super::Sessions;
-use super::notes::{self, IN_USE, Key, NEVER, SHARE, SUBSCRIPTION, SessionNote, WILL};
+use super::pairs::{self, IN_USE, Key, NEVER, SHARE, SUBSCRIPTION, SessionNote, WILL};
 use super::store::{NOTE_BYTES, Table};
 use crate::subscription::Subscription;
-use kernel::coordinator::LogRoom;
-use kernel::drops::{DropReason, Dropped};
+use kernel::api::coordinator::LogRoom;
+use kernel::telemetry::drops::{DropReason, Dropped};
 use std::collections::BTreeMap;
 
 /// The memory of waiting wills that no disk holds. Beyond this size a will is dropped, so that sessions still fit.
@@ -160,7 +160,7 @@ impl Sessions {
         }
         let filter = subscription.filter.as_bytes();
         let key = session.sibling(SUBSCRIPTION, filter);
-        let stored = self.store.get(Table::Durable, &key).and_then(|value| notes::decode_subscription(&key, value));
+        let stored = self.store.get(Table::Durable, &key).and_then(|value| pairs::decode_subscription(&key, value));
         let is_stored = stored.is_some_and(|(old, _)| (old.options, old.id) == (subscription.options, subscription.id));
         let has_share = || self.store.has_members(&Key::new(SHARE, session.namespace(), filter));
         is_stored || (self.store.table_of(session) == Table::Volatile && (!subscription.is_shared() || has_share()))

@@ -3,7 +3,7 @@
 //!
 //! Owns: the rights for each row, and the bounds of a piece. Must not know: pages, or the figures of queues.
 
-use super::notes::{self, IN_USE, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE, SUBSCRIPTION};
+use super::pairs::{self, IN_USE, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE, SUBSCRIPTION};
 use super::replay::next_candidate;
 use super::store::Table;
 use super::{Request, Sessions};
@@ -170,7 +170,7 @@ impl Sessions {
         let queue = Some(key.queue()).filter(|queue| may_describe(ctx, queue))?;
         let session = Key::session(ctx.namespace, &queue);
         let client_id = self.session_note(&session)?.client_id(&session);
-        let (subscription, _) = notes::decode_subscription(key, value)?;
+        let (subscription, _) = pairs::decode_subscription(key, value)?;
         cost.bytes += client_id.len();
         Some(inspect::Subscription {
             client_id: client_id.into(),

@@ -11,7 +11,7 @@
 //!
 //! Source: MQTT 5.0, sections 3.1.2.4, 3.1.2.5, 3.1.2.11.2, 3.1.4 and 4.1.
 
-use super::notes::{self, IN_USE, Key, MessageNote, NEVER, PresenceNote, RECEIVED, SUBSCRIPTION, SessionNote, WILL};
+use super::pairs::{self, IN_USE, Key, MessageNote, NEVER, PresenceNote, RECEIVED, SUBSCRIPTION, SessionNote, WILL};
 use super::presence;
 use super::store::{NOTE_BYTES, Table};
 use super::verb::{Link, Open, Opened, Verb};
@@ -21,10 +21,10 @@ use crate::wire::properties::WILL_DELAY;
 use crate::wire::{Reader, Reason};
 use crate::{errors, record};
 use borsh::{BorshDeserialize, BorshSerialize};
+use kernel::api::account::Payer;
+use kernel::api::coordinator::{Acted, PaidBy};
+use kernel::api::queue::{DeclareQueue, QueueError, Route};
 use kernel::auth::{Principal, Sender};
-use kernel::coordinator::{Acted, PaidBy};
-use kernel::payer::Payer;
-use kernel::queue::{DeclareQueue, QueueError, Route};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::random::Random;
@@ -401,7 +401,7 @@ impl Sessions {
     fn content(&self, session: &Key, backlog_count: u64) -> Opened {
         let received = self.store.of_session(session, RECEIVED).filter_map(|(key, _)| Reader(key.suffix()).u16().ok());
         let stored = self.store.of_session(session, SUBSCRIPTION);
-        let subscriptions = stored.filter_map(|(key, value)| Some(notes::decode_subscription(key, value)?.0));
+        let subscriptions = stored.filter_map(|(key, value)| Some(pairs::decode_subscription(key, value)?.0));
         Opened {
             is_present: true,
             is_durable: true,

@@ -9,10 +9,10 @@ use super::store::Table;
 use crate::Settings;
 use crate::settings::QUEUE_BYTES_MIN;
 use contract::settings::MIB;
-use kernel::coordinator::Acted;
-use kernel::drops::DropReason;
-use kernel::queue::{Alter, Declared, Lifetime, QueueSettings};
-use kernel::{Command, Reply, queue_ledger};
+use kernel::api::coordinator::Acted;
+use kernel::api::queue::{Alter, Declared, Lifetime, QueueSettings};
+use kernel::telemetry::drops::DropReason;
+use kernel::{Command, Reply, ledger::queue};
 use model::NamespaceId;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(super) fn queue_settings(settings: &Settings, storage_bytes: u64) -> [Arc<Qu
     let queue = |life: Lifetime, messages: u64, bytes: u64| {
         let with_qos0 = |max: u64| Some(max + max / (life.expendable_divisor() - 1));
         let (records_max, bytes_max) = (with_qos0(messages), with_qos0(bytes));
-        let ledger = Arc::new(queue_ledger::Settings { records_max, bytes_max, ..queue_ledger::Settings::default() });
+        let ledger = Arc::new(queue::Settings { records_max, bytes_max, ..queue::Settings::default() });
         Arc::new(QueueSettings { life, ledger, ..QueueSettings::default() })
     };
     [

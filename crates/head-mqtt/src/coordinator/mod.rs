@@ -19,14 +19,14 @@ mod inspecting;
 mod lifecycle;
 mod limits;
 mod moving;
-mod notes;
+mod pairs;
 mod presence;
 mod publishing;
 mod purge;
 mod replay;
-mod resting;
 mod store;
 mod subscribing;
+mod suspension;
 mod system;
 pub mod verb;
 
@@ -35,19 +35,19 @@ use crate::{Settings, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
-use kernel::coordinator::{
+use kernel::api::coordinator::{
     Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note, Unconverted,
 };
-use kernel::drops::{DropReason, Dropped};
-use kernel::live_state::{Arrival, Parting, renew_ctx};
-use kernel::queue::{QueueSettings, Shedding};
-use kernel::room::Room;
+use kernel::api::live_state::{Arrival, Parting, renew_ctx};
+use kernel::api::queue::{QueueSettings, Shedding};
+use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
+use kernel::limits::capacity::Room;
+use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Ctx};
 use lifecycle::Online;
 use model::time::JumpGuard;
 use model::{HolderId, NamespaceId, Now, Ticket};
-use notes::{CENSUS, EVENTS, Key, PRESENCE, PURGE, RETAINED, SESSION, SHARE, SWEEP, SYSTEM, WILL};
+use pairs::{CENSUS, EVENTS, Key, PRESENCE, PURGE, RETAINED, SESSION, SHARE, SWEEP, SYSTEM, WILL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -64,7 +64,10 @@ const TIMER_BYTES_MAX: usize = 256 * 1024;
 /// A verb that awaits its answer.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Request {
-    #[borsh(serialize_with = "kernel::live_state::write_ctx", deserialize_with = "kernel::live_state::read_ctx")]
+    #[borsh(
+        serialize_with = "kernel::api::live_state::write_ctx",
+        deserialize_with = "kernel::api::live_state::read_ctx"
+    )]
     ctx: Ctx,
     ticket: Ticket,
     input: Bytes,
@@ -102,7 +105,7 @@ pub struct Sessions {
     /// The namespaces in which a missing right or a quota keeps a subscription from an existing topic (`foreign.rs`).
     withheld: BTreeSet<NamespaceId>,
     has_seen_rights: bool,
-    /// The namespaces whose home is another site (`resting.rs`).
+    /// The namespaces whose home is another site (`suspension.rs`).
     resting: BTreeSet<NamespaceId>,
 
     decision: Decision,
@@ -446,7 +449,7 @@ impl Coordinator for Sessions {
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
-        matches!(key.first(), Some(notes::SESSION..=notes::PRESENCE))
+        matches!(key.first(), Some(pairs::SESSION..=pairs::PRESENCE))
     }
 
     fn apply(&mut self, note: &Note) {

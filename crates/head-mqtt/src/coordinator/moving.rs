@@ -4,13 +4,13 @@
 //! Owns: which fields move. Must not know: how the state travels.
 
 use super::lifecycle::Online;
-use super::notes::Key;
+use super::pairs::Key;
 use super::presence::Events;
 use super::store::MovedStore;
 use super::system::Figures;
 use super::{Request, Sessions};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::live_state::Arrival;
+use kernel::api::live_state::Arrival;
 use model::{HolderId, NamespaceId};
 use std::collections::BTreeMap;
 

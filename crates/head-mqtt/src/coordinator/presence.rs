@@ -13,17 +13,17 @@
 //!   its place, so a client's events never overtake each other.
 //! - An event that reaches no disk causes no write. Without any listener, no message is built.
 
-use super::notes::{EVENTS, Key, PRESENCE, PresenceNote, SESSION};
+use super::pairs::{EVENTS, Key, PRESENCE, PresenceNote, SESSION};
 use super::store::{NOTE_BYTES, Table};
 use super::{Sequel, Sessions, TIMER_BYTES_MAX, TIMERS_MAX};
 use crate::message::Message;
 use crate::wire::{Reason, Version};
 use crate::{record, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::coordinator::{Acted, DECISION_CHAIN_MAX, PaidBy};
-use kernel::drops::{DropReason, Dropped};
-use kernel::payer::Payer;
-use kernel::queue::{DeclareRoutedTopic, QueueError, Route};
+use kernel::api::account::Payer;
+use kernel::api::coordinator::{Acted, DECISION_CHAIN_MAX, PaidBy};
+use kernel::api::queue::{DeclareRoutedTopic, QueueError, Route};
+use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Reply};
 use model::{NamespaceId, TopicId};
 use serde_json::json;

@@ -5,7 +5,7 @@
 //! crash, and is not routed again.
 //! Source: MQTT 5.0, sections 3.3.1.3 and 4.3.3.
 
-use super::notes::{Key, MessageNote, NEVER, RECEIVED, RETAINED};
+use super::pairs::{Key, MessageNote, NEVER, RECEIVED, RETAINED};
 use super::store::{NOTE_BYTES, Table};
 use super::verb::{Publish, Verb};
 use super::{Request, Sequel, Sessions};
@@ -13,10 +13,10 @@ use crate::message::Message;
 use crate::wire::Reason;
 use crate::{errors, record};
 use bytes::Bytes;
-use kernel::coordinator::{Note, PaidBy};
-use kernel::queue::{Promise, Route};
-use kernel::refusal::Requester;
-use kernel::room::{Bound, Room};
+use kernel::api::coordinator::{Note, PaidBy};
+use kernel::api::queue::{Promise, Route};
+use kernel::limits::capacity::{Bound, Room};
+use kernel::telemetry::refusal::Requester;
 use kernel::{Command, Reply};
 use model::NamespaceId;
 

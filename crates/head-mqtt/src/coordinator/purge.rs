@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Removes the notes of a deleted namespace, a slice at a time. A note marks the purge, so a restart continues it.
 
-use super::notes::{IN_USE, Key, PRESENCE, PURGE, SESSION};
+use super::pairs::{IN_USE, Key, PRESENCE, PURGE, SESSION};
 use super::store::Table;
 use super::{Request, Sessions, TIMER_BYTES_MAX};
 use crate::wire::Reason;

@@ -7,7 +7,7 @@
 //! Invariant: a copy holds the topic's current message and joins the end of the queue. A subscriber therefore never
 //! gets an older message after a newer one.
 
-use super::notes::{self, Key, MessageNote, RETAINED, SUBSCRIPTION};
+use super::pairs::{self, Key, MessageNote, RETAINED, SUBSCRIPTION};
 use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::record::Writer;
@@ -65,7 +65,7 @@ impl Sessions {
     pub(super) fn cursor(&self, session: &Key, filter: &str) -> Option<Cursor> {
         let key = session.sibling(SUBSCRIPTION, filter.as_bytes());
         let (subscription, from) =
-            notes::decode_subscription(&key, self.store.get(self.store.table_of(session), &key)?)?;
+            pairs::decode_subscription(&key, self.store.get(self.store.table_of(session), &key)?)?;
         Some(Cursor { from: subscription.is_replaying.then(|| from.to_vec()), next: None, subscription })
     }
 
@@ -101,7 +101,7 @@ impl Sessions {
                     let next = if failure.is_some() { from } else { next };
                     answer.extend([subscription.options.qos() as u8, next.is_some().into()]);
                     let key = page.session.sibling(SUBSCRIPTION, subscription.filter.as_bytes());
-                    self.put(table, key, notes::encode_subscription(&subscription, next.as_deref()));
+                    self.put(table, key, pairs::encode_subscription(&subscription, next.as_deref()));
                 }
             }
         }

@@ -5,7 +5,7 @@
 //! Must not know: when a note changes.
 //! Invariant: only [`Store::set`] changes a table, so the live path and recovery build the same indexes.
 
-use super::notes::{Key, MessageNote, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
+use super::pairs::{Key, MessageNote, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
 use crate::topic;
 use bytes::Bytes;
 use model::NamespaceId;

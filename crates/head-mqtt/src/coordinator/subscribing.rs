@@ -6,16 +6,16 @@
 //!
 //! Source: MQTT 5.0, sections 3.8.4, 3.10.4 and 4.8.2.
 
-use super::notes::{IN_USE, Key, SHARE, SUBSCRIPTION};
+use super::pairs::{IN_USE, Key, SHARE, SUBSCRIPTION};
 use super::replay::Cursor;
 use super::store::{NOTE_BYTES, Table};
 use super::{Request, Sequel, Sessions, first_failure};
 use crate::subscription::Subscription;
 use crate::topic;
 use crate::wire::Reason;
-use kernel::coordinator::Acted;
-use kernel::origin::Origin;
-use kernel::queue::{Bind, BindTo};
+use kernel::api::coordinator::Acted;
+use kernel::api::origin::Origin;
+use kernel::api::queue::{Bind, BindTo};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx};
 use std::ops::Range;

@@ -6,7 +6,7 @@
 //!
 //! Source: mosquitto(8), section "Broker Status".
 
-use super::notes::{CENSUS, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE};
+use super::pairs::{CENSUS, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE};
 use super::store::{NOTE_BYTES, Table};
 use super::verb::Traffic;
 use super::{Request, Sequel, Sessions};
@@ -14,9 +14,9 @@ use crate::message::Message;
 use crate::wire::Reason;
 use crate::{record, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::coordinator::{Acted, PaidBy};
-use kernel::payer::Payer;
-use kernel::survey::{QueueMeasure, Survey};
+use kernel::api::account::Payer;
+use kernel::api::coordinator::{Acted, PaidBy};
+use kernel::api::query::{QueueMeasure, Survey};
 use kernel::{Command, Reply};
 use model::NamespaceId;
 

@@ -77,7 +77,7 @@ impl Default for Link {
 }
 
 impl Link {
-    /// Writes the layout of `notes.rs`.
+    /// Writes the layout of `pairs.rs`.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_i32(self.node_id);
         out.put_u128(match self.address {

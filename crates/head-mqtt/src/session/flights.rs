@@ -14,7 +14,7 @@
 use super::{Connection, Pending};
 use crate::topic;
 use crate::wire::{AckKind, Fault, Qos, Reason};
-use kernel::queue::{Handshake, Lease, Settle, SettleAction};
+use kernel::api::queue::{Handshake, Lease, Settle, SettleAction};
 use kernel::{Command, Reply};
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;

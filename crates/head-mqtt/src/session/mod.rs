@@ -31,7 +31,7 @@ use contract::login::{Mechanism, Question};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
-use kernel::queue::Notice;
+use kernel::api::queue::Notice;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, ShardId, Ticket};
 use output::{Output, pop};

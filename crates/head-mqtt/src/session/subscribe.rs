@@ -12,9 +12,9 @@ use crate::subscription::Subscription;
 use crate::wire::decode::{Filters, Options};
 use crate::wire::{Fault, Reason};
 use crate::{errors, topic};
+use kernel::api::queue::{DeclareQueue, QueueError};
 use kernel::auth::{Action, Resource};
-use kernel::queue::{DeclareQueue, QueueError};
-use kernel::queue_ledger::ConsumerId;
+use kernel::ledger::queue::ConsumerId;
 use kernel::{Catalog, Command, Reply};
 use model::Now;
 

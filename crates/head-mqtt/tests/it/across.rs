@@ -4,8 +4,8 @@
 use crate::rig::{OPERATOR, Rig};
 use bytes::Bytes;
 use head_mqtt::{Settings, topic};
-use kernel::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use kernel::queue::{Bind, BindTo, DeclareRoutedTopic, Route};
+use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, Route};
 use kernel::routing::Arguments;
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records};

@@ -5,7 +5,7 @@ use crate::rig::Rig;
 use contract::Event;
 use head_mqtt::Settings;
 use kernel::Reply;
-use kernel::error::CoordinatorError;
+use kernel::api::error::CoordinatorError;
 use model::nodes::{NodeEntry, NodeTable};
 use model::{ShardId, Ticket};
 use std::sync::Arc;

@@ -5,11 +5,11 @@ use crate::across::{append, create_log, record, rig_with_log};
 use crate::rig::Rig;
 use head_mqtt::conversion::{CommandTopic, Recording};
 use head_mqtt::{Settings, topic};
-use kernel::command::{Isolation, Origin, Read};
-use kernel::drops::DropReason;
-use kernel::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueSettings, Route};
+use kernel::api::command::{Isolation, Origin, Read};
+use kernel::api::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueSettings, Route};
 use kernel::routing::Arguments;
-use kernel::{Command, Reply, queue_ledger};
+use kernel::telemetry::drops::DropReason;
+use kernel::{Command, Reply, ledger::queue};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records};
 use model::compression::Compression;
 use model::{Offset, PartitionId};
@@ -157,7 +157,7 @@ fn no_other_protocol_and_no_dead_letter_forges_a_recorded_event() {
     rig.operate(Command::Route(Box::new(route)));
 
     let dead_letter = Some(DeadLetter { topic: topic::DOLLAR_EXCHANGE.into(), key: Some(forged.into()) });
-    let ledger = queue_ledger::Settings { has_dead_letters: true, ..queue_ledger::Settings::default() }.into();
+    let ledger = queue::Settings { has_dead_letters: true, ..queue::Settings::default() }.into();
     let settings = Some(QueueSettings { dead_letter, ledger, ..QueueSettings::default() }.into());
     rig.operate(Command::DeclareQueue(DeclareQueue { name: "trap".into(), settings, by_policy: false }));
     let (source, destination) = (topic::EXCHANGE.into(), BindTo::Queue("trap".into()));
@@ -321,7 +321,7 @@ fn a_dead_letter_that_returns_through_a_conversion_ends_as_a_cycle() {
         let (mut rig, log) = rig_with_log("log");
         bind(&mut rig, conversion);
         let dead_letter = Some(DeadLetter { topic: target.into(), key: None });
-        let ledger = queue_ledger::Settings { has_dead_letters: true, ttl_ms: Some(100), ..Default::default() }.into();
+        let ledger = queue::Settings { has_dead_letters: true, ttl_ms: Some(100), ..Default::default() }.into();
         let settings = Some(QueueSettings { dead_letter, ledger, ..QueueSettings::default() }.into());
         rig.operate(Command::DeclareQueue(DeclareQueue { name: "q".into(), settings, by_policy: false }));
         let (source, destination) = (source.into(), BindTo::Queue("q".into()));

@@ -5,9 +5,9 @@ use crate::rig::Rig;
 use crate::scripts::user;
 use head_mqtt::Settings;
 use kernel::Command;
-use kernel::command::Origin;
-use kernel::drops::DropReason;
-use kernel::queue::Route;
+use kernel::api::command::Origin;
+use kernel::api::queue::Route;
+use kernel::telemetry::drops::DropReason;
 use model::batch::{self, NewRecord, Numbering};
 
 const LIMIT: u64 = 1_000;
@@ -139,7 +139,7 @@ fn a_session_of_an_earlier_start_gets_the_limit_that_follows_from_the_disk() {
     rig.head.settings = Settings::default().into();
     rig.crash();
     rig.ask("a", "connect id=a durable; disconnect");
-    let look = kernel::queue::DeclareQueue { name: "mqtt/a".into(), settings: None, by_policy: false };
+    let look = kernel::api::queue::DeclareQueue { name: "mqtt/a".into(), settings: None, by_policy: false };
     let kernel::Reply::Queue(Ok(queue)) = rig.operate(Command::DeclareQueue(look)) else { panic!("no queue") };
     let share = kernel::shard::BUCKET_BYTES / 10;
     assert_eq!(queue.object.settings.ledger.bytes_max, Some(share + share / 8));

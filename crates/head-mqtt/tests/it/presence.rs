@@ -5,7 +5,7 @@ use crate::rig::Rig;
 use crate::scripts::user;
 use contract::Event;
 use head_mqtt::Settings;
-use kernel::drops::DropReason;
+use kernel::telemetry::drops::DropReason;
 use serde_json::{Value, json};
 
 const EVENTS: &str = "$SYS/brokers/+/clients/+/+";

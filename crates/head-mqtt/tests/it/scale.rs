@@ -5,7 +5,7 @@ use crate::rig::Rig;
 use contract::memory::Budget;
 use contract::{Head, Session};
 use head_mqtt::{Connection, Mqtt, Settings};
-use kernel::queue::DeclareQueue;
+use kernel::api::queue::DeclareQueue;
 use kernel::{Command, Reply};
 
 fn rig(clients: &[&str]) -> Rig {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decides the verbs on group settings and offsets. An offset names its topic by id, and so ends with that topic.
 
-use super::notes::{self, Key, Kind};
+use super::pairs::{self, Key, Kind};
 use super::{Caller, Registry, verbs};
 use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
@@ -26,7 +26,7 @@ impl Registry {
 
     pub(super) fn groups(&self, by: Caller<'_>) -> BTreeMap<&str, GroupSettings> {
         let stored = self.notes.under(Key::new(Kind::Group, by.ctx.namespace));
-        let groups = stored.filter_map(|(key, value)| Some((notes::split(key)?.0, verbs::open(value)?.0)));
+        let groups = stored.filter_map(|(key, value)| Some((pairs::split(key)?.0, verbs::open(value)?.0)));
         groups.filter(|(group, _)| by.ctx.allows_group(group, Action::Describe)).collect()
     }
 
@@ -113,7 +113,7 @@ impl Registry {
             None => Key::new(Kind::Offset, by.ctx.namespace),
         };
         let read = |(key, value): (&Bytes, &Bytes)| {
-            let (group, rest) = notes::split(key)?;
+            let (group, rest) = pairs::split(key)?;
             let (topic_id, queue) = rest.split_first_chunk()?;
             if topic.is_some_and(|topic| topic != *topic_id) || !by.ctx.allows_group(group, Action::Describe) {
                 return None;
@@ -149,7 +149,7 @@ fn audit_settings<T: serde::Serialize + PartialEq>(by: Caller<'_>, group: &str, 
         _ => serde_json::Map::new(),
     };
     if old != new {
-        let values = kernel::refusal::Values::between(fields(old), fields(new));
+        let values = kernel::telemetry::refusal::Values::between(fields(old), fields(new));
         by.ctx.audit_values(format_args!("group {group}"), "changed the settings", &values);
     }
 }

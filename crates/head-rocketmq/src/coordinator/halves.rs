@@ -13,7 +13,7 @@
 //! A check counts only if a producer was there to ask. The counts are volatile, so a restart grants more checks.
 
 use super::members::Role;
-use super::notes::{Key, Kind};
+use super::pairs::{Key, Kind};
 use super::verbs::{self, Half, Verb};
 use super::{Caller, Registry, allowed};
 use crate::clients::Push;
@@ -23,11 +23,11 @@ use crate::message::Message;
 use crate::tunables::Tunable;
 use crate::{properties, send, topics};
 use bytes::Bytes;
+use kernel::api::coordinator::{Act, Acted, Note};
+use kernel::api::queue::{Promise, Route};
 use kernel::auth::{Action, Principal, Sender};
-use kernel::coordinator::{Act, Acted, Note};
-use kernel::drops::{DropReason, Dropped};
-use kernel::queue::{Promise, Route};
-use kernel::room::Bound;
+use kernel::limits::capacity::Bound;
+use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId, base64};

@@ -4,7 +4,7 @@
 //! A connection's open `Listen` takes one push. Further pushes wait here, so a slow client holds bounded memory.
 
 use super::members::ClientKey;
-use super::notes::{Key, Volatile};
+use super::pairs::{Key, Volatile};
 use super::{Caller, Registry, allowed, verbs};
 use crate::clients::{Inquiry, Push};
 use crate::copies;
@@ -12,9 +12,9 @@ use crate::errors::Error;
 use crate::message::Message;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use kernel::api::live_state::Arrival;
 use kernel::auth::Action;
-use kernel::live_state::Arrival;
-use kernel::room::Bound;
+use kernel::limits::capacity::Bound;
 use model::{HolderId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -5,15 +5,15 @@
 //! A client of a cluster has a connection to several nodes. The client is a member while any connection says so.
 //! A lock outlives its connection, because a disconnected client goes on consuming until the lock's time is up.
 
-use super::notes::{Key, Volatile};
+use super::pairs::{Key, Volatile};
 use super::{Caller, Registry};
 use crate::clients::{Client, Consumer, Push, Selection, Style, Subscription};
 use crate::errors::Error;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::live_state::Arrival;
 use kernel::auth::{Action, Resource};
-use kernel::live_state::Arrival;
 use model::{HolderId, NamespaceId, Now};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,10 @@ pub(super) struct Members {
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct Member {
     /// The rights at the last heartbeat.
-    #[borsh(serialize_with = "kernel::live_state::write_ctx", deserialize_with = "kernel::live_state::read_ctx")]
+    #[borsh(
+        serialize_with = "kernel::api::live_state::write_ctx",
+        deserialize_with = "kernel::api::live_state::read_ctx"
+    )]
     pub ctx: Ctx,
     #[borsh(serialize_with = "write_client", deserialize_with = "read_client")]
     client: Client,

@@ -5,7 +5,7 @@
 //! A namespace's own meters have a fixed size, and only an administrator makes namespaces.
 
 use super::members::Role;
-use super::notes::{Key, Volatile};
+use super::pairs::{Key, Volatile};
 use super::{Caller, Registry, allowed};
 use crate::errors::Error;
 use crate::meter::{Meter, Rates};

@@ -17,7 +17,7 @@ mod halves;
 mod inboxes;
 mod members;
 mod meters;
-mod notes;
+mod pairs;
 mod purge;
 mod tunables;
 mod verbs;
@@ -31,12 +31,12 @@ use crate::settings::Declared;
 use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::coordinator::{Acted, Coordinator, Decision, Intent, Mirroring, Note};
+use kernel::api::lease::FilterOf;
+use kernel::api::live_state::{Arrival, Parting};
 use kernel::auth::{Access, Action, OriginalOf, Resource};
-use kernel::coordinator::{Acted, Coordinator, Decision, Intent, Mirroring, Note};
-use kernel::drops::Dropped;
-use kernel::lease::FilterOf;
-use kernel::live_state::{Arrival, Parting};
-use kernel::room::Room;
+use kernel::limits::capacity::Room;
+use kernel::telemetry::drops::Dropped;
 use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
-    notes: notes::Notes,
+    notes: pairs::Notes,
     halves: halves::Halves,
     members: members::Members,
     inboxes: inboxes::Inboxes,
@@ -94,7 +94,7 @@ impl Registry {
         Registry {
             declared,
             access: Arc::default(),
-            notes: notes::Notes::default(),
+            notes: pairs::Notes::default(),
             halves: halves::Halves::default(),
             members: members::Members::default(),
             inboxes: inboxes::Inboxes::default(),
@@ -189,13 +189,13 @@ impl Registry {
     }
 
     /// Adds a note to the decision, unless the value is stored already.
-    fn put(&mut self, key: notes::Key, value: &impl Serialize, attachment: &[u8]) -> Result<(), Error> {
+    fn put(&mut self, key: pairs::Key, value: &impl Serialize, attachment: &[u8]) -> Result<(), Error> {
         let (key, value) = (key.into_bytes(), verbs::seal(value, attachment));
         match self.notes.raw(&key) {
             Some(old) if *old == value => return Ok(()),
             // An offset gains a digit now and then, and must be stored even when memory is short.
             Some(old) => self.reserve(value.len().saturating_sub(old.len().max(32)))?,
-            None => self.reserve(notes::held_bytes(&key, &value))?,
+            None => self.reserve(pairs::held_bytes(&key, &value))?,
         }
         self.out.notes.push(Note { key, value: Some(value) });
         Ok(())
@@ -222,7 +222,7 @@ impl Coordinator for Registry {
     }
 
     fn mirroring(&self, key: &[u8]) -> Mirroring {
-        let is_half = key.first() == Some(&(notes::Kind::Half as u8));
+        let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
         if is_half { Mirroring::Message(halves::route_of_orphan) } else { Mirroring::AFTER_KIND }
     }
 
@@ -331,7 +331,7 @@ impl Coordinator for Registry {
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
-        notes::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
+        pairs::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
     }
 
     fn apply(&mut self, note: &Note) {
@@ -369,8 +369,8 @@ impl Coordinator for Registry {
     }
 
     fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        let is_half = key.first() == Some(&(notes::Kind::Half as u8));
-        (notes::held_bytes(key, value) + if is_half { halves::INDEX_BYTES } else { 0 }) as u64
+        let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
+        (pairs::held_bytes(key, value) + if is_half { halves::INDEX_BYTES } else { 0 }) as u64
     }
 
     fn set_room(&mut self, room: &Room) -> bool {

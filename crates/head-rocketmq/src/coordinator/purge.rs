@@ -3,7 +3,7 @@
 //!
 //! The answer follows the last slice. The namespace exists until then, so the operator can repeat a broken purge.
 
-use super::notes::{Key, Kind};
+use super::pairs::{Key, Kind};
 use super::{Caller, Registry, allowed, verbs};
 use crate::errors::Error;
 use borsh::{BorshDeserialize, BorshSerialize};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The values that operators set for a whole namespace: dynamic broker settings, and the name server's key-value store.
 
-use super::notes::{self, Key, Kind};
+use super::pairs::{self, Key, Kind};
 use super::{Caller, Registry, allowed, verbs};
 use crate::errors::Error;
 use crate::tunables::Tunable;
@@ -41,7 +41,7 @@ impl Registry {
     pub(super) fn values(&self, by: Caller<'_>, table: &str) -> Result<BTreeMap<String, String>, Error> {
         allowed(by.ctx.may(Resource::Namespace, Action::DescribeSettings))?;
         let read = |(key, value): (&Bytes, &Bytes)| {
-            let name = notes::split(key)?.1.strip_suffix(&[0])?;
+            let name = pairs::split(key)?.1.strip_suffix(&[0])?;
             Some((String::from_utf8_lossy(name).into_owned(), verbs::open(value)?.0))
         };
         Ok(self.notes.under(Key::new(Kind::Value, by.ctx.namespace).text(table)).filter_map(read).collect())

@@ -15,7 +15,7 @@ mod tokens;
 use crate::message::View;
 use bytes::Bytes;
 use condition::Condition;
-use kernel::lease;
+use kernel::api::lease;
 use std::sync::Arc;
 
 /// A longer expression is rejected.

@@ -2,7 +2,7 @@
 //! Both filter languages, on one message.
 
 use super::Filter;
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use model::batch::{HEADER_BYTES, NewRecord, Numbering, Records, build};
 
 const PROPERTIES: [(&str, &str); 7] = [

@@ -9,7 +9,7 @@
 
 use super::messages::Status;
 use super::status::Code;
-use kernel::lease::Receipt;
+use kernel::api::lease::Receipt;
 use model::{Offset, PartitionId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use crate::errors::Error;
 use contract::grpc;
 use contract::login::Refusal;
 use contract::memory::Exhausted;
-use kernel::lease::ReceiptError;
+use kernel::api::lease::ReceiptError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {

@@ -21,12 +21,12 @@ use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use crate::traffic::Delivery;
 use bytes::Bytes;
-use kernel::auth::{Action, Resource};
-use kernel::catalog::Placement;
-use kernel::lease::{
+use kernel::api::lease::{
     Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerFigures, Manage, Order, Receipt,
     ReceiptError, Resolution, Resolve, Resolved, Start,
 };
+use kernel::auth::{Action, Resource};
+use kernel::catalog::Placement;
 use kernel::{Command, Reply};
 use model::batch::Record;
 use model::planted::{Bug, planted};

@@ -18,7 +18,7 @@ use crate::traffic::{Event, Stored, Tally};
 use contract::{Served, Submission, Tickets};
 use core::net::SocketAddr;
 use kernel::auth::Action;
-use kernel::{Catalog, Ctx, Reply, overload};
+use kernel::{Catalog, Ctx, Reply, limits::overload};
 use model::batch::Builder;
 use model::{Now, PartitionId, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};

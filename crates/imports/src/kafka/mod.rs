@@ -12,9 +12,9 @@ use head_kafka::coordinator::messages::{self, Answer, Ask, CommitPartition, Comm
 use kafka_client::Sasl;
 use kafka_wire::error_names::name_of;
 use kafka_wire::{ErrorCode, Text};
-use kernel::command::TopicSettings;
-use kernel::error::CoordinatorError;
-use kernel::origin::Origin;
+use kernel::api::command::TopicSettings;
+use kernel::api::error::CoordinatorError;
+use kernel::api::origin::Origin;
 use kernel::{Command, Reply};
 use model::TopicId;
 use node::links::{Local, Runner, Running};

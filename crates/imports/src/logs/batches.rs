@@ -4,7 +4,7 @@
 //! Must not know: the source's protocol, or the destination of a batch.
 
 use bytes::Bytes;
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use model::batch::{self, Batch, Builder, CRC_START, Header, Records};
 use model::crc::crc32c;
 use model::{LeaderEpoch, Offset};

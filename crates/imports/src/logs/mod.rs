@@ -34,8 +34,8 @@ mod topics;
 pub use positions::{Commit, Stored};
 pub use records::WAVE_COMMANDS_MAX;
 
-use kernel::command::TopicSettings;
-use kernel::origin::Origin;
+use kernel::api::command::TopicSettings;
+use kernel::api::origin::Origin;
 use node::links::{Local, Runner};
 use service_links::definitions::{Kind, Order, matches};
 use service_links::report::Counts;

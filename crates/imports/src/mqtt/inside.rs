@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use contract::login::{Question, Secret, Verdict};
 use contract::{Close, Event, Head, Peer, Session, Stream, Submission};
 use head_mqtt::{Connection, Mqtt};
-use kernel::queue::DeclareQueue;
+use kernel::api::queue::DeclareQueue;
 use kernel::{Command, Ctx, Reply};
 use model::Ticket;
 use node::links::{Local, Runner};

@@ -13,7 +13,7 @@ use head_amqp::admin::{self, Message, Operator};
 use head_amqp::stored_policies::PolicyCache;
 use head_amqp::wire::methods::{BasicAck, BasicConsume, BasicQos};
 use head_amqp::wire::{Method, ShortString};
-use kernel::queue::{self, Atomic, QueueError, Routed};
+use kernel::api::queue::{self, Atomic, QueueError, Routed};
 use kernel::{Command, Reply};
 use model::Ticket;
 use node::links::Local;

@@ -12,7 +12,7 @@ mod inbound;
 mod outbound;
 
 use crate::backlog::Backlog;
-use kernel::queue::{DeclareQueue, QueueError};
+use kernel::api::queue::{DeclareQueue, QueueError};
 use kernel::{Command, Reply};
 use node::links::{Runner, Running};
 use node::net::dial::Backoff;

@@ -4,16 +4,16 @@
 //! Must not know: the order of an import's steps (`logs/`).
 
 mod connection;
+mod inventory;
 mod source;
-mod survey;
 
 use crate::logs::source::{SourceGroup, SourceTopic};
 use crate::logs::{self, Access, Choice, Commit, Dialect, Stored, unexpected};
 use head_rocketmq::coordinator::{NUMBER, Verb, read_answer};
 use head_rocketmq::groups::{Committed, GroupSettings};
 use head_rocketmq::{Declared, Error, Settings, topics};
-use kernel::command::TopicSettings;
-use kernel::origin::Origin;
+use kernel::api::command::TopicSettings;
+use kernel::api::origin::Origin;
 use kernel::{Command, Reply};
 use model::{Ticket, TopicId};
 use node::links::{Local, Runner, Running};
@@ -49,7 +49,7 @@ impl Dialect for RocketMq {
 
     fn settings(&self, current: Option<&TopicSettings>, topic: &SourceTopic) -> Result<TopicSettings, String> {
         let attributes = topic.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let is_ordered = topic.settings.contains_key(survey::ORDER);
+        let is_ordered = topic.settings.contains_key(inventory::ORDER);
         topics::imported_settings(&self.settings, current, is_ordered, attributes).map_err(|error| error.to_string())
     }
 

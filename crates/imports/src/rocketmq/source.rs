@@ -115,7 +115,7 @@ impl Source for RocketMqSource {
     const REST: Duration = Duration::from_millis(250);
 
     fn survey(&mut self) -> Result<Survey, String> {
-        super::survey::survey(&mut self.connections, &self.choice)
+        super::inventory::survey(&mut self.connections, &self.choice)
     }
 
     fn read(&mut self, wanted: &[Wanted], _wait: Duration) -> Vec<Result<Page, String>> {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Measures the two decisions of one publish. The goal is 100 ns, and `docs/benchmarks/fairness.md` has the results.
 
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant};
+use kernel::auth::entries::{Account, Fact, FactKey, Grant, NameGrant};
 use kernel::auth::{Access, Action, EVERYONE, Kind, Names, Principal, Resource, Rule, Verdict, decide};
 use model::NamespaceId;
 use std::hint::black_box;

@@ -2,7 +2,7 @@
 //! Measures the ledger of a queue. `docs/internals/performance.md` has the results.
 
 use crate::meters::{Started, resident_bytes};
-use kernel::queue_ledger::*;
+use kernel::ledger::queue::*;
 use model::{HolderId, Now};
 use std::sync::Arc;
 

@@ -3,11 +3,11 @@
 
 use crate::meters::resident_bytes;
 use bytes::Bytes;
+use kernel::api::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use kernel::api::queue::{Bind, BindTo, Consume, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueSettings};
+use kernel::api::queue::{Route, RoutedTopicSettings, Settle, SettleAction};
 use kernel::auth::Principal;
-use kernel::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use kernel::queue::{Bind, BindTo, Consume, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueSettings};
-use kernel::queue::{Route, RoutedTopicSettings, Settle, SettleAction};
-use kernel::queue_ledger::ConsumerId;
+use kernel::ledger::queue::ConsumerId;
 use kernel::routing::{Arguments, Kind};
 use kernel::segments::Work;
 use kernel::shard::{Loader, Shard, ShardConfig};

@@ -2,20 +2,20 @@
 //! Namespaces, users and permissions: the access part of the catalog that heads see.
 //!
 //! Owns: namespaces and users by name, their grants and rules, and the principals made from these.
-//! Must not know: how changes are decided (`registry.rs`) or stored (`facts.rs`).
+//! Must not know: how changes are decided (`registry.rs`) or stored (`entries.rs`).
 //!
 //! The tables are persistent maps, like the rest of the catalog, so a clone is O(1). A change applies to a connected
 //! client from its next command.
 
-use super::cells::Cells;
 use super::documents::Documents;
-use super::facts::{Account, Fact, FactKey, Grant, Namespace};
+use super::entries::{Account, Fact, FactKey, Grant, Namespace};
+use super::home_shards::Cells;
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
 use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender, Verdict};
-use crate::system;
-use crate::trail::Trail;
+use crate::api::system;
+use crate::collections::trail::Trail;
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeSet;

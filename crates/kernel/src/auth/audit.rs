@@ -4,9 +4,9 @@
 //! Must not know: who asked for the change. Invariant: no credential and no value of a setting reaches the words.
 
 use super::access::Access;
-use super::facts::{Account, Fact, FactKey, Grant, Settings};
+use super::entries::{Account, Fact, FactKey, Grant, Settings};
 use super::rule::{Names, Rule};
-use crate::refusal::Values;
+use crate::telemetry::refusal::Values;
 use model::NamespaceId;
 use std::collections::BTreeSet;
 use std::sync::Arc;

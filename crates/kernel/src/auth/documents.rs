@@ -8,7 +8,7 @@
 //! A text has at most the registry's `FACT_BYTES_MAX`, which is 64 KiB.
 
 use super::access::check_name;
-use super::facts::{Fact, FactKey};
+use super::entries::{Fact, FactKey};
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 

@@ -16,16 +16,16 @@
 //!
 //! ```text
 //! piece: version u8 | first name text | 0, or 1 and the last name text | the namespace's name text
-//!        | facts to the end, each { key, value }, both as varint length and bytes of `facts.rs`, with namespace id 0
+//!        | facts to the end, each { key, value }, both as varint length and bytes of `entries.rs`, with namespace id 0
 //! ```
 //! The namespace's own facts belong to the empty name, like the rules for everyone.
 
 use super::access::{ADMINISTRATOR, Access, SUPERUSER, is_administrator};
-use super::facts::{Account, Fact, FactKey, Namespace};
+use super::entries::{Account, Fact, FactKey, Namespace};
 use super::quotas::{Party, Subject};
 use super::registry::{self, Change, DEFAULT_NAMESPACE};
 use super::{Action, EVERYONE, Resource};
-use crate::command::Ctx;
+use crate::api::command::Ctx;
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
 use model::{NamespaceId, base64, varint};
@@ -390,11 +390,11 @@ fn put_fact(out: &mut Vec<u8>, key: FactKey, fact: Fact) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::facts::{Grant, NameGrant};
+    use crate::api::coordinator::Coordinator;
+    use crate::auth::entries::{Grant, NameGrant};
     use crate::auth::quotas::{Amount, Measure};
     use crate::auth::registry::{Registry, read_answer};
     use crate::auth::{Kind, Names, Principal, Rule};
-    use crate::coordinator::Coordinator;
     use model::{HolderId, Now, Ticket};
     use proptest::prelude::*;
 

@@ -10,9 +10,9 @@
 pub mod access;
 mod audit;
 mod caller;
-pub mod cells;
 pub mod documents;
-pub mod facts;
+pub mod entries;
+pub mod home_shards;
 mod key_filter;
 mod look_around;
 pub mod mirrored;
@@ -36,8 +36,8 @@ pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
 pub use sender::Sender;
 
-use crate::refusal::Requester;
-use crate::system;
+use crate::api::system;
+use crate::telemetry::refusal::Requester;
 use core::fmt::Display;
 use core::net::IpAddr;
 use model::NamespaceId;
@@ -70,7 +70,7 @@ impl Principal {
         Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()
     }
 
-    /// The broker as the writer of its own topics (`system.rs`).
+    /// The broker as the writer of its own topics (`api/system.rs`).
     pub fn writer() -> Principal {
         Principal::trusted(system::NAME).with_labels(system::WRITER_PROTOCOL, "").owning_nothing()
     }

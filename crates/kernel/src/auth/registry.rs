@@ -13,16 +13,16 @@
 //! Bounds: `FACTS_MAX` facts of `FACT_BYTES_MAX` each.
 
 use super::access::{Access, check_name};
-use super::facts::{Fact, FactKey, Grant, Settings};
+use super::entries::{Fact, FactKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
-use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::Parting;
+use crate::api::system;
+use crate::catalog::pools::{self, Fill, ShardTable};
 use crate::format::v1::fields::{Fields, put_text};
-use crate::live_state::Parting;
-use crate::pools::{self, Fill, ShardTable};
-use crate::room::Room;
-use crate::system;
+use crate::limits::capacity::Room;
 use bytes::Bytes;
 use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use rpds::RedBlackTreeMapSync;
@@ -468,9 +468,9 @@ impl Coordinator for Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::facts::{Account, NameGrant, Namespace};
+    use crate::auth::entries::{Account, NameGrant, Namespace};
     use crate::auth::{Kind, Names, Principal, Verdict, decide, documents};
-    use crate::room::Bound;
+    use crate::limits::capacity::Bound;
     use model::HolderId;
 
     fn user(name: &str) -> FactKey {

@@ -13,7 +13,7 @@
 //! Sources: Kafka's `StandardAuthorizer` for rules, RabbitMQ's access control guide for expressions, RocketMQ's ACL 2.0
 //! for denials by default.
 
-use super::facts::Grant;
+use super::entries::Grant;
 use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
 use super::rule::{Action, Kind, Names, Rule, Verdict};
@@ -157,7 +157,7 @@ impl<'a> Resource<'a> {
 
     /// True if the action could change one of the broker's own topics. A record can reach a topic through any route.
     pub(super) fn touches_own_topic(self, action: Action) -> bool {
-        let is_own = |name| crate::system::owns(crate::system::NAMESPACE, name);
+        let is_own = |name| crate::api::system::owns(crate::api::system::NAMESPACE, name);
         match (action, self) {
             (Action::Read | Action::Describe | Action::DescribeSettings, _) => false,
             (_, Resource::Queue { name, .. }) => is_own(name),

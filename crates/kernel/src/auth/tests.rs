@@ -2,7 +2,7 @@
 //! The decision function, on principals from the access tables.
 
 use super::Action::{Alter, AlterSettings, Create, Delete, Describe, DescribeSettings, Read, Write};
-use super::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use super::entries::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
 use super::*;
 
 const HERE: NamespaceId = NamespaceId::DEFAULT;

@@ -4,7 +4,7 @@
 //! Owns: the two translations. Must not know: any protocol's words, or how a decision is made.
 //! Invariant: a translation covers exactly the names of its original, or does not exist.
 
-use super::facts::{Grant, KeyGrant, NameGrant};
+use super::entries::{Grant, KeyGrant, NameGrant};
 use super::pattern::Pattern;
 use super::rule::{Action, Kind, Names, Rule, Verdict};
 

@@ -7,10 +7,10 @@
 //! each shard. All cells level their own counts, and so level the sum without a message.
 
 use super::Placement;
+use crate::api::command::{Ctx, TopicSettings};
+use crate::api::error::flaw;
 use crate::auth::{Action, Resource};
-use crate::command::{Ctx, TopicSettings};
-use crate::error::flaw;
-use crate::pools::{self, Fill, ShardTable};
+use crate::catalog::pools::{self, Fill, ShardTable};
 use model::{PartitionId, ShardId};
 use std::collections::BTreeMap;
 

@@ -8,21 +8,22 @@
 //! The catalog is a persistent map. The shard changes its own copy and publishes an O(1) clone once a change is
 //! durable. Heads resolve names against that clone, so they share no lock and never see a name before it is durable.
 
-pub mod cell;
 pub(crate) mod choice;
+pub mod home_shard;
 pub mod meta;
 mod placement;
+pub mod pools;
 pub mod update;
 
 pub use placement::Placement;
 
+use crate::api::command::{Ctx, TopicSettings};
+use crate::api::coordinator::Note;
+use crate::api::system;
 use crate::auth::{self, Access, Action, Resource, Verdict};
-use crate::command::{Ctx, TopicSettings};
-use crate::coordinator::Note;
+use crate::collections::trail::Trail;
 use crate::mirror::table::{Scope, SiteTable, visible};
 use crate::mirror::{GapList, SiteRole, Standing};
-use crate::system;
-use crate::trail::Trail;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::format::FormatGate;
 use model::nodes::NodeTable;

@@ -5,9 +5,9 @@
 //! Invariant: an update that changes no fact keeps the replica's access tables, so that sessions renew nothing.
 
 use super::{Catalog, Topic};
-use crate::auth::facts::{Fact, FactKey};
+use crate::api::coordinator::Note;
+use crate::auth::entries::{Fact, FactKey};
 use crate::auth::{Access, OriginalOf};
-use crate::coordinator::Note;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ pub struct Update {
     pub shard_epochs: Arc<[ShardEpoch]>,
     pub topics: Vec<Arc<Topic>>,
     pub deleted: Vec<TopicId>,
-    /// In the layouts of `auth/facts.rs` and `mirror/table.rs`, whose keys differ in their first byte.
+    /// In the layouts of `auth/entries.rs` and `mirror/table.rs`, whose keys differ in their first byte.
     pub facts: Vec<Note>,
 }
 

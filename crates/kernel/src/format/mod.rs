@@ -9,7 +9,7 @@
 
 pub mod v1;
 
-use crate::error::OpenError;
+use crate::api::error::OpenError;
 use model::Corrupt;
 use std::fmt;
 

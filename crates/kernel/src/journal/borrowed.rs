@@ -6,13 +6,13 @@
 //! A ledger folds its own outcomes as it decides them, and its queue logs them before the drain ends.
 //! Coordinators and routes keep volatile state next to their durable state.
 
-use crate::coordinator::Coordinator;
+use crate::api::coordinator::Coordinator;
+use crate::api::queue::QueueSettings;
 use crate::format::v1::entry::{Entry, put_bytes};
 use crate::journal::Journal;
-use crate::live_queue::LiveQueue;
+use crate::ledger::live_queue::LiveQueue;
 use crate::log::partition::RunRef;
 use crate::log::tail::{Tail, TailEntry};
-use crate::queue::QueueSettings;
 use crate::routing::Destination;
 use crate::state::routes::RouteChange;
 use model::{Lsn, PartitionId, ShardEpoch, TopicId};
@@ -57,7 +57,7 @@ impl Journal {
     }
 
     /// The marks of the links that follow this shard, which no checkpoint holds.
-    pub(crate) fn followed(&mut self) -> &mut crate::state::followed::Followed {
+    pub(crate) fn followed(&mut self) -> &mut crate::state::replicated::Followed {
         &mut self.state.followed
     }
 

@@ -5,10 +5,10 @@
 //!
 //! The counters are volatile, and replay never comes here.
 
-use crate::drops::{DropReason, Drops};
+use crate::api::queue::{Queue, Route};
 use crate::journal::Journal;
-use crate::queue::{Queue, Route};
-use crate::refusal;
+use crate::telemetry::drops::{DropReason, Drops};
+use crate::telemetry::refusal;
 use model::{NamespaceId, Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

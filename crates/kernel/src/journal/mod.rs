@@ -5,79 +5,57 @@
 //! journal (queues, producers, placements, coordinators, admission). The journal never calls them; it returns values.
 //!
 //! Every field is private to this folder. A borrower can do three things:
-//! - log an entry, which also *folds* (applies) the entry into the state (`frame.rs`);
-//! - send an answer, a delivery or a transfer once a frame is durable (`release.rs`, `deliveries.rs`, `transfers.rs`);
-//! - read the state and the stored records (`partitions.rs`, `cold.rs`).
+//! - log an entry, which also *folds* (applies) the entry into the state (`write/frame.rs`);
+//! - send an answer, a delivery or a transfer once a frame is durable (`write/release.rs`, `write/deliveries.rs`,
+//!   `write/transfers.rs`);
+//! - read the state and the stored records (`read/partitions.rs`, `read/cold.rs`).
 //!
-//! `borrowed.rs` and `ledgers.rs` list the few pieces of state that a borrower may change in place.
+//! `borrowed.rs` and `read/ledgers.rs` list the few pieces of state that a borrower may change in place.
 //!
 //! Invariants, asserted in every build:
 //!   1. No record is sent from beyond the durable mark.
-//!   2. No reply leaves before its frame is durable. A topic can ask for one exception (`written.rs`).
+//!   2. No reply leaves before its frame is durable. A topic can ask for one exception (`write/written.rs`).
 //!   3. Frame numbers are dense.
 
-mod block_cache;
 mod borrowed;
-mod cold;
-mod damage;
-mod declared;
-mod deliveries;
-mod demands;
 mod drops;
-mod early_replies;
-mod find_line;
-mod finds;
-mod frame;
-mod full_disk;
-mod known;
-mod ledgers;
-mod load;
-mod markers;
-mod moving;
-mod open;
+mod limits;
+mod maintenance;
 mod open_checks;
-mod partitions;
-mod release;
-mod room;
-mod searches;
-mod spare_bodies;
+mod read;
+mod recovery;
 pub(crate) mod spill;
-mod starved;
-mod stored;
 #[cfg(test)]
 mod tests;
 mod trace;
-mod transfers;
-mod upkeep;
-mod verdicts;
-mod watches;
+mod validation;
 mod words;
-mod written;
+mod write;
 
 pub(crate) use borrowed::LoggedRecords;
-pub(crate) use cold::{LedgerEvent, MirrorRead, QueueIo, QueueRead, ScratchFile};
-pub(crate) use deliveries::{RecordBytes, RecordPlace};
-pub(crate) use early_replies::Receipt;
-pub use known::check_known;
-pub(crate) use ledgers::LedgerSource;
-pub use load::{Loaded, Loader};
-pub(crate) use markers::step_bytes;
-pub(crate) use moving::{Inheritance, MovedJournal};
-pub(crate) use open::open;
+pub(crate) use limits::starved::{Reservation, Starved, Taking};
+pub(crate) use maintenance::Alarm;
 pub(crate) use open_checks::Asked;
-pub(crate) use starved::{Reservation, Starved, Taking};
-pub(crate) use upkeep::Alarm;
+pub(crate) use read::cold::{LedgerEvent, MirrorRead, QueueIo, QueueRead, ScratchFile};
+pub(crate) use read::ledgers::LedgerSource;
+pub use recovery::known::check_known;
+pub use recovery::load::{Loaded, Loader};
+pub(crate) use recovery::moving::{Inheritance, MovedJournal};
+pub(crate) use recovery::open::open;
+pub(crate) use write::deliveries::{RecordBytes, RecordPlace};
+pub(crate) use write::early_replies::Receipt;
+pub(crate) use write::markers::step_bytes;
 
-use crate::backpressure::Refusal;
-use crate::config::ShardConfig;
-use crate::drops::DropCounters;
-use crate::effect::Effect;
-use crate::figures::ShardFigures;
+use crate::api::config::ShardConfig;
+use crate::api::effect::Effect;
+use crate::api::stats::ShardFigures;
+use crate::collections::timer::Wheel;
+use crate::limits::backpressure::Refusal;
 use crate::log::tail::Tail;
 use crate::segments::table::Segments;
 use crate::state::State;
 use crate::state::stored::Stored;
-use crate::timer::Wheel;
+use crate::telemetry::drops::DropCounters;
 use model::storage::WalDone;
 use model::{Now, PartitionId, ShardEpoch};
 use std::cell::Cell;
@@ -92,24 +70,24 @@ pub(crate) struct Journal {
     tail: Tail,
     segments: Segments,
     /// The body of the frame being filled; its number is `tail.next()`.
-    frame: frame::OpenFrame,
-    release: release::Release,
-    written: early_replies::Written,
-    deliveries: deliveries::Deliveries,
-    demands: starved::Demands,
-    watches: watches::Watches,
-    cold: cold::Cold,
-    searches: searches::Searches,
-    finds: find_line::FindLine,
+    frame: write::frame::OpenFrame,
+    release: write::release::Release,
+    written: write::early_replies::Written,
+    deliveries: write::deliveries::Deliveries,
+    demands: limits::starved::Demands,
+    watches: read::watches::Watches,
+    cold: read::cold::Cold,
+    searches: read::searches::Searches,
+    finds: read::find_queue::FindLine,
     ledger_events: VecDeque<LedgerEvent>,
     spill: spill::Spill,
     merge: spill::merge::Merge,
     compaction: spill::compaction::Compaction,
-    timers: Wheel<upkeep::Timer>,
-    upkeep: upkeep::Upkeep,
+    timers: Wheel<maintenance::Timer>,
+    upkeep: maintenance::Upkeep,
     stored: Stored,
     /// By shard: that shard's last report of its declared bytes.
-    declared_elsewhere: std::collections::BTreeMap<model::ShardId, crate::footprint::Sums<u64>>,
+    declared_elsewhere: std::collections::BTreeMap<model::ShardId, crate::limits::footprint::Sums<u64>>,
     effects: VecDeque<Effect>,
     /// Partitions that closed frames have dropped since the last `take_dropped`.
     dropped: Vec<PartitionId>,
@@ -120,8 +98,8 @@ pub(crate) struct Journal {
     short_tail_bytes_max: u64,
     drops: DropCounters,
     open_checks: open_checks::OpenChecks,
-    pub(crate) traffic: crate::traffic::Traffic,
-    pub(crate) tracer: crate::trace::Tracer,
+    pub(crate) traffic: crate::telemetry::traffic::Traffic,
+    pub(crate) tracer: crate::telemetry::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.
     refusal: Cell<Option<Refusal>>,
     figures: ShardFigures,
@@ -132,7 +110,7 @@ impl Journal {
         &self.config
     }
 
-    pub(crate) fn set_budgets(&mut self, budgets: crate::config::Budgets) {
+    pub(crate) fn set_budgets(&mut self, budgets: crate::api::config::Budgets) {
         self.config.set_budgets(budgets);
         self.cold.cache.set_budget(budgets.block_cache_bytes_max);
     }

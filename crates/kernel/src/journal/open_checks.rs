@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The open deferrals and the fresh verdicts of a shard.
 //!
-//! Owns: the end of the verdicts without a holder. Must not know: the journal, which asks in `verdicts.rs`.
+//! Owns: the end of the verdicts without a holder. Must not know: the journal, which asks in `validation.rs`.
 
-use crate::check::Verdict;
+use crate::api::check::Verdict;
 use model::{HolderId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Each test makes one mistake that the journal's assertions must stop.
 
-use crate::command::{Command, DeclareTopic, Isolation, Origin, Read, TopicSettings};
+use crate::api::command::{Command, DeclareTopic, Isolation, Origin, Read, TopicSettings};
+use crate::api::queue::{Delivery, Lease};
+use crate::api::reply::Published;
 use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, RecordBytes, RecordPlace};
+use crate::ledger::queue::Handle;
 use crate::log::read;
-use crate::queue::{Delivery, Lease};
-use crate::queue_ledger::Handle;
-use crate::reply::Published;
 use crate::tests::system::System;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};

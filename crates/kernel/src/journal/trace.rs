@@ -4,7 +4,7 @@
 //! Must not know: which notes the tracer wants.
 
 use crate::journal::Journal;
-use crate::trace::Step;
+use crate::telemetry::trace::Step;
 use model::PartitionId;
 use std::ops::Range;
 

@@ -3,9 +3,9 @@
 //!
 //! Owns: the question to the coordinators. Must not know: any head's words.
 
-use crate::command::Ctx;
+use crate::api::command::Ctx;
+use crate::api::queue::Route;
 use crate::journal::Journal;
-use crate::queue::Route;
 
 impl Journal {
     /// Returns `None` unless the caller knows the key under another name.

@@ -4,9 +4,9 @@
 //! Owns: the order of the checks.
 //! Must not know: the open frame, free space in the tail, or pending replies.
 
+use crate::api::command::{Ctx, Publish};
+use crate::api::error::{EpochMismatch, PublishError};
 use crate::auth::{Action, Resource};
-use crate::command::{Ctx, Publish};
-use crate::error::{EpochMismatch, PublishError};
 use crate::log::hosted::Hosted;
 use crate::log::partition::Partition;
 use crate::log::producers;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The part of a topic's declaration that a shard needs to host the topic's partitions.
 
-use crate::check::Check;
-use crate::command::{Ack, Compaction};
+use crate::api::check::Check;
+use crate::api::command::{Ack, Compaction};
 use model::{NamespaceId, PartitionId, ShardId, TopicId};
 use std::sync::Arc;
 

@@ -11,12 +11,12 @@
 //! Batches are scanned outside the shard (`scan.rs`). A batch with malformed records is counted and skipped. A search
 //! for the maximum instead trusts that batch's checksummed header and returns its last offset.
 
-use crate::command::LocateBy;
+use crate::api::command::LocateBy;
+use crate::api::reply::Located;
 use crate::format::v1::segment::Block;
 use crate::log::partition::Partition;
 use crate::log::read::{self, BlockRange};
 use crate::log::tail::{Tail, TailEntry};
-use crate::reply::Located;
 use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::batch::{Header, scan};

@@ -16,15 +16,15 @@
 //!      between runs, and reads skip those gaps.
 //!   3. A batch leaves the runs or the tail only once the trim that removed it is durable.
 
+use crate::api::account::Payer;
 use crate::format::v1::segment::Run;
-use crate::group_ledger::GroupLedger;
-use crate::live_queue::LiveQueue;
+use crate::ledger::group::GroupLedger;
+use crate::ledger::live_queue::LiveQueue;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
 use crate::log::transactions::Transactions;
-use crate::payer::Payer;
-use crate::trace;
+use crate::telemetry::trace;
 use model::batch::Header;
 use model::planted::{Bug, planted};
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};

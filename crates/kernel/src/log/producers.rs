@@ -15,10 +15,10 @@
 //! Anything else is out of sequence. Clients treat "duplicate" as success, so a batch that may be missing is never
 //! called a duplicate.
 
-use crate::error::PublishError;
+use crate::api::error::PublishError;
+use crate::api::reply::DescribedProducer;
 use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
-use crate::reply::DescribedProducer;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::batch::{Header, sequence_plus};
 use model::planted::{Bug, planted};
@@ -323,7 +323,7 @@ mod tests {
             compaction: None,
             is_indexed: false,
             is_mirror: false,
-            ack: crate::command::Ack::Synced,
+            ack: crate::api::command::Ack::Synced,
             check: None,
         };
         let row = crate::log::hosted::HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 };

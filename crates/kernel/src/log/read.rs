@@ -10,14 +10,14 @@
 
 pub use crate::log::walk::Walk;
 
+use crate::api::command::{Ctx, Isolation, Read};
+use crate::api::error::ReadError;
+use crate::api::reply::ReadReply;
 use crate::auth::Action;
-use crate::command::{Ctx, Isolation, Read};
-use crate::error::ReadError;
 use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::append::{allowed, check_epoch};
 use crate::log::partition::{Partition, RunRef};
 use crate::log::tail::Tail;
-use crate::reply::ReadReply;
 use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::batch::Header;

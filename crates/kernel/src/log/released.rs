@@ -6,12 +6,12 @@
 //! A partition keeps the bytes of its orphans until retention removes them. A gap is **released** if the history lists
 //! no orphans inside. Readers then get one empty batch for the gap, and miss the transactions that the gap has aborted.
 
+use crate::api::provenance;
+use crate::api::reply::ReadReply;
 use crate::log::read::Walk;
 use crate::log::transactions::Transactions;
 use crate::mirror::logs::Gap;
 use crate::mirror::table::History;
-use crate::provenance;
-use crate::reply::ReadReply;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, EMPTY_OFFSETS_MAX, Header, Records};
 use model::{LeaderEpoch, Offset};

@@ -8,8 +8,8 @@
 //! The tail counts bytes as the WAL does: a 64-byte header plus the body, rounded up to a page. One limit therefore
 //! bounds both memory and WAL space.
 
+use crate::api::origin::Origin;
 use crate::format::v1::entry::{ENTRY_HEADER_BYTES, KIND_AT, ORIGIN_AT, SHARE, batch_of};
-use crate::origin::Origin;
 use bytes::Bytes;
 use model::limits::PAGE_BYTES;
 use model::{Lsn, Offset};

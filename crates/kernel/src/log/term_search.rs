@@ -5,12 +5,12 @@
 //!
 //! The search remembers only an offset. Spills, merges and trims between two steps therefore cannot mislead it.
 
-use crate::find::{Find, Found, StoredRecord, each_term};
+use crate::api::find::{Find, Found, StoredRecord, each_term};
+use crate::api::origin::Origin;
 use crate::format::v1::segment::terms::{blocks_with, term_hash};
 use crate::log::partition::{Partition, RunRef};
 use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
 use crate::log::tail::Tail;
-use crate::origin::Origin;
 use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::Offset;

@@ -8,7 +8,7 @@
 //! delays its own removal and that of all later records. A batch without timestamps (Kafka's -1) ages from its append
 //! time.
 
-use crate::error::TrimError;
+use crate::api::error::TrimError;
 use crate::log::partition::Partition;
 use crate::log::tail::{Tail, TailEntry};
 use crate::segments::table::Segments;

@@ -3,10 +3,10 @@
 //!
 //! [`Command`] and [`Reply`] contain those types, so the types' own files must not know either.
 
-use crate::command::{Command, Publish};
+use crate::api::command::{Command, Publish};
+use crate::api::origin::Origin;
+use crate::api::reply::Reply;
 use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
-use crate::origin::Origin;
-use crate::reply::Reply;
 
 impl copies::Request {
     /// Wraps the request for a shard.

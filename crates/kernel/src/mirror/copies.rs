@@ -14,10 +14,10 @@
 //! 1. Each record of a source is in the target once at most, in the source's order.
 //! 2. A refusal moves no position. The record waits at its source, and nothing overtakes that record.
 
-use crate::error::PublishError;
+use crate::api::error::PublishError;
+use crate::api::origin::Origin;
+use crate::api::provenance::{Provenance, SiteTag};
 use crate::mirror::MirrorError;
-use crate::origin::Origin;
-use crate::provenance::{Provenance, SiteTag};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Batch, BatchError, Header};

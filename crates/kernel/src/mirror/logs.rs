@@ -14,14 +14,14 @@
 //!
 //! Invariant: an offset of a topic names the same record on every site, or none.
 
-pub use crate::topic_settings::MIRROR_SETTING;
+pub use crate::api::topic_settings::MIRROR_SETTING;
 
+use crate::api::error::{AlterError, DeclareError};
+use crate::api::origin::Origin;
+use crate::api::topic_settings::TopicSettings;
 use crate::catalog::Placement;
-use crate::error::{AlterError, DeclareError};
 use crate::log::read::Walk;
 use crate::mirror::{SiteId, Standing};
-use crate::origin::Origin;
-use crate::topic_settings::TopicSettings;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, BatchError, Header};
@@ -190,7 +190,7 @@ impl fmt::Display for Divergence {
     }
 }
 
-/// The source's offsets `from..next` of one partition: usually one [`crate::reply::ReadReply`].
+/// The source's offsets `from..next` of one partition: usually one [`crate::api::reply::ReadReply`].
 ///
 /// Empty batches fill the offsets that no batch covers. Without batches, an append only fills or trims.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -269,7 +269,7 @@ impl BorshDeserialize for Batches {
 
 /// Records of one partition that a former home has accepted, and that the new home lacks.
 ///
-/// An administrator reads `offsets` with [`crate::Command::Read`] at [`crate::command::Isolation::Committed`], and
+/// An administrator reads `offsets` with [`crate::Command::Read`] at [`crate::api::command::Isolation::Committed`], and
 /// keeps the records that [`Orphans::holds`]. Retention spares orphans until their release, unless the disk is full.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Orphans {

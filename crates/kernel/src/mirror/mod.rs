@@ -9,15 +9,15 @@ pub mod copies;
 mod gap_list;
 pub(crate) mod kept;
 pub mod logs;
-pub mod standing;
+pub mod site_status;
 pub mod state;
 pub mod table;
-mod table_notes;
+mod table_storage;
 
 pub use gap_list::GapList;
-pub use standing::{SiteId, SiteRole, Standing};
+pub use site_status::{SiteId, SiteRole, Standing};
 
-use crate::error::Full;
+use crate::api::error::Full;
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
 

@@ -30,8 +30,8 @@
 //!
 //! After [`Error::Busy`] a link repeats the request. After any other error, both ends begin again with a comparison.
 
-use crate::error::Full;
-use crate::queue::Route;
+use crate::api::error::Full;
+use crate::api::queue::Route;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{PartitionId, TopicId};
@@ -94,7 +94,7 @@ pub enum Place {
     Partition(TopicId, u32),
 }
 
-/// One opaque fact. The bytes carry their own version (`format/v1/piece.rs`), and depend on no site's ids.
+/// One opaque fact. The bytes carry their own version (`format/v1/change.rs`), and depend on no site's ids.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Piece {
     pub place: Place,

@@ -11,11 +11,11 @@
 //! ```
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
 
+use crate::api::kv_pair::Note;
 use crate::format::v1::fields::Fields;
 use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
 use crate::mirror::logs::{Gap, Stretch};
 use crate::mirror::{GapList, SiteId, SiteRole, Standing};
-use crate::note::Note;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{NamespaceId, Offset, PartitionId, ShardId, TopicId, varint};
@@ -44,7 +44,7 @@ pub struct Order {
     pub number: u64,
     /// Set if the order makes a mirror the home.
     pub promotion: Option<Promotion>,
-    /// False until every shard has done its part of the change (`shard/mirrors/roles.rs`).
+    /// False until every shard has done its part of the change (`shard/mirror/roles.rs`).
     pub is_settled: bool,
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Invariant: a route has at most one converting binding for each destination, namely the oldest.
 
-use crate::queue::VOLATILE_FROM;
+use crate::api::queue::VOLATILE_FROM;
 use crate::routing::{BindError, Binding, Destination, Router};
 use model::{NamespaceId, PartitionId};
 use std::ops::Range;

@@ -24,11 +24,11 @@
 //!
 //! Invariants:
 //!   1. `version` grows with every change. The same version, topic and message always give the same queues.
-//!   2. A facet's index is a function of its bindings (`facet.rs`).
+//!   2. A facet's index is a function of its bindings (`binding_table.rs`).
 
+mod binding_table;
 mod conversions;
 mod destinations;
-mod facet;
 mod hash;
 mod headers;
 mod members;
@@ -43,10 +43,10 @@ pub use conversions::CONVERSION_IDS;
 pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
-use crate::origin::Origin;
+use crate::api::origin::Origin;
+use binding_table::Facet;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use facet::Facet;
 use foldhash::fast::FixedState;
 use model::{NamespaceId, PartitionId, TopicId};
 use readers::Readers;
@@ -141,10 +141,10 @@ pub struct Arguments {
     /// The conditions for header routing.
     pub asked: HeaderConditions,
     /// The head that reads through this binding. The source then names itself in the records of every other origin
-    /// ([`crate::queue::Delivery::topic`]), at the cost of a copy for each delivery.
+    /// ([`crate::api::queue::Delivery::topic`]), at the cost of a copy for each delivery.
     pub reader: Option<Origin>,
-    /// The coordinator that rewrites the records on their way ([`crate::coordinator::Coordinator::convert`]). `stored`
-    /// holds that coordinator's options. The destination is a log or a routed topic, never a queue.
+    /// The coordinator that rewrites the records on their way ([`crate::api::coordinator::Coordinator::convert`]).
+    /// `stored` holds that coordinator's options. The destination is a log or a routed topic, never a queue.
     pub converter: Option<u8>,
 }
 

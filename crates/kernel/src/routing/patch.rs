@@ -3,7 +3,7 @@
 //!
 //! Owns: when a patch gives the same queues as a new route. Must not know: which routes are cached.
 
-use crate::routing::facet::Facet;
+use crate::routing::binding_table::Facet;
 use crate::routing::{Destination, Kind, Message, Router, STEPS_MAX};
 use model::{PartitionId, TopicId};
 

@@ -3,7 +3,7 @@
 //!
 //! Owns: the counts. Must not know: why a head wants to learn the topic of another head's records.
 
-use crate::origin::Origin;
+use crate::api::origin::Origin;
 use crate::routing::Binding;
 use model::TopicId;
 use rpds::RedBlackTreeMapSync;

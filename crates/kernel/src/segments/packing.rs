@@ -12,7 +12,7 @@
 //! Bounds: `RECORDS_MAX` records and `BYTES_MAX` uncompressed bytes per packed batch, which limits the cost of reading
 //! one record.
 
-use crate::origin::Origin;
+use crate::api::origin::Origin;
 use crate::segments::plan::PlannedBatch;
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END, patch};
 use model::compression::{self, Compression};

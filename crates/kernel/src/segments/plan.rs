@@ -3,8 +3,8 @@
 //!
 //! Owns: the plan's shape. Must not know: how the batches are packed, shared or written.
 
+use crate::api::origin::Origin;
 use crate::format::v1::segment::BlockLocation;
-use crate::origin::Origin;
 use bytes::Bytes;
 use model::{Offset, PartitionId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub struct SegmentPlan {
     pub pieces: Vec<PartitionPiece>,
     /// Batches that stay in their WAL slots.
     pub lent: BTreeMap<(PartitionId, Offset), BlockLocation>,
-    /// See [`crate::config::ShardConfig::shared_bytes_min`].
+    /// See [`crate::api::config::ShardConfig::shared_bytes_min`].
     pub shared_bytes_min: u64,
     /// The partitions whose terms the segment indexes.
     pub indexed: BTreeSet<PartitionId>,

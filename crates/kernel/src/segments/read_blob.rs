@@ -3,7 +3,7 @@
 //!
 //! Owns: cutting ranges into pieces, the limit on reads in flight, and rereads. Must not know: what the bytes mean.
 
-use crate::error::OpenError;
+use crate::api::error::OpenError;
 use bytes::Bytes;
 use model::crc::crc32c;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};

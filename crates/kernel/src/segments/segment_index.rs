@@ -4,7 +4,7 @@
 //! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment/`), the
 //! records.
 
-use crate::error::OpenError;
+use crate::api::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::head::{FileHead, HEAD_BYTES};
 use crate::format::v1::segment::{self, SegmentIndex, Trailer};

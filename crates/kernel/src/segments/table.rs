@@ -17,7 +17,7 @@ pub struct Segments {
     live: BTreeMap<u64, Live>,
     /// The live segments that only a bucket holds.
     evicted: BTreeSet<u64>,
-    /// The segments whose index is lost. The first carries the closed runs of them all (`journal/damage.rs`).
+    /// The segments whose index is lost. The first carries the closed runs of them all (`journal/read/damage.rs`).
     closed: BTreeSet<u64>,
     /// The first damage found in each live segment.
     damage: BTreeMap<u64, Corrupt>,

@@ -2,20 +2,20 @@
 //! The gate in front of dispatch: every command passes, is parked until the tail has room, or is refused.
 //!
 //! Owns: which commands need room, and the line of parked commands. Must not know: how a command is carried out.
-//! `backpressure/` has the arithmetic of pacing.
+//! `limits/backpressure/` has the arithmetic of pacing.
 //!
 //! Records wait for room, and so do changes of queues and routes. A holder's later queue commands wait behind its
 //! parked change, because they may refer to that change. Commands wait for a spill, never for an operator:
-//! on a full disk they are refused. A long line or a refusal makes the sender pause (`backpressure/senders.rs`).
+//! on a full disk they are refused. A long line or a refusal makes the sender pause (`limits/backpressure/senders.rs`).
 
+use crate::api::command::{Command, Ctx};
+use crate::api::effect::Effect;
+use crate::api::error::Full;
+use crate::api::queue::{Lifetime, Notice, VOLATILE_FROM};
+use crate::api::reply::Reply;
 use crate::auth::quotas::Measure;
-use crate::backpressure::{Admission, Admit, Parked, Refusal, Senders, Stream, batch_bytes};
-use crate::command::{Command, Ctx};
-use crate::effect::Effect;
-use crate::error::Full;
 use crate::journal::{Alarm, Journal};
-use crate::queue::{Lifetime, Notice, VOLATILE_FROM};
-use crate::reply::Reply;
+use crate::limits::backpressure::{Admission, Admit, Parked, Refusal, Senders, Stream, batch_bytes};
 use crate::shard::producers;
 use crate::shard::queues::Queues;
 use model::{HolderId, Lsn, Now, Ticket};

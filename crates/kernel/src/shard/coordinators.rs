@@ -5,20 +5,22 @@
 //! Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
-use crate::backpressure::{Refusal, batch_bytes};
-use crate::command::{Command, Ctx};
-use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, LogRoom, PaidBy};
-use crate::drops::Dropped;
-use crate::error::CoordinatorError;
+use crate::api::account::Payer;
+use crate::api::command::{Command, Ctx};
+use crate::api::coordinator::{
+    Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, LogRoom, PaidBy,
+};
+use crate::api::error::CoordinatorError;
+use crate::api::queue::QueueError;
+use crate::api::reply::Reply;
 use crate::format::v1::entry::{self, Entry};
-use crate::holdings::{Holdings, Life, has_payers};
 use crate::journal::Journal;
+use crate::limits::backpressure::{Refusal, batch_bytes};
 use crate::mirror::SiteRole;
-use crate::payer::Payer;
-use crate::queue::QueueError;
-use crate::reply::Reply;
 use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
+use crate::tables::account_usage::{Holdings, Life, has_payers};
+use crate::telemetry::drops::Dropped;
 use bytes::Bytes;
 use model::batch::Marker;
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -79,7 +81,9 @@ impl CoordinatorOps<'_> {
             Some(machine) if !has_room && !needs_no_more(machine, input, has_consumer_room) => {
                 match self.journal.note_no_room() {
                     true => CoordinatorError::StorageFull,
-                    false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+                    false => CoordinatorError::Overloaded {
+                        retry_after_ms: crate::limits::backpressure::DELAY_MS_MAX as u32,
+                    },
                 }
             }
             Some(machine) => {

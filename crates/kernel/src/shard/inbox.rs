@@ -9,13 +9,13 @@
 //! Bounds: a waiting transfer is unconfirmed, so the sender's outbox bounds the inbox. One drain takes about
 //! `DRAIN_BYTES_MAX` from each link.
 
-use crate::command::{Origin, Publish};
-use crate::drops::DropReason;
+use crate::api::command::{Origin, Publish};
+use crate::api::transaction::Identity;
 use crate::journal::{Journal, step_bytes};
-use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
 use crate::shard::placements::Placements;
 use crate::shard::queues::{Queues, Screened};
-use crate::transaction::Identity;
+use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
+use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};

@@ -18,51 +18,50 @@
 
 mod admission;
 mod coordinators;
-mod follows;
 mod inbox;
 mod leases;
-mod mirrors;
+mod mirror;
 mod moving;
 mod observers;
 mod placements;
 mod producers;
 mod queues;
 mod transactions;
-mod waiting_room;
+mod wait_queues;
 
-pub use crate::config::{
+pub use crate::api::config::{
     BUCKET_BYTES, Budgets, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig,
     SharedUsage, WHOLE_QUEUES_MAX,
 };
-pub use crate::effect::ShardMessage;
-pub use crate::error::OpenError;
-pub use crate::figures::{Churn, ShardFigures, TransactionFigures};
+pub use crate::api::effect::ShardMessage;
+pub use crate::api::error::OpenError;
+pub use crate::api::stats::{Churn, ShardFigures, TransactionFigures};
 pub use crate::journal::{Loaded, Loader, check_known};
 
+use crate::api::account::Payer;
+use crate::api::check::{Rejection, VALIDATION, Verdicts};
+use crate::api::command::{Command, Condition, Ctx, DeclareTopic, Publish};
+use crate::api::coordinator::{Coordinator, LogRoom};
+use crate::api::effect::Effect;
+use crate::api::error::{CoordinatorError, PublishError};
+use crate::api::queue::{DeclareRoutedTopic, QueueError};
+use crate::api::reply::Reply;
+use crate::api::transaction::{Identity, TransactionError};
 use crate::auth::Access;
-use crate::backpressure::{Parked, Refusal, Stream, batch_bytes};
 use crate::catalog::Catalog;
-use crate::check::{Rejection, VALIDATION, Verdicts};
-use crate::command::{Command, Condition, Ctx, DeclareTopic, Publish};
-use crate::coordinator::{Coordinator, LogRoom};
-use crate::drops::DropReason;
-use crate::effect::Effect;
-use crate::error::{CoordinatorError, PublishError};
 use crate::journal::{self, Alarm, Journal, Reservation, Starved};
+use crate::limits::backpressure::{Parked, Refusal, Stream, batch_bytes};
 use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
-use crate::outbox::{Link, Stage};
-use crate::payer::Payer;
-use crate::queue::{DeclareRoutedTopic, QueueError};
-use crate::reply::Reply;
 use crate::segments::WorkDone;
-use crate::trace::{self, Harvest};
-use crate::transaction::{Identity, TransactionError};
+use crate::tables::outbox::{Link, Stage};
+use crate::telemetry::drops::DropReason;
+use crate::telemetry::trace::{self, Harvest};
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
-use follows::{FollowOps, Follows};
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
+use mirror::objects::{FollowOps, Follows};
 use model::layout::Layout;
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
@@ -75,7 +74,7 @@ use queues::{QueueOps, Queues, Screened, Taker};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use transactions::{Joins, TransactionOps, Transactions};
-use waiting_room::{LINE_BYTES_MAX, WaitingRoom};
+use wait_queues::{LINE_BYTES_MAX, WaitingRoom};
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
 pub struct Shard {
@@ -91,7 +90,7 @@ pub struct Shard {
     inbox: Inbox,
     transactions: Transactions,
     joins: Joins,
-    mirrors: mirrors::Mirrors,
+    mirrors: mirror::Mirrors,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
     moving: Moving,
@@ -123,7 +122,7 @@ impl Shard {
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
-            mirrors: mirrors::Mirrors::new(&journal),
+            mirrors: mirror::Mirrors::new(&journal),
             is_quiescing: false,
             moving: Moving::default(),
             log_room: LogRoom::Ample,
@@ -173,14 +172,15 @@ impl Shard {
         self.journal.set_memory_pressure(is_pressed);
     }
 
-    /// Tells how much fetch memory the shard may use without a reservation until the next call (`demand.rs`).
+    /// Tells how much fetch memory the shard may use without a reservation until the next call (`api/demand.rs`).
     ///
-    /// A driver with a memory budget calls this before each drain, and must answer every [`crate::queue::Demand`].
+    /// A driver with a memory budget calls this before each drain, and must answer every [`crate::api::queue::Demand`].
     pub fn set_spare_bytes(&mut self, bytes: u64) {
         self.journal.set_spare_bytes(bytes);
     }
 
-    /// Switches the notes of `trace.rs` on or off. A driver that switches them on must harvest them every second.
+    /// Switches the notes of `inspect/trace.rs` on or off. A driver that switches them on must harvest them every
+    /// second.
     pub fn set_tracing(&mut self, is_on: bool) {
         self.journal.tracer.is_on = is_on;
     }
@@ -265,7 +265,7 @@ impl Shard {
             return self.admit_within(now, ctx, ticket, Command::Publish(*publish), Some(wait_ms));
         }
         if let Command::Publish(publish) = &mut command {
-            crate::provenance::clear_forged(&mut publish.batch);
+            crate::api::provenance::clear_forged(&mut publish.batch);
         }
         if !self.placements().owns(ctx, &command)
             && let Some(reply) = Reply::not_owner(&command)
@@ -330,7 +330,7 @@ impl Shard {
             return None;
         }
         self.journal.ask_for(Some(ctx));
-        let copied = mirrors::copies::to_screen(&self.journal, &command);
+        let copied = mirror::copies::to_screen(&self.journal, &command);
         match self.queues().screen(now, ctx, copied.as_ref().unwrap_or(&command)) {
             Screened::Waits => {
                 self.journal.ask_for(None);
@@ -359,7 +359,7 @@ impl Shard {
             }
             Command::Atomic(_) => Reply::Committed(Err(QueueError::Invalid(why))),
             Command::PublishVia { .. } => Reply::Coordinated(Err(CoordinatorError::Invalid(why))),
-            Command::Mirror(_) => mirrors::copies::rejected(why),
+            Command::Mirror(_) => mirror::copies::rejected(why),
             _ => Reply::Published(Err(PublishError::Invalid(why))),
         };
         self.journal.reply_now(ctx.holder, ticket, reply);
@@ -575,7 +575,7 @@ impl Shard {
     /// Refuses a batch that could not join. The reply follows the cell's state, if this shard is the cell.
     fn refuse_batch(&mut self, ctx: &Ctx, ticket: Ticket, publish: &Publish, error: PublishError) {
         self.producers.note_refusal(self.journal.state(), publish);
-        let after = self.journal.coordinator_depends_on(crate::writers::WRITERS, Lsn(0));
+        let after = self.journal.coordinator_depends_on(crate::tables::transactions::WRITERS, Lsn(0));
         self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(error)));
     }
 
@@ -714,7 +714,7 @@ impl Shard {
                 };
                 let Err(error) = joined else { return };
                 let message = ShardMessage::JoinRefused { producer: *producer, partition: *partition, error };
-                let after = self.journal.coordinator_depends_on(crate::writers::WRITERS, Lsn(0));
+                let after = self.journal.coordinator_depends_on(crate::tables::transactions::WRITERS, Lsn(0));
                 return self.journal.emit_after(after, Effect::Send { shard: from, message });
             }
             ShardMessage::JoinRefused { producer, partition, error } => {

@@ -16,13 +16,13 @@ use super::Shard;
 use super::leases::MovedLeases;
 use super::queues::{MovedQueues, Taker};
 use super::transactions::MovedTransactions;
-use crate::backpressure::{MovedSenders, Parked, Senders};
-use crate::command::{Command, Ctx};
+use crate::api::command::{Command, Ctx};
+use crate::api::lease::LeaseError;
+use crate::api::live_state::{self, Arrival, Fallback, Holders, Position, read_ctx, renew_ctx, write_ctx};
+use crate::api::reply::Reply;
 use crate::journal::{Inheritance, MovedJournal, QueueIo, Starved};
-use crate::lease::LeaseError;
-use crate::live_state::{self, Arrival, Fallback, Holders, Position, read_ctx, renew_ctx, write_ctx};
+use crate::limits::backpressure::{MovedSenders, Parked, Senders};
 use crate::log::producers::Gaps;
-use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::planted::{Bug, planted};
 use model::{Now, Ticket};
@@ -251,7 +251,7 @@ impl Shard {
         while let Some(Parked { ctx, ticket, command, deadline_us, .. }) = gate.take() {
             let left_ms = deadline_us.map(|deadline_us| (deadline_us.saturating_sub(now.mono_us) / 1000) as u32);
             let command = match command {
-                Command::Publish(publish) => crate::overload::publish_within(publish, left_ms),
+                Command::Publish(publish) => crate::limits::overload::publish_within(publish, left_ms),
                 command => command,
             };
             carry(ctx, ticket, command);

@@ -3,15 +3,15 @@
 //!
 //! Owns: those commands. Must not know: what the commands do.
 //!
-//! Only a topic with [`crate::command::Ack::Written`] acknowledges a record that readers cannot see yet.
+//! Only a topic with [`crate::api::command::Ack::Written`] acknowledges a record that readers cannot see yet.
 //! A command waits once, for the records that were acknowledged before the command arrived.
 //!
 //! Bound: an entry stands for one open command, and the sessions bound those commands.
 
-use crate::command::{Command, Ctx};
+use crate::api::command::{Command, Ctx};
+use crate::api::lease::Source;
+use crate::api::reply::Reply;
 use crate::journal::Journal;
-use crate::lease::Source;
-use crate::reply::Reply;
 use model::{HolderId, Lsn, PartitionId, Ticket};
 use std::collections::BTreeMap;
 

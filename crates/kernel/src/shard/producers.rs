@@ -6,19 +6,19 @@
 //!
 //! Bounds: keys are checked for `KEYS_BYTES_MAX` of batches at a time, or for one batch. Further publishes must retry.
 
+use crate::api::command::{Ack, Ctx, Publish};
+use crate::api::effect::Effect;
+use crate::api::error::{ProducerError, PublishError};
+use crate::api::reply::{ProducerReady, Published, Reply};
 use crate::auth::{Action, Resource};
-use crate::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds, producer_id};
-use crate::command::{Ack, Ctx, Publish};
-use crate::effect::Effect;
-use crate::error::{ProducerError, PublishError};
 use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, Receipt};
+use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::log::append;
 use crate::log::partition::Partition;
 use crate::log::producers::Gaps;
 use crate::log::scan::{Scan, ScanFor};
-use crate::reply::{ProducerReady, Published, Reply};
 use crate::segments::Work;
 use crate::shard::queues::Queues;
 use crate::state::State;
@@ -229,7 +229,7 @@ impl ProducerOps<'_> {
         if self.producers.ids.is_used_up() && !self.journal.has_room() {
             let error = match self.journal.note_no_room() {
                 true => ProducerError::StorageFull,
-                false => ProducerError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+                false => ProducerError::Overloaded { retry_after_ms: crate::limits::backpressure::DELAY_MS_MAX as u32 },
             };
             return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
         }

@@ -10,8 +10,8 @@
 //! Topics, hosted topics and notes are few and small, so the cut takes them immediately, by reference where possible.
 //! Routing state may be large, but its snapshot is O(1) and is encoded in slices.
 
+use crate::api::coordinator::{Coordinator, Note};
 use crate::catalog::Topic;
-use crate::coordinator::{Coordinator, Note};
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::object;
 use crate::log::hosted::Hosted;

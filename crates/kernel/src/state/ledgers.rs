@@ -6,10 +6,10 @@
 //!
 //! A checkpoint stores the ledgers with their partition, and dropping the partition drops the ledgers.
 
-use crate::footprint::Tally;
-use crate::group_ledger::Delta;
+use crate::api::account::Payer;
+use crate::ledger::group::Delta;
+use crate::limits::footprint::Tally;
 use crate::log::partition::{HostedLedger, Partition};
-use crate::payer::Payer;
 use crate::state::State;
 use model::{Lsn, PartitionId, TopicId};
 use std::collections::BTreeSet;

@@ -12,25 +12,25 @@
 //!   2. A running capture (`capture.rs`) encodes each object before that object changes.
 
 pub mod capture;
-pub(crate) mod followed;
 pub mod ledgers;
 pub mod queues;
+pub(crate) mod replicated;
 pub mod routes;
 pub(crate) mod stored;
 pub mod transactions;
 
+use crate::api::coordinator::{Coordinator, Note};
+use crate::api::queue::VOLATILE_FROM;
 use crate::auth::Access;
 use crate::catalog::Catalog;
-use crate::catalog::cell::Topics;
-use crate::coordinator::{Coordinator, Note};
-use crate::copy_positions::COPY_POSITIONS;
-use crate::footprint::Tally;
+use crate::catalog::home_shard::Topics;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::entry::{Append, Entry};
 use crate::format::v1::object::{self, Object, PartitionObject};
-use crate::holdings::{HOLDINGS, Holdings, Life, has_payers};
-use crate::live_queue::RefusingQueues;
+use crate::ledger::live_queue::RefusingQueues;
+use crate::ledger::queue::Outcome;
+use crate::limits::footprint::Tally;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::producers;
@@ -38,8 +38,8 @@ use crate::log::tail::TailEntry;
 use crate::log::transactions::Change;
 use crate::mirror::SiteRole;
 use crate::mirror::table::{SITES, SiteTable};
-use crate::queue::VOLATILE_FROM;
-use crate::queue_ledger::Outcome;
+use crate::tables::account_usage::{HOLDINGS, Holdings, Life, has_payers};
+use crate::tables::copy_positions::COPY_POSITIONS;
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -169,7 +169,7 @@ pub struct State {
     /// Segments whose files may be deleted once the entry is durable, and may be missing during replay.
     pub segments_gone: Vec<u64>,
     pub changes: Changes,
-    pub(crate) followed: followed::Followed,
+    pub(crate) followed: replicated::Followed,
 }
 
 impl State {

@@ -10,14 +10,14 @@
 //!
 //! Invariant: a queue's partition and its ledger end at the same offset.
 
-use crate::footprint::Footprint;
+use crate::api::queue::{Queue, QueueSettings};
 use crate::format::FormatError;
 use crate::format::v1::object::QueueObject;
-use crate::live_queue::LiveQueue;
+use crate::ledger::live_queue::LiveQueue;
+use crate::ledger::queue::{Ledger, Outcome};
+use crate::limits::footprint::Footprint;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
-use crate::queue::{Queue, QueueSettings};
-use crate::queue_ledger::{Ledger, Outcome};
 use crate::state::{Partitions, State};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -109,7 +109,7 @@ pub(super) fn no_topic() -> Arc<Hosted> {
         compaction: None,
         is_indexed: false,
         is_mirror: false,
-        ack: crate::command::Ack::Synced,
+        ack: crate::api::command::Ack::Synced,
         check: None,
     })
 }

@@ -11,8 +11,8 @@
 //!
 //! Invariant: `router` contains exactly the topics in these tables.
 
-use crate::footprint::{Footprint, Tally};
-use crate::queue::{Lifetime, RoutedTopic, VOLATILE_FROM};
+use crate::api::queue::{Lifetime, RoutedTopic, VOLATILE_FROM};
+use crate::limits::footprint::{Footprint, Tally};
 use crate::routing::{Binding, BindingPosition, Destination, Router};
 use model::{Lsn, NamespaceId, PartitionId, TopicId};
 use rpds::RedBlackTreeMapSync;

@@ -2,7 +2,7 @@
 //! The sums of the records that namespaces with a quota of stored bytes keep in topics, durable queues and delays.
 //!
 //! Owns: this shard's sums, and the latest sums of the other shards.
-//! Must not know: when to count (`journal/stored.rs`).
+//! Must not know: when to count (`journal/limits/stored.rs`).
 
 use crate::log::partition::Partition;
 use crate::log::trim;

@@ -4,12 +4,12 @@
 //! Owns: the count of memory, and the list of partitions that may have records for their queues.
 //! Must not know: the rules of the lists (`log/transactions.rs`).
 
-use crate::footprint::Tally;
+use crate::api::account::Payer;
 use crate::format::v1::transactions::TransactionsObject;
+use crate::limits::footprint::Tally;
 use crate::log::partition::Partition;
 use crate::log::transactions::{Aborted, Change, Transactions};
 use crate::mirror::table::visible;
-use crate::payer::Payer;
 use crate::state::State;
 use model::{Lsn, NamespaceId, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};

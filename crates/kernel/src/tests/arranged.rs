@@ -3,10 +3,12 @@
 
 use super::client::{WRITER, queue, route, send, spill};
 use super::system::{Out, System};
-use crate::command::Command;
-use crate::queue::{Consume, Credit, Delivery, Lease, Pool, QueueError, QueueSettings, Route, Settle, SettleAction};
-use crate::queue_ledger::{Batching, ConsumerId, Settings};
-use crate::reply::Reply;
+use crate::api::command::Command;
+use crate::api::queue::{
+    Consume, Credit, Delivery, Lease, Pool, QueueError, QueueSettings, Route, Settle, SettleAction,
+};
+use crate::api::reply::Reply;
+use crate::ledger::queue::{Batching, ConsumerId, Settings};
 use model::ShardId;
 use model::batch::{NewRecord, Record, build};
 use model::random::Random;

@@ -3,14 +3,14 @@
 
 use super::counter::{COUNTER, Counter};
 use super::system::{Out, System, ctx};
-use crate::catalog::Placement;
-use crate::command::{Command, Ctx, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use crate::coordinator::Act;
-use crate::log::read::Walk;
-use crate::queue::{
+use crate::api::command::{Command, Ctx, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use crate::api::coordinator::Act;
+use crate::api::queue::{
     Bind, BindTo, DeclareQueue, DeclareRoutedTopic, Delivery, QueueSettings, Route, RoutedTopicSettings,
 };
-use crate::reply::Reply;
+use crate::api::reply::Reply;
+use crate::catalog::Placement;
+use crate::log::read::Walk;
 use crate::routing::{Arguments, Kind};
 use model::batch::{Batch, NewRecord, Record, Records, build, inflate};
 use model::{Offset, ShardId, Ticket, TopicId};

@@ -2,12 +2,12 @@
 //! Checks compaction against the list of published records: live records survive, and dead records go and never return.
 
 use super::system::{Out, System};
-use crate::command::{
+use crate::api::command::{
     Command, Compaction, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings, Trim,
 };
-use crate::config::ShardConfig;
+use crate::api::config::ShardConfig;
+use crate::api::reply::Reply;
 use crate::log::read::Walk;
-use crate::reply::Reply;
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering, Records, build};
 use model::compression::Compression;

@@ -3,16 +3,16 @@
 
 use super::client::{self, WRITER, ask, ask_as, batch, binding, declare, queue, spill};
 use super::system::{System, ctx};
+use crate::api::command::{Command, Compaction, Ctx, Isolation, Read, TopicSettings};
+use crate::api::error::PublishError;
+use crate::api::origin::Origin;
+use crate::api::provenance::{Provenance, SiteTag, may_forward};
+use crate::api::queue::QueueSettings;
+use crate::api::reply::Reply;
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
-use crate::command::{Command, Compaction, Ctx, Isolation, Read, TopicSettings};
-use crate::error::PublishError;
 use crate::log::read::Walk;
 use crate::mirror::copies::{Answer, Append, Error, Request, Source, prepare};
-use crate::origin::Origin;
-use crate::provenance::{Provenance, SiteTag, may_forward};
-use crate::queue::QueueSettings;
-use crate::reply::Reply;
 use bytes::Bytes;
 use model::batch::{self, Batch, Header, NewRecord, Numbering, Records, Thinned, build};
 use model::compression::Compression;

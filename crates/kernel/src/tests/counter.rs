@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The smallest coordinator: named counters, each a note.
 
-use crate::command::Ctx;
-use crate::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
-use crate::live_state::Parting;
-use crate::reply::Reply;
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::Parting;
+use crate::api::reply::Reply;
 use bytes::Bytes;
 use model::{Now, Ticket};
 use std::collections::BTreeMap;

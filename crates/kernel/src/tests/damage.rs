@@ -4,8 +4,8 @@
 use super::faults::{checkpoint, declared, publish};
 use super::system::{Out, System};
 use crate::Reply;
-use crate::command::{Command, Isolation, Read, Trim};
-use crate::error::ReadError;
+use crate::api::command::{Command, Isolation, Read, Trim};
+use crate::api::error::ReadError;
 use crate::log::read::Walk;
 use model::storage::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};

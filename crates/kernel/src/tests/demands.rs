@@ -3,13 +3,13 @@
 
 use super::client::{WRITER, declare, publish, queue, route, send, spill};
 use super::system::{Out, System};
-use crate::command::{Isolation, Read, TopicSettings};
-use crate::demand::deliveries_price;
-use crate::find::{Find, TermKind};
-use crate::lease::{Acquire, Source};
-use crate::queue::{Consume, Credit, Demand, Notice, Peek, QueueSettings, Route};
-use crate::queue_ledger::{ConsumerId, RecordState};
-use crate::survey::Survey;
+use crate::api::command::{Isolation, Read, TopicSettings};
+use crate::api::demand::deliveries_price;
+use crate::api::find::{Find, TermKind};
+use crate::api::lease::{Acquire, Source};
+use crate::api::query::Survey;
+use crate::api::queue::{Consume, Credit, Demand, Notice, Peek, QueueSettings, Route};
+use crate::ledger::queue::{ConsumerId, RecordState};
 use crate::{Command, Reply};
 use model::batch::{Batch, NewRecord, build};
 use model::{Offset, PartitionId, ShardId, Ticket};

@@ -3,14 +3,14 @@
 
 use super::client::{batch, binding, declare, queue, route, routed_topic, send};
 use super::system::{System, ctx};
-use crate::command::{Command, Compaction, Describe, TopicSettings, Trim};
-use crate::drops::{DropReason, Drops};
-use crate::lease::{Acquire, Source, Start};
-use crate::queue::{DeadLetter, Lifetime, QueueSettings, Recall, Route, Settle, SettleAction};
-use crate::queue_ledger::{Overflow, Settings};
-use crate::reply::Reply;
+use crate::api::command::{Command, Compaction, Describe, TopicSettings, Trim};
+use crate::api::lease::{Acquire, Source, Start};
+use crate::api::query::Survey;
+use crate::api::queue::{DeadLetter, Lifetime, QueueSettings, Recall, Route, Settle, SettleAction};
+use crate::api::reply::Reply;
+use crate::ledger::queue::{Overflow, Settings};
 use crate::shard::ShardConfig;
-use crate::survey::Survey;
+use crate::telemetry::drops::{DropReason, Drops};
 use model::batch::{NewRecord, build};
 use std::sync::Arc;
 
@@ -161,7 +161,7 @@ fn retention_drops_only_the_unsettled_records_behind_a_stuck_lease() {
     let poll = Acquire { records_max: 4, ..Acquire::plain("g".into(), sources, 1_000_000) };
     let Reply::Acquired(Ok(acquired)) = system.call(Command::Acquire(Box::new(poll))) else { panic!("no leases") };
     let receipts = acquired.records[1..].iter().map(|leased| leased.receipt).collect();
-    let ack = crate::lease::Resolve::each("g".into(), receipts, crate::lease::Resolution::Ack);
+    let ack = crate::api::lease::Resolve::each("g".into(), receipts, crate::api::lease::Resolution::Ack);
     system.call_all([Command::Resolve(Box::new(ack))]);
     assert_eq!(shown(&mut later(system)).unwrap().of(DropReason::Retention), 2);
 }

@@ -3,8 +3,8 @@
 
 use super::system::{Out, System};
 use crate::Reply;
-use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use crate::error::OpenError;
+use crate::api::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use crate::api::error::OpenError;
 use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};

@@ -4,9 +4,9 @@
 use super::route_script;
 use super::script::Line;
 use super::system::{Out, System};
-use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
-use crate::queue::{DeclareQueue, Delivery};
-use crate::reply::Reply;
+use crate::api::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
+use crate::api::queue::{DeclareQueue, Delivery};
+use crate::api::reply::Reply;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, Record, build};
 use model::{PartitionId, ShardId, TopicId};

@@ -3,9 +3,9 @@
 
 use super::client::{ask, ask_as, declare, publish, spill};
 use super::system::{System, ctx};
+use crate::api::command::{Compaction, Isolation, Locate, LocateBy, Origin, Read, TopicSettings, Trim};
+use crate::api::find::{Find, FindError, Found, ID_HEADER, KEYS_HEADER, TermKind};
 use crate::catalog::Placement;
-use crate::command::{Compaction, Isolation, Locate, LocateBy, Origin, Read, TopicSettings, Trim};
-use crate::find::{Find, FindError, Found, ID_HEADER, KEYS_HEADER, TermKind};
 use crate::format::v1::segment::{SegmentIndex, salvage_index};
 use crate::{Command, Ctx, Reply};
 use bytes::Bytes;

@@ -4,11 +4,11 @@
 use super::client::{batch, binding, declare, queue, route, routed_topic, send};
 use super::counter::COUNTER;
 use super::system::{Out, System};
-use crate::command::{Command, TopicSettings};
-use crate::lease::{Acquire, Resolution, Resolve, Source, Start};
-use crate::queue::{Atomic, Consume, Lease, Lifetime, QueueError, QueueSettings, Route, Settle, SettleAction};
-use crate::queue_ledger::ConsumerId;
-use crate::reply::Reply;
+use crate::api::command::{Command, TopicSettings};
+use crate::api::lease::{Acquire, Resolution, Resolve, Source, Start};
+use crate::api::queue::{Atomic, Consume, Lease, Lifetime, QueueError, QueueSettings, Route, Settle, SettleAction};
+use crate::api::reply::Reply;
+use crate::ledger::queue::ConsumerId;
 use model::ShardId;
 use model::storage::WalDone;
 

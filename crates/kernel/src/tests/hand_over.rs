@@ -5,7 +5,7 @@ use super::client::replies;
 use super::faults::{declared, declared_with_tail, publish};
 use super::system::System;
 use crate::Reply;
-use crate::error::PublishError;
+use crate::api::error::PublishError;
 use model::storage::WalDone;
 
 /// One frame is in flight, and the next frame is open.

@@ -3,16 +3,16 @@
 
 use super::client::{WRITER, ask_as, batch, binding, queue, routed_topic, topic};
 use super::system::{Out, System, ctx};
-use crate::auth::facts::{Fact, FactKey, Namespace};
+use crate::api::command::{AlterTopic, Command, Ctx, Publish};
+use crate::api::config::ShardConfig;
+use crate::api::error::{AlterError, DeclareError, flaw};
+use crate::api::queue::QueueSettings;
+use crate::api::reply::Reply;
+use crate::auth::entries::{Fact, FactKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Topic;
-use crate::command::{AlterTopic, Command, Ctx, Publish};
-use crate::config::ShardConfig;
-use crate::error::{AlterError, DeclareError, flaw};
-use crate::pools::{POOL, SHARD};
-use crate::queue::QueueSettings;
-use crate::reply::Reply;
+use crate::catalog::pools::{POOL, SHARD};
 use crate::shard::ShardMessage;
 use model::format::{Format, FormatGate};
 use model::layout::Layout;

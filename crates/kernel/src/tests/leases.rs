@@ -3,12 +3,12 @@
 
 use super::client::{self, ask, ask_as, declare, publish, replies, spill};
 use super::system::{System, ctx};
+use crate::api::command::{Compaction, Origin, TopicSettings, Trim};
+use crate::api::lease::*;
+use crate::api::spread_poll::SpreadPoll;
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
-use crate::command::{Compaction, Origin, TopicSettings, Trim};
-use crate::lease::*;
 use crate::shard::ShardConfig;
-use crate::spread_poll::SpreadPoll;
 use crate::{Command, Ctx, Reply};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record};

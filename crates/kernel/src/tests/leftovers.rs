@@ -2,11 +2,11 @@
 //! Tests for leaked state and premature visibility that scripts cannot express.
 
 use super::system::{Out, System, ctx};
+use crate::api::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
+use crate::api::reply::Reply;
 use crate::catalog::Catalog;
-use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
 use crate::format::v1::entry::{Append, Entry};
 use crate::log::hosted::{Hosted, HostedRow};
-use crate::reply::Reply;
 use crate::state::State;
 use model::batch::{Header, NewRecord, Numbering, build};
 use model::{LeaderEpoch, Lsn, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
@@ -124,7 +124,7 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
         compaction: None,
         is_indexed: false,
         is_mirror: false,
-        ack: crate::command::Ack::Synced,
+        ack: crate::api::command::Ack::Synced,
         check: None,
     };
     let rows = vec![HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 }];

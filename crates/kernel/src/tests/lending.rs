@@ -2,7 +2,7 @@
 //! Tests of lending and returning WAL slots, with a crash at every step.
 
 use super::system::System;
-use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
+use crate::api::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
 use model::batch::{NewRecord, Numbering, build};
 use model::storage::BlobKind;
 use model::{Offset, PartitionId, ShardId, TopicId};

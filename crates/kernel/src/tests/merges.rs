@@ -2,7 +2,7 @@
 //! Tests that interrupt a merge at every step.
 
 use super::system::{System, ctx};
-use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings, Trim};
+use crate::api::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings, Trim};
 use crate::format::v1::segment::{BlockLocation, SegmentWriter};
 use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;

@@ -4,19 +4,19 @@
 use super::client::{ask, ask_as, batch, binding, declare, queue, route, send, spill, topic};
 use super::system::{System, ctx};
 use super::transactions::{Client, committed, read, values, write_plain};
+use crate::api::command::{Command, Compaction, Ctx, Isolation, Origin, Publish, Read, TopicSettings, Trim};
+use crate::api::error::{PublishError, ReadError};
+use crate::api::lease::{Acquire, Source};
+use crate::api::queue::{QueueError, QueueSettings};
+use crate::api::reply::Reply;
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::{Catalog, Placement};
-use crate::command::{Command, Compaction, Ctx, Isolation, Origin, Publish, Read, TopicSettings, Trim};
-use crate::error::{PublishError, ReadError};
-use crate::lease::{Acquire, Source};
+use crate::ledger::queue::Settings;
 use crate::log::read::Walk;
 use crate::mirror::logs::{
     Aligned, Answer, Append, Appended, Batches, Divergence, End, Error, KEPT_MS, KeptFor, Lineage, Orphans, Request,
 };
 use crate::mirror::{self, MirrorError, SiteId, SiteRole, Standing};
-use crate::queue::{QueueError, QueueSettings};
-use crate::queue_ledger::Settings;
-use crate::reply::Reply;
 use SiteRole::{Home, Mirror, Stopped};
 use bytes::Bytes;
 use model::batch::{self, Batch, Header, Marker, NewRecord, Numbering, Records, build};

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of whole shards through their public interface: text scripts, randomized model checks and measurements.
 
-mod acts;
 mod arranged;
 mod blob_names;
-mod cells;
+mod capacity;
 mod client;
 mod compaction;
 mod copies;
@@ -16,10 +15,11 @@ mod fanout_check;
 mod faults;
 mod feeds;
 mod finds;
-mod follows;
 mod full_disk;
 mod hand_over;
+mod home_shards;
 mod homes;
+mod inline_commands;
 mod leases;
 mod leftovers;
 mod lending;
@@ -34,7 +34,7 @@ mod queue_check;
 mod queue_lease_check;
 mod queue_leases;
 mod queue_script;
-mod room;
+mod replication;
 mod route_script;
 mod script;
 mod slices;

@@ -3,12 +3,12 @@
 
 use super::script::values;
 use super::system::{Out, System};
-use crate::command::{
+use crate::api::command::{
     AlterTopic, Command, DeclareTopic, Describe, Isolation, Origin, Publish, Read, TopicSettings, Trim,
 };
-use crate::config::ShardConfig;
-use crate::error::{AlterError, CoordinatorError, PublishError, ReadError};
-use crate::reply::Reply;
+use crate::api::config::ShardConfig;
+use crate::api::error::{AlterError, CoordinatorError, PublishError, ReadError};
+use crate::api::reply::Reply;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
 use model::storage::BlobKind;

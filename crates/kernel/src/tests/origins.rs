@@ -2,11 +2,11 @@
 //! A record keeps its origin wherever the record is stored, and no client can forge an origin.
 
 use super::system::{Out, System};
-use crate::command::{Command, Compaction, DeclareTopic, Isolation, Publish, Read, TopicSettings};
+use crate::api::command::{Command, Compaction, DeclareTopic, Isolation, Publish, Read, TopicSettings};
+use crate::api::origin::Origin;
+use crate::api::queue::{DeclareQueue, Route};
+use crate::api::reply::Reply;
 use crate::log::read::Walk;
-use crate::origin::Origin;
-use crate::queue::{DeclareQueue, Route};
-use crate::reply::Reply;
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, NewRecord, Numbering, build};
 use model::{Offset, PartitionId, ShardId, TopicId, crc};

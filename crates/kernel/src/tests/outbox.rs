@@ -3,11 +3,11 @@
 
 use super::client::{batch, binding, queue, route, send, topic};
 use super::system::{System, ctx};
-use crate::command::Command;
-use crate::error::PublishError;
-use crate::outbox::Transfer;
-use crate::queue::{QueueError, QueueSettings, Route};
-use crate::reply::Reply;
+use crate::api::command::Command;
+use crate::api::error::PublishError;
+use crate::api::queue::{QueueError, QueueSettings, Route};
+use crate::api::reply::Reply;
+use crate::tables::outbox::Transfer;
 use model::{NamespaceId, ShardId, TopicId};
 
 /// Partition `n` of the topics `t` and `u` lies on shard `n`.

@@ -4,14 +4,14 @@
 use super::client::{WRITER, batch, declare, queue, replies, route, send, topic};
 use super::counter::COUNTER;
 use super::system::{Out, System, ctx};
+use crate::api::command::{Command, Ctx, Publish, TopicSettings};
+use crate::api::config::ShardConfig;
+use crate::api::query::Survey;
+use crate::api::queue::{Atomic, Lifetime, Notice, Promise, QueueSettings, Route};
+use crate::api::reply::Reply;
 use crate::auth::Principal;
-use crate::backpressure::Refusal;
-use crate::command::{Command, Ctx, Publish, TopicSettings};
-use crate::config::ShardConfig;
-use crate::overload;
-use crate::queue::{Atomic, Lifetime, Notice, Promise, QueueSettings, Route};
-use crate::reply::Reply;
-use crate::survey::Survey;
+use crate::limits::backpressure::Refusal;
+use crate::limits::overload;
 use model::ShardId;
 
 const TAIL_BYTES: u64 = 64 * 1024;
@@ -99,7 +99,7 @@ fn congested_with_waits() -> System {
     system.hold_blobs = false;
     system.advance(100);
     for (name, wait_ms) in [("fast", 0), ("slow", 100)] {
-        let ledger = crate::queue_ledger::Settings { overload_wait_ms: Some(wait_ms), ..Default::default() };
+        let ledger = crate::ledger::queue::Settings { overload_wait_ms: Some(wait_ms), ..Default::default() };
         system.call_all([queue(name, QueueSettings { ledger: ledger.into(), ..QueueSettings::default() })]);
     }
     system.crash(usize::MAX);

@@ -4,13 +4,13 @@
 use super::client::{ask_as, binding, queue, route, routed_topic, send, spill, topic};
 use super::counter::COUNTER;
 use super::system::{System, ctx};
-use crate::auth::facts::{Account, Fact, FactKey};
+use crate::api::command::{Command, Ctx};
+use crate::api::queue::{DeadLetter, Lifetime, QueueSettings};
+use crate::auth::entries::{Account, Fact, FactKey};
 use crate::auth::quotas::{Amount, Measure, Party, Subject};
 use crate::auth::registry::{self, ACCESS, Change};
 use crate::auth::{Action, EVERYONE, Kind, Names, Principal, Rule, Verdict};
-use crate::command::{Command, Ctx};
-use crate::queue::{DeadLetter, Lifetime, QueueSettings};
-use crate::queue_ledger::Settings;
+use crate::ledger::queue::Settings;
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;
 

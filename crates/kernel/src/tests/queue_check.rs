@@ -4,11 +4,11 @@
 //! After every step, the live shard is compared with a shard recovered from its storage.
 
 use super::system::{Out, System};
-use crate::command::{Command, Origin};
-use crate::config::ShardConfig;
-use crate::queue::{Consume, DeclareQueue, Delivery, Lease, QueueSettings, Route, Settle, SettleAction};
-use crate::queue_ledger::{ConsumerId, Settings};
-use crate::reply::Reply;
+use crate::api::command::{Command, Origin};
+use crate::api::config::ShardConfig;
+use crate::api::queue::{Consume, DeclareQueue, Delivery, Lease, QueueSettings, Route, Settle, SettleAction};
+use crate::api::reply::Reply;
+use crate::ledger::queue::{ConsumerId, Settings};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
 use model::{Now, ShardId};
 use proptest::prelude::*;

@@ -4,10 +4,10 @@
 use super::client::{queue, send, spill};
 use super::queue_leases::{figures, lease, poll, resolve, ruled, to};
 use super::system::System;
-use crate::browse::Browse;
-use crate::lease::{Acquire, DeadLetters, Receipt, Resolution};
-use crate::queue::{Move, MoveOutcome, MoveTo, Peek, QueueError, Route};
-use crate::queue_ledger::{RecordState, Settings};
+use crate::api::browse::Browse;
+use crate::api::lease::{Acquire, DeadLetters, Receipt, Resolution};
+use crate::api::queue::{Move, MoveOutcome, MoveTo, Peek, QueueError, Route};
+use crate::ledger::queue::{RecordState, Settings};
 use crate::{Command, Reply};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

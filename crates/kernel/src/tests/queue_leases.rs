@@ -3,12 +3,12 @@
 
 use super::client::{ask, ask_as, batch, queue, replies, route, send, spill, topic};
 use super::system::{System, ctx};
+use crate::api::lease::*;
+use crate::api::query::{QueueFigures, Survey};
+use crate::api::queue::{Consume, DeadLetter, Move, MoveOutcome, MoveTo, QueueError, QueueSettings, Route, Routed};
 use crate::auth::{Action, Kind, Names, Principal, Rule};
-use crate::drops::DropReason;
-use crate::lease::*;
-use crate::queue::{Consume, DeadLetter, Move, MoveOutcome, MoveTo, QueueError, QueueSettings, Route, Routed};
-use crate::queue_ledger::{ConsumerId, Overflow, Settings, SettleReason};
-use crate::survey::{QueueFigures, Survey};
+use crate::ledger::queue::{ConsumerId, Overflow, Settings, SettleReason};
+use crate::telemetry::drops::DropReason;
 use crate::{Command, Ctx, Reply};
 use model::ShardId;
 use model::batch::Record;

@@ -3,14 +3,14 @@
 
 use super::route_script;
 use super::script::{Line, Script, describe};
-use crate::command::{Command, Origin};
-use crate::queue::{
+use crate::api::command::{Command, Origin};
+use crate::api::query::{ConsumerFigures, QueueFigures, Survey};
+use crate::api::queue::{
     Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, Lifetime, Notice, Pool, Queue,
     QueueSettings, Route, Settle, SettleAction,
 };
-use crate::queue_ledger::{ConsumerId, Overflow, RecordState, Settings};
-use crate::reply::Reply;
-use crate::survey::{ConsumerFigures, QueueFigures, Survey};
+use crate::api::reply::Reply;
+use crate::ledger::queue::{ConsumerId, Overflow, RecordState, Settings};
 use bytes::Bytes;
 use model::batch::Record;
 use model::{HolderId, PartitionId, ShardId};
@@ -99,7 +99,7 @@ impl Script {
             client: None,
             partition: None,
             id: None,
-            promise: crate::queue::Promise::Storage,
+            promise: crate::api::queue::Promise::Storage,
         }
     }
 
@@ -150,7 +150,7 @@ impl Script {
             }),
             "get" => Command::Take { queue: name(), no_ack: is("no_ack") },
             // `peek q leased after=value`
-            "peek" => Command::Peek(crate::queue::Peek {
+            "peek" => Command::Peek(crate::api::queue::Peek {
                 queue: name(),
                 state: match () {
                     () if is("leased") => RecordState::Leased,
@@ -182,7 +182,7 @@ impl Script {
             Reply::Queue(Ok(Declared { object, existed, ready, consumers })) => {
                 let Queue { id, name, settings, .. } = &**object;
                 self.seen.insert(name.to_string(), settings.clone());
-                let id = if id.0 >= crate::queue::VOLATILE_FROM { "volatile".to_string() } else { id.to_string() };
+                let id = if id.0 >= crate::api::queue::VOLATILE_FROM { "volatile".to_string() } else { id.to_string() };
                 let how = if *existed { "there" } else { "made" };
                 format!("{name} {id} {how}: {ready} ready, {consumers} consumers")
             }

@@ -11,8 +11,8 @@
 //! ```
 
 use super::script::Line;
-use crate::command::Command;
-use crate::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Lifetime, RoutedTopicSettings};
+use crate::api::command::Command;
+use crate::api::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Lifetime, RoutedTopicSettings};
 use crate::routing::{Arguments, Destination, HashOf, HeaderConditions, Kind, Matching, Value};
 use crate::shard::Shard;
 use bytes::Bytes;

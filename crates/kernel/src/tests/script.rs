@@ -4,13 +4,13 @@
 
 use super::counter::COUNTER;
 use super::system::{Out, System};
-use crate::command::{
+use crate::api::command::{
     AlterTopic, Command, Compaction, Condition, DeclareTopic, Describe, Isolation, Locate, LocateBy, Origin, Publish,
     Read, TopicSettings, Trim,
 };
-use crate::config::ShardConfig;
-use crate::queue::{Lease, QueueSettings};
-use crate::reply::{ReadReply, Reply};
+use crate::api::config::ShardConfig;
+use crate::api::queue::{Lease, QueueSettings};
+use crate::api::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records, build, inflate};
 use model::storage::{BlobKind, BlobName, blob_number};

@@ -4,12 +4,12 @@
 use super::client::{WRITER, batch, binding, queue, route, routed_topic, send, topic};
 use super::system::{Out, System, ctx};
 use crate::Reply;
-use crate::command::{Command, Publish};
-use crate::coordinator::Act;
-use crate::fanout_notes::{FANOUTS, FanoutNotes};
-use crate::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
-use crate::queue_ledger::{Overflow, Settings};
+use crate::api::command::{Command, Publish};
+use crate::api::coordinator::Act;
+use crate::api::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
+use crate::ledger::queue::{Overflow, Settings};
 use crate::shard::ShardConfig;
+use crate::tables::fanouts::{FANOUTS, FanoutNotes};
 use model::format::{Format, FormatGate};
 use model::{ShardId, Ticket};
 use proptest::prelude::*;

@@ -5,14 +5,14 @@
 //! Must not know: what is being tested.
 
 use super::counter::Counter;
+use crate::api::command::{Command, Ctx, Isolation, Read};
+use crate::api::config::ShardConfig;
+use crate::api::coordinator::Coordinator;
+use crate::api::effect::ShardMessage;
+use crate::api::error::OpenError;
+use crate::api::queue::{Delivery, Notice};
 use crate::auth::Principal;
-use crate::command::{Command, Ctx, Isolation, Read};
-use crate::config::ShardConfig;
-use crate::coordinator::Coordinator;
-use crate::effect::ShardMessage;
-use crate::error::OpenError;
 use crate::log::read::{BlockRead, Walk};
-use crate::queue::{Delivery, Notice};
 use crate::segments::Work;
 use crate::shard::{Loaded, Shard};
 use crate::{Catalog, Effect, Reply, invariants};

@@ -3,21 +3,21 @@
 
 use super::client::{WRITER, ask, ask_as, binding, declare, queue, replies, route, routed_topic, send, spill};
 use super::system::{Out, System, ctx};
-use crate::catalog::Placement;
-use crate::command::{Command, Compaction, Isolation, Origin, Publish, Read, TopicSettings, Trim};
-use crate::config::{DeclaredBudget, ShardConfig};
-use crate::error::{PublishError, WriterError};
-use crate::format::v1::entry::Entry;
-use crate::lease::{
+use crate::api::command::{Command, Compaction, Isolation, Origin, Publish, Read, TopicSettings, Trim};
+use crate::api::config::{DeclaredBudget, ShardConfig};
+use crate::api::error::{PublishError, WriterError};
+use crate::api::lease::{
     Acquire, Acquired, DeadLetters, Leased, LedgerAction, Manage, Receipt, ReceiptError, Resolution, Resolve, Source,
 };
-use crate::log::read::Walk;
-use crate::queue::QueueSettings;
-use crate::reply::{ReadReply, Reply};
-use crate::transaction::{
+use crate::api::queue::QueueSettings;
+use crate::api::reply::{ReadReply, Reply};
+use crate::api::transaction::{
     Answer, Identity, InTransaction, Marker, Request, Selection, Status, Target, TransactionError,
 };
-use crate::writers::{Key, WRITERS, Writer, WriterName, Writers};
+use crate::catalog::Placement;
+use crate::format::v1::entry::Entry;
+use crate::log::read::Walk;
+use crate::tables::transactions::{Key, WRITERS, Writer, WriterName, Writers};
 use model::batch::{NewRecord, Numbering, Record, Records, build, inflate, transactional};
 use model::{NamespaceId, Offset, ProducerEpoch, ShardId, TopicId};
 use proptest::prelude::*;

@@ -4,9 +4,9 @@
 use super::client::{batch, binding, queue, route, routed_topic, send};
 use super::system::{Out, System, ctx};
 use crate::Reply;
-use crate::command::Command;
-use crate::queue::{Consume, Lifetime, QueueError, QueueSettings, Route, Routed};
-use crate::queue_ledger::{ConsumerId, Settings};
+use crate::api::command::Command;
+use crate::api::queue::{Consume, Lifetime, QueueError, QueueSettings, Route, Routed};
+use crate::ledger::queue::{ConsumerId, Settings};
 use crate::shard::ShardConfig;
 use model::{ShardId, Ticket};
 use std::sync::Arc;

@@ -3,14 +3,14 @@
 
 use super::client::{WRITER, ask, batch, binding, declare, queue, route, routed_topic, send, spill};
 use super::system::{Out, System};
-use crate::command::{
+use crate::api::command::{
     ACK_SETTING, AlterTopic, Command, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings,
     Trim,
 };
-use crate::config::ShardConfig;
-use crate::error::{AlterError, DeclareError, PublishError, ReadError, flaw};
-use crate::queue::{Atomic, QueueSettings};
-use crate::reply::{Published, Reply};
+use crate::api::config::ShardConfig;
+use crate::api::error::{AlterError, DeclareError, PublishError, ReadError, flaw};
+use crate::api::queue::{Atomic, QueueSettings};
+use crate::api::reply::{Published, Reply};
 use model::batch::{Batch, NewRecord, Numbering, build};
 use model::format::{Format, FormatGate};
 use model::storage::WalDone;

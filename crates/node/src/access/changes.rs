@@ -5,7 +5,7 @@
 
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
-use crate::shards::asker::ShardClient;
+use crate::shards::client::ShardClient;
 use kernel::auth::Principal;
 use kernel::auth::registry::{self, ACCESS, Change, Changed};
 use kernel::{Command, Reply};

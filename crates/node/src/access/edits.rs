@@ -7,7 +7,7 @@ use super::changes::change_access_as;
 use crate::node::Node;
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::access::{ADMINISTRATOR, DISABLED, SUPERUSER};
-use kernel::auth::facts::{Account, Fact, FactKey};
+use kernel::auth::entries::{Account, Fact, FactKey};
 use kernel::auth::{Action, Resource};
 use ops::admin::{AdminError, ErrorKind};
 use secrets::keys::Keyring;

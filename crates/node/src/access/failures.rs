@@ -4,7 +4,7 @@
 //! Must not know: any secret. A line may say more than the client learns, because only the operator reads the line.
 
 use contract::users::GUEST;
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 
 #[derive(Clone, Copy, Debug)]
 pub enum LoginFailure {

@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::settings::{ADMIN_PASSWORD, Settings};
 use contract::users::{ANONYMOUS, DEFAULT_EXCHANGE, GUEST};
 use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
+use kernel::auth::entries::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
 use kernel::auth::registry::{Change, DEFAULT_NAMESPACE};
 use model::NamespaceId;
 use secrets::passwords;

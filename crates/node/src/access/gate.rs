@@ -25,7 +25,7 @@ use kernel::Ctx;
 use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use model::{HolderId, NamespaceId};
 use ops::admin::OPERATOR;
 use secrets::random;

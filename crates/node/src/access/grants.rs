@@ -12,7 +12,7 @@ use super::password_check;
 use crate::node::Node;
 use contract::users;
 use kernel::auth::Access;
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use model::base64;
 use ops::admin::claims::{Basis, Claim};
 use secrets::passwords;

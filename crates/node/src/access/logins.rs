@@ -14,7 +14,7 @@ use crate::settings::{ListenerLogin, Settings};
 use contract::users::{ANONYMOUS, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::Access;
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use parking_lot::Mutex;
 use secrets::keys::{self, Keyring, MASTER_KEY_FILE};
 use secrets::{passwords, random};

@@ -9,7 +9,7 @@ use crate::access::changes::change_access;
 use crate::access::login_queue::Overloaded;
 use crate::node::Node;
 use contract::{memory, users};
-use kernel::auth::facts::{Account, Fact, FactKey};
+use kernel::auth::entries::{Account, Fact, FactKey};
 use secrets::passwords;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use crate::shards::jobs::{self, BlobTimer, Job, Jobs};
 use crate::shards::mailbox::Mail;
 use cluster::backup::{Restraint, Withheld};
 use kernel::Effect;
-use kernel::live_state::is_local_scratch;
+use kernel::api::live_state::is_local_scratch;
 use kernel::segments::Work;
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp};
 use model::{Lsn, ShardId};

@@ -19,7 +19,7 @@ use crate::shards::storage::OpenErrorText;
 use crate::shards::{damage, inventory};
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
-use kernel::live_state::Fallback;
+use kernel::api::live_state::Fallback;
 use kernel::shard::{Loaded, Loader, OpenError, ShardConfig, check_known};
 use kernel::{Effect, Shard};
 use model::format::Format;

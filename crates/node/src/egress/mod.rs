@@ -69,7 +69,7 @@ impl Client {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         let sent = timeout_at(deadline, self.send(&request)).await.map_err(|_| EgressError::Timeout)?;
         if let Err(refusal @ EgressError::Private(_)) = &sent {
-            kernel::refusal::Requester::default().refused("an outgoing request", "egress.allow", refusal);
+            kernel::telemetry::refusal::Requester::default().refused("an outgoing request", "egress.allow", refusal);
         }
         let (connection, response) = sent?;
         let (head, mut incoming) = response.into_parts();

@@ -11,7 +11,7 @@ use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use contract::memory::ClientMemory;
 use contract::{Close, Event, Served, Session, Submission};
-use kernel::demand::deliveries_price;
+use kernel::api::demand::deliveries_price;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, ShardId, Ticket};
 use std::collections::VecDeque;

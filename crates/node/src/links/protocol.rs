@@ -3,7 +3,7 @@
 
 use contract::Protocol;
 use contract::settings::Kind;
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 
 contract::declare_settings! {
     pub struct Settings;

@@ -9,7 +9,7 @@ use super::local::{Local, Relay};
 use crate::net::accept::Shared;
 use crate::net::dial::{Dialer, Dialled, Trust};
 use crate::node::Node;
-use crate::shards::asker::ShardClient;
+use crate::shards::client::ShardClient;
 use contract::settings::Values;
 use kernel::Catalog;
 use kernel::auth::Principal;

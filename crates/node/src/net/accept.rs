@@ -19,7 +19,7 @@ use crate::node::Node;
 use contract::memory::{self, Budget, Charge, Size};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use ops::metrics::CloseReason;
 use secrets::random;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Lets publishes fail fast ahead of the shards, where a quota or the cluster's window would stop the reading.
 //!
-//! Owns: the line of one connection's commands in front of its meter, and their deadlines (`kernel::overload`).
+//! Owns: the line of one connection's commands in front of its meter, and their deadlines (`kernel::limits::overload`).
 //! Must not know: any protocol, or the cause of a delay.
 //!
 //! A connection is *hurried* while its latest publish has had a wait. The driver goes on reading from such a
@@ -15,11 +15,11 @@
 //! Bounds: the reading pauses beyond `LINE_BYTES_MAX`. Beyond `GAPS_MAX` gaps, a batch waits like any other.
 
 use contract::Submission;
-use kernel::backpressure::batch_bytes;
-use kernel::command::{Condition, Publish};
-use kernel::error::PublishError;
-use kernel::overload::{self, Probe};
-use kernel::survey::Survey;
+use kernel::api::command::{Condition, Publish};
+use kernel::api::error::PublishError;
+use kernel::api::query::Survey;
+use kernel::limits::backpressure::batch_bytes;
+use kernel::limits::overload::{self, Probe};
 use kernel::{Command, Reply};
 use model::{PartitionId, ProducerEpoch, ProducerId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -334,8 +334,8 @@ impl Deadlines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kernel::origin::Origin;
-    use kernel::queue::{Promise, Route};
+    use kernel::api::origin::Origin;
+    use kernel::api::queue::{Promise, Route};
     use model::batch::{NewRecord, Numbering, build};
     use model::{HolderId, ShardId};
     use std::sync::Arc;

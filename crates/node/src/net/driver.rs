@@ -19,9 +19,9 @@ use contract::login::{Proof, Question, Verdict};
 use contract::memory::{ClientMemory, Owner};
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Flow, Session, Submission};
-use kernel::find::FindError;
-use kernel::lease::LeaseError;
-use kernel::refusal::Requester;
+use kernel::api::find::FindError;
+use kernel::api::lease::LeaseError;
+use kernel::telemetry::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::format::Format;
 use model::{Now, ShardId, Ticket};
@@ -327,10 +327,10 @@ impl<S: Session> Driver<S> {
                     }
                 }
                 Some(Next::Refuse(ticket, reply)) => {
-                    if kernel::overload::is_refusal(&reply) {
+                    if kernel::limits::overload::is_refusal(&reply) {
                         self.node.metrics.overload_refusals.add(1);
                         let outcome = "the records are refused: a quota or a slow node would delay them too long";
-                        self.report_quota(kernel::overload::WAIT, outcome);
+                        self.report_quota(kernel::limits::overload::WAIT, outcome);
                     }
                     self.session.handle_event(now, &self.node.catalog.load(), Event::Reply(ticket, reply));
                 }
@@ -561,7 +561,7 @@ impl<S: Session> Driver<S> {
 
     /// A shard keeps no identity with a waiting search or poll, so the driver reports those refusals.
     fn report_overload(&mut self, reply: &Reply) {
-        if kernel::overload::is_refusal(reply) {
+        if kernel::limits::overload::is_refusal(reply) {
             self.node.metrics.overload_refusals.add(1);
             return self.deadlines.get_or_insert_default().hurry();
         }

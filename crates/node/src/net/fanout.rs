@@ -12,7 +12,7 @@
 use crate::net::loops::{Loops, Sleeper};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use bytes::Bytes;
-use kernel::queue::Delivery;
+use kernel::api::queue::Delivery;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -108,9 +108,9 @@ fn line_up(loops: &Loops, mailbox: Arc<ConnectionMailbox>, deliveries: Vec<Deliv
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kernel::command::Origin;
-    use kernel::queue::Lease;
-    use kernel::queue_ledger::Handle;
+    use kernel::api::command::Origin;
+    use kernel::api::queue::Lease;
+    use kernel::ledger::queue::Handle;
     use model::PartitionId;
     use std::sync::mpsc;
 

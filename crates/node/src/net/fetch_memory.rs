@@ -4,7 +4,7 @@
 //! Owns: the bytes of the node, of each vhost and of each user, and the line of holders that wait for a reservation.
 //! Must not know: the content of the bytes, or how a holder gets rid of them.
 //!
-//! Shards use the first half of the budget without asking (`kernel::demand`). Beyond that half each answer needs a
+//! Shards use the first half of the budget without asking (`kernel::api::demand`). Beyond that half each answer needs a
 //! reservation, up to these eighths of the budget:
 //!
 //! | reservation | one user | one vhost | the node |

@@ -13,7 +13,7 @@ use crate::net::fetch_memory::{FetchMemory, Hold, SETTING};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use contract::Submission;
 use contract::memory::Owner;
-use kernel::queue::{Demand, Notice};
+use kernel::api::queue::{Demand, Notice};
 use kernel::{Command, Ctx, Reply};
 use model::Ticket;
 use std::collections::{BTreeMap, VecDeque};

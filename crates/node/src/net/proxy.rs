@@ -11,7 +11,7 @@
 
 use crate::net::proxy_header::{self, Header};
 use crate::settings::Proxies;
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;

@@ -53,7 +53,7 @@ fn ask_all(node: &Node, holders: Vec<HolderId>) -> mpsc::UnboundedReceiver<Conne
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shards::asker::ShardClient;
+    use crate::shards::client::ShardClient;
     use crate::shards::mailbox::tests::{Rig, rig};
     use tokio::sync::mpsc::error::TryRecvError;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Writes the broker's own records into the topics of `$system` (`kernel::system`).
+//! Writes the broker's own records into the topics of `$system` (`kernel::api::system`).
 //!
 //! Owns: the settings of both topics, and the commands that create and fill the topics.
 //! Must not know: what a record means. `audit.rs` and `trace.rs` decide what to write, and when.
@@ -12,13 +12,13 @@ pub mod trace;
 
 use crate::node::Node;
 use crate::settings::Settings;
-use crate::shards::asker::ShardClient;
+use crate::shards::client::ShardClient;
 use bytes::Bytes;
+use kernel::api::command::{AlterTopic, DeclareTopic, Origin, Publish, TopicSettings};
+use kernel::api::find::KEYS_HEADER;
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::command::{AlterTopic, DeclareTopic, Origin, Publish, TopicSettings};
-use kernel::find::KEYS_HEADER;
-use kernel::{Command, Ctx, Reply, system};
+use kernel::{Command, Ctx, Reply, api::system};
 use model::batch::{self, NewRecord, Numbering};
 use model::{HolderId, ShardId, TopicId};
 use secrets::random;

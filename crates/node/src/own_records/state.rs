@@ -2,8 +2,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The state that the node holds for its own records. Connections and shards use this state without the writers.
 
-use kernel::command::TopicSettings;
-use kernel::refusal::cut;
+use kernel::api::command::TopicSettings;
+use kernel::telemetry::refusal::cut;
 use model::HolderId;
 use ops::admin::trace::TraceGap;
 use parking_lot::Mutex;

@@ -8,10 +8,10 @@
 use super::state::Clients;
 use super::{FLUSH_TIME_MAX, record};
 use crate::node::Node;
-use kernel::lease::unscoped;
-use kernel::queue_ledger::SettleReason;
-use kernel::refusal::cut;
-use kernel::trace::{BROKER, Event, Span};
+use kernel::api::lease::unscoped;
+use kernel::ledger::queue::SettleReason;
+use kernel::telemetry::refusal::cut;
+use kernel::telemetry::trace::{BROKER, Event, Span};
 use model::batch::NewRecord;
 use ops::admin::trace::{GAP_KEY, StoredSpan, TraceActor, TraceGap, connection_key, object_key};
 use std::sync::Arc;
@@ -100,7 +100,12 @@ fn is_look(node: &Node, span: &Span) -> bool {
         }
 }
 
-fn span_record(node: &Node, (node_id, now_ms): (u32, u64), span: &Span, runs: &[kernel::trace::Run]) -> NewRecord {
+fn span_record(
+    node: &Node,
+    (node_id, now_ms): (u32, u64),
+    span: &Span,
+    runs: &[kernel::telemetry::trace::Run],
+) -> NewRecord {
     let who = span.principal.as_ref().map(|principal| principal.requester()).unwrap_or_default();
     let named = node.own_records.trace.clients.lock().ids.get(&span.holder).map(|id| id.to_string());
     let actor = TraceActor {

@@ -18,7 +18,7 @@ use crate::shards::mailbox::Mail;
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
-use kernel::live_state::Holders;
+use kernel::api::live_state::Holders;
 use kernel::{Effect, Reply};
 use model::format::Format;
 use model::nodes::NodeTable;
@@ -367,7 +367,7 @@ impl State {
         let has_older_peers = !node.format.allows(Format::V4);
         for Submission { shard, ctx, ticket, mut command } in submissions {
             if has_older_peers {
-                kernel::overload::forget_answer(&mut command);
+                kernel::limits::overload::forget_answer(&mut command);
             }
             self.router.submit(now, shard, ctx, ticket, command);
         }

@@ -9,10 +9,10 @@
 
 use super::handshake::{Caller, Credentials, Lane, Stream};
 use super::link::{Bounds, Link, LinkHandler};
-use super::questions;
+use super::requests;
 use bytes::Bytes;
 use cluster::members::{Message, Profile, View};
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use model::NodeId;
 use ops::Metrics;
 use parking_lot::Mutex;
@@ -208,7 +208,7 @@ impl Mesh {
             Lane::Beats => Bounds { frame_bytes_max: BEAT_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds },
             Lane::Data => self.wiring.bounds,
             Lane::Questions => {
-                Bounds { frame_bytes_max: questions::FRAME_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds }
+                Bounds { frame_bytes_max: requests::FRAME_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds }
             }
         };
         Link::new(peer, bounds, self.wiring.metrics.clone())

@@ -10,6 +10,6 @@ pub mod link;
 mod membership;
 mod mesh;
 mod profile;
-pub mod questions;
+pub mod requests;
 
 pub use membership::{Peers, STRANDED};

@@ -7,8 +7,8 @@
 //! the rest. Only operators create users and namespaces, so their debts always stay.
 
 use super::rate::Rate;
+use super::rate_control::Steering;
 use super::reports::{Name, Report, Reports};
-use super::steering::Steering;
 use cluster::shares;
 use kernel::auth::quotas::{Allowance, Amount, Measure, Party, Subject};
 use model::NodeId;

@@ -4,8 +4,8 @@
 //! Must not know: any protocol, or who pays.
 //! Invariant: the match names every command, so a new command does not compile until it has a cost.
 
+use kernel::api::queue::Credit;
 use kernel::auth::quotas::Measure;
-use kernel::queue::Credit;
 use kernel::{Command, Ctx, Reply};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 

@@ -436,9 +436,9 @@ impl Drop for Limited {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kernel::api::queue::{Credit, DeclareQueue};
     use kernel::auth::quotas::{Amount, Party, Subject};
-    use kernel::queue::{Credit, DeclareQueue};
-    use kernel::queue_ledger::ConsumerId;
+    use kernel::ledger::queue::ConsumerId;
     use model::{HolderId, ShardId};
 
     const SECOND_US: u64 = 1_000_000;
@@ -536,7 +536,7 @@ mod tests {
         let usage = Usage::default();
         let mut meter = connect(&usage, &quota(Measure::BytesOut, 1000.0)).unwrap();
         meter.note_records(0, 4000);
-        let acquire = Command::Acquire(Box::new(kernel::lease::Acquire::plain("group".into(), Vec::new(), 1000)));
+        let acquire = Command::Acquire(Box::new(kernel::api::lease::Acquire::plain("group".into(), Vec::new(), 1000)));
         for command in [acquire, Command::CancelPoll { poll: 0 }] {
             admit(&mut meter, 0, &usage, command);
         }

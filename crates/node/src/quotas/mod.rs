@@ -18,10 +18,10 @@ mod cost;
 pub mod fairness;
 pub mod meter;
 pub(crate) mod rate;
+mod rate_control;
 mod reports;
+pub mod request_quota;
 pub mod rounds;
-mod steering;
-pub mod toll;
 
 use kernel::auth::quotas::Party;
 

@@ -9,8 +9,8 @@
 
 use super::accounts::Account;
 use super::adaptive::{Headroom, Load};
+use super::rate_control::{Round, Steering};
 use super::reports::{Entry, Report};
-use super::steering::{Round, Steering};
 use crate::node::Node;
 use cluster::shares::Demand;
 use kernel::Shard;

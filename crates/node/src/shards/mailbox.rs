@@ -29,8 +29,8 @@ use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::net::round::Shards;
 use crate::node::Node;
 use crate::shards::jobs::Job;
+use kernel::api::check::Verdicts;
 use kernel::auth::Access;
-use kernel::check::Verdicts;
 use kernel::log::read::VerifiedBlocks;
 use kernel::segments::{Work, WorkDone};
 use kernel::shard::ShardMessage;
@@ -98,7 +98,7 @@ pub enum Mail {
     /// Finish the commands that have started, for a hand-over.
     Quiesce,
     PrepareMove,
-    QuiesceForMove(kernel::live_state::Holders),
+    QuiesceForMove(kernel::api::live_state::Holders),
 }
 
 impl Mail {
@@ -389,7 +389,7 @@ impl ShardMailbox {
     }
 
     /// Takes the shard's notes for the trace. Returns `None` for a vacant mailbox.
-    pub fn harvest_trace(&self, node: &Arc<Node>) -> Option<kernel::trace::Harvest> {
+    pub fn harvest_trace(&self, node: &Arc<Node>) -> Option<kernel::telemetry::trace::Harvest> {
         let harvest = self.token.lock().as_mut().map(|occupant| occupant.shard.harvest_trace(node.clock.now()));
         // Senders that found the token taken rely on this check.
         if self.has_mail() {
@@ -534,7 +534,7 @@ impl ShardMailbox {
         if !for_router.is_empty() {
             let served = for_router.iter().map(|effect| match effect {
                 Effect::Reply { reply, .. } => reply.price(),
-                Effect::Deliver { deliveries, .. } => kernel::demand::deliveries_price(deliveries),
+                Effect::Deliver { deliveries, .. } => kernel::api::demand::deliveries_price(deliveries),
                 _ => 0,
             });
             self.traffic[0].fetch_add(served.sum(), Ordering::Relaxed);
@@ -677,10 +677,10 @@ pub mod tests {
     use crate::process::clock::Clock;
     use crate::process::failure::Failure;
     use kernel::Reply;
+    use kernel::api::command::{DeclareTopic, Origin, TopicSettings};
+    use kernel::api::error::DeclareError;
+    use kernel::api::queue::{Atomic, Route};
     use kernel::auth::Principal;
-    use kernel::command::{DeclareTopic, Origin, TopicSettings};
-    use kernel::error::DeclareError;
-    use kernel::queue::{Atomic, Route};
     use kernel::shard::{Loaded, ShardConfig};
     use model::batch::{NewRecord, Numbering, build};
     use model::storage::StorageError;

@@ -3,8 +3,8 @@
 //!
 //! Must not know: sockets, protocols.
 
-pub mod asker;
 pub mod budgets;
+pub mod client;
 pub mod damage;
 pub mod directory_watch;
 pub mod disk_usage;

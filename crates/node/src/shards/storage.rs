@@ -43,7 +43,7 @@ use storage::disk::{DirName, list};
 use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs, EncryptedWal, RingId};
 use storage::identity::{self, Identity};
 use storage::local::blobs::LocalBlobs;
-use storage::local::wal::survey::Survey;
+use storage::local::wal::scan::Survey;
 use storage::local::wal::{LocalWal, SlotPreparation, WalOptions};
 use storage::memory::{MemoryStorage, MemoryWal};
 use storage::tiered::{self, stub::WithStubs};
@@ -80,7 +80,7 @@ pub struct StorageSettings {
     pub writer_expiry_ms: u64,
     /// Total for all shards.
     pub producers_max: u32,
-    pub validator: Arc<dyn kernel::check::Validator>,
+    pub validator: Arc<dyn kernel::api::check::Validator>,
     pub heads: Heads,
     pub versions: cluster::Versions,
     /// Configures the heads' coordinators.

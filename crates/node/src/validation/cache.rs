@@ -8,7 +8,7 @@
 //!
 //! Bounds: at three quarters of the budget, the schemas with the oldest use go. At the other quarter, all subjects go.
 
-use kernel::check::Question;
+use kernel::api::check::Question;
 use model::{NamespaceId, Now};
 use ops::admin::host::Compiled as Outcome;
 use ops::admin::schemas::compile;

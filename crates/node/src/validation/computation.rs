@@ -6,7 +6,7 @@
 use super::cache::{SchemaCache, Version, Versions};
 use super::records::{demand, rules};
 use bytes::Bytes;
-use kernel::check::{FLAWS_MAX, Flaw, Question, Verdict};
+use kernel::api::check::{FLAWS_MAX, Flaw, Question, Verdict};
 use model::NamespaceId;
 use model::batch::{self, Record, Records};
 use schemas::{Format, Schema, Source};
@@ -103,7 +103,9 @@ impl Computation {
                 Finding::Needs(version) => return Some(version),
                 Finding::Invalid(reason) => {
                     let reason = match flaws.len().cmp(&REASONS_MAX) {
-                        std::cmp::Ordering::Less => kernel::refusal::cut(reason).replace(char::is_control, " ").into(),
+                        std::cmp::Ordering::Less => {
+                            kernel::telemetry::refusal::cut(reason).replace(char::is_control, " ").into()
+                        }
                         std::cmp::Ordering::Equal => "the record does not fit its schema".into(),
                         std::cmp::Ordering::Greater => flaws[REASONS_MAX].reason.clone(),
                     };

@@ -9,10 +9,10 @@
 use super::cache::Versions;
 use super::computation::Computation;
 use crate::node::Node;
-use crate::shards::asker::ShardClient;
+use crate::shards::client::ShardClient;
 use crate::shards::mailbox::Mail;
+use kernel::api::check::{Deferral, Verdict, Verdicts};
 use kernel::auth::Principal;
-use kernel::check::{Deferral, Verdict, Verdicts};
 use model::{NamespaceId, ShardId};
 use service_schemas::requests::{GetSchema, GetSubject, SchemaKey};
 use service_schemas::{RegistryError, Request};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The validator of the shards' checks: `kernel::check` with real schemas. See `docs/internals/validation.md`.
+//! The validator of the shards' checks: `kernel::api::check` with real schemas. See `docs/internals/validation.md`.
 //!
 //! Must not know: any protocol, or the routes by which records reach a topic.
 

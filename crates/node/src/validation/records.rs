@@ -7,7 +7,7 @@
 
 use super::cache::{SchemaCache, Version, Versions};
 use bytes::Bytes;
-use kernel::check::{Question, Rule, Validator};
+use kernel::api::check::{Question, Rule, Validator};
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
 use model::compression::{self, Compression};
 use model::{NamespaceId, Now};

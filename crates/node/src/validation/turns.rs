@@ -3,7 +3,7 @@
 //!
 //! Owns: the deferrals that have not started, and the permits. Must not know: what a deferral computes.
 
-use kernel::check::Deferral;
+use kernel::api::check::Deferral;
 use model::{NamespaceId, ShardId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

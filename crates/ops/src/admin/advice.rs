@@ -4,9 +4,9 @@
 //! Owns: the source of each fact, and the bounds on the work. Must not know: the thresholds and the words of findings.
 //! Invariants: no command here changes anything. A check that misses an object says so, and the other checks go on.
 
+use super::client_stats::JudgeClients;
 use super::cluster::NodeWord;
 use super::groups::{self, GroupAnswer, GroupName, GroupSummary};
-use super::habits::JudgeClients;
 use super::links::{count_orphans, links_of};
 use super::listing::Sort;
 use super::{Admin, AdminError, ErrorKind, Query, Result, Right, Scope, offsets, topics};
@@ -18,8 +18,8 @@ use crate::advisor::usage::{UNUSED_MS, Usage, unused};
 use crate::advisor::{Advice, Code, Gap, Object, ObjectKind, Report, clients, links, log_stores};
 use crate::history::{Key, Kind, STEP_MS};
 use contract::users::GUEST;
+use kernel::api::reply::Described;
 use kernel::catalog::Topic;
-use kernel::reply::Described;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // SPDX-License-Identifier: Apache-2.0
-//! Answers the questions of other nodes. This file lists every kind of question, and `questions.rs` asks them.
+//! Answers the questions of other nodes. This file lists every kind of question, and `peer_requests.rs` asks them.
 
+use super::client_stats::JudgeClients;
 use super::cluster::Describe;
 use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
 use super::encryption::{FindKey, FollowKeys, ReadKeys};
-use super::habits::JudgeClients;
 use super::history::ReadClients;
 use super::host::Host;
+use super::peer_requests::{Envelope, Question, unreadable};
 use super::queries::{CancelQuery, FetchPage};
-use super::questions::{Envelope, Question, unreadable};
 use super::quota_use::ReadUses;
 use super::settings::ReadSettings;
 use super::upgrade::RefreshFormat;

@@ -2,11 +2,11 @@
 //! The audit log: who changed what, who logged in, who looked at payloads, and whom the broker refused.
 //!
 //! Owns: the shape of an entry, which is also its stored form, and the filters.
-//! Must not know: where entries come from (`kernel::refusal`), or how the node stores them.
+//! Must not know: where entries come from (`kernel::telemetry::refusal`), or how the node stores them.
 
 use super::own_records::Wanted;
 use super::{Admin, AdminError, Result, Right};
-use kernel::system;
+use kernel::api::system;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;

@@ -4,7 +4,7 @@
 //! Owns: the shapes and the rights of these operations. Must not know: how nodes find each other or hand over a shard.
 
 use super::listing::{Key, Row, Selector};
-use super::questions::{Answers, Question};
+use super::peer_requests::{Answers, Question};
 use super::{Admin, AdminError, Page, Query, Result, Right};
 use crate::api::shapes::NodeAnswer;
 use model::{NodeId, ShardId};

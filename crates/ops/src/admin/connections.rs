@@ -7,11 +7,11 @@
 //! Owns: these rules. Must not know: how a protocol reports or closes a connection.
 
 use super::listing::{self, Key, Part, PartQuery, Row, Selector};
-use super::questions::{Answers, Question};
+use super::peer_requests::{Answers, Question};
 use super::{Admin, AdminError, ErrorKind, Fields, Page, Query, Result, Right, Scope, queues};
 use contract::view::ConnectionView;
-use kernel::queue_ledger::{ConsumerId, Settings};
-use kernel::survey::{ConsumerFigures, QueueMeasure};
+use kernel::api::query::{ConsumerFigures, QueueMeasure};
+use kernel::ledger::queue::{ConsumerId, Settings};
 use model::{HolderId, NamespaceId, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

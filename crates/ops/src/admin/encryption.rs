@@ -9,7 +9,7 @@
 
 use super::host::NodeKeys;
 use super::node_state::NodeWord;
-use super::questions::{Answers, Question};
+use super::peer_requests::{Answers, Question};
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@
 //! Owns: the translation of the kernel's errors. Must not know: status codes and exit codes.
 
 use crate::text::counted;
-use kernel::error::{AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, ReadError, TrimError};
-use kernel::queue::{Denied, QueueError};
+use kernel::api::error::{AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, ReadError, TrimError};
+use kernel::api::queue::{Denied, QueueError};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Debug};
 

@@ -121,7 +121,7 @@ impl Admin {
         let is_local = is_beside_worker && (worker == Worker::Own || *self.user == *login.user);
         if !self.host.admits(&login.user, if is_local { address } else { Ipv4Addr::UNSPECIFIED.into() }) {
             let principal = self.trusted("").with_address(address);
-            let requester = kernel::refusal::Requester { user: Some(&login.user), ..principal.requester() };
+            let requester = kernel::telemetry::refusal::Requester { user: Some(&login.user), ..principal.requester() };
             requester.refused("login", "insecure_allow_remote_guest", "login failed: the client is not on loopback");
             return Err(refused());
         }

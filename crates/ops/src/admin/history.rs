@@ -4,7 +4,7 @@
 //! Owns: the shapes, and the rights check of each series. Must not know: how the series are sampled or stored.
 
 use super::groups::{self, GroupName};
-use super::questions::{Answers, Question};
+use super::peer_requests::{Answers, Question};
 use super::scope::busy;
 use super::{Admin, AdminError, Result, Right, queues, topics};
 use crate::history::{Key, Kind, RANGE_MS_MAX, Series};

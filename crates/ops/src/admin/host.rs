@@ -19,7 +19,7 @@ use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
-use kernel::auth::facts::{Account, Namespace};
+use kernel::auth::entries::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::layout::Layout;

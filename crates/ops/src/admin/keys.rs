@@ -7,7 +7,7 @@
 use super::{Admin, AdminError, Result, Right, registry};
 use contract::settings::DAY;
 use contract::users::{self, KEYS_MAX};
-use kernel::auth::facts::{Account, FactKey};
+use kernel::auth::entries::{Account, FactKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

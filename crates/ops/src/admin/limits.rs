@@ -7,10 +7,10 @@
 use super::listing::{Key, Row, Selector};
 use super::quota_use::{self, ReadUses};
 use super::{Admin, AdminError, Page, Query, Result, Right, Scope};
+use kernel::api::query::{Survey, Surveyed, Usage};
 use kernel::auth::Access;
-use kernel::auth::facts::{Fact, FactKey};
+use kernel::auth::entries::{Fact, FactKey};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
-use kernel::survey::{Survey, Surveyed, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;

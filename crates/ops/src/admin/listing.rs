@@ -8,8 +8,8 @@
 //! Invariant: a selector holds at most `2 * (skip + limit) + SLACK` entries, however many objects exist.
 
 use super::{AdminError, Result};
+use kernel::api::query::QueueMeasure;
 use kernel::auth::Pattern;
-use kernel::survey::QueueMeasure;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};

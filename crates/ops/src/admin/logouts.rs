@@ -5,7 +5,7 @@
 //! up to its expiry. Must not know: how a cookie is signed.
 
 use super::{Admin, AdminError, Result, registry};
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 
 const SETTING: &str = "ended_logins";
 const EVERY_ID: &str = "*";

@@ -4,9 +4,9 @@
 //! Owns: the one read that answers this question, and the memory of the answers. Must not know: groups.
 
 use super::Scope;
+use kernel::api::command::{Isolation, Read};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::command::{Isolation, Read};
 use kernel::{Command, Reply};
 use model::Offset;
 

@@ -15,11 +15,11 @@ use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
 use bytes::Bytes;
 use contract::memory::Exhausted;
 use contract::tasks::Shared;
+use kernel::api::command::{Isolation, Publish, Read};
+use kernel::api::error::PublishError;
+use kernel::api::queue::{Lease, Peek, Promise, QueueError, Route, Settle, SettleAction, TakenRecord};
 use kernel::auth::Principal;
-use kernel::command::{Isolation, Publish, Read};
-use kernel::error::PublishError;
-use kernel::queue::{Lease, Peek, Promise, QueueError, Route, Settle, SettleAction, TakenRecord};
-use kernel::queue_ledger::RecordState;
+use kernel::ledger::queue::RecordState;
 use kernel::{Command, Reply};
 use model::batch::{self, Header};
 use model::{Offset, ShardId, base64};
@@ -489,7 +489,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         needs_sync: false,
         writer: None,
     };
-    match scope.ask_shard(placement.shard, kernel::overload::publish(publish, &topic.settings)).await? {
+    match scope.ask_shard(placement.shard, kernel::limits::overload::publish(publish, &topic.settings)).await? {
         Reply::Published(Ok(_)) => Ok(true),
         Reply::Published(Err(PublishError::NotFound)) => Ok(false),
         Reply::Published(Err(PublishError::Denied)) => Err(denied("write to")),

@@ -11,11 +11,11 @@ use super::listing::{Key, Row, Selector};
 use super::permissions::NewPermission;
 use super::{Admin, AdminError, Observed, Page, Query, Result, Right, Saved, Scope, registry};
 use contract::users::GUEST;
+use kernel::api::queue::QueueError;
 use kernel::auth::access::is_administrator;
-use kernel::auth::facts::{self, FactKey};
+use kernel::auth::entries::{self, FactKey};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use kernel::queue::QueueError;
-use kernel::{Command, Reply, pools};
+use kernel::{Command, Reply, catalog::pools};
 use model::format::Format;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -127,7 +127,7 @@ impl Admin {
             (TRACING, &tracing),
             (DEFAULT_QUEUE_TYPE, &change.default_queue_type),
         ];
-        let edit = |namespace: &mut Option<facts::Namespace>| {
+        let edit = |namespace: &mut Option<entries::Namespace>| {
             let created = namespace.is_none();
             let given = given.iter().filter_map(|(key, value)| Some(((*key).into(), value.as_deref()?.into())));
             namespace.get_or_insert_default().settings.extend(given);
@@ -172,7 +172,7 @@ impl Admin {
         super::dead_letters::purge(&scope).await?;
         delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
-        let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
+        let edit = |namespace: &mut Option<entries::Namespace>| Ok(namespace.take());
         registry::update(self, FactKey::Namespace(name.into()), edit).await.map(drop)
     }
 

@@ -8,9 +8,9 @@
 use super::groups::GroupName;
 use super::{Admin, AdminError, Result, Scope, groups, topics};
 use crate::text::counted;
+use kernel::api::command::{self, Isolation, Locate, LocateBy};
 use kernel::auth::Action;
 use kernel::catalog::{Placement, Topic};
-use kernel::command::{self, Isolation, Locate, LocateBy};
 use kernel::{Command, Reply};
 use model::Offset;
 use schemars::JsonSchema;
@@ -153,7 +153,8 @@ impl Admin {
             dialect.commit(&scope, id, &offsets).await?;
             let place = |it: &Move| format!("{}:{}", it.topic, it.partition);
             let old = moves.iter().filter_map(|it| Some((place(it), it.from_offset?)));
-            let values = kernel::refusal::Values::between(old, moves.iter().map(|it| (place(it), it.to_offset)));
+            let values =
+                kernel::telemetry::refusal::Values::between(old, moves.iter().map(|it| (place(it), it.to_offset)));
             self.trusted(namespace).requester().changed_values(
                 format_args!("group {id}"),
                 "reset the offsets",

@@ -4,9 +4,9 @@
 //! Owns: the walk and its time limit. Must not know: what a record means, or who may see the record.
 
 use super::{Admin, AdminError, Result, Scope};
+use kernel::api::find::{Find, TermKind};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use kernel::find::{Find, TermKind};
-use kernel::{Command, Reply, system};
+use kernel::{Command, Reply, api::system};
 use model::batch::Record;
 use model::{Offset, ShardId};
 use serde::de::DeserializeOwned;

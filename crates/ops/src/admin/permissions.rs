@@ -7,7 +7,7 @@ use super::dialect::KeyDialect;
 use super::listing::{Key, Row, Selector};
 use super::rules::{self, Rule};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
-use kernel::auth::facts::{FactKey, Grant, KeyGrant, NameGrant};
+use kernel::auth::entries::{FactKey, Grant, KeyGrant, NameGrant};
 use kernel::auth::{Access, views};
 use model::NamespaceId;
 use schemars::JsonSchema;

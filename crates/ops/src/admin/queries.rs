@@ -11,7 +11,7 @@
 pub use super::query_page::SqlPage;
 
 use super::claims::Basis;
-use super::questions::Question;
+use super::peer_requests::Question;
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -12,10 +12,10 @@ use super::topics::{TopicSummary, by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
 use crate::history::Kind;
 use kernel::Command;
+use kernel::api::query::{Flow, QueueFigures, Survey};
+use kernel::api::queue::Lifetime;
 use kernel::catalog::Topic;
-use kernel::queue::Lifetime;
-use kernel::queue_ledger::Depth;
-use kernel::survey::{Flow, QueueFigures, Survey};
+use kernel::ledger::queue::Depth;
 use model::NamespaceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -332,7 +332,7 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         arguments: declaration.arguments,
         policies: declaration.policies,
         order_by_key: false,
-        overload_wait_ms: kernel::overload::wait_ms(&stream.settings.stored),
+        overload_wait_ms: kernel::limits::overload::wait_ms(&stream.settings.stored),
         ready: depth.ready,
         unacknowledged: 0,
         leased: 0,

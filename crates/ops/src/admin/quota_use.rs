@@ -4,7 +4,7 @@
 //! Owns: the shapes, and the sum over the nodes. Must not know: how a node arrives at its limit.
 
 use super::node_state::{LimitReason, Reading};
-use super::questions::Question;
+use super::peer_requests::Question;
 use super::{Admin, Result, Right};
 use kernel::auth::quotas::{Measure, Subject};
 use schemars::JsonSchema;

@@ -10,7 +10,7 @@
 use super::host::{Host, Lock};
 use super::{Admin, AdminError, Result, Right};
 use kernel::auth::Principal;
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, Namespace, Settings};
+use kernel::auth::entries::{Account, Fact, FactKey, Grant, Namespace, Settings};
 use kernel::auth::registry::{Change, Changed};
 use model::NamespaceId;
 

@@ -155,7 +155,7 @@ impl Admin {
 
     /// Refuses the broker's own namespace, where even the operator only reads.
     pub(super) fn check_changeable(&self, scope: &Scope) -> Result<()> {
-        if scope.ctx.namespace != kernel::system::NAMESPACE {
+        if scope.ctx.namespace != kernel::api::system::NAMESPACE {
             return Ok(());
         }
         let outcome = "access denied: only the broker changes this vhost";

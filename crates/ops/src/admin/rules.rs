@@ -7,7 +7,7 @@
 use super::dialect::KeyDialect;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
-use kernel::auth::facts::Grant;
+use kernel::auth::entries::Grant;
 use kernel::auth::registry::{Change, Changed};
 use kernel::auth::{self, Action, EVERYONE, Kind, Names, Verdict, views};
 use model::NamespaceId;

@@ -8,11 +8,11 @@ use super::dialect::QueueDialect;
 use super::host::Host;
 use super::{AdminError, Result};
 use crate::history::{Key, Kind, Rates};
+use kernel::api::query::{QueueFigures, QueueMeasure, Survey, Surveyed};
+use kernel::api::queue::RoutedTopic;
 use kernel::auth::Principal;
-use kernel::auth::facts::Namespace;
+use kernel::auth::entries::Namespace;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use kernel::queue::RoutedTopic;
-use kernel::survey::{QueueFigures, QueueMeasure, Survey, Surveyed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, PartitionId, ShardId};
 use std::collections::BTreeMap;
@@ -87,7 +87,8 @@ impl Scope {
     /// # Errors
     /// `Unavailable` if a shard does not reply in time.
     pub async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
-        if let Some(feature) = commands.iter().find_map(|(_, command)| kernel::overload::newer_feature(command)) {
+        if let Some(feature) = commands.iter().find_map(|(_, command)| kernel::limits::overload::newer_feature(command))
+        {
             self.host.catalog().format().require(model::format::Format::V4, feature).map_err(AdminError::conflict)?;
         }
         let mut replies = Vec::with_capacity(commands.len());

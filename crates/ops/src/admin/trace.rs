@@ -2,15 +2,15 @@
 //! The trace: who published, got and settled a message, and the traces that operators start.
 //!
 //! Owns: the stored form of a span and of a gap, their keys, and what a caller may learn from a span.
-//! Must not know: how shards take notes (`kernel::trace`), or how the node stores them.
+//! Must not know: how shards take notes (`kernel::telemetry::trace`), or how the node stores them.
 //!
 //! A running trace is a setting of its namespace, so the trace reaches every node and survives a restart.
 
 use super::own_records::Wanted;
 use super::{Admin, AdminError, Result, Right, Scope, queues, registry, topics};
+use kernel::api::system;
 use kernel::auth::{Action, Principal, Resource};
-use kernel::system;
-use kernel::trace::Target;
+use kernel::telemetry::trace::Target;
 use model::{HolderId, NamespaceId, PartitionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -265,7 +265,7 @@ impl Admin {
 
     async fn set_trace(&self, namespace: &str, target: &Target, until_ms: Option<u64>) -> Result<()> {
         let now_ms = self.host.now().wall_ms;
-        let edit = |settings: &mut kernel::auth::facts::Settings| {
+        let edit = |settings: &mut kernel::auth::entries::Settings| {
             let ended: Vec<_> =
                 Target::all(settings).filter(|(other, end)| *end <= now_ms || other == target).collect();
             for (target, _) in ended {

@@ -7,8 +7,8 @@
 use super::error::not_now;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope};
-use kernel::error::WriterError;
-use kernel::transaction::{Answer, Request, Selection, Target, TransactionError, WriterRow};
+use kernel::api::error::WriterError;
+use kernel::api::transaction::{Answer, Request, Selection, Target, TransactionError, WriterRow};
 use kernel::{Command, Reply};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

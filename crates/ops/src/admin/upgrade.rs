@@ -4,7 +4,7 @@
 //! Owns: the shapes and the rights of these operations. Must not know: where the format is stored.
 
 pub use super::node_state::NodeVersions;
-use super::questions::Question;
+use super::peer_requests::Question;
 use super::{Admin, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

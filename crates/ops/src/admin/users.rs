@@ -10,7 +10,7 @@ use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
 use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::facts::{Account, FactKey};
+use kernel::auth::entries::{Account, FactKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use crate::admin::links::{count_orphans, links_of};
 use crate::admin::sql_jobs::Cells;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
-use kernel::browse::Browse;
+use kernel::api::browse::Browse;
 use kernel::{Command, Reply};
 use model::ShardId;
 use sql_api::job::{self, Definition, State};

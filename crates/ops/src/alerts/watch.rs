@@ -142,7 +142,11 @@ impl Watch {
                 host.outlet().board().lock().fates[fate as usize] += 1;
                 if fate == Fate::Dropped {
                     let outcome = format_args!("dropped a resolution, because channel {name} keeps failing");
-                    kernel::refusal::Requester::default().refused("a notification", "alert channel", outcome);
+                    kernel::telemetry::refusal::Requester::default().refused(
+                        "a notification",
+                        "alert channel",
+                        outcome,
+                    );
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! The recent past of the node, its protocols, topics, queues and groups, for charts and rates.
 //!
 //! ```text
-//! shards (kernel::traffic), metrics, coordinators -> sampler -> recorder -> rings
+//! shards (kernel::telemetry::traffic), metrics, coordinators -> sampler -> recorder -> rings
 //!                                                    admin::history (rights) -^
 //! ```
 //!

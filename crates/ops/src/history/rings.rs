@@ -9,7 +9,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::collections::VecDeque;
 
-pub const STEP_MS: u64 = kernel::traffic::WINDOW_MS;
+pub const STEP_MS: u64 = kernel::telemetry::traffic::WINDOW_MS;
 pub const RANGE_MS_MAX: u64 = TIERS[2].range_ms();
 
 const TIERS: [Tier; 3] = [

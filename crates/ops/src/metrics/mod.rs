@@ -21,7 +21,7 @@ pub use protocol::ProtocolMetrics;
 use crate::admin::cluster::Cluster;
 use crate::alerts::AlertLevels;
 use crate::histogram::Histogram;
-use kernel::live_state::Fallback;
+use kernel::api::live_state::Fallback;
 use kernel::shard::ShardFigures;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -125,7 +125,7 @@ impl Format {
     }
 }
 
-pub(super) fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
+pub(super) fn coordinators() -> Vec<Box<dyn kernel::api::coordinator::Coordinator>> {
     HEADS.coordinators(&settings::defaults(HEADS))
 }
 

@@ -79,7 +79,7 @@ fn back_up(states: &[State], target: &Target, keep: usize) -> Result<Saved, Cann
     add_instant(&source, &|| Ok(common.clone()), target, NonZeroUsize::new(keep), &Progress::default())
 }
 
-fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
+fn coordinators() -> Vec<Box<dyn kernel::api::coordinator::Coordinator>> {
     head_kafka::coordinator::machines(&Default::default())
 }
 

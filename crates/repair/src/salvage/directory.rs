@@ -22,8 +22,8 @@ use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs};
 use storage::identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::{Salvaged, read_for_salvage};
+use storage::local::wal::scan::{SurveyRequest, survey};
 use storage::local::wal::slot::{self, SlotPage};
-use storage::local::wal::survey::{SurveyRequest, survey};
 
 /// Copies the intact data of `source` into `target`, which must be missing or empty.
 pub fn run(

@@ -38,18 +38,18 @@ use super::directory::{
 use super::fsck::partition_name;
 use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
-use kernel::auth::facts::{Fact, FactKey, Namespace};
+use kernel::api::command::{Origin, TopicSettings};
+use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
+use kernel::auth::entries::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::meta::count_of;
 use kernel::catalog::{Placement, Topic};
-use kernel::command::{Origin, TopicSettings};
-use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, encode_compacted, hosted_of, key_compacted};
 use kernel::format::v1::segment::{Run, SHARED, SegmentIndex, salvage_index};
-use kernel::live_state::Parting;
 use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::segments::checkpoint::{LoadedCheckpoints, load};
 use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
@@ -160,7 +160,7 @@ fn mend(shards: &mut [ShardSalvage], source: &mut dyn Source, report: &mut Salva
     mend_namespaces(shards, report);
     transactions::mend_cells(shards, report);
     let topics = || shards.iter().flat_map(|shard| shard.state.topics.all());
-    let own_count = topics().filter(|topic| kernel::system::owns(topic.namespace, &topic.name)).count();
+    let own_count = topics().filter(|topic| kernel::api::system::owns(topic.namespace, &topic.name)).count();
     let partition_count: usize = shards.iter().map(|shard| shard.state.partitions.len()).sum();
     report.topics = (topics().count() - own_count) as u64;
     report.partitions = partition_count.saturating_sub(own_count) as u64;
@@ -970,7 +970,7 @@ fn mend_namespaces(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
         lost.extend(
             of_queues
                 .chain(of_topics)
-                .filter(|id| !id.is_hidden() && *id != kernel::system::NAMESPACE)
+                .filter(|id| !id.is_hidden() && *id != kernel::api::system::NAMESPACE)
                 .map(|id| (id, one.shard)),
         );
     }
@@ -1013,7 +1013,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
         compaction: None,
         is_indexed: false,
         is_mirror: false,
-        ack: kernel::command::Ack::Synced,
+        ack: kernel::api::command::Ack::Synced,
         check: None,
     }
 }
@@ -1083,8 +1083,8 @@ fn mend_topics(
                 is_indexed: hosted.is_indexed,
                 // The partitions keep their choice, so the topic must show that choice.
                 stored: match hosted.ack {
-                    kernel::command::Ack::Synced => Arc::from([]),
-                    ack => Arc::from([(kernel::command::ACK_SETTING.into(), ack.word().into())]),
+                    kernel::api::command::Ack::Synced => Arc::from([]),
+                    ack => Arc::from([(kernel::api::command::ACK_SETTING.into(), ack.word().into())]),
                 },
             },
         };

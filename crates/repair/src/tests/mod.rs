@@ -11,10 +11,10 @@ use bytes::Bytes;
 use head_kafka::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, FetchOffsets};
 use head_kafka::coordinator::{self, GroupSettings};
 use head_kafka::wire::Text;
+use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings, Trim};
+use kernel::api::queue::{DeclareQueue, Route};
+use kernel::api::reply::ReadReply;
 use kernel::auth::Principal;
-use kernel::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings, Trim};
-use kernel::queue::{DeclareQueue, Route};
-use kernel::reply::ReadReply;
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Command, Ctx, Effect, Reply, Shard};
 use model::batch::{Header, NewRecord, Numbering, Record, Records, build, inflate};
@@ -482,7 +482,7 @@ fn no_keys() -> secrets::outer_keys::OuterKeys {
     Default::default()
 }
 
-fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
+fn coordinators() -> Vec<Box<dyn kernel::api::coordinator::Coordinator>> {
     coordinator::machines(&GroupSettings::default())
 }
 
@@ -746,7 +746,7 @@ fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 
 #[test]
 fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
-    use kernel::auth::facts::{Fact, FactKey, Namespace};
+    use kernel::auth::entries::{Fact, FactKey, Namespace};
     use kernel::auth::registry;
     let (dir, namespace, cell) = (filled(2), NamespaceId(1), ShardId(1));
     let declare = |broker: &mut Broker| {

@@ -2,7 +2,7 @@
 //! Damages directories that hold transactions. After a salvage no aborted record shows, and no partition stays blocked.
 
 use super::*;
-use kernel::transaction::{Answer, Identity, InTransaction, Marker, Request, Selection, Target};
+use kernel::api::transaction::{Answer, Identity, InTransaction, Marker, Request, Selection, Target};
 use model::batch::transactional;
 
 /// A writer that joins by itself, with one record in each transaction.

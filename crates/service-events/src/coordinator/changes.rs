@@ -13,9 +13,9 @@ use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_nam
 use crate::pattern::Pattern;
 use crate::requests::SetPause;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
+use kernel::api::coordinator::{Act, Decision, Note, PaidBy};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
-use kernel::coordinator::{Act, Decision, Note, PaidBy};
 use kernel::{Command, Ctx};
 use model::{NamespaceId, Now, Ticket, TopicId};
 use std::collections::BTreeMap;
@@ -238,7 +238,7 @@ impl Events {
     }
 
     pub(super) fn owned_by_caller(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
-        let payers = BTreeMap::from([(id.key(), PaidBy::Payer(kernel::payer::Payer::of(&call.ctx)))]);
+        let payers = BTreeMap::from([(id.key(), PaidBy::Payer(kernel::api::account::Payer::of(&call.ctx)))]);
         Decision { notes: vec![self.revised(call.now, id, definition)], payers, ..Decision::default() }
     }
 

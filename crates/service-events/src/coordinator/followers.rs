@@ -9,7 +9,7 @@ use super::store::{Body, Entry, Id, Store};
 use super::{Call, encode};
 use crate::definitions::Kind;
 use crate::requests::{Active, ActiveTrigger, ActiveWebhook, Follow, Update};
-use kernel::coordinator::Decision;
+use kernel::api::coordinator::Decision;
 use model::{HolderId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 

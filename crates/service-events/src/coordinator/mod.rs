@@ -8,17 +8,17 @@
 //! | `queries.rs` | lists, descriptions and the sender's reports |
 //! | `rounds.rs` | the router's copies, in one frame with their cursors |
 //! | `followers.rs` | the sessions that wait for changes |
-//! | `upkeep.rs` | the consequences of changed rights, users and topics |
+//! | `maintenance.rs` | the consequences of changed rights, users and topics |
 //!
 //! This file owns the dispatch. Must not know: how an event is matched, or how an endpoint is called.
 
 mod changes;
 mod followers;
+mod maintenance;
 mod queries;
 mod rounds;
 mod saving;
 mod store;
-mod upkeep;
 
 use crate::definitions::EVENTS;
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
@@ -27,15 +27,15 @@ use crate::requests::{Rotate, SetPause, WORDS_BYTES_MAX};
 use crate::round::Round;
 use bytes::Bytes;
 use followers::Followers;
+use kernel::api::coordinator::{Acted, Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
 use kernel::auth::{Access, Principal};
-use kernel::coordinator::{Acted, Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::room::Room;
+use kernel::limits::capacity::Room;
 use kernel::{Catalog, Command, Ctx};
+use maintenance::Upkeep;
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
 use std::sync::Arc;
 use store::{Key, Store};
-use upkeep::Upkeep;
 
 /// The definitions of all namespaces whose cell is one shard.
 #[derive(Default)]

@@ -11,8 +11,8 @@ use crate::requests::{ATTEMPTS_MAX, Attempt, DescribeTrigger, DescribeWebhook, E
 use crate::requests::{ListWebhooks, Offsets, Page, Report, Standing, TriggerStatus, WebhookStatus};
 use borsh::BorshSerialize;
 use kernel::Ctx;
+use kernel::api::coordinator::Decision;
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::Decision;
 use model::TopicId;
 
 /// A page ends with the row that crosses this size.

@@ -20,7 +20,7 @@ use crate::definitions::{Kind, Owner, Pause, Secrets, Trigger, Webhook};
 use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerFigures, WORDS_BYTES_MAX, WebhookCounts};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use model::varint::{read_u64, write_u64};
 use model::{NamespaceId, TopicId};
 use serde::{Deserialize, Serialize};

@@ -20,7 +20,7 @@ use crate::pattern::Index;
 use crate::requests::{Position, Request};
 use crate::round::{Outcome, Round, Step};
 use kernel::Reply;
-use kernel::error::ReadError;
+use kernel::api::error::ReadError;
 use model::Now;
 use std::sync::Arc;
 

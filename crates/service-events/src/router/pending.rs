@@ -13,8 +13,8 @@ use super::copies::{EventCopy, Failure, Rule};
 use super::packing::{self, Place};
 use crate::round::{Outcome, Parcel};
 use contract::memory::{Charge, Exhausted};
-use kernel::queue::{FailedRoute, QueueError, RouteFailure};
-use kernel::queue_ledger::SettleReason;
+use kernel::api::queue::{FailedRoute, QueueError, RouteFailure};
+use kernel::ledger::queue::SettleReason;
 use model::Now;
 use std::sync::Arc;
 

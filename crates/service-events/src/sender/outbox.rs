@@ -12,7 +12,7 @@ use crate::requests::{ATTEMPTS_MAX, Attempt, Report, Request, SetPause, WebhookR
 use crate::watch::system_ctx;
 use contract::service::HttpRequest;
 use contract::{CallId, Submission, Tickets};
-use kernel::lease::{DeadLetters, QUEUE_GROUP, Receipt, Resolution, Resolve};
+use kernel::api::lease::{DeadLetters, QUEUE_GROUP, Receipt, Resolution, Resolve};
 use kernel::{Command, Ctx};
 use model::{HolderId, NamespaceId, PartitionId, ShardId};
 use std::collections::{BTreeMap, VecDeque};

@@ -7,11 +7,11 @@ use crate::requests::{ActiveWebhook, EventsError, Report, Request, SetPause};
 use crate::signature::{self, Key};
 use contract::memory::Budget;
 use contract::service::Failure;
+use kernel::api::command::TopicSettings;
+use kernel::api::error::PublishError;
+use kernel::api::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Receipt, Source};
+use kernel::api::origin::Origin;
 use kernel::catalog::{Placement, Topic};
-use kernel::command::TopicSettings;
-use kernel::error::PublishError;
-use kernel::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Receipt, Source};
-use kernel::origin::Origin;
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
 use model::{HolderId, Offset, PartitionId, ShardId, Ticket, TopicId};
 

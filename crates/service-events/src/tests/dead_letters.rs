@@ -3,10 +3,10 @@
 
 use super::world::{Message, World, bodies, record, to_queue, to_topic, trigger};
 use crate::definitions::{Destination, HOPS_MAX, Target, TransformText};
-use kernel::check::VALIDATION;
-use kernel::command::{Compaction, Origin, TopicSettings};
-use kernel::queue::{Bind, BindTo, DeclareRoutedTopic, Move, MoveTo, QueueSettings, Route, RoutedTopicSettings};
-use kernel::queue_ledger::{Overflow, Settings, SettleReason};
+use kernel::api::check::VALIDATION;
+use kernel::api::command::{Compaction, Origin, TopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, Move, MoveTo, QueueSettings, Route, RoutedTopicSettings};
+use kernel::ledger::queue::{Overflow, Settings, SettleReason};
 use kernel::routing::Kind;
 use kernel::{Command, Reply};
 use model::batch::{self, NewRecord, Numbering};

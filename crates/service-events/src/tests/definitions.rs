@@ -6,9 +6,9 @@ use crate::definitions::{Cause, Destination, Kind, Sealed, TRIGGERS_PER_TOPIC_MA
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, Follow, ListTriggers, Purge};
 use crate::requests::{PutWebhook, Resume, Rotate};
 use kernel::Command;
+use kernel::api::command::TopicSettings;
+use kernel::api::queue::{Lifetime, QueueSettings};
 use kernel::auth::Principal;
-use kernel::command::TopicSettings;
-use kernel::queue::{Lifetime, QueueSettings};
 use model::ShardId;
 
 /// Exactly the rights of a trigger `t` from `bus` to `out`.

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use contract::memory::Budget;
 use contract::service::{Opening, Service};
 use contract::{Event, Submission};
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use kernel::api::check::{Flaw, Question, Validator, Verdict, Verdicts};
+use kernel::api::command::{DeclareTopic, Isolation, LocateBy, Origin, Publish, Read, TopicSettings};
+use kernel::api::queue::{DeclareQueue, Delivery, QueueSettings};
+use kernel::auth::entries::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use kernel::auth::{Access, Principal};
 use kernel::catalog::Topic;
-use kernel::check::{Flaw, Question, Validator, Verdict, Verdicts};
-use kernel::command::{DeclareTopic, Isolation, LocateBy, Origin, Publish, Read, TopicSettings};
 use kernel::format::v1::entry::{Entries, Entry};
-use kernel::queue::{DeclareQueue, Delivery, QueueSettings};
 use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Record, Records};
@@ -268,7 +268,7 @@ impl World {
         if matches!(command, Command::PublishVia { .. }) {
             self.round_count += 1;
             if let Some(fault) = self.faults.pop_front() {
-                let busy = kernel::error::CoordinatorError::Overloaded { retry_after_ms: 1 };
+                let busy = kernel::api::error::CoordinatorError::Overloaded { retry_after_ms: 1 };
                 let reply = match fault {
                     Fault::Overloaded => Reply::Coordinated(Err(busy)),
                     Fault::AnswerLost => Reply::in_doubt(&command).unwrap(),

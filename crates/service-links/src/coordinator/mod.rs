@@ -5,7 +5,7 @@
 //!
 //! Links belong to their site. No mirror carries these notes, and a mirror's own links keep working.
 
-mod hearing;
+mod last_report;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -16,10 +16,10 @@ use crate::requests::{Answer, Change, LINKS, MET, PROGRESS_BYTES_MAX, QUESTION, 
 use crate::requests::{Shown, Verb, json};
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::room::{Bound, Room};
+use kernel::limits::capacity::{Bound, Room};
 use model::{Now, Ticket};
 use store::{Entry, Key, Store};
 
@@ -139,7 +139,8 @@ impl Links {
         self.create(turn, new_link(turn.now, id, definition), TWINS_MAX)
     }
 
-    /// A user may take eight tenths of the places that the other users leave, as with memory (`kernel::room`).
+    /// A user may take eight tenths of the places that the other users leave, as with memory
+    /// (`kernel::limits::capacity`).
     fn check_share(&self, turn: &Turn<'_>) -> Result<(), Refusal> {
         let links = || self.store.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
         let own_count = links().filter(|link| link.definition.local_user.as_deref() == Some(turn.user())).count();

@@ -9,11 +9,11 @@
 //! ```
 //! A link's note precedes its progress, and a deletion removes the progress first.
 
-use super::hearing::Hearing;
+use super::last_report::Hearing;
 use crate::definitions::Link;
 use crate::requests::json;
 use bytes::Bytes;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use model::NamespaceId;
 use std::collections::BTreeMap;
 

@@ -4,10 +4,10 @@
 //! Owns: the size of such a call, and of the reads that fill it. Must not know: which partition is read next.
 
 use super::exchange::Load;
-use super::line::{Halt, Line};
+use super::link_task::{Halt, Line};
 use crate::wire::{Address, Call, Stretch};
 use bytes::Bytes;
-use kernel::error::ReadError;
+use kernel::api::error::ReadError;
 use kernel::log::read::Walk;
 use model::batch::Header;
 

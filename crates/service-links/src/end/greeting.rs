@@ -5,7 +5,7 @@
 //!
 //! The accepting site tells nothing about itself before the login, except its versions of the protocol.
 
-use super::line::{Line, Sites};
+use super::link_task::{Line, Sites};
 use crate::definitions::{Definition, Kind, Link, Mirroring};
 use crate::requests::{Answer, Request};
 use crate::wire::{Frame, Hello, MAGIC, Open, Purpose, Site, VERSIONS};

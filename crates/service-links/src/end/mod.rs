@@ -14,7 +14,7 @@
 pub(crate) mod bundle;
 pub(crate) mod exchange;
 mod greeting;
-pub(crate) mod line;
+pub(crate) mod link_task;
 mod reporter;
 
 use crate::definitions::Link;
@@ -30,7 +30,7 @@ use contract::view::{self, ClientView};
 use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
 use greeting::Opened;
 use kernel::{Catalog, Ctx};
-use line::{CHANGED, Common, Halt, Line};
+use link_task::{CHANGED, Common, Halt, Line};
 use model::Now;
 use reporter::Pulses;
 use std::convert::Infallible;
@@ -125,7 +125,7 @@ impl End {
                 self.spawn(|line| async move { Done::of(mirror::receive(line, sites).await) });
             }
             Purpose::Copy(copying) => {
-                self.common.lock().phase = line::Phase::Working;
+                self.common.lock().phase = link_task::Phase::Working;
                 if copying.direction.sends() {
                     let copying = copying.clone();
                     self.spawn(|line| async move { Done::of(copy::send(line, senders_sites, copying).await) });

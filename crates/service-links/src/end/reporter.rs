@@ -3,7 +3,7 @@
 //!
 //! Owns: the report and the pulse, and the life of an order to switch. Must not know: how a switch proceeds.
 
-use super::line::{Common, Line, Phase, Sites};
+use super::link_task::{Common, Line, Phase, Sites};
 use super::{Ending, quoted};
 use crate::definitions::Order;
 use crate::report::{Counts, OtherSite, Report, State};

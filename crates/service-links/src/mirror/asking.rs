@@ -3,7 +3,7 @@
 //!
 //! Owns: which refusals are worth a repeat, and for how long. Must not know: the order of requests.
 
-use crate::end::line::{Halt, Line};
+use crate::end::link_task::{Halt, Line};
 use crate::wire::Address;
 use bytes::Bytes;
 use contract::tasks::Asked;

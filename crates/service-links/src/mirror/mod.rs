@@ -12,11 +12,11 @@ mod rounds;
 pub(crate) use receiver::receive;
 
 use crate::definitions::Mirroring;
-use crate::end::line::{Halt, Line, Phase, Sites};
+use crate::end::link_task::{Halt, Line, Phase, Sites};
 use crate::requests::{Answer, Change, MET};
 use crate::wire::Stance;
+use kernel::api::query::Survey;
 use kernel::mirror::{SiteRole, Standing};
-use kernel::survey::Survey;
 use kernel::{Command, Reply};
 use roles::{Meeting, Step};
 use std::convert::Infallible;

@@ -9,11 +9,11 @@
 
 use super::asking::{Patience, Pending, placement};
 use crate::end::bundle::{self, Bundle, READS_MAX};
-use crate::end::line::{Backlog, Halt, Line};
+use crate::end::link_task::{Backlog, Halt, Line};
 use crate::wire::{Address, Call, Response, Stretch};
+use kernel::api::command::{Isolation, Read};
+use kernel::api::error::ReadError;
 use kernel::catalog::Edition;
-use kernel::command::{Isolation, Read};
-use kernel::error::ReadError;
 use kernel::mirror::logs::{self, Cursor, Lineage, ROWS_MAX};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Offset, PartitionId, ShardId};

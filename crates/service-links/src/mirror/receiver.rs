@@ -9,13 +9,13 @@
 
 use super::asking::{self, Patience, Pending, ask_logs, ask_state, by_shard, halt_of, placement};
 use crate::end::exchange::Load;
-use crate::end::line::{Halt, Line, Sites};
+use crate::end::link_task::{Halt, Line, Sites};
 use crate::wire::{Address, Call, Response, Stretch};
 use bytes::Bytes;
+use kernel::api::error::CoordinatorError;
 use kernel::auth::access::is_administrator;
 use kernel::auth::{ACCESS, mirrored, registry};
 use kernel::catalog::Placement;
-use kernel::error::CoordinatorError;
 use kernel::mirror::SiteRole;
 use kernel::mirror::logs::{self, Aligned, Append, Batches, Divergence, Lineage};
 use kernel::mirror::state::{self, PAGE_BYTES, Piece};

@@ -13,7 +13,7 @@
 use super::asking::{self, Pending, ask_state, by_shard, change_standing};
 use super::partitions::Partitions;
 use crate::end::exchange::Load;
-use crate::end::line::{Halt, Line, Phase, Sites};
+use crate::end::link_task::{Halt, Line, Phase, Sites};
 use crate::wire::{Call, Response};
 use kernel::Command;
 use kernel::auth::{ACCESS, mirrored};

@@ -6,7 +6,7 @@ use crate::definitions::{Copying, Direction, Kind, NamePair};
 use crate::report::State;
 use crate::requests::Verb;
 use kernel::Command;
-use kernel::command::{AlterTopic, TopicSettings};
+use kernel::api::command::{AlterTopic, TopicSettings};
 use model::ShardId;
 
 fn copy(direction: Direction, local: &str, remote: &str) -> Kind {

@@ -6,7 +6,7 @@ use crate::definitions::{Direction, Kind, Mirroring, Order};
 use crate::report::State;
 use crate::requests::Verb;
 use kernel::Reply;
-use kernel::command::TopicSettings;
+use kernel::api::command::TopicSettings;
 use kernel::mirror::SiteRole::{Home, Mirror};
 use kernel::mirror::{self, SiteRole, Standing, logs};
 use model::{NamespaceId, ShardId};

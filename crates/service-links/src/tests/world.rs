@@ -9,8 +9,8 @@ use crate::requests::{Answer, Request, Shown, Verb};
 use crate::{End, Site};
 use bytes::{Bytes, BytesMut};
 use contract::{Event, Peer, Session, Stream, Submission, login};
+use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::auth::{Access, Principal};
-use kernel::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::mirror::SiteId;
 use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
@@ -363,7 +363,7 @@ impl World {
 
     pub fn trim(&mut self, site: usize, topic: &str, before: u64) {
         let at = self.placement(site, topic, 0).unwrap();
-        let trim = kernel::command::Trim { partition: at.partition, before: Some(Offset(before)) };
+        let trim = kernel::api::command::Trim { partition: at.partition, before: Some(Offset(before)) };
         assert!(matches!(self.ask(site, at.shard, Command::Trim(trim)), Reply::Trimmed(Ok(_))));
     }
 }

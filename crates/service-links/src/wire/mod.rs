@@ -26,7 +26,7 @@ use crate::report::Part;
 use bytes::{Bytes, BytesMut};
 use codec::{Field, Reader, Writer, choice, record};
 use contract::login::Secret;
-use kernel::command::Compaction;
+use kernel::api::command::Compaction;
 use kernel::mirror::state::{Piece, Place};
 use kernel::mirror::{SiteId, SiteRole, Standing};
 use model::{Offset, TopicId};

@@ -4,10 +4,10 @@
 //! Must not know: leases or commands.
 
 use super::Surroundings;
-use super::cell::Mail;
+use super::hosted_shard::Mail;
 use crate::bucket::Port;
 use kernel::Effect;
-use kernel::live_state::is_local_scratch;
+use kernel::api::live_state::is_local_scratch;
 use kernel::log::read::BlockRead;
 use kernel::segments::Work;
 use model::storage::{BlobOp, BlobTag, Blobs};

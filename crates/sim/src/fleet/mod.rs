@@ -8,8 +8,8 @@
 mod audit;
 mod backups;
 mod balance;
-mod cell;
 mod growth;
+mod hosted_shard;
 mod jobs;
 mod links;
 mod log_stores;
@@ -20,7 +20,7 @@ mod role;
 mod upgrade;
 
 pub use balance::SHARD_COUNT as BALANCE_SHARD_COUNT;
-pub use cell::QUIESCE_US_MAX;
+pub use hosted_shard::QUIESCE_US_MAX;
 pub use mishap::Kind as Mishap;
 pub use options::{Layout, Options};
 

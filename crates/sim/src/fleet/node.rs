@@ -4,7 +4,7 @@
 //! Must not know: clients, or the schedule of faults.
 
 use super::Surroundings;
-use super::cell::{Cell, Mail};
+use super::hosted_shard::{Cell, Mail};
 use super::links::{Listener, Packet};
 use super::role::{Exit, Role};
 use crate::broker::{Broker, Seat};

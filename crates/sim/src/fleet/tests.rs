@@ -4,10 +4,10 @@
 use super::*;
 use crate::bucket::Knobs;
 use crate::scenarios::kernel::plan::draw_options;
+use kernel::api::command::{Isolation, Origin, Read};
+use kernel::api::error::ReadError;
+use kernel::api::queue::{DeclareQueue, Lease, Route, Settle, SettleAction};
 use kernel::auth::Principal;
-use kernel::command::{Isolation, Origin, Read};
-use kernel::error::ReadError;
-use kernel::queue::{DeclareQueue, Lease, Route, Settle, SettleAction};
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
 use model::{HolderId, NamespaceId, Offset, PartitionId, Ticket};

@@ -5,9 +5,9 @@
 //! Must not know: any protocol.
 
 use super::drive::{Checked, Drive, Planned};
+use super::fault_steps::{Fault, Trouble, profiles};
 use super::kernel::plan as kernel_plan;
 use super::run::Setup;
-use super::trouble::{Fault, Trouble, profiles};
 use crate::history::History;
 use crate::network::LinkProfile;
 use crate::process::Output;
@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::service::Service;
 use crate::world::{Death, World};
 use contract::Head;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::fmt::Debug;
 
 /// Waiting clients keep polling, so a stuck run is costly. No timer of these scenarios lasts beyond ten seconds.

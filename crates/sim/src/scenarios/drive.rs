@@ -10,8 +10,8 @@
 //!
 //! Scenarios with Kafka connections implement [`Wired`], which shares the connection handling.
 
+use super::fault_steps::Trouble;
 use super::run::{Failure, Outcome, Setup};
-use super::trouble::Trouble;
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::checker;
 use crate::fleet::{Fleet, Layout};

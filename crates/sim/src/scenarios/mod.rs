@@ -9,6 +9,7 @@ pub mod crowd;
 pub mod drive;
 pub mod encrypted;
 pub mod events;
+pub mod fault_steps;
 pub mod groups;
 pub mod kafka;
 pub mod kernel;
@@ -31,7 +32,6 @@ pub mod sqs;
 pub mod streams;
 pub mod tiered;
 pub mod transactions;
-pub mod trouble;
 
 pub use run::{Failure, Outcome, Run, Setup};
 

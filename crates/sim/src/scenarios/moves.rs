@@ -15,10 +15,12 @@ use crate::history::History;
 use crate::process::Output;
 use crate::rng::Rng;
 use crate::world::{Death, World};
+use kernel::api::origin::Origin;
+use kernel::api::queue::{
+    Consume, DeclareQueue, Lease, Lifetime, QueueError, QueueSettings, Route, Settle, SettleAction,
+};
 use kernel::auth::Principal;
-use kernel::origin::Origin;
-use kernel::queue::{Consume, DeclareQueue, Lease, Lifetime, QueueError, QueueSettings, Route, Settle, SettleAction};
-use kernel::queue_ledger::ConsumerId;
+use kernel::ledger::queue::ConsumerId;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
 use model::{HolderId, NamespaceId, ShardId, Ticket};

@@ -10,10 +10,10 @@
 //! The damage mimics real disks: a flipped bit, a zeroed page, a lost write, a misdirected write or a truncated file.
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::fault_steps::Trouble;
 use super::kernel::Run;
 use super::kernel::plan::{self, Options, Planned, Step};
 use super::run::{Outcome, Setup};
-use super::trouble::Trouble;
 use crate::disk::{Knobs, PAGE};
 use crate::history::Event;
 use crate::rng::Rng;

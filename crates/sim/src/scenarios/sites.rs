@@ -4,9 +4,9 @@
 //! Owns: everything that `mirrors` and `copies` share. Must not know: their workloads, or their guarantees.
 
 use super::drive::{Checked, Planned};
+use super::fault_steps::{self, Fault, Trouble};
 use super::kernel::plan::{self, Options as Around};
 use super::run::{Failure, Outcome, Setup};
-use super::trouble::{self, Fault, Trouble};
 use crate::clock::Clock;
 use crate::fleet::Layout;
 use crate::guard::guard;
@@ -15,12 +15,12 @@ use crate::rng::Rng;
 use crate::sites::client::{Client, Stage};
 use crate::sites::{self, Site, Sites};
 use crate::world::{Death, World};
+use kernel::api::command::{DeclareTopic, Origin, Publish, TopicSettings};
+use kernel::api::error::{DeclareError, PublishError};
+use kernel::api::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
+use kernel::api::transaction::{self, InTransaction};
 use kernel::catalog::Placement;
-use kernel::command::{DeclareTopic, Origin, Publish, TopicSettings};
-use kernel::error::{DeclareError, PublishError};
-use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
 use kernel::routing::{self, Arguments};
-use kernel::transaction::{self, InTransaction};
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, Marker, NewRecord, Numbering};
 use model::{PartitionId, TopicId};
@@ -115,7 +115,7 @@ impl Options {
             }
             Site::new(world, kernel::mirror::SiteId(u128::from(seed).to_le_bytes()))
         };
-        let profiles = trouble::profiles(self.around.odds.swarm, &mut Rng::of(setup.seed, 141));
+        let profiles = fault_steps::profiles(self.around.odds.swarm, &mut Rng::of(setup.seed, 141));
         Sites::new(setup.seed, clock.clone(), self.shard_counts.iter().enumerate().map(site).collect(), profiles)
     }
 }
@@ -213,7 +213,8 @@ pub fn topic(id: TopicId, name: &str, partition_count: u32, settings: TopicSetti
 }
 
 pub fn compacted() -> TopicSettings {
-    let compaction = kernel::command::Compaction { tail_ms_max: 500, dirty_permille_min: 10, ..Default::default() };
+    let compaction =
+        kernel::api::command::Compaction { tail_ms_max: 500, dirty_permille_min: 10, ..Default::default() };
     TopicSettings { compaction: Some(compaction), ..TopicSettings::default() }
 }
 

@@ -6,12 +6,12 @@
 use super::{Site, Sites};
 use crate::world::Violation;
 use bytes::Bytes;
-use kernel::auth::facts::{Fact, FactKey, Namespace};
+use kernel::api::browse::{Browse, RECORDS_MAX};
+use kernel::api::command::{Isolation, Read};
+use kernel::api::error::ReadError;
+use kernel::auth::entries::{Fact, FactKey, Namespace};
 use kernel::auth::registry;
-use kernel::browse::{Browse, RECORDS_MAX};
 use kernel::catalog::{Placement, Topic};
-use kernel::command::{Isolation, Read};
-use kernel::error::ReadError;
 use kernel::log::read::Walk;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{Header, NewRecord, Record, Records, inflate};

@@ -6,7 +6,7 @@
 //! Bound: a put holds an encrypted copy of its parts until its end. The caller bounds the open operations.
 
 use super::Cipher;
-use super::pieces::Row;
+use super::chunks::Row;
 use super::seal::Subject;
 use crate::disk::FileName;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};

@@ -5,7 +5,7 @@
 //! Must not know: the contents of a file. WAL slots pass unchanged, because only their frames' bodies are encrypted.
 
 use super::Cipher;
-use super::pieces::subject_of;
+use super::chunks::subject_of;
 use crate::disk::{Disk, DiskDone, DiskError, DiskOp, FileName, run};
 use std::collections::VecDeque;
 

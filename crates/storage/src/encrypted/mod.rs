@@ -12,8 +12,8 @@
 //! - A data key seals only after the ring with that key is durable.
 
 mod blobs;
+mod chunks;
 mod disk;
-mod pieces;
 mod ring;
 mod seal;
 #[cfg(test)]
@@ -21,8 +21,8 @@ mod tests;
 mod wal;
 
 pub use blobs::{BlobSealer, EncryptedBlobs, Next};
+pub use chunks::PIECE_BYTES;
 pub use disk::Decrypted;
-pub use pieces::PIECE_BYTES;
 pub use ring::{Fingerprint, KeyRing, OuterKey, RingError, RingHead, RingId};
 pub use seal::SEAL_BYTES;
 pub use wal::EncryptedWal;

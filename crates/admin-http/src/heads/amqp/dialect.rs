@@ -16,10 +16,10 @@ use head_amqp::wire::methods::{
 use head_amqp::wire::{Method, Properties, ShortString, Table};
 use head_amqp::{Applied, Policies, json, stored_policies};
 use kernel::Command;
+use kernel::api::command::TopicSettings;
+use kernel::api::query::BindingFigures;
+use kernel::api::queue::{BindTo, Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
 use kernel::catalog::Topic;
-use kernel::command::TopicSettings;
-use kernel::queue::{BindTo, Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
-use kernel::survey::BindingFigures;
 use ops::admin::dialect::{Declaration, Envelope, QueueChange, QueueDialect};
 use ops::admin::host::Pending;
 use ops::admin::policies::{AppliedPolicies, Policy, PolicyKind};

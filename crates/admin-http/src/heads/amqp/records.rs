@@ -4,8 +4,8 @@
 use super::dialect::write_properties;
 use contract::Head;
 use head_amqp::wire::Properties;
-use kernel::origin::Origin;
-use kernel::queue::Delivery;
+use kernel::api::origin::Origin;
+use kernel::api::queue::Delivery;
 use ops::admin::dialect::{Decoded, MessageDialect};
 use serde_json::Value;
 

@@ -13,8 +13,8 @@ use head_kafka::coordinator::messages::{
 use head_kafka::wire::consumer_protocol::read_assignment;
 use head_kafka::wire::error_names::name_of;
 use head_kafka::wire::{ErrorCode, Text};
+use kernel::api::command::TopicSettings;
 use kernel::catalog::Topic;
-use kernel::command::TopicSettings;
 use kernel::{Command, Reply};
 use model::TopicId;
 use ops::admin::dialect::{Commits, Committed, GroupDialect, LetterDialect, LogDialect, SettingChanges};

@@ -4,10 +4,10 @@
 //! Owns: the headers of each convention, and the copy that goes back. Must not know: jobs, or which letters wait.
 //! Sources: Spring's `KafkaHeaders`, KIP-298 for Connect, and `head-kafka/src/verbs/share/session.rs`.
 
+use kernel::api::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
+use kernel::api::error::{PublishError, ReadError};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
-use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
-use kernel::error::{PublishError, ReadError};
 use kernel::{Command, Reply};
 use model::batch::{self, Builder, Header, Record, Records};
 use model::partitioner::place_of;

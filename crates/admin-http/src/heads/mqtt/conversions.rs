@@ -6,10 +6,10 @@
 
 use head_mqtt::conversion::{self, CONVERTER};
 use head_mqtt::topic;
+use kernel::api::query::{BindingFigures, Survey};
+use kernel::api::queue::{Bind, QueueError};
 use kernel::auth::{Action, Resource};
-use kernel::queue::{Bind, QueueError};
 use kernel::routing::BindError;
-use kernel::survey::{BindingFigures, Survey};
 use kernel::{Command, Reply};
 use model::TopicId;
 use ops::admin::listing::{Key, Row, Selector};

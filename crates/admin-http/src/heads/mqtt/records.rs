@@ -3,8 +3,8 @@
 
 use contract::Head;
 use head_mqtt::{Delivered, topic};
-use kernel::origin::Origin;
-use kernel::queue::Delivery;
+use kernel::api::origin::Origin;
+use kernel::api::queue::Delivery;
 use ops::admin::Fields;
 use ops::admin::dialect::{Decoded, MessageDialect};
 use ops::admin::messages::Payload;

@@ -4,8 +4,8 @@
 use contract::Head;
 use head_rocketmq::message::View;
 use head_rocketmq::properties::{self, KEYS, TAGS, UNIQUE_KEY};
-use kernel::origin::Origin;
-use kernel::queue::Delivery;
+use kernel::api::origin::Origin;
+use kernel::api::queue::Delivery;
 use model::batch::Record;
 use ops::admin::Fields;
 use ops::admin::dialect::{Decoded, MessageDialect};

@@ -6,9 +6,9 @@
 use crate::heads::ledgers;
 use head_http::NAME;
 use head_http::api::SCOPE;
+use kernel::api::lease::{self, LedgerAction, LedgerFigures, Manage};
 use kernel::auth::{Action, Principal};
 use kernel::catalog::Topic;
-use kernel::lease::{self, LedgerAction, LedgerFigures, Manage};
 use kernel::{Command, Reply};
 use model::ShardId;
 use ops::admin::dialect::{Commits, GroupDialect};

@@ -5,8 +5,8 @@ mod groups;
 
 use crate::host::dialects::Dialect;
 use crate::plug::Plug;
-use kernel::origin::Origin;
-use kernel::queue::Delivery;
+use kernel::api::origin::Origin;
+use kernel::api::queue::Delivery;
 use ops::admin::dialect::{Decoded, MessageDialect};
 
 pub const PLUG: Plug = Plug {

@@ -13,7 +13,7 @@ mod moving;
 use super::message::held_bytes;
 use super::{Event, Message, Output, Port, Request, Tenure};
 use kernel::auth::{Caller, Principal};
-use kernel::backpressure::batch_bytes;
+use kernel::limits::backpressure::batch_bytes;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

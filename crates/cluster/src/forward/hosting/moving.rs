@@ -8,8 +8,8 @@
 use super::{Guest, Hosted, Hosting, Phase};
 use crate::forward::{Event, Message, Port, Tenure, Version};
 use kernel::Ctx;
+use kernel::api::live_state::Holders;
 use kernel::auth::{Caller, Principal};
-use kernel::live_state::Holders;
 use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
 use std::collections::BTreeSet;

@@ -3,11 +3,11 @@
 
 use super::rig::{NODES, Rig, declare, publish};
 use crate::forward::{Config, Event, Message, Router};
+use kernel::api::error::PublishError;
 use kernel::auth::access::SUPERUSER;
-use kernel::auth::facts::{Account, Fact, FactKey, Namespace};
+use kernel::auth::entries::{Account, Fact, FactKey, Namespace};
 use kernel::auth::registry::{self, Change};
 use kernel::auth::{ACCESS, Action, Caller, Kind, Names, Principal, Rule};
-use kernel::error::PublishError;
 use kernel::{Command, Reply};
 use model::{NamespaceId, NodeId, ShardId, TopicId};
 use proptest::prelude::*;

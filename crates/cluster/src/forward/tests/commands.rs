@@ -3,10 +3,10 @@
 
 use super::rig::{BYTES_MAX, Client, NODES, Rig, SHARDS, batch, declare, publish, read};
 use crate::forward::Event;
-use kernel::command::Origin;
-use kernel::error::PublishError::{self, LogFailed, NotOwner};
-use kernel::lease::{Acquire, Filter, LeaseError, Source};
-use kernel::queue::{DeclareQueue, Lifetime, QueueError, QueueSettings, Route};
+use kernel::api::command::Origin;
+use kernel::api::error::PublishError::{self, LogFailed, NotOwner};
+use kernel::api::lease::{Acquire, Filter, LeaseError, Source};
+use kernel::api::queue::{DeclareQueue, Lifetime, QueueError, QueueSettings, Route};
 use kernel::{Command, Reply};
 use model::{NodeId, ShardId, Ticket};
 use proptest::prelude::*;

@@ -7,7 +7,7 @@
 use super::rig::batch;
 use crate::forward::{Event, Message, VERSION};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::queue::{AttributeValue, QueueError};
+use kernel::api::queue::{AttributeValue, QueueError};
 use kernel::shard::ShardMessage;
 use kernel::{Command, Reply};
 use model::batch::{Batch, NewRecord, Numbering, build};

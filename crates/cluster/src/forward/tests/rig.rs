@@ -3,9 +3,9 @@
 
 use crate::forward::{Config, Event, Input, Message, Output, Router, first_epochs};
 use bytes::Bytes;
+use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::batch::{Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records, build};

@@ -20,9 +20,9 @@ pub(super) use report::Report;
 pub use report::{Reason, Wait};
 pub use traffic::Traffic;
 
+use super::cluster_view::Survey;
 use super::config::{Config, SECOND_US};
 use super::status::{Hold, Stage, Status};
-use super::survey::Survey;
 use model::planted::{Bug, planted};
 use model::{NodeId, ShardEpoch, ShardId};
 use planner::Planner;

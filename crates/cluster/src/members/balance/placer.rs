@@ -6,9 +6,9 @@
 
 use super::report::{PoolPlan, Reason, Step, Wait};
 use super::{Balance, stage_reason};
+use crate::members::cluster_view::Survey;
 use crate::members::placement::Loads;
 use crate::members::status::{Hold, Stage};
-use crate::members::survey::Survey;
 use model::planted::{Bug, planted};
 use model::{NodeId, ShardId};
 use std::cmp::Reverse;

@@ -9,7 +9,7 @@ use crate::sqs::addresses::Site;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{ListDeadLetterSourceQueues, ListQueues, Output};
-use kernel::survey::{Survey, Surveyed};
+use kernel::api::query::{Survey, Surveyed};
 use kernel::{Command, Reply};
 use model::{PartitionId, base64};
 use std::collections::BTreeSet;

@@ -12,8 +12,8 @@ use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{
     Code, CreateQueue, GetQueueAttributes, Output, SetQueueAttributes, TagQueue, Texts, UntagQueue,
 };
+use kernel::api::queue::{Alter, DeclareQueue, QueueError, QueueSettings};
 use kernel::auth::{Action, Resource};
-use kernel::queue::{Alter, DeclareQueue, QueueError, QueueSettings};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use crate::sqs::attributes::VISIBILITY_S;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{Code, Deletion, SqsError, VisibilityChange};
-use kernel::lease::{QUEUE_GROUP, Receipt, ReceiptError, Resolution, Resolve, Resolved, STAMPS_PER_MS};
+use kernel::api::lease::{QUEUE_GROUP, Receipt, ReceiptError, Resolution, Resolve, Resolved, STAMPS_PER_MS};
 use kernel::{Command, Reply};
 
 impl Service {

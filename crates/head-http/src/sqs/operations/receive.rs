@@ -12,7 +12,7 @@ use crate::sqs::queue::Use;
 use crate::sqs::record::{self, BODY_ENCODING, Incoming, Own, TRACE_HEADER};
 use crate::sqs::wire::{BATCH_ENTRIES_MAX, Message, Output, ReceiveMessage, Texts, is_text};
 use bytes::Bytes;
-use kernel::lease::{Acquire, Leased, Receipt, Resolution};
+use kernel::api::lease::{Acquire, Leased, Receipt, Resolution};
 use kernel::{Command, Reply};
 use model::batch::Record;
 use sha2::{Digest, Sha256};

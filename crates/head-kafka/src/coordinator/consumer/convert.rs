@@ -7,15 +7,15 @@
 //! back. An empty group takes the kind of its next member. The notes of both kinds change in one frame.
 
 use super::mixed::classic_profile;
-use super::note::{Classic, ClassicProtocol, Profile};
 use super::state::{Consumer, ConsumerGroup};
 use super::turn::{Refusal, Turn};
+use super::values::{Classic, ClassicProtocol, Profile};
 use crate::coordinator::group::{ActiveGroup, CONSUMER, Member};
-use crate::coordinator::notes::{GroupNote, Key, MemberNote};
+use crate::coordinator::pairs::{GroupNote, Key, MemberNote};
 use crate::coordinator::rebalance::GroupContext;
 use crate::coordinator::subscription::{Subscription, plain_assignment};
 use crate::wire::{ErrorCode, Text};
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use std::collections::BTreeSet;
 
 impl<'b> GroupContext<'b> {
@@ -70,7 +70,7 @@ impl<'b> GroupContext<'b> {
 
     /// Replaces the consumer group's head with this note.
     pub fn adopt_classic_group(&mut self, note: &GroupNote) {
-        let value = Some(crate::coordinator::notes::encode(note));
+        let value = Some(crate::coordinator::pairs::encode(note));
         self.out.notes.push(Note { key: Key::Group(self.name.clone()).encode(), value });
         self.out.notes.push(Note { key: Key::Kind(self.name.clone()).encode(), value: None });
     }

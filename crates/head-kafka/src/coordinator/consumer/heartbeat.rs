@@ -6,9 +6,9 @@
 //! A heartbeat with the previous epoch comes from a client that has missed the last answer. The client gets that
 //! answer again and takes no step. So any number of lost answers fences nobody, and an old copy confirms nothing.
 
-use super::note::{Held, Profile, write_held};
 use super::state::{Consumer, JOINS, LEAVES, SUSPENDS};
 use super::turn::{Refusal, Turn, UNKNOWN_MEMBER};
+use super::values::{Held, Profile, write_held};
 use crate::coordinator::assignors::Partitions;
 use crate::coordinator::group::Requester;
 use crate::coordinator::messages::{Answer, ConsumerHeartbeat};

@@ -7,9 +7,9 @@
 //! and the sync returns the result. A heartbeat asks for a join whenever a step is possible.
 //! Source: KIP-848, "Supporting Online Consumer Group Upgrade".
 
-use super::note::{Classic, ClassicProtocol, Profile};
 use super::state::Consumer;
 use super::turn::Turn;
+use super::values::{Classic, ClassicProtocol, Profile};
 use crate::coordinator::assignors::Partitions;
 use crate::coordinator::group::CONSUMER;
 use crate::coordinator::messages::{Heartbeat, Join, Joined, LeavingMember, Sync, Synced};

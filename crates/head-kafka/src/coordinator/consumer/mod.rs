@@ -21,10 +21,10 @@
 mod convert;
 mod heartbeat;
 mod mixed;
-pub mod note;
 pub mod patterns;
 pub mod present;
 mod reconcile;
 pub mod state;
 mod target;
 mod turn;
+pub mod values;

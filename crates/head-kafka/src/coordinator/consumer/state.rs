@@ -4,10 +4,10 @@
 //! Owns: the members, the indexes over them, and their memory.
 //! Must not know: requests, timers, or when a partition moves.
 
-use super::note::{Classic, ConsumerNote, Held, Profile, read_held, write_held};
 use super::patterns::Matches;
+use super::values::{Classic, ConsumerNote, Held, Profile, read_held, write_held};
 use crate::coordinator::assignors::{Assignor, Partitions};
-use crate::coordinator::notes::{self, GroupName};
+use crate::coordinator::pairs::{self, GroupName};
 use crate::coordinator::timers::Alarm;
 use crate::wire::Text;
 use bytes::Bytes;
@@ -52,13 +52,13 @@ pub struct Consumer {
 impl Consumer {
     /// A member without an epoch and without partitions.
     pub fn new(group: &GroupName, id: &Text, profile: &Profile) -> Consumer {
-        let encoded = notes::encode(profile);
+        let encoded = pairs::encode(profile);
         let item_count = profile.topics.len() + profile.classic.0.as_ref().map_or(0, |of| of.protocols.len());
         let key_bytes = group.group.as_str().len() + id.as_str().len();
         Consumer {
             bytes: MEMBER_BYTES + key_bytes + encoded.len() + item_count * ITEM_BYTES,
             // The decoded copy shares one small buffer, and pins no request or note.
-            profile: notes::decode(encoded).unwrap_or_else(|_| profile.clone()),
+            profile: pairs::decode(encoded).unwrap_or_else(|_| profile.clone()),
             epoch: 0,
             previous_epoch: 0,
             reported_epoch: 0,
@@ -72,7 +72,7 @@ impl Consumer {
     }
 
     pub fn note(&self) -> Bytes {
-        notes::encode(&ConsumerNote {
+        pairs::encode(&ConsumerNote {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             is_suspended: self.is_suspended,
@@ -148,7 +148,7 @@ impl ConsumerGroup {
         let mut group = ConsumerGroup::new(epoch);
         for (id, value) in member_notes {
             // `stored.rs` keeps only readable notes here.
-            let Ok(note) = notes::decode::<ConsumerNote>(value.clone()) else { continue };
+            let Ok(note) = pairs::decode::<ConsumerNote>(value.clone()) else { continue };
             let assigned = read_held(note.assigned);
             let member = Consumer {
                 epoch: note.epoch,

@@ -5,12 +5,12 @@
 
 use super::state::{Consumer, ConsumerGroup};
 use crate::coordinator::kind::{Head, Kind};
-use crate::coordinator::notes::Key;
+use crate::coordinator::pairs::Key;
 use crate::coordinator::rebalance::GroupContext;
 use crate::coordinator::timers::Timer;
 use crate::wire::{ErrorCode, Text};
-use kernel::coordinator::Note;
-use kernel::refusal::Requester;
+use kernel::api::coordinator::Note;
+use kernel::telemetry::refusal::Requester;
 use std::collections::BTreeSet;
 
 /// The distinct pairs of pattern and user in a group. A member with a further pair gets GROUP_MAX_SIZE_REACHED.

@@ -8,7 +8,7 @@
 //! client host text | topic names: { text }
 //! ```
 
-use crate::coordinator::notes;
+use crate::coordinator::pairs;
 use crate::coordinator::timers::Alarm;
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ pub struct Member {
 
 impl Member {
     pub fn note(&self) -> Option<MemberNote> {
-        notes::decode(self.value.clone()).ok()
+        pairs::decode(self.value.clone()).ok()
     }
 }
 
@@ -71,7 +71,7 @@ impl Members {
         let before = self.by_id.remove(&id).inspect(|before| self.bytes -= member_bytes(&before.value));
         // Copy the value: a slice could pin a frame of megabytes.
         let Some(value) = value.map(|value| Bytes::copy_from_slice(value)) else { return Ok(false) };
-        let MemberNote { epoch, .. } = notes::decode(value.clone())?;
+        let MemberNote { epoch, .. } = pairs::decode(value.clone())?;
         self.bytes += member_bytes(&value);
         let member = Member { value, epoch, checked: None, ..before.unwrap_or_default() };
         Ok(!self.by_id.entry(id).or_insert(member).is_awake)

@@ -16,7 +16,7 @@ pub use rules::{OffsetReset, Rules};
 use super::group::Requester;
 use super::kind::{Head, Kind};
 use super::messages::{Answer, Done, ShareHeartbeat};
-use super::notes::{self, GroupName, Key};
+use super::pairs::{self, GroupName, Key};
 use super::rebalance::answer;
 use super::timers::Timer;
 use super::{COPIES, Groups};
@@ -30,9 +30,9 @@ use crate::wire::messages::share_group_heartbeat::{
 };
 use crate::wire::{ErrorCode, Nullable, Text};
 use kernel::Ctx;
+use kernel::api::coordinator::{Decision, Note};
+use kernel::api::lease::GROUP_BYTES_MAX;
 use kernel::catalog::Topic;
-use kernel::coordinator::{Decision, Note};
-use kernel::lease::GROUP_BYTES_MAX;
 use members::{MemberNote, member_bytes};
 use model::Now;
 use model::partitioner::stable_hash;
@@ -156,7 +156,7 @@ impl Groups {
         if before.as_ref() != Some(&note) {
             let head = self.next_head(now, name);
             (note.epoch, note.previous_epoch) = (head.epoch, member_epoch);
-            let value = notes::encode(&note);
+            let value = pairs::encode(&note);
             self.check_share_member(name, &id, &value)?;
             let key = Key::ShareMember { name: name.clone(), member: id.clone() }.encode();
             out.notes.extend([head.note(name), Note { key, value: Some(value) }]);

@@ -5,7 +5,7 @@
 
 use crate::config::{self, group::DEAD_LETTER_TOPIC};
 use crate::coordinator::configs::GroupConfigs;
-use crate::coordinator::notes::GroupName;
+use crate::coordinator::pairs::GroupName;
 use crate::wire::Text;
 
 const LATEST: i64 = -1;

@@ -11,7 +11,7 @@ use crate::coordinator::messages::{
 };
 use crate::wire::Text;
 use bytes::Bytes;
-use kernel::coordinator::Note;
+use kernel::api::coordinator::Note;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -414,7 +414,7 @@ proptest! {
         let mut harness = Harness::new(settings.clone());
         for (key, value) in notes {
             let note = Note { key: key.into(), value: value.map(Bytes::from) };
-            kernel::coordinator::Coordinator::apply(&mut harness.groups, &note);
+            kernel::api::coordinator::Coordinator::apply(&mut harness.groups, &note);
             match note.value {
                 Some(value) => expected.insert(note.key, value),
                 None => expected.remove(&note.key),

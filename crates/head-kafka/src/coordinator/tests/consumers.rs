@@ -7,13 +7,13 @@ use crate::coordinator::GroupSettings;
 use crate::coordinator::configs::{self, Configs};
 use crate::coordinator::kind::{Head, Kind};
 use crate::coordinator::messages::*;
-use crate::coordinator::notes::GroupName;
+use crate::coordinator::pairs::GroupName;
 use crate::wire::Text;
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::coordinator::Coordinator;
 use kernel::auth::{self, Action, Names, Principal, Rule};
-use kernel::coordinator::Coordinator;
-use kernel::room::{Bound, Room};
+use kernel::limits::capacity::{Bound, Room};
 use model::{HolderId, NamespaceId, Ticket};
 
 /// A settled group of clients that read the four partitions of `t`.

@@ -4,9 +4,9 @@
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
 use bytes::Bytes;
+use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
-use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use kernel::{Catalog, Ctx};
 use model::{HolderId, NamespaceId, Now, PartitionId, ShardId, Ticket, TopicId};
 use std::collections::BTreeMap;

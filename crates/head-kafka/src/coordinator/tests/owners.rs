@@ -6,8 +6,8 @@
 
 use super::clients::{Next, Style, World};
 use super::harness::topic_id;
-use crate::coordinator::consumer::note::ConsumerNote;
-use crate::coordinator::notes::{self, Key};
+use crate::coordinator::consumer::values::ConsumerNote;
+use crate::coordinator::pairs::{self, Key};
 use crate::wire::Text;
 use crate::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use proptest::prelude::*;
@@ -115,8 +115,8 @@ impl Run {
     fn forget_revocations(&mut self) {
         for (key, value) in &mut self.world.harness.notes {
             if matches!(Key::decode(key), Ok(Key::Consumer { .. })) {
-                let note: ConsumerNote = notes::decode(value.clone()).unwrap();
-                *value = notes::encode(&ConsumerNote { revoking: Vec::new(), ..note });
+                let note: ConsumerNote = pairs::decode(value.clone()).unwrap();
+                *value = pairs::encode(&ConsumerNote { revoking: Vec::new(), ..note });
             }
         }
     }

@@ -21,8 +21,8 @@ use crate::wire::messages::share_fetch::{
 };
 use crate::wire::{ErrorCode, Records};
 use contract::tasks::Task;
+use kernel::api::lease::{self, Acquire, Form, LeaseError, LeasedBatches, LeasedRange, Order, Start};
 use kernel::auth::Action;
-use kernel::lease::{self, Acquire, Form, LeaseError, LeasedBatches, LeasedRange, Order, Start};
 use std::collections::BTreeMap;
 
 const BACKOFF_MS: u64 = 200;

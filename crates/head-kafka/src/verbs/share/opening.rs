@@ -12,9 +12,9 @@
 use crate::errors;
 use crate::map::{self, IsolationLevel, PartitionRef, Refusal};
 use contract::tasks::{Asked, Task};
+use kernel::api::command::LocateBy;
+use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::catalog::Topic;
-use kernel::command::LocateBy;
-use kernel::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::{Command, Reply};
 use model::{PartitionId, ShardId};
 use std::collections::BTreeMap;

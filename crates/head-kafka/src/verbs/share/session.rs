@@ -18,8 +18,8 @@ use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, Acknowledgement
 use crate::wire::{ErrorCode, Text, Uuid};
 use bytes::Bytes;
 use contract::tasks::{Asked, Task};
+use kernel::api::lease::{DeadLetters, HeaderValue, Resolution, Resolve};
 use kernel::auth::Action;
-use kernel::lease::{DeadLetters, HeaderValue, Resolution, Resolve};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::partitioner::stable_hash;
 use model::planted::{Bug, planted};

@@ -30,7 +30,7 @@ use contract::tasks::Shared;
 use contract::{CallId, grpc};
 use core::net::SocketAddr;
 use kernel::auth::Action;
-use kernel::refusal::Requester;
+use kernel::telemetry::refusal::Requester;
 use model::Now;
 use std::pin::Pin;
 

@@ -13,9 +13,9 @@ use crate::grpc::status::Code;
 use crate::message::View;
 use crate::read::Pull;
 use crate::{groups, ids};
+use kernel::api::command::LocateBy;
+use kernel::api::lease::{LedgerAction, Start};
 use kernel::auth::Action;
-use kernel::command::LocateBy;
-use kernel::lease::{LedgerAction, Start};
 use model::Offset;
 
 const PULL_COUNT_MAX: u32 = 1024;

@@ -14,8 +14,8 @@ use crate::grpc::messages::{
 use crate::grpc::status::Code;
 use crate::lease::INVISIBLE_MS_MAX;
 use crate::topics::{DEAD_LETTER_PREFIX, Topic};
+use kernel::api::lease::{ReceiptError, Resolution};
 use kernel::auth::Action;
-use kernel::lease::{ReceiptError, Resolution};
 
 impl Caller {
     pub(super) async fn ack(&self, request: AckMessageRequest) -> Outcome {

@@ -17,7 +17,7 @@ use crate::message::View;
 use crate::topics::Topic;
 use bytes::Bytes;
 use contract::tasks::Watch;
-use kernel::lease::Leased;
+use kernel::api::lease::Leased;
 use model::Now;
 use model::batch::Record;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::world::*;
 use crate::remoting::wire::code;
 use contract::{Event, Session, Stream};
 use kernel::Reply;
-use kernel::error::PublishError;
+use kernel::api::error::PublishError;
 use model::NodeId;
 use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use crate::remoting::wire::stored::{self, Place};
 use crate::remoting::wire::{Encoding, Frame};
 use crate::{ORIGIN, Settings};
 use bytes::{Bytes, BytesMut};
-use kernel::origin::Origin;
+use kernel::api::origin::Origin;
 use model::batch::{self, Batch, NewRecord, Record, Records};
 use model::{PartitionId, ShardId};
 use proptest::prelude::*;

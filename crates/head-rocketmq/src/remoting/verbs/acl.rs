@@ -12,7 +12,7 @@ use crate::remoting::wire::{Frame, code};
 use contract::login::{self, Question, Secret};
 use contract::users::{Edit, EditError, EditUser};
 use kernel::auth::access::{is_administrator, is_disabled};
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use kernel::auth::{ACCESS, Action, Kind, Names, Network, Resource, Rule, Verdict, registry};
 use kernel::{Command, Reply};
 use model::ShardId;

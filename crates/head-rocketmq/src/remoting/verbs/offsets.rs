@@ -7,8 +7,8 @@ use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
 use crate::topics::Topic;
+use kernel::api::command::{Describe, LocateBy};
 use kernel::auth::Action;
-use kernel::command::{Describe, LocateBy};
 use kernel::{Command, Reply};
 use serde_json::{Map, Value, json};
 
@@ -111,7 +111,7 @@ pub(super) async fn clone_group(call: Call) -> Response {
 }
 
 fn audit_reset(call: &Call, group: &str, topic: &str, offsets: &[(u32, u64)]) {
-    let values = kernel::refusal::Values::between(None, offsets.iter().copied());
+    let values = kernel::telemetry::refusal::Values::between(None, offsets.iter().copied());
     let change = format_args!("reset the offsets of topic {topic}");
     call.broker.ctx.audit_values(format_args!("group {group}"), change, &values);
 }

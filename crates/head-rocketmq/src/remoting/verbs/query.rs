@@ -12,8 +12,8 @@ use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::stored::{self, Place};
 use crate::remoting::wire::{Frame, code};
 use bytes::Bytes;
+use kernel::api::find::TermKind;
 use kernel::auth::Action;
-use kernel::find::TermKind;
 use serde_json::json;
 
 /// Apache's limit on the matches of one query.

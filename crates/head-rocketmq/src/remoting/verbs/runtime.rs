@@ -12,7 +12,7 @@ use crate::remoting::refusal::Response;
 use crate::remoting::wire::VERSION;
 use crate::traffic::{Event, SEND_CLASS_COUNT, SEND_MS_BELOW, Traffic};
 use contract::{NodeInfo, Volume};
-use kernel::command::{Isolation, Locate, LocateBy};
+use kernel::api::command::{Isolation, Locate, LocateBy};
 use kernel::{Command, Reply};
 use serde_json::json;
 use std::collections::BTreeMap;

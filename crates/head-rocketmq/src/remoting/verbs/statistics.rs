@@ -14,8 +14,8 @@ use crate::read::message_count;
 use crate::remoting::refusal::Response;
 use crate::topics::Topic;
 use crate::traffic::{Event, Reading, Traffic};
+use kernel::api::command::LocateBy;
 use kernel::auth::Action;
-use kernel::command::LocateBy;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -42,11 +42,14 @@
 //! 57 LedgerDelete    partition    0                  group text
 //! 68 QueueLedger     queue        1: own TTLs        a queue's whole ledger (queue_ledger/stored.rs)
 //! ```
-//! `origin` is the number of the head that wrote a batch (`origin.rs`), and 0 in other entries.
+//! `origin` is the number of the head that wrote a batch (`api/origin.rs`), and 0 in other entries.
 //! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
 
+use crate::api::coordinator::Note;
+use crate::api::origin::Origin;
+use crate::api::queue::{DeadLetter, Queue, QueueSettings};
+use crate::api::record_meta::Times;
 use crate::catalog::Topic;
-use crate::coordinator::Note;
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_text};
@@ -54,13 +57,10 @@ use crate::format::v1::ledger::{delta_bytes, put_delta, read_delta};
 use crate::format::v1::queue;
 use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
-use crate::group_ledger::Delta;
+use crate::ledger::group::Delta;
+use crate::ledger::queue::{Ledger, Outcome};
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::transactions::Change;
-use crate::origin::Origin;
-use crate::queue::{DeadLetter, Queue, QueueSettings};
-use crate::queue_ledger::{Ledger, Outcome};
-use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
 use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Marker, Records};
@@ -669,10 +669,10 @@ impl Iterator for Entries<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::command::TopicSettings;
     use crate::catalog::Placement;
-    use crate::command::TopicSettings;
     use crate::format::v1::object::hosted_of;
-    use crate::queue_ledger::SettleReason;
+    use crate::ledger::queue::SettleReason;
     use model::ShardId;
     use model::batch::{NewRecord, Numbering, build};
     use proptest::prelude::*;

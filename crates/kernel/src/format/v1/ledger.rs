@@ -15,10 +15,10 @@
 //! ```
 //! The records of one reply share their lease, so each further record takes about six bytes.
 
+use crate::api::lease::Totals;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_text};
-use crate::group_ledger::{Delta, Entry, Skipped, Summary};
-use crate::lease::Totals;
+use crate::ledger::group::{Delta, Entry, Skipped, Summary};
 use model::varint::write_u64;
 use std::sync::Arc;
 

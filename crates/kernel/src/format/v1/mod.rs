@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Version 1 of the kernel's on-disk formats. Release 0.1.0 froze this version; later additions carry a feature bit.
 
+pub(crate) mod change;
 pub mod checkpoint;
 pub mod entry;
 pub(crate) mod fields;
@@ -8,7 +9,6 @@ pub mod head;
 pub(crate) mod history;
 pub(crate) mod ledger;
 pub mod object;
-pub(crate) mod piece;
 pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;

@@ -42,6 +42,7 @@
 //! ```
 //! A topic is stored in its namespace's cell. A hosted topic is the subset that a shard needs to serve its partitions.
 
+use crate::api::queue::{Queue, RoutedTopic};
 use crate::catalog::Topic;
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
@@ -54,13 +55,12 @@ use crate::format::v1::routes::{
 };
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
 use crate::format::v1::transactions::{self, TransactionsObject};
-use crate::group_ledger::Delta;
+use crate::ledger::group::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::producers::{Producer, SEQUENCED_MAX, Sequenced};
 use crate::log::transactions::Aborted;
-use crate::queue::{Queue, RoutedTopic};
 use crate::routing::Binding;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, varint};
@@ -146,7 +146,7 @@ pub struct QueueObject {
     pub queue: Queue,
     /// Some record may have its own TTL.
     pub expires: bool,
-    /// The output of [`crate::queue_ledger::Ledger::encode`].
+    /// The output of [`crate::ledger::queue::Ledger::encode`].
     pub ledger: Vec<u8>,
 }
 
@@ -453,15 +453,15 @@ pub fn hosted_of(topic: &Topic) -> Arc<Hosted> {
         is_mirror: topic.is_mirror(),
         ack: topic.settings.ack(),
         compaction: topic.settings.compaction.map(Box::new),
-        check: crate::check::Check::of_topic(&topic.name, &topic.settings.stored),
+        check: crate::api::check::Check::of_topic(&topic.name, &topic.settings.stored),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::command::TopicSettings;
     use crate::catalog::Placement;
-    use crate::command::TopicSettings;
     use crate::format::v1::routes;
     use model::ShardId;
     use proptest::prelude::*;

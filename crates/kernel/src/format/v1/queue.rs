@@ -24,10 +24,10 @@
 //! 52 Half      key                    tag varint | bytes varint
 //! ```
 
+use crate::api::queue::{DeadLetter, Lifetime, Queue, QueueSettings};
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
-use crate::queue::{DeadLetter, Lifetime, Queue, QueueSettings};
-use crate::queue_ledger::{Outcome, Overflow, Settings, SettleReason};
+use crate::ledger::queue::{Outcome, Overflow, Settings, SettleReason};
 use bytes::Bytes;
 use model::varint::write_u64;
 use model::{NamespaceId, PartitionId};

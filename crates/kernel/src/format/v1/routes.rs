@@ -18,11 +18,11 @@
 //!           | [reader's origin u8, or 0 | [converting coordinator u8]]
 //! ```
 
-use crate::check::KeyCheck;
+use crate::api::check::KeyCheck;
+use crate::api::origin::Origin;
+use crate::api::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::format::v1::topic::{put_check, read_check};
-use crate::origin::Origin;
-use crate::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use crate::routing::{Arguments, Binding, Destination, HashOf, HeaderConditions, Kind};
 use bytes::Bytes;
 use model::varint::write_u64;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The encoding of topics, which log entries and checkpoint objects share. `object.rs` draws the layout.
 
+use crate::api::check::{Check, Rule};
+use crate::api::command::{Ack, Compaction, TopicSettings};
 use crate::catalog::{Placement, Topic};
-use crate::check::{Check, Rule};
-use crate::command::{Ack, Compaction, TopicSettings};
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
 use crate::log::hosted::Hosted;
 use model::{NamespaceId, PartitionId, ShardId, TopicId, varint};

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The encoding of a transfer: one message that a shard delivers to another shard exactly once.
 //!
-//! Owns: the kinds of transfers and their layout. Must not know: how transfers are numbered and resent (`outbox.rs`).
+//! Owns: the kinds of transfers and their layout. Must not know: how transfers are numbered and resent
+//! (`tables/outbox.rs`).
 //!
 //! Layout (little-endian; `text` = varint length, then the bytes). The link's stage gives the kind:
 //! ```text
@@ -13,9 +14,9 @@
 //!                | [the writer's name text, for an open]
 //! ```
 
+use crate::api::origin::Origin;
+use crate::api::transaction::{Identity, Marker};
 use crate::format::v1::fields::{Fields, put_text};
-use crate::origin::Origin;
-use crate::transaction::{Identity, Marker};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;

@@ -35,7 +35,7 @@
 //! Aborted batches and records without a key are dropped, as in Kafka. A failed job changes nothing. A failed read is
 //! retried, but a damaged partition is skipped until the next restart.
 
-use crate::command::Compaction as Settings;
+use crate::api::command::Compaction as Settings;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::object::Compacted;
 use crate::journal::Journal;

@@ -19,10 +19,10 @@
 //! Bound: beyond `LENT_SLOTS_MAX` slots, everything is copied. A slot's dead bytes count towards its segment, so a
 //! merge eventually frees mostly dead slots.
 
-use crate::effect::Effect;
+use crate::api::effect::Effect;
 use crate::format::v1::segment::BlockLocation;
 use crate::journal::Journal;
-use crate::journal::cold::BlobUse;
+use crate::journal::read::cold::BlobUse;
 use crate::journal::spill::Stage;
 use crate::log::tail::Tail;
 use model::planted::{Bug, planted};

@@ -33,12 +33,12 @@
 //! at most `SHARE` times the spill's bytes, enough for every size class. If they fall behind, a later merge takes up to
 //! `SOURCES_MAX` segments and so copies less.
 
-use crate::config::ShardConfig;
-use crate::effect::Effect;
+use crate::api::config::ShardConfig;
+use crate::api::effect::Effect;
 use crate::format::v1::object::Compacted;
 use crate::format::v1::segment::{SHARED, SegmentIndex, SegmentWriter};
 use crate::journal::Journal;
-use crate::journal::cold::BlobUse;
+use crate::journal::read::cold::BlobUse;
 use crate::journal::spill::compaction::{self, Compacting, CompactionStart};
 use crate::log::partition::RunRef;
 use crate::log::read::{self, BlockRange};

@@ -33,13 +33,13 @@ pub(crate) mod merge;
 pub(super) mod reserve;
 mod tiering;
 
-use crate::effect::Effect;
+use crate::api::effect::Effect;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::object;
 use crate::format::v1::segment::{self, BlockLocation, Run, SHARED, SegmentIndex};
 use crate::journal::Journal;
-use crate::journal::cold::BlobUse;
-use crate::journal::upkeep::Timer;
+use crate::journal::maintenance::Timer;
+use crate::journal::read::cold::BlobUse;
 use crate::log::partition::RunRef;
 use crate::log::trim::max_timestamp_ms;
 use crate::segments::checkpoint::LoadedCheckpoints;

@@ -17,13 +17,13 @@
 //! rejected until an operator frees space; reads continue. Segments with little dead data are not merged. A back end
 //! that cannot preallocate has no reserve.
 
-use crate::effect::Effect;
+use crate::api::effect::Effect;
 use crate::format::v1::segment::Run;
 use crate::journal::Journal;
-use crate::journal::cold::BlobUse;
+use crate::journal::maintenance::Timer;
+use crate::journal::read::cold::BlobUse;
 use crate::journal::spill::merge::SOURCES_MAX;
 use crate::journal::spill::{RETRY_MS, Stage};
-use crate::journal::upkeep::Timer;
 use crate::segments::table::Usage;
 use model::Now;
 use model::storage::{BlobOp, StorageError, WalOp};

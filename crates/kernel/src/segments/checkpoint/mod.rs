@@ -4,7 +4,7 @@
 //! Owns: which files are read or skipped, and how deltas apply to their base.
 //! Must not know: the layout (`format/v1/checkpoint/`), what an object means, or where the WAL starts.
 
-use crate::error::OpenError;
+use crate::api::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::head::HEAD_BYTES;

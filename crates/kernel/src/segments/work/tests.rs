@@ -2,10 +2,10 @@
 //! Round trips from building a segment to loading its index.
 
 use super::*;
-use crate::error::OpenError;
+use crate::api::error::OpenError;
+use crate::api::origin::Origin;
 use crate::log::partition::RunRef;
 use crate::log::read;
-use crate::origin::Origin;
 use crate::segments::plan::PartitionPiece;
 use crate::segments::segment_index;
 use crate::segments::test_blobs::TestBlobs;

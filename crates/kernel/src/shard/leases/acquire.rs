@@ -7,20 +7,20 @@
 //! A source that stalls ends the turn. A later source therefore never overtakes records that merely are on disk.
 
 use super::filling::{Filling, Target};
-use super::holders;
+use super::lease_holders;
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
+use crate::api::command::Ctx;
+use crate::api::demand::PORTION_BYTES_MAX;
+use crate::api::find::message_id;
+use crate::api::lease::{Acquire, Form, LeaseError, QUEUE_GROUP, STAMPS_PER_MS, Source};
+use crate::api::queue::VOLATILE_FROM;
+use crate::api::reply::Reply;
 use crate::auth::{Action, Resource};
-use crate::command::Ctx;
-use crate::demand::PORTION_BYTES_MAX;
-use crate::find::message_id;
-use crate::group_ledger::{Limits, Pass, Slot};
-use crate::lease::{Acquire, Form, LeaseError, QUEUE_GROUP, STAMPS_PER_MS, Source};
-use crate::queue::VOLATILE_FROM;
-use crate::queue_ledger::SettleReason;
-use crate::reply::Reply;
-use crate::trace::{Event, Step};
+use crate::ledger::group::{Limits, Pass, Slot};
+use crate::ledger::queue::SettleReason;
+use crate::telemetry::trace::{Event, Step};
 use model::batch::Record;
 use model::partitioner::stable_hash;
 use model::{HolderId, PartitionId, Ticket};
@@ -131,7 +131,7 @@ impl LeaseOps<'_> {
         let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
         let attempt = match &acquire.attempt {
             Some(id) if !id.is_empty() => stable_hash(id).max(1),
-            None if acquire.ends_with_holder => holders::mark(holder),
+            None if acquire.ends_with_holder => lease_holders::mark(holder),
             _ => 0,
         };
         let mut reply = Filling::new(acquire, stamp, attempt, price_max);
@@ -243,7 +243,7 @@ impl LeaseOps<'_> {
             attempt: reply.attempt,
             first_ms: self.queue(target.id).map_or(0, |_| self.now.wall_ms),
             order: match self.queue(target.id).is_some_and(|live| live.ledger.settings().order_by_key) {
-                true if acquire.order == crate::lease::Order::None => crate::lease::Order::KeyAlone,
+                true if acquire.order == crate::api::lease::Order::None => crate::api::lease::Order::KeyAlone,
                 _ => acquire.order,
             },
             filter: acquire.filter.as_ref(),

@@ -9,16 +9,16 @@
 
 use super::LeaseOps;
 use super::reader::Stall;
-use crate::command::{Ctx, Publish};
-use crate::drops::DropReason;
-use crate::find::StoredRecord;
-use crate::group_ledger::{Log, Slot};
-use crate::lease::{DeadLetterTarget, DeadLetters, HeaderValue};
+use crate::api::command::{Ctx, Publish};
+use crate::api::find::StoredRecord;
+use crate::api::lease::{DeadLetterTarget, DeadLetters, HeaderValue};
+use crate::api::origin::Origin;
+use crate::ledger::group::{Log, Slot};
+use crate::ledger::queue::SettleReason;
 use crate::log::partition::Partition;
-use crate::origin::Origin;
-use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
-use crate::queue_ledger::SettleReason;
 use crate::shard::queues::{GivenUp, Handover, Screened};
+use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;

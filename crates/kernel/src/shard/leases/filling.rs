@@ -4,10 +4,10 @@
 //! Owns: the limits and the price of a reply. Must not know: which record of a ledger is next.
 
 use super::reader::Reader;
-use crate::demand::record_price;
-use crate::find::StoredRecord;
-use crate::group_ledger::Entry;
-use crate::lease::{Acquire, Acquired, Form, Leased, LeasedBatches, LeasedRange, Receipt, Source};
+use crate::api::demand::record_price;
+use crate::api::find::StoredRecord;
+use crate::api::lease::{Acquire, Acquired, Form, Leased, LeasedBatches, LeasedRange, Receipt, Source};
+use crate::ledger::group::Entry;
 use bytes::Bytes;
 use model::{Offset, PartitionId};
 use std::collections::BTreeMap;

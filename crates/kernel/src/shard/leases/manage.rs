@@ -4,16 +4,16 @@
 //! Owns: the start of a new ledger, and the figures for operators. Must not know: polls or receipts.
 
 use super::{LeaseOps, may_use, owner};
-use crate::auth::Action;
-use crate::command::{Command, Ctx};
-use crate::format::v1::entry::Entry;
-use crate::group_ledger::{Delta, GroupLedger, Summary};
-use crate::lease::{
+use crate::api::account::Payer;
+use crate::api::command::{Command, Ctx};
+use crate::api::lease::{
     ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, QUEUE_GROUP, Start, unscoped,
 };
+use crate::api::reply::Reply;
+use crate::auth::Action;
+use crate::format::v1::entry::Entry;
+use crate::ledger::group::{Delta, GroupLedger, Summary};
 use crate::log::partition::Partition;
-use crate::payer::Payer;
-use crate::reply::Reply;
 use crate::state::ledgers::LEDGER_BYTES;
 use model::{Lsn, Offset, PartitionId, Ticket};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Executes the commands of timed leases (`lease.rs`) on the shard of each partition.
+//! Executes the commands of timed leases (`api/lease.rs`) on the shard of each partition.
 //!
 //! Owns: the turns of these commands, their permissions, and the logging of ledger changes.
 //! Must not know: any protocol, or how a ledger decides.
@@ -16,7 +16,7 @@
 mod acquire;
 mod dead_letters;
 mod filling;
-mod holders;
+mod lease_holders;
 mod manage;
 mod moving;
 mod reader;
@@ -25,22 +25,22 @@ mod waiting;
 
 pub(super) use moving::MovedLeases;
 
-use crate::auth::{Action, Principal, Resource};
-use crate::command::Ctx;
-use crate::format::v1::entry::entry_bytes;
-use crate::format::v1::ledger::delta_bytes;
-use crate::group_ledger::GroupLedger;
-use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
-use crate::lease::{
+use crate::api::command::Ctx;
+use crate::api::lease::{
     Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, QUEUE_GROUP, ReceiptError, SCOPE_BYTES_MAX, unscoped,
 };
-use crate::live_queue::LiveQueue;
+use crate::api::reply::Reply;
+use crate::auth::{Action, Principal, Resource};
+use crate::format::v1::entry::entry_bytes;
+use crate::format::v1::ledger::delta_bytes;
+use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
+use crate::ledger::group::GroupLedger;
+use crate::ledger::live_queue::LiveQueue;
 use crate::log::partition::{HostedLedger, Partition};
 use crate::log::read::{BlockRange, VerifiedBlocks};
-use crate::refusal::Requester;
-use crate::reply::Reply;
 use crate::shard::queues::{LeaseChanges, Queues};
 use crate::state::ledgers::ENTRY_BYTES;
+use crate::telemetry::refusal::Requester;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use reader::{BatchCache, Reader, Stall};
@@ -55,7 +55,7 @@ const TURN_STEPS_MAX: usize = 4_096;
 pub(super) struct Leases {
     waiting: Waiting,
     cache: BatchCache,
-    holders: holders::Holders,
+    holders: lease_holders::Holders,
 }
 
 /// The leases with a borrowed journal and queues, at one instant of the queue clock.
@@ -75,7 +75,7 @@ impl Leases {
 
     pub(super) fn new(bytes_max: usize) -> Leases {
         let (waiting, cache) = (Waiting::new(bytes_max / 3 * 2), BatchCache::new(bytes_max / 3));
-        Leases { waiting, cache, holders: holders::Holders::new() }
+        Leases { waiting, cache, holders: lease_holders::Holders::new() }
     }
 
     pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {

@@ -3,12 +3,12 @@
 //!
 //! Owns: the waiting commands across a planned move. Must not know: how the state travels.
 
-use super::holders::Holders;
+use super::lease_holders::Holders;
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, Leases};
-use crate::lease::LeaseError;
-use crate::live_state::Arrival;
+use crate::api::lease::LeaseError;
+use crate::api::live_state::Arrival;
 use borsh::{BorshDeserialize, BorshSerialize};
 
 #[derive(BorshSerialize, BorshDeserialize)]

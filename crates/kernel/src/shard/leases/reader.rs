@@ -7,13 +7,13 @@
 //! Unlike a queue, a topic has compressed batches in its tail, gaps from compaction, and readers at many positions.
 //! All groups share the cache. Markers, aborted batches, released orphans and undecodable records count as gaps.
 
-use crate::find::StoredRecord;
-use crate::group_ledger::{Log, Slot};
+use crate::api::find::StoredRecord;
+use crate::api::origin::Origin;
+use crate::api::record_meta::{self, RecordMeta};
 use crate::journal::LedgerSource;
+use crate::ledger::group::{Log, Slot};
+use crate::ledger::queue::Meta;
 use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
-use crate::origin::Origin;
-use crate::queue_ledger::Meta;
-use crate::record_meta::{self, RecordMeta};
 use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Records};
 use model::compression::Compression;
@@ -224,7 +224,7 @@ impl<'a> Reader<'a> {
         self.source.queue.is_some()
     }
 
-    /// The arrival of the last record found, by the same rule as the queue's own lookup (`queues/records.rs`).
+    /// The arrival of the last record found, by the same rule as the queue's own lookup (`queues/store/records.rs`).
     pub(super) fn arrival_ms(&self, stored: &StoredRecord) -> u64 {
         let (entries, frames) = (self.source.records.entries, self.source.records.frames);
         let in_tail = || entries.get(entries.partition_point(|entry| entry.end() <= stored.offset));

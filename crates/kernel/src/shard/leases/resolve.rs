@@ -8,12 +8,12 @@
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
+use crate::api::command::Ctx;
+use crate::api::lease::{LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
+use crate::api::reply::Reply;
 use crate::auth::Action;
-use crate::command::Ctx;
-use crate::lease::{LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
-use crate::queue_ledger::SettleReason;
-use crate::reply::Reply;
-use crate::trace::{Event, Step};
+use crate::ledger::queue::SettleReason;
+use crate::telemetry::trace::{Event, Step};
 use model::{Offset, PartitionId, Ticket};
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@
 //!
 //! Bounds: `bytes_max` for all commands, and an eighth of that for one holder's commands. More are refused.
 
-use crate::lease::{Acquire, Resolve, Resolved};
+use crate::api::lease::{Acquire, Resolve, Resolved};
 use crate::shard::leases::reader::Stall;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;

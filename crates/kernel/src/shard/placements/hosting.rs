@@ -11,7 +11,7 @@ use crate::format::v1::entry::Entry;
 use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
 use crate::mirror::table::{Scope, visible};
-use crate::refusal::Requester;
+use crate::telemetry::refusal::Requester;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::planted::{Bug, planted};
 use model::{PartitionId, ShardEpoch, ShardId};

@@ -7,19 +7,19 @@
 //! namespace (`mirror/kept.rs`), and keeps its partition ids, so no stored byte moves.
 
 use super::{PlacementOps, shown};
-use crate::catalog::{Placement, Topic, cell};
-use crate::command::{Ctx, DeclareTopic};
-use crate::error::{AlterError, DeclareError};
-use crate::footprint::Footprint;
+use crate::api::command::{Ctx, DeclareTopic};
+use crate::api::error::{AlterError, DeclareError};
+use crate::api::reply::Reply;
+use crate::catalog::{Placement, Topic, home_shard};
 use crate::format::v1::entry::Entry;
+use crate::limits::footprint::Footprint;
 use crate::log::lineage;
 use crate::mirror::kept::Label;
 use crate::mirror::logs::{Error, Kept, KeptFor, MIRROR_SETTING};
 use crate::mirror::table::visible;
-use crate::refusal::{Requester, Values};
-use crate::reply::Reply;
 use crate::routing::{Binding, Destination};
 use crate::state::routes::RouteChange;
+use crate::telemetry::refusal::{Requester, Values};
 use model::{HolderId, NamespaceId, Now, PartitionId, Ticket, TopicId};
 use std::sync::Arc;
 
@@ -53,7 +53,8 @@ impl PlacementOps<'_> {
         let prefers_cell = self.belongs_beside_queues(ctx.namespace, &wanted.name, &wanted.settings)
             && before.as_ref().is_none_or(|before| before.is_beside_queues(self.journal.config().shard));
         let choice = self.choice(ctx.namespace, state.partition_next, prefers_cell);
-        let topic = cell::decide_mirrored(&state.topics, &choice, ctx, present, wanted).map_err(Error::Declare)?;
+        let topic =
+            home_shard::decide_mirrored(&state.topics, &choice, ctx, present, wanted).map_err(Error::Declare)?;
         let topic = Arc::new(Topic { owner, ..topic });
         if before.as_ref() == Some(&topic) {
             return Ok(());

@@ -19,26 +19,26 @@ mod mirrored;
 mod orders;
 mod siblings;
 
-use crate::auth::cells::Cells;
-use crate::backpressure::DELAY_MS_MAX;
+use crate::api::command::{Ack, AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
+use crate::api::effect::{Effect, ShardMessage};
+use crate::api::error::{AlterError, DeclareError, DeleteError, flaw};
+use crate::api::lease::Source;
+use crate::api::reply::{Altered, Declared, Reply, log_failed};
+use crate::api::system;
+use crate::auth::home_shards::Cells;
 use crate::catalog::choice::Choice;
-use crate::catalog::{Catalog, Topic, cell};
-use crate::command::{Ack, AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
-use crate::effect::{Effect, ShardMessage};
-use crate::error::{AlterError, DeclareError, DeleteError, flaw};
-use crate::footprint::Footprint;
+use crate::catalog::pools::ShardTable;
+use crate::catalog::{Catalog, Topic, home_shard};
 use crate::format::v1::entry::Entry;
 use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
-use crate::lease::Source;
+use crate::limits::backpressure::DELAY_MS_MAX;
+use crate::limits::footprint::Footprint;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::lineage;
 use crate::mirror::SiteRole;
 use crate::mirror::table::Scope;
-use crate::pools::ShardTable;
-use crate::refusal::Values;
-use crate::reply::{Altered, Declared, Reply, log_failed};
-use crate::system;
+use crate::telemetry::refusal::Values;
 use hosting::Home;
 use model::format::Format;
 use model::planted::{Bug, planted};
@@ -192,7 +192,7 @@ impl PlacementOps<'_> {
             next,
             self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings),
         );
-        let topic = Arc::new(cell::decide_declare(topics, &choice, ctx, declare)?);
+        let topic = Arc::new(home_shard::decide_declare(topics, &choice, ctx, declare)?);
         self.check_ack(None, &topic).map_err(DeclareError::Setting)?;
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
@@ -268,7 +268,7 @@ impl PlacementOps<'_> {
             topic.is_beside_queues(self.journal.config().shard)
                 && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings)
         });
-        let topic = cell::decide_alter(topics, &self.choice(ctx.namespace, next, prefers_cell), ctx, alter)?;
+        let topic = home_shard::decide_alter(topics, &self.choice(ctx.namespace, next, prefers_cell), ctx, alter)?;
         self.check_ack(before.as_deref(), &topic).map_err(AlterError::Setting)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
         self.journal
@@ -376,7 +376,7 @@ impl PlacementOps<'_> {
         let decided = if self.journal.has_failed() {
             Err(DeleteError::LogFailed)
         } else {
-            cell::decide_delete(&self.journal.state().topics, ctx, id)
+            home_shard::decide_delete(&self.journal.state().topics, ctx, id)
         };
         let topic = match decided {
             Ok(topic) => topic,

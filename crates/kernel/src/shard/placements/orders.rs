@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Carries a cell's orders about roles to the other shards, and collects their confirmations.
 //!
-//! Owns: the open questions. Must not know: what a shard does before it confirms (`shard/mirrors/roles.rs`).
+//! Owns: the open questions. Must not know: what a shard does before it confirms (`shard/mirror/roles.rs`).
 //!
 //! Invariant: an order reaches a shard before every partition that is placed later. A question follows every partition
 //! that was placed earlier.
 
 use super::PlacementOps;
-use crate::effect::{Effect, ShardMessage};
+use crate::api::effect::{Effect, ShardMessage};
 use crate::mirror::table::Scope;
 use model::{ShardEpoch, ShardId};
 use std::collections::BTreeSet;

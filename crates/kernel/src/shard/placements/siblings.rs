@@ -10,10 +10,10 @@
 //! No record can therefore enter an added shard and miss a binding, and growth needs no agreement between cells.
 
 use super::PlacementOps;
+use crate::api::effect::{Effect, ShardMessage};
 use crate::auth::registry::{ACCESS, Registry};
 use crate::catalog::Topic;
-use crate::effect::{Effect, ShardMessage};
-use crate::outbox::{Link, Stage};
+use crate::tables::outbox::{Link, Stage};
 use model::format::Format;
 use model::layout::Layout;
 use model::planted::{Bug, planted};

@@ -8,13 +8,13 @@
 //! routes that other users rely on. For the same reason only a denial that names the user ends a route. A waiting
 //! publish is the user's own message, so every denial that would refuse the publish now stops it.
 
+use crate::api::command::Ctx;
+use crate::api::queue::{DeadLetter, Denied, Queue, QueueError, RoutedTopic, RoutedTopicSettings, VOLATILE_FROM};
 use crate::auth::{Access, Action, Principal, Resource, Sender};
-use crate::command::Ctx;
-use crate::queue::{DeadLetter, Denied, Queue, QueueError, RoutedTopic, RoutedTopicSettings, VOLATILE_FROM};
-use crate::refusal::Requester;
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
 use crate::state::routes::RouteChange;
+use crate::telemetry::refusal::Requester;
 use bytes::Bytes;
 use model::{HolderId, NamespaceId, PartitionId};
 use std::sync::Arc;

@@ -5,16 +5,16 @@
 //!
 //! No change here counts a drop or deletes a topic with its last binding: the home has decided those.
 
-use crate::delay_counts::DelayCount;
-use crate::effect::Effect;
+use crate::api::effect::Effect;
+use crate::api::lease::QUEUE_GROUP;
+use crate::api::queue::{Notice, Queue, QueueSettings, VOLATILE_FROM};
 use crate::format::v1::entry::Entry;
-use crate::lease::QUEUE_GROUP;
-use crate::lineages::{self, Key};
-use crate::live_queue::Counted;
-use crate::queue::{Notice, Queue, QueueSettings, VOLATILE_FROM};
-use crate::shard::queues::delays::twin_namespace;
+use crate::ledger::live_queue::Counted;
+use crate::shard::queues::publish::delays::twin_namespace;
 use crate::shard::queues::{QUEUES_MAX, QueueOps};
-use crate::state::followed::ORPHANS_PREFIX;
+use crate::state::replicated::ORPHANS_PREFIX;
+use crate::tables::delay_counts::DelayCount;
+use crate::tables::lineages::{self, Key};
 use bytes::Bytes;
 use model::{NamespaceId, Now, PartitionId};
 use std::sync::Arc;

@@ -15,88 +15,62 @@
 //! Bounds: `QUEUES_MAX` queues. Volatile records overflow to disk (`scratch`) from half of
 //! `ShardConfig::volatile_bytes_max`, and are rejected at that limit or at their owner's share (`volatile_room`).
 
-mod acts;
-mod all_or_none;
-mod browse;
-mod catch_up;
-mod checks;
 mod clock;
-mod consume;
-mod consumer_table;
-mod conversions;
-mod copies;
-mod dead_letters;
-mod delays;
+mod deliver;
 mod denials;
-mod dispatch;
-mod early;
-mod fanout;
-mod feeds;
-mod figures;
-mod intake;
-mod leased;
-mod logs;
+mod feed;
+mod inspect;
 mod mirrored;
-mod moves;
 mod moving;
-mod owed;
-mod payloads;
-mod peek;
-mod purse;
-mod records;
+mod publish;
 mod rights;
 mod routes;
-mod scratch;
-mod shedding;
-mod spread;
-mod trace;
-mod volatile_room;
-mod waits;
+mod store;
 
-pub(super) use consume::Taker;
-pub(super) use copies::Screened;
-pub(super) use dead_letters::{GivenUp, Handover};
-pub(super) use leased::LeaseChanges;
+pub(super) use deliver::consume::Taker;
+pub(super) use deliver::dead_letters::{GivenUp, Handover};
+pub(super) use deliver::leased::LeaseChanges;
 pub(super) use moving::MovedQueues;
+pub(super) use publish::copies::Screened;
 
-use crate::auth::{Action, Resource};
-use crate::backpressure::DELAY_MS_MAX;
-use crate::command::{Command, Ctx, Origin};
-use crate::config::{ShardConfig, UsagePart};
-use crate::delay_counts::DelayCount;
-use crate::drops::DropReason;
-use crate::effect::Effect;
-use crate::footprint::Footprint;
-use crate::format::v1::entry::Entry;
-use crate::journal::Journal;
-use crate::live_queue::{Counted, LiveQueue, RefusingQueues};
-use crate::queue::{
+use crate::api::command::{Command, Ctx, Origin};
+use crate::api::config::{ShardConfig, UsagePart};
+use crate::api::effect::Effect;
+use crate::api::queue::{
     Alter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
-use crate::queue_ledger::{ConsumerId, Grant};
-use crate::refusal::Requester;
-use crate::reply::Reply;
+use crate::api::reply::Reply;
+use crate::auth::{Action, Resource};
+use crate::format::v1::entry::Entry;
+use crate::journal::Journal;
+use crate::ledger::live_queue::{Counted, LiveQueue, RefusingQueues};
+use crate::ledger::queue::{ConsumerId, Grant};
+use crate::limits::backpressure::DELAY_MS_MAX;
+use crate::limits::footprint::Footprint;
 use crate::routing::{BindError, Destinations};
 use crate::state::State;
+use crate::tables::delay_counts::DelayCount;
+use crate::telemetry::drops::DropReason;
+use crate::telemetry::refusal::Requester;
 use clock::Clock;
-use consumer_table::ConsumerTable;
-use dead_letters::DeadLetterBacklog;
-use delays::Intervals;
-use fanout::Fanouts;
+use deliver::budget::Reservations;
+use deliver::consumer_table::ConsumerTable;
+use deliver::dead_letters::DeadLetterBacklog;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
 use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
-use payloads::Payloads;
-use purse::Reservations;
-use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
-use scratch::Scratch;
+use publish::delays::Intervals;
+use publish::fanout::Fanouts;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
-use volatile_room::OwnerBytes;
+use store::payloads::Payloads;
+use store::records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
+use store::scratch::Scratch;
+use store::volatile_capacity::OwnerBytes;
 
 /// Maximum queues in a cell. At the limit, declares fail until queues are deleted.
 const QUEUES_MAX: usize = 4_000_000;
@@ -125,20 +99,20 @@ pub(super) struct Queues {
     payloads: Payloads,
     pub(super) fanouts: Fanouts,
     scratch: Scratch,
-    owed: owed::OwedFeeds,
+    owed: feed::pending::OwedFeeds,
     consumer_table: ConsumerTable,
     /// Queues scheduled for a dispatch turn.
     turns: VecDeque<PartitionId>,
     /// Queues that get their turn in a later drain. Their outcomes are logged.
     postponed: VecDeque<PartitionId>,
-    totals: figures::Totals,
-    /// The existing delay interval queues (`delays.rs`).
+    totals: inspect::stats::Totals,
+    /// The existing delay interval queues (`publish/delays.rs`).
     intervals: Intervals,
     /// Cached records for queues whose next records are on disk.
     pieces: ColdRecordCache,
     /// Queues with a disk read in flight.
     reading: BTreeSet<PartitionId>,
-    /// Queues whose cached records belong to a move, each until a monotonic time (`moves.rs`).
+    /// Queues whose cached records belong to a move, each until a monotonic time (`deliver/moves.rs`).
     moving: BTreeMap<PartitionId, u64>,
     /// Queues whose disk read failed and must be retried.
     unread: Vec<PartitionId>,
@@ -411,7 +385,9 @@ impl QueueOps<'_> {
         let id = self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         match self.queue(id).map(|live| live.queue.settings.life) {
             Some(Lifetime::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
-            Some(Lifetime::Volatile) if name.starts_with(crate::browse::TAP_PREFIX) && ctx.principal.is_client() => {
+            Some(Lifetime::Volatile)
+                if name.starts_with(crate::api::browse::TAP_PREFIX) && ctx.principal.is_client() =>
+            {
                 Err(QueueError::Locked)
             }
             _ => Ok(id),
@@ -450,7 +426,7 @@ impl QueueOps<'_> {
                 Ok((declared, self.queue_lsn(id)))
             }
             (Err(QueueError::NoQueue), Some(settings)) => {
-                if declare.name.starts_with(crate::browse::TAP_PREFIX) && ctx.principal.is_client() {
+                if declare.name.starts_with(crate::api::browse::TAP_PREFIX) && ctx.principal.is_client() {
                     let what = Denied::Queue { name: declare.name, action: Action::Create };
                     return Err(QueueError::Denied { what });
                 }

@@ -3,18 +3,18 @@
 //!
 //! Owns: which of the queues' fields a planned move carries. Must not know: how the state travels.
 
-use crate::command::Origin;
-use crate::footprint::Footprint;
-use crate::live_queue::LiveQueue;
-use crate::live_state::Arrival;
-use crate::queue::{Queue, RoutedTopic};
-use crate::queue_ledger::Ledger;
+use crate::api::command::Origin;
+use crate::api::live_state::Arrival;
+use crate::api::queue::{Queue, RoutedTopic};
+use crate::ledger::live_queue::LiveQueue;
+use crate::ledger::queue::Ledger;
+use crate::limits::footprint::Footprint;
 use crate::routing::Binding;
 use crate::shard::queues::clock::Clock;
-use crate::shard::queues::consume::Taker;
-use crate::shard::queues::consumer_table::{ConsumerTable, MovedConsumers};
-use crate::shard::queues::dead_letters::DeadLetterBacklog;
-use crate::shard::queues::records::{MovedRecords, VolatileRecords};
+use crate::shard::queues::deliver::consume::Taker;
+use crate::shard::queues::deliver::consumer_table::{ConsumerTable, MovedConsumers};
+use crate::shard::queues::deliver::dead_letters::DeadLetterBacklog;
+use crate::shard::queues::store::records::{MovedRecords, VolatileRecords};
 use crate::shard::queues::{QueueOps, Queues, VolatileQueue};
 use crate::state::routes::RouteChange;
 use borsh::{BorshDeserialize, BorshSerialize};

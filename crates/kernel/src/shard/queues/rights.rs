@@ -3,9 +3,9 @@
 //!
 //! Owns: the choice of the resource for each path. Must not know: rules or their precedence.
 
+use crate::api::command::Ctx;
+use crate::api::queue::{DeadLetter, Denied, QueueError};
 use crate::auth::{Action, Resource};
-use crate::command::Ctx;
-use crate::queue::{DeadLetter, Denied, QueueError};
 use crate::routing::{Arguments, Kind};
 use crate::shard::queues::QueueOps;
 use std::sync::Arc;

@@ -7,13 +7,13 @@
 //! A durable change is logged and answered once it is durable. A volatile change applies immediately, and its reply
 //! waits until the state that it depends on is durable.
 
-use crate::auth::{Action, Principal};
-use crate::command::Ctx;
-use crate::footprint::Footprint;
-use crate::queue::{
+use crate::api::command::Ctx;
+use crate::api::queue::{
     Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Lifetime, QueueError, RoutedTopic,
     RoutedTopicSettings,
 };
+use crate::auth::{Action, Principal};
+use crate::limits::footprint::Footprint;
 use crate::routing::{BindError, Binding, Destination, Kind, Message, RouteError, Set, Value};
 use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
 use crate::state::routes::RouteChange;

@@ -12,9 +12,9 @@
 //! Bounds: a quarter of the tail limit waits, or one batch, for at most `WAIT_MS_MAX`. Other batches must retry.
 
 use super::WAIT_MS_MAX;
-use crate::command::{Ctx, Publish};
-use crate::error::{PublishError, WriterError};
-use crate::transaction::{Identity, TransactionError};
+use crate::api::command::{Ctx, Publish};
+use crate::api::error::{PublishError, WriterError};
+use crate::api::transaction::{Identity, TransactionError};
 use model::{Now, PartitionId, Ticket};
 use std::collections::BTreeMap;
 
@@ -113,7 +113,7 @@ impl Joins {
             TransactionError::Writer(WriterError::Denied) => PublishError::Denied,
             TransactionError::Writer(WriterError::NotOpen | WriterError::Challenged) => PublishError::NotInTransaction,
             TransactionError::NoPartition => PublishError::NotFound,
-            TransactionError::TooLarge => PublishError::Full(crate::error::Full::Limit),
+            TransactionError::TooLarge => PublishError::Full(crate::api::error::Full::Limit),
             TransactionError::Full(full) => PublishError::Full(full),
             TransactionError::StorageFull => PublishError::StorageFull,
             // Whatever the cell has stored, the batch itself is not appended.
@@ -121,7 +121,7 @@ impl Joins {
             | TransactionError::Unconfirmed
             | TransactionError::LogFailed
             | TransactionError::NotOwner => {
-                PublishError::Overloaded { retry_after_ms: crate::backpressure::STALLED_RETRY_MS }
+                PublishError::Overloaded { retry_after_ms: crate::limits::backpressure::STALLED_RETRY_MS }
             }
         }
     }

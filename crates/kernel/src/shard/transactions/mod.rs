@@ -8,7 +8,7 @@
 //! join:  one frame { the partition's note, Step::Open here or in the outbox }
 //! end:   one frame { the outcome, the coordinators' notes, Step::End here or in the outbox } -> reply
 //! ```
-//! `upkeep.rs` has the timeouts and the lists, and `joins.rs` the side of a partition's owner.
+//! `maintenance.rs` has the timeouts and the lists, and `joins.rs` the side of a partition's owner.
 //!
 //! Invariants:
 //!   1. Every open entry of a partition has an open transaction here, or an end in the outbox.
@@ -16,27 +16,27 @@
 //!   3. An end needs no room on a link and no declared memory.
 
 mod joins;
-mod upkeep;
+mod maintenance;
 
 pub(super) use joins::Joins;
 
-use crate::auth::{Action, Resource};
-use crate::command::{Command, Ctx};
-use crate::error::{CoordinatorError, WriterError};
-use crate::format::v1::entry::{Entry, put_bytes};
-use crate::holdings::Holdings;
-use crate::journal::{Journal, step_bytes};
-use crate::live_state::Arrival;
-use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
-use crate::payer::Payer;
-use crate::reply::Reply;
-use crate::room::Room;
-use crate::shard::coordinators::CoordinatorOps;
-use crate::shard::producers::Producers;
-use crate::transaction::{
+use crate::api::account::Payer;
+use crate::api::command::{Command, Ctx};
+use crate::api::error::{CoordinatorError, WriterError};
+use crate::api::live_state::Arrival;
+use crate::api::reply::Reply;
+use crate::api::transaction::{
     Answer, Identity, InTransaction, Marker, NAME_BYTES_MAX, PARTITIONS_MAX, Request, Status, Target, TransactionError,
 };
-use crate::writers::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
+use crate::auth::{Action, Resource};
+use crate::format::v1::entry::{Entry, put_bytes};
+use crate::journal::{Journal, step_bytes};
+use crate::limits::capacity::Room;
+use crate::shard::coordinators::CoordinatorOps;
+use crate::shard::producers::Producers;
+use crate::tables::account_usage::Holdings;
+use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
+use crate::tables::transactions::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -395,7 +395,7 @@ impl TransactionOps<'_> {
 
     /// The declared memory of the note with this key.
     fn price(&self, key: &[u8]) -> u64 {
-        Holdings::price(key, crate::coordinator::Coordinator::note_bytes(self.writers(), key, &[]))
+        Holdings::price(key, crate::api::coordinator::Coordinator::note_bytes(self.writers(), key, &[]))
     }
 
     /// Logs a step for the partitions on this shard, and one transfer for each other shard.
@@ -432,7 +432,9 @@ impl TransactionOps<'_> {
             Some(Err(TransactionError::LogFailed)) => CoordinatorError::LogFailed,
             Some(Err(TransactionError::StorageFull)) => CoordinatorError::StorageFull,
             // A join without partitions can only lack room.
-            Some(Err(_)) => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+            Some(Err(_)) => {
+                CoordinatorError::Overloaded { retry_after_ms: crate::limits::backpressure::DELAY_MS_MAX as u32 }
+            }
         };
         let after = self.last_lsn();
         self.journal().reply_after(after, ctx.holder, ticket, Reply::Coordinated(Err(error)));

@@ -20,7 +20,7 @@ use contract::view::ClientView;
 use contract::{
     Activity, Close, Event, Head, Limits, MachineHead, NodeInfo, Peer, Protocol, Served, Session, Stream, Submission,
 };
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use kernel::{Catalog, Command, Ctx};
 use model::Now;
 use server::Server;

@@ -7,7 +7,7 @@
 //! - An entry never waits for storage in its caller's thread, and depends on neither the log's level nor its limit.
 //! - Every event with a client is in an entry, or is counted in one: as a repeat, among further events, or in a gap.
 
-use kernel::refusal;
+use kernel::telemetry::refusal;
 use ops::admin::audit::AuditEntry;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -92,7 +92,7 @@ impl Waiting {
         let mut line = Line::default();
         event.record(&mut line);
         let mut entry = line.0;
-        if entry.protocol.as_deref() == Some(kernel::system::WRITER_PROTOCOL) {
+        if entry.protocol.as_deref() == Some(kernel::api::system::WRITER_PROTOCOL) {
             return Noted::Own;
         }
         // The broker's housekeeping and its drops have no client.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Decides which reports of `kernel::refusal` become log lines, and counts all reports.
+//! Decides which reports of `kernel::telemetry::refusal` become log lines, and counts all reports.
 //!
 //! Must not know: clocks, or the meaning of a setting.
 //! Invariants, within one window:

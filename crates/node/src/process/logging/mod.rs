@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Logging to standard error. Per-message events never log above `debug`, except for the reports of `kernel::refusal`.
+//! Logging to standard error. Per-message events never log above `debug`, except for the reports of
+//! `kernel::telemetry::refusal`.
 //!
 //! Owns: the process's subscriber, and the place where those reports meet the audit log (`audit.rs`) and then
 //! their rate limit (`limit.rs`).
@@ -8,7 +9,7 @@ pub mod audit;
 mod limit;
 
 use audit::Noted;
-use kernel::refusal;
+use kernel::telemetry::refusal;
 use limit::{Limit, Report, WINDOW};
 use parking_lot::Mutex;
 use std::io::IsTerminal;

@@ -28,8 +28,8 @@ pub use runner::Runner;
 pub(super) use store::purge;
 
 use super::{Admin, AdminError, ErrorKind, Result, Scope};
+use kernel::api::query::QueueMeasure;
 use kernel::auth::{Action, Resource};
-use kernel::survey::QueueMeasure;
 use shapes::{DeadLetters, LetterSource, LetterSources, SourceKind};
 use source::{Choice, Cursor, PIECE_MAX, Sample, Source, Store, browse};
 use std::collections::BTreeMap;

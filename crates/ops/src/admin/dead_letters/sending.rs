@@ -9,8 +9,8 @@ use super::shapes::{JobKind, JobOutcome, JobResult};
 use super::source::{Source, Store, ask_move};
 use crate::admin::host::Pending;
 use crate::admin::{AdminError, Result};
+use kernel::api::queue::{Denied, MoveOutcome, MoveTo, QueueError};
 use kernel::auth::Action;
-use kernel::queue::{Denied, MoveOutcome, MoveTo, QueueError};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps jobs and marks in the cell of their namespace (`kernel::jobs`), as JSON.
+//! Keeps jobs and marks in the cell of their namespace (`kernel::tables::jobs`), as JSON.
 //!
 //! Owns: the way to the coordinator, and read-modify-write of a job. Must not know: who may see or change a job.
 
@@ -7,7 +7,7 @@ use super::marks::Marks;
 use crate::admin::{AdminError, Result, Scope};
 use bytes::Bytes;
 use kernel::auth::Principal;
-use kernel::jobs::{Answer, JOBS, RUNNING_MAX, Request, Row};
+use kernel::tables::jobs::{Answer, JOBS, RUNNING_MAX, Request, Row};
 use kernel::{Command, Reply};
 use model::{NamespaceId, TopicId};
 use serde::Serialize;

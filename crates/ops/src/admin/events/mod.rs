@@ -7,13 +7,13 @@
 //! | `triggers.rs`, `trials.rs` | the operations on triggers, and the test of a definition |
 //! | `webhooks.rs` | the operations on webhooks, their secrets and their addresses |
 //! | `rows.rs` | backlogs and states, for callers, metrics and alerts |
-//! | `cell.rs` | the way to the coordinator of `service-events` |
+//! | `home_shard.rs` | the way to the coordinator of `service-events` |
 //!
 //! A caller needs no tag. The coordinator checks each request against the caller's rights on the definition's queues.
 //! Invariant: no answer, error or audit line holds a given secret, a header's value, or a URL's password or query.
 //! Must not know: how an event travels.
 
-mod cell;
+mod home_shard;
 mod rows;
 pub mod shapes;
 mod targets;
@@ -26,7 +26,7 @@ pub use service_events::definitions::Kind;
 
 use super::dead_letters::shapes::{NewJob, StartedJob};
 use super::{Admin, AdminError, Result};
-use cell::ask;
+use home_shard::ask;
 use service_events::requests::{Delete, DescribeTrigger, DescribeWebhook, Resume, SetPause};
 use shapes::NewPause;
 

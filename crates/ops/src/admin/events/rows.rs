@@ -3,16 +3,16 @@
 //!
 //! Owns: the meaning of a backlog and of each state, and the hidden parts of a URL. Must not know: who may see a row.
 
-use super::cell::{walk_triggers, walk_webhooks};
+use super::home_shard::{walk_triggers, walk_webhooks};
 use super::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook, WebhookAttempt, WebhookMode};
 use crate::admin::error::optional;
 use crate::admin::host::Host;
 use crate::admin::scope::surveyed;
 use crate::admin::{Result, Scope, topics};
 use kernel::Command;
+use kernel::api::query::Survey;
 use kernel::auth::Principal;
-use kernel::queue_ledger::Depth;
-use kernel::survey::Survey;
+use kernel::ledger::queue::Depth;
 use model::TopicId;
 use service_events::definitions::{Cause, Kind, Mode, Pause};
 use service_events::requests::{self, Attempt, TriggerStatus, WebhookStatus};

@@ -5,7 +5,7 @@
 //! Invariant: a test uses the router's own pattern and transforms, and writes nothing.
 
 use super::shapes::{TargetOutput, TestedEvent};
-use crate::admin::looks::visit_newest;
+use crate::admin::inspect::visit_newest;
 use crate::admin::messages::{Encoding, Payload};
 use crate::admin::{Admin, AdminError, Result, Scope};
 use model::batch::Record;

@@ -3,7 +3,7 @@
 //!
 //! Owns: the merge of a change, and the offsets at which a trigger starts. Must not know: a definition's bounds.
 
-use super::cell::{ask, require_on_queue, walk_triggers};
+use super::home_shard::{ask, require_on_queue, walk_triggers};
 use super::rows;
 use super::shapes::{NewTrigger, SavedTrigger, TestedEvents, Trigger, TriggerReplay, TriggerTarget, TriggerTest};
 use super::trials::{NEWEST_DEFAULT, Trial};
@@ -11,8 +11,8 @@ use crate::admin::error::optional;
 use crate::admin::listing::{Key, Selector};
 use crate::admin::{Admin, AdminError, Fields, Page, Query, Result, Scope, topics};
 use kernel::Reply;
+use kernel::api::command::LocateBy;
 use kernel::auth::Action;
-use kernel::command::LocateBy;
 use service_events::definitions::{self, Kind, Target};
 use service_events::requests::{DescribeTrigger, Offsets, PutTrigger, Replay};
 

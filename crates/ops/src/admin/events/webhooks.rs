@@ -5,16 +5,16 @@
 //! Must not know: how a request is signed or retried.
 //! Invariant: the guard judges an address only for a caller with the right, because a refusal tells where a name leads.
 
-use super::cell::{ask, require_on_queue, walk_webhooks};
+use super::home_shard::{ask, require_on_queue, walk_webhooks};
 use super::rows;
 use super::shapes::{NewWebhook, SavedWebhook, Webhook, WebhookAttempts, WebhookMode, WebhookRotation, WebhookTest};
 use crate::admin::error::optional;
 use crate::admin::listing::{Key, Selector};
 use crate::admin::{Admin, AdminError, Page, Query, Result};
 use crate::text::moment::write_rfc3339;
+use kernel::api::origin::Origin;
+use kernel::api::queue::Route;
 use kernel::auth::Action;
-use kernel::origin::Origin;
-use kernel::queue::Route;
 use kernel::{Command, Reply};
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE};
 use model::{base64, batch};

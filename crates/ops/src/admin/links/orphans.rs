@@ -8,7 +8,7 @@ use super::orphan_records::{self, OrphanRecords};
 use super::site::{ask_logs, ask_mirror};
 use crate::admin::listing::{Key, Row, Selector};
 use crate::admin::{Admin, AdminError, Page, Query, Result, Scope};
-use kernel::command::{Isolation, Read};
+use kernel::api::command::{Isolation, Read};
 use kernel::mirror::{self, logs, state};
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};

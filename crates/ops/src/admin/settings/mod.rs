@@ -12,12 +12,12 @@ mod revisions;
 pub use report::{NodeSettings, Setting};
 pub use revisions::{Central, Revision, Texts, ValueChange};
 
-use super::questions::Question;
+use super::peer_requests::Question;
 use super::{Admin, AdminError, ErrorKind, Result, Right, consoles, registry};
 use crate::text::nearest::nearest;
 use contract::settings::{Declaration, Scope, Value};
 use kernel::auth::documents::Documents;
-use kernel::refusal::{Values, cut};
+use kernel::telemetry::refusal::{Values, cut};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -3,14 +3,14 @@
 //!
 //! Owns: the operations on these objects, and the bounds of a definition. Must not know: SQL, or how a job runs.
 //!
-//! `rights.rs` decides who may create, see and steer an object. `workers.rs` takes heartbeats. `cell.rs` asks the
+//! `rights.rs` decides who may create, see and steer an object. `workers.rs` takes heartbeats. `home_shard.rs` asks the
 //! coordinator of `service-sql`.
 
-mod cell;
+mod home_shard;
 mod rights;
 mod workers;
 
-pub use cell::{Cells, NamespacedJob};
+pub use home_shard::{Cells, NamespacedJob};
 pub use service_sql::message::{Name, errors_topic, state_topic};
 pub use workers::SqlWorker;
 
@@ -79,7 +79,7 @@ impl Admin {
     /// Lists the sources, sinks, views and tables that the caller may see, without their plans.
     pub async fn sql_objects(&self, namespace: &str, query: &Query) -> Result<Page<Object>> {
         let scope = self.enter_as_client(namespace)?;
-        let (all, mut selector) = (cell::objects(&scope, &Request::List).await?, Selector::new(query)?);
+        let (all, mut selector) = (home_shard::objects(&scope, &Request::List).await?, Selector::new(query)?);
         for shown in all.iter().filter(|shown| self.sees(&scope, shown)) {
             selector.offer(Key { detail: noun(shown.object.definition.kind), ..Key::named(&shown.object.name) }, shown);
         }
@@ -92,7 +92,7 @@ impl Admin {
     /// `NotFound` also for an object that the caller may not see.
     pub async fn sql_object(&self, namespace: &str, name: &Name) -> Result<Object> {
         let scope = self.enter_as_client(namespace)?;
-        match cell::objects(&scope, &Request::Get(name.clone())).await?.pop() {
+        match home_shard::objects(&scope, &Request::Get(name.clone())).await?.pop() {
             Some(shown) if self.sees(&scope, &shown) => Ok(located(&scope, shown)),
             Some(shown) if rights::reads_output(&scope, &shown) => Ok(output_only(shown.object)),
             _ => Err(missing(name)),
@@ -141,7 +141,7 @@ impl Admin {
         }
         match optional(self.find_sql_object(&scope, &name).await)? {
             Some(known) if !known.is_orphan && known.topic_id == Some(id.0) => return Ok(located(&scope, known)),
-            Some(stale) => cell::steer(&scope, &stale.object, Verb::Drop).await?,
+            Some(stale) => home_shard::steer(&scope, &stale.object, Verb::Drop).await?,
             None => {}
         }
         author.store_sql_object(&scope, topic, definition, Some(id)).await?;
@@ -149,7 +149,7 @@ impl Admin {
         let stored = self.find_sql_object(&scope, &name).await?;
         // A deletion of the topic just before the table was stored has not ended the table.
         if scope.catalog().by_id(&scope.ctx, id).is_none() {
-            cell::steer(&scope, &stored.object, Verb::Drop).await?;
+            home_shard::steer(&scope, &stored.object, Verb::Drop).await?;
             return Err(AdminError::not_found("topic", topic));
         }
         Ok(located(&scope, stored))
@@ -169,7 +169,7 @@ impl Admin {
             Steer::Resume => (Verb::Resume, "resumed"),
             Steer::Replay => (Verb::Replay { id: self.new_sql_id() }, "replayed"),
         };
-        cell::steer(&scope, &shown.object, verb).await?;
+        home_shard::steer(&scope, &shown.object, verb).await?;
         self.audit_sql(&scope, shown.object.definition.kind, &name.text, change);
         self.sql_object(namespace, name).await
     }
@@ -183,7 +183,7 @@ impl Admin {
     pub async fn drop_sql_object(&self, namespace: &str, name: &Name) -> Result<()> {
         let scope = self.enter_as_client(namespace)?;
         let Shown { object, .. } = self.find_own_sql_object(&scope, name).await?;
-        cell::steer(&scope, &object, Verb::Drop).await?;
+        home_shard::steer(&scope, &object, Verb::Drop).await?;
         self.audit_sql(&scope, object.definition.kind, &name.text, "dropped");
         if !matches!(object.definition.kind, Kind::Sink | Kind::View) {
             return Ok(());
@@ -207,11 +207,11 @@ impl Admin {
     ) -> Result<()> {
         let (owner, created_at_ms) = (self.as_owner().await?, self.host.now().wall_ms as i64);
         let fixed = Fixed { owner, address: self.address, created_at_ms, definition, topic_id: topic.map(|id| id.0) };
-        cell::create(scope, name, self.new_sql_id(), fixed).await
+        home_shard::create(scope, name, self.new_sql_id(), fixed).await
     }
 
     async fn find_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
-        let found = cell::objects(scope, &Request::Get(name.clone())).await?.pop();
+        let found = home_shard::objects(scope, &Request::Get(name.clone())).await?.pop();
         found.filter(|shown| self.sees(scope, shown)).ok_or_else(|| missing(name))
     }
 

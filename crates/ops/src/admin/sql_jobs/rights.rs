@@ -12,7 +12,7 @@
 use super::noun;
 use crate::admin::{Admin, AdminError, Result, Scope, registry};
 use kernel::auth::access::is_administrator;
-use kernel::auth::facts::Account;
+use kernel::auth::entries::Account;
 use kernel::auth::{Action, Resource};
 use service_sql::message::{OWNER_MARK, Owner, Shown, errors_topic, state_topic};
 use sql_api::job::{Definition, Kind};

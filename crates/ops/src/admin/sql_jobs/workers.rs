@@ -7,7 +7,7 @@
 //! Invariant: a worker stops each job that an answer lacks. A heartbeat therefore fails, after reaching the other
 //! cells, if the cell of a reported job does not answer.
 
-use super::cell::{self, Cells};
+use super::home_shard::{self, Cells};
 use super::is_plain_name;
 use crate::admin::grants::Worker;
 use crate::admin::listing::{Key, Row, Selector};
@@ -53,11 +53,11 @@ impl Admin {
     pub async fn sql_workers(&self, query: &Query) -> Result<Page<SqlWorker>> {
         self.require(Right::Connect)?;
         // Every heartbeat reaches the cell of the default namespace.
-        let heard = match cell::ask_as_broker(&Scope::system(&self.host, DEFAULT_NAMESPACE)?, &Request::Workers).await?
-        {
-            Answer::Workers(heard) => heard,
-            other => return Err(cell::error_of(other)),
-        };
+        let heard =
+            match home_shard::ask_as_broker(&Scope::system(&self.host, DEFAULT_NAMESPACE)?, &Request::Workers).await? {
+                Answer::Workers(heard) => heard,
+                other => return Err(home_shard::error_of(other)),
+            };
         let (sees_all, mut selector) = (self.has(Right::Monitor) || self.administers_sql(), Selector::new(query)?);
         for Heard { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in heard {
             let (name, user) = (worker.to_string(), worker.user.map(|owner| owner.name));
@@ -108,12 +108,12 @@ impl Admin {
             beat.reports = unasked.remove(shard).unwrap_or_default();
             let living_count = unasked.values().flatten().filter(|report| report.end.is_none()).count();
             beat.jobs_elsewhere = (jobs.len() + living_count) as u32;
-            let error = match cell::ask_as_broker(door, &Request::Heartbeat(beat.clone())).await {
+            let error = match home_shard::ask_as_broker(door, &Request::Heartbeat(beat.clone())).await {
                 Ok(Answer::Assigned(assigned)) => {
                     jobs.extend(assigned.into_iter().filter_map(|job| self.assignment(&cells, job)));
                     continue;
                 }
-                Ok(other) => cell::error_of(other),
+                Ok(other) => home_shard::error_of(other),
                 Err(error) => error,
             };
             if error.kind != ErrorKind::Unavailable || !beat.reports.is_empty() {
@@ -130,7 +130,7 @@ impl Admin {
             let limit = self.host.catalog().access.quotas.limit(Party::Namespace, &namespace, Measure::StoredBytes);
             let (Some(bytes_max), Ok(scope)) = (limit, Scope::system(&self.host, &namespace)) else { continue };
             // A cell that does not answer fails the heartbeat below.
-            let Ok(objects) = cell::objects(&scope, &Request::List).await else { continue };
+            let Ok(objects) = home_shard::objects(&scope, &Request::List).await else { continue };
             let tables = objects.iter().map(|shown| &shown.object).filter(|it| it.definition.kind == Kind::Table);
             let sizes = tables.clone().filter_map(|table| Some(table.status.as_ref()?.state_bytes));
             if sizes.fold(0, u64::saturating_add) > bytes_max {

@@ -11,7 +11,7 @@ mod events;
 mod history;
 mod http;
 mod https;
-mod looks;
+mod inspect;
 pub mod management;
 mod messages;
 mod sql_jobs;

@@ -4,7 +4,7 @@
 //! Every process gets an empty directory, so everything that survives has come through the bucket.
 
 use crate::head_kafka::groups;
-use crate::node::cells::must;
+use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received, routed_frames};
 use crate::support::kafka_client::{Client, fetch_request, produce_request};
 use crate::support::process::{Node, TestDir, polylog, refused, serve, until};

@@ -2,8 +2,8 @@
 //! Sessions and administration on one real node, with their shards on other nodes.
 
 use crate::admin_http::management::{GUEST, ask};
-use crate::node::cells::must;
 use crate::node::cluster_members::{cli, column, counts, member, until};
+use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;

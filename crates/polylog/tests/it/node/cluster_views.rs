@@ -2,8 +2,8 @@
 //! Views and quotas that cover three real nodes, from any node.
 
 use crate::admin_http::management::{GUEST, ask};
-use crate::node::cells::must;
 use crate::node::cluster_members::{cli, member, until};
+use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::process::{Node, TestDir};
 use crate::support::s3::Bucket;

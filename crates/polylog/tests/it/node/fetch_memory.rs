@@ -2,8 +2,8 @@
 //! Answers and pushed deliveries under a small fetch budget, in every protocol.
 
 use crate::head_kafka::share;
-use crate::node::cells::must;
 use crate::node::cluster_members::{self, column, counts, member};
+use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;

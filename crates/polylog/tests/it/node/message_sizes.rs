@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The largest message of each protocol, on the largest number of shards, where each shard's budgets are smallest.
 
-use crate::node::cells::must;
+use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;

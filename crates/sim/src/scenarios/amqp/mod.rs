@@ -12,8 +12,8 @@ mod judge;
 pub mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::actors::amqp::{self, FrameDecoder, Received};
 use crate::history::History;
 use crate::network::Arrival;

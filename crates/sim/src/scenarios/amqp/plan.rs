@@ -5,8 +5,8 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
+use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
 use crate::scenarios::kernel::plan as kernel_plan;
-use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]

@@ -14,8 +14,8 @@ mod judge;
 mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{History, Op};
 use crate::process::Output;
@@ -25,14 +25,14 @@ use crate::world::{Death, World};
 use batches::{Content, ReadBatch};
 use judge::{Judge, Pending as PendingRead};
 use kernel::Ctx;
-use kernel::auth::Principal;
-use kernel::catalog::{Placement, Topic};
-use kernel::command::{
+use kernel::api::command::{
     AlterTopic, Command, Compaction, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings,
     Trim,
 };
-use kernel::error::{AlterError, DeclareError, PublishError, ReadError, TrimError};
-use kernel::reply::{Published, ReadReply, Reply};
+use kernel::api::error::{AlterError, DeclareError, PublishError, ReadError, TrimError};
+use kernel::api::reply::{Published, ReadReply, Reply};
+use kernel::auth::Principal;
+use kernel::catalog::{Placement, Topic};
 use model::batch::{Numbering, sequence_plus};
 use model::compression::Compression;
 use model::{HolderId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};

@@ -7,8 +7,8 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::trouble::Trouble;
-use kernel::command::Compaction;
+use crate::scenarios::fault_steps::Trouble;
+use kernel::api::command::Compaction;
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@
 use super::stage::number_in;
 use super::{Asked, CLIENT, Run};
 use crate::scenarios::drive::{Drive, SETTLE_US_MAX};
-use kernel::browse::{Browse, RECORDS_MAX};
+use kernel::api::browse::{Browse, RECORDS_MAX};
+use kernel::api::command::{Isolation, Locate, LocateBy, Read};
 use kernel::catalog::Placement;
-use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::log::read::Walk;
 use kernel::{Command, Reply};
 use model::batch::{Record, Records, inflate};

@@ -6,7 +6,7 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
-use crate::scenarios::trouble::{Fault, Trouble};
+use crate::scenarios::fault_steps::{Fault, Trouble};
 use service_events::definitions::Mode;
 
 /// The options that a seed fixes for the whole run.

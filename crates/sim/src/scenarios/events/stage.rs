@@ -11,9 +11,9 @@
 
 use super::plan::{Colour, Options};
 use kernel::Command;
-use kernel::command::{DeclareTopic, Origin, TopicSettings};
-use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
-use kernel::queue_ledger::{Overflow, Settings};
+use kernel::api::command::{DeclareTopic, Origin, TopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
+use kernel::ledger::queue::{Overflow, Settings};
 use kernel::routing::{self, Arguments};
 use model::TopicId;
 use model::batch::NewRecord;

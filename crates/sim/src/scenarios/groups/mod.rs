@@ -19,8 +19,8 @@ mod others;
 pub mod plan;
 
 use super::drive::{Checked, Drive, Wired, judge, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::history::{Event, History, Op};
 use crate::rng::{Rng, scatter};

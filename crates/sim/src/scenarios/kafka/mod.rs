@@ -12,8 +12,8 @@ pub mod plan;
 mod stranger;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, Wired, judge, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::actors::kafka::{Answer, RequestPipeline, current_marks, version_of};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};

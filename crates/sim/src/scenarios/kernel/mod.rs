@@ -11,8 +11,8 @@
 pub mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, judge, play};
+use super::fault_steps::{Fault, Trouble};
 use super::run::{Outcome, Setup};
-use super::trouble::{Fault, Trouble};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::process::Output;
@@ -21,13 +21,13 @@ use crate::rng::{Rng, scatter};
 use crate::value;
 use crate::world::{Death, World};
 use kernel::Ctx;
-use kernel::auth::Principal;
-use kernel::catalog::Placement;
-use kernel::command::{
+use kernel::api::command::{
     ACK_SETTING, Ack, Command, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings, Trim,
 };
-use kernel::error::{DeclareError, DeleteError, LocateError, PublishError, ReadError, TrimError};
-use kernel::reply::{Published, ReadReply, Reply};
+use kernel::api::error::{DeclareError, DeleteError, LocateError, PublishError, ReadError, TrimError};
+use kernel::api::reply::{Published, ReadReply, Reply};
+use kernel::auth::Principal;
+use kernel::catalog::Placement;
 use kernel::shard::ShardFigures;
 use model::batch::{Numbering, sequence_plus};
 use model::{HolderId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};

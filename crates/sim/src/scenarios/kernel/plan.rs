@@ -2,13 +2,13 @@
 //! Generates the kernel scenario's options and operations from a seed.
 //!
 //! Owns: the random choices. All parameters are drawn up front, so dropping one operation leaves the others unchanged.
-//! The enabled faults are drawn first (`trouble.rs`).
+//! The enabled faults are drawn first (`fault_steps.rs`).
 
 use crate::disk::{Knobs, Tear};
 use crate::process::Settings;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::trouble::{Fault, Odds, Trouble};
+use crate::scenarios::fault_steps::{Fault, Odds, Trouble};
 use crate::world::Death;
 use head_kafka::coordinator::GroupSettings;
 

@@ -12,7 +12,7 @@
 
 use super::plan::{Rules, Verb};
 use crate::scenarios::drive::Checked;
-use kernel::lease::{Leased, Order, Receipt, ReceiptError, STAMPS_PER_MS};
+use kernel::api::lease::{Leased, Order, Receipt, ReceiptError, STAMPS_PER_MS};
 use std::collections::BTreeMap;
 
 /// The broker's clock rounds to milliseconds anew after each start.

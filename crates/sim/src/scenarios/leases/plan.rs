@@ -6,8 +6,8 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
-use crate::scenarios::trouble::{Fault, Trouble};
-use kernel::lease::Order;
+use crate::scenarios::fault_steps::{Fault, Trouble};
+use kernel::api::lease::Order;
 
 pub const GROUPS: usize = 2;
 

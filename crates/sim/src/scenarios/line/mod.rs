@@ -5,9 +5,9 @@
 //! an offset never changes its text, that subscriptions have no gaps, and that every acknowledged message arrives.
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
+use super::fault_steps::{Trouble, profiles};
 use super::kernel::plan::draw_options;
 use super::run::{Outcome, Setup};
-use super::trouble::{Trouble, profiles};
 use crate::history::History;
 use crate::network::Arrival;
 use crate::process::Output;

@@ -18,10 +18,10 @@ use super::run::{Outcome, Setup};
 use super::sites;
 use crate::sites::client::{Client, Stage};
 use judge::Book;
-use kernel::command::TopicSettings;
+use kernel::api::command::TopicSettings;
+use kernel::api::queue::{DeadLetter, QueueSettings};
 use kernel::mirror::{self, SiteRole, Standing, logs};
-use kernel::queue::{DeadLetter, QueueSettings};
-use kernel::{Command, Reply, queue_ledger};
+use kernel::{Command, Reply, ledger::queue};
 use model::{ShardId, TopicId};
 use plan::{At, Crash, Options, Step};
 use service_links::definitions::{Direction, Kind, Mirroring, Order};
@@ -69,7 +69,7 @@ impl Run {
     async fn whole(self, plan: Vec<(usize, Planned<Step>)>) -> Checked {
         let stage = &self.stage;
         let dead_letter = Some(DeadLetter { topic: "".into(), key: Some((*b"dead").into()) });
-        let ledger = Arc::new(queue_ledger::Settings { has_dead_letters: true, ..Default::default() });
+        let ledger = Arc::new(queue::Settings { has_dead_letters: true, ..Default::default() });
         let mut commands = vec![
             sites::topic(LOG, "log", self.options.partition_count, TopicSettings::default()),
             sites::topic(TopicId([2; 16]), "table", 1, sites::compacted()),

@@ -15,7 +15,7 @@
 
 use super::plan::{Kind, PlannedLifetime};
 use crate::scenarios::drive::Checked;
-use kernel::queue::{Lease, SettleAction};
+use kernel::api::queue::{Lease, SettleAction};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies one connection of a queue client.

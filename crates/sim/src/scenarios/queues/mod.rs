@@ -8,13 +8,13 @@
 //! A run declares queues and executes its operations, with random crashes. It then heals the disk, disconnects all
 //! clients, may crash once more, and drains and checks every queue.
 
-mod cells;
+mod home_shards;
 mod judge;
 mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::history::History;
 use crate::process::Output;
 use crate::value;
@@ -22,15 +22,15 @@ use crate::world::{Death, World};
 use bytes::Bytes;
 use judge::{ClientId, Judge, ObservedDelivery};
 use kernel::Ctx;
-use kernel::auth::Principal;
-use kernel::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
-use kernel::error::PublishError;
-use kernel::queue::{
+use kernel::api::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
+use kernel::api::error::PublishError;
+use kernel::api::queue::{
     Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, Lease, Lifetime, Notice, Pool,
     QueueError, QueueSettings, Route, RoutedTopicSettings, Settle, SettleAction,
 };
-use kernel::queue_ledger::{ConsumerId, Settings};
-use kernel::reply::Reply;
+use kernel::api::reply::Reply;
+use kernel::auth::Principal;
+use kernel::ledger::queue::{ConsumerId, Settings};
 use kernel::routing::{Arguments, Kind};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
 use model::{HolderId, NamespaceId, ShardId, Ticket, TopicId};

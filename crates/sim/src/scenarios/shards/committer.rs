@@ -2,10 +2,10 @@
 //! A coordinator that notes a record and publishes the record in one decision, as a transaction's commit does.
 
 use bytes::Bytes;
-use kernel::command::Origin;
-use kernel::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
-use kernel::live_state::Parting;
-use kernel::queue::Route;
+use kernel::api::command::Origin;
+use kernel::api::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
+use kernel::api::live_state::Parting;
+use kernel::api::queue::Route;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
 use model::{Now, Ticket};

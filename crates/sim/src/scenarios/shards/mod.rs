@@ -13,9 +13,9 @@ mod judge;
 mod neighbour;
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
+use super::fault_steps::Trouble;
 use super::kernel::plan::draw_options;
 use super::run::{Outcome, Setup};
-use super::trouble::Trouble;
 use crate::history::History;
 use crate::process::Output;
 use crate::rng::Rng;
@@ -23,14 +23,14 @@ use crate::world::{Death, World};
 use bytes::Bytes;
 use committer::{COMMITTER, Committer, route};
 use judge::{Found, Path, Sent};
+use kernel::api::command::{AlterTopic, DeclareTopic, Isolation, Publish, Read, TopicSettings};
+use kernel::api::error::{AlterError, CoordinatorError, DeclareError, DeleteError, PublishError};
+use kernel::api::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueError, QueueSettings, Route};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::command::{AlterTopic, DeclareTopic, Isolation, Publish, Read, TopicSettings};
-use kernel::error::{AlterError, CoordinatorError, DeclareError, DeleteError, PublishError};
 use kernel::log::read::Walk;
-use kernel::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueError, QueueSettings, Route};
 use kernel::routing::Arguments;
-use kernel::{Command, Ctx, Reply, queue_ledger};
+use kernel::{Command, Ctx, Reply, ledger::queue};
 use model::batch::{Record, Records, inflate};
 use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
 use neighbour::Neighbour;
@@ -158,7 +158,7 @@ impl Run {
     fn declare(&mut self) -> Checked {
         self.change(&declare(1, SOURCE, FIRST_PARTITIONS))?;
         self.change(&declare(2, SINK, PARTITIONS as u32))?;
-        let ledger = Arc::new(queue_ledger::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
+        let ledger = Arc::new(queue::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
         let dead_letter = Some(DeadLetter { topic: SINK.into(), key: None });
         let expiring = QueueSettings { ledger, dead_letter, ..QueueSettings::default() };
         for (name, settings) in [(QUEUE, QueueSettings::default()), (EXPIRING, expiring)] {

@@ -6,11 +6,11 @@
 
 use super::{PARTITIONS, Run, declare};
 use crate::scenarios::drive::Checked;
-use kernel::auth::facts::{Fact, FactKey, Namespace};
+use kernel::api::command::Describe;
+use kernel::api::error::DescribeError;
+use kernel::auth::entries::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{self, ACCESS};
 use kernel::catalog::Placement;
-use kernel::command::Describe;
-use kernel::error::DescribeError;
 use kernel::{Command, Reply};
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;

@@ -24,7 +24,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use model::batch::Numbering;
 use std::sync::Arc;
 

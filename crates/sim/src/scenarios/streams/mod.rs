@@ -9,8 +9,8 @@ mod dialects;
 
 use super::crowd::{Client, Crowd, Environment, Scene};
 use super::drive::{Checked, Drive, play};
+use super::fault_steps::Trouble;
 use super::run::{Outcome, Setup};
-use super::trouble::Trouble;
 use crate::broker::Seat;
 use crate::fleet::{Fleet, Layout, Mishap};
 use crate::network::Arrival;

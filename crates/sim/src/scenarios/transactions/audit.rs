@@ -11,7 +11,7 @@ use super::{ARCHIVE, Run};
 use crate::checker::transactions::{self, Cursor, Event, Partition, Rule, Violation};
 use crate::scenarios::drive::{Checked, Drive};
 use kernel::Reply;
-use kernel::find::Found;
+use kernel::api::find::Found;
 use std::collections::BTreeSet;
 
 /// No partition may stay blocked for this long beyond the timeout of its transactions.

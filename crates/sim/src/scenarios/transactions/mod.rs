@@ -21,8 +21,8 @@ mod subscribers;
 mod writer;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::fault_steps::Fault;
 use super::run::{Outcome, Setup};
-use super::trouble::Fault;
 use crate::checker::NOT_A_VALUE;
 use crate::checker::transactions::{Event, Partition, Source, Subscriber, Value};
 use crate::history::History;
@@ -32,10 +32,10 @@ use crate::service::Service;
 use crate::world::{Death, World};
 use direct::{HOLDERS, Heard, Submission};
 use kafka::KafkaPort;
-use kernel::command::{DeclareTopic, Origin, TopicSettings, Trim};
-use kernel::error::DeclareError;
-use kernel::find::{Find, TermKind};
-use kernel::queue::{Bind, BindTo, DeclareQueue, Route};
+use kernel::api::command::{DeclareTopic, Origin, TopicSettings, Trim};
+use kernel::api::error::DeclareError;
+use kernel::api::find::{Find, TermKind};
+use kernel::api::queue::{Bind, BindTo, DeclareQueue, Route};
 use kernel::routing::Arguments;
 use kernel::{Command, Reply};
 use model::batch::{Record, build};
@@ -266,7 +266,7 @@ impl<'a> Run<'a> {
         offsets.max().unwrap_or(0) * percent / 100
     }
 
-    fn note_found(&mut self, found: &kernel::find::Found) {
+    fn note_found(&mut self, found: &kernel::api::find::Found) {
         for stored in &found.records {
             let value = Record::of(&stored.record, 0).map_or(NOT_A_VALUE, |record| value_of(&record));
             self.scene.note(Event::Found(value));

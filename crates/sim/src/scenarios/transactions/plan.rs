@@ -6,11 +6,11 @@ use super::subscribers;
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
+use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
 use crate::scenarios::kernel::plan::{self as kernel_plan, draw_options};
 use crate::scenarios::run::Setup;
-use crate::scenarios::trouble::{Fault, Trouble, profiles};
 use crate::world::Death;
-use kernel::command::Compaction;
+use kernel::api::command::Compaction;
 
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -9,7 +9,7 @@ use crate::checker::transactions::{Event, Marks, Partition, Transaction, Value};
 use crate::scenarios::crowd::backoff_us;
 use crate::value;
 use bytes::Bytes;
-use kernel::find::ID_HEADER;
+use kernel::api::find::ID_HEADER;
 use model::batch::{self, Batch, Header, Numbering, Record, Records};
 use model::{ProducerEpoch, ProducerId};
 use std::fmt;

@@ -23,7 +23,7 @@ use head_mqtt::wire::{AckKind, Qos, Version};
 use head_rocketmq::coordinator::Registry;
 use head_rocketmq::remoting::wire::Encoding;
 use head_rocketmq::{Declared, RocketMq};
-use kernel::coordinator::Coordinator;
+use kernel::api::coordinator::Coordinator;
 use std::sync::Arc;
 
 const RECONNECT_US: u64 = 200_000;

@@ -18,8 +18,8 @@ mod canary;
 mod claim;
 mod lease;
 mod requests;
+mod scan;
 mod stores;
-mod survey;
 mod take_over;
 mod terms;
 #[cfg(test)]
@@ -42,10 +42,10 @@ use model::planted::{Bug, planted};
 use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp, WalOpened};
 use model::{Lsn, ShardEpoch};
 use requests::{Job, Reply, Requests};
+use scan::Survey;
 use std::collections::VecDeque;
 use std::ops::Range;
 use stores::LogStores;
-use survey::Survey;
 use take_over::{Awaited, Resume, TakeOver};
 use writer::{Obsolete, Writer};
 

@@ -17,8 +17,8 @@
 //! Bound: the objects in memory are the predecessor's memory tail, plus objects whose delete has not arrived yet.
 
 use super::requests::{Found, Job, Place, Reply, Requests, deleted};
+use super::scan::Survey;
 use super::stores::{LogStores, places};
-use super::survey::Survey;
 use super::terms::OwnerConfig;
 use crate::bucket::log_store::StoreSet;
 use crate::bucket::names;

@@ -4,7 +4,7 @@
 //! Owns: slot usage, the staged, in-flight and durable frames, and the failure state.
 //! Must not know: what a body means, threads, or clocks.
 //!
-//! `frame.rs` and `slot.rs` define the bytes, and `preparation.rs` creates slots. `survey.rs` reads an existing WAL,
+//! `frame.rs` and `slot.rs` define the bytes, and `preparation.rs` creates slots. `scan.rs` reads an existing WAL,
 //! `recovery.rs` opens it, and `writer.rs` appends. `shrink.rs` frees space, and `offline.rs` serves read-only tools.
 //!
 //! Group commit: `submit` only stages. When no flush is in flight, [`LocalWal::advance`] writes all staged frames,
@@ -26,9 +26,9 @@ pub mod frame;
 pub mod offline;
 mod preparation;
 mod recovery;
+pub mod scan;
 mod shrink;
 pub mod slot;
-pub mod survey;
 mod writer;
 
 #[cfg(test)]

@@ -11,8 +11,8 @@
 
 use super::WalOpenError;
 use super::frame::{self, FrameFault, FrameKind, FrameLocation, Life, PAGE};
+use super::scan::{ScannedFrame, SurveyRequest, scan, survey};
 use super::slot::{self, SlotHeader, SlotPage};
-use super::survey::{ScannedFrame, SurveyRequest, scan, survey};
 use crate::disk::{DirName, Disk, FileName, list, read_all};
 use bytes::Bytes;
 use model::storage::StorageError;

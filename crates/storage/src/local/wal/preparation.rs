@@ -15,7 +15,7 @@
 //! This takes one fsync per slot and two journal commits per group. These rules make it safe:
 //! - *One directory sync.* A power loss may keep slot 43 but lose slot 42. No file gets a byte before all names are
 //!   durable, so a gap followed only by empty files marks an interrupted preparation. The WAL ends at that gap
-//!   (`survey.rs`); any other gap is a missing file.
+//!   (`scan.rs`); any other gap is a missing file.
 //! - *Length before header.* Recovery rejects a file that is shorter than its header states. The header is therefore
 //!   written only once the length is durable. Otherwise a failed sync and a restart could rely on a length that exists
 //!   only in memory.

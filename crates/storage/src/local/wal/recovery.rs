@@ -2,7 +2,7 @@
 //! Opens a WAL, and makes all recovered frames durable before returning them.
 //!
 //! Owns: the first slot of a new epoch, and which frames are copied into it.
-//! Must not know: how frames are read (`survey.rs`) or appended (`writer.rs`).
+//! Must not know: how frames are read (`scan.rs`) or appended (`writer.rs`).
 //!
 //! After `kill -9`, the page cache may still show frames that were never synced. Serving them would let a power loss
 //! revoke records that clients have seen. Every open therefore starts a fresh slot with a new epoch, copies all
@@ -13,8 +13,8 @@
 
 use super::frame::{self, FrameKind, Life, PAGE};
 use super::preparation::ExistingFile;
+use super::scan::{Survey, SurveyRequest, corrupt, survey};
 use super::slot::SlotPage;
-use super::survey::{Survey, SurveyRequest, corrupt, survey};
 use super::writer::FrameWriter;
 use super::{LocalWal, Slot, Usage, WalOpenError, WalOptions};
 use crate::disk::{DirName, Disk, DiskOp, run};

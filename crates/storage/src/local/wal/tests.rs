@@ -3,8 +3,8 @@
 
 use super::frame::{self, FrameHeader, FrameKind, FrameLocation, Life, PAGE};
 use super::offline::{FrameState, SlotIdentity, inspect_slot, read_for_salvage, verify};
+use super::scan::SurveyRequest;
 use super::slot::{self, SlotPage};
-use super::survey::SurveyRequest;
 use super::{LocalWal, WalOpenError, WalOptions};
 use crate::disk::{DiskError, DiskOp, FileName};
 use crate::suite::disk::TestDisk;

@@ -5,7 +5,7 @@
 
 mod commits;
 mod evolution;
-mod upkeep;
+mod maintenance;
 
 use crate::rig::Running;
 use ::tables::{Archives, Keeper};

@@ -11,7 +11,7 @@ use super::request::Answer;
 use crate::answer;
 use axum::http::header;
 use axum::response::IntoResponse;
-use kernel::survey::QueueMeasure;
+use kernel::api::query::QueueMeasure;
 use ops::admin::listing::{Key, NameFilter, Selector, Sort};
 use ops::admin::{AdminError, Page, Query, Result};
 use ops::text::query;

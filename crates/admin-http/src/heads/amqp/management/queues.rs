@@ -5,7 +5,7 @@ use super::body::Body;
 use super::connections;
 use super::rates::{self, Figures, Subject};
 use super::request::{Answer, Request, done, merged, not_found, saved};
-use kernel::survey::QueueMeasure;
+use kernel::api::query::QueueMeasure;
 use ops::admin::connections::Consumer;
 use ops::admin::queues::{NewQueue, Queue};
 use ops::admin::{Query, Result};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A segment's term index, which names the blocks that may hold a key or message id (`find.rs`).
+//! A segment's term index, which names the blocks that may hold a key or message id (`api/find.rs`).
 //!
 //! Owns: the layout of term tables and of section 4. Must not know: who searches, or which topics are indexed.
 //!
@@ -12,7 +12,7 @@
 //! ```
 //! Invariant: a table has a posting for every term of every block that the table covers.
 
-use crate::find::{TermKind, each_term};
+use crate::api::find::{TermKind, each_term};
 use crate::format::v1::fields::Fields;
 use crate::format::v1::segment::{Block, BlockLocation};
 use bytes::Bytes;

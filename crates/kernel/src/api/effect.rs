@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The outputs of a shard. The driver takes effects in order and must preserve the order per holder.
+
+use crate::api::account::Payer;
+use crate::api::check::Deferral;
+use crate::api::queue::{Delivery, Notice};
+use crate::api::reply::Reply;
+use crate::api::transaction::{Identity, TransactionError};
+use crate::auth::home_shards::Cells;
+use crate::catalog::Catalog;
+use crate::log::read::BlockRead;
+use crate::mirror::table::{History, Order, Scope};
+use crate::segments::Work;
+use crate::tables::outbox::Stage;
+use borsh::{BorshDeserialize, BorshSerialize};
+use model::storage::{BlobOp, BlobTag, StorageError, WalOp};
+use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
+use std::sync::Arc;
+
+/// An action that the driver performs for a shard.
+#[derive(Debug)]
+pub enum Effect {
+    /// Answers a command. All state that the reply reflects is durable, except under
+    /// [`crate::api::command::Ack::Written`].
+    Reply { holder: HolderId, ticket: Ticket, reply: Reply },
+    /// A one-shot watch fired. `watch` is the number from [`crate::api::command::Read::watch`].
+    Wake { holder: HolderId, watch: u64 },
+    /// Delivers records to this holder's consumers, in order. Records of durable queues are already durable.
+    Deliver { holder: HolderId, deliveries: Vec<Delivery> },
+    /// An unsolicited message to a holder.
+    Notice { holder: HolderId, notice: Notice },
+    /// This cell's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend on
+    /// it.
+    Catalog(Catalog),
+    /// An operation on the shard's WAL.
+    Wal(WalOp),
+    /// An operation on the shard's blobs. The driver passes the result to [`crate::Shard::handle_blob`].
+    Blob(BlobTag, BlobOp),
+    /// A multi-step blob read. The driver submits each `read.next_op()` and passes the result to `read.take()`, outside
+    /// the shard. When no operation remains, it passes `read.finish()` to [`crate::Shard::handle_blocks`].
+    Blocks(BlobTag, BlockRead),
+    /// Pure computation that would block the shard for too long. The driver calls `work.run()` in the background and
+    /// passes the result to [`crate::Shard::handle_work`].
+    Work(Work),
+    /// Questions for [`crate::shard::ShardConfig::validator`]. The driver must answer each question through
+    /// [`crate::Shard::handle_verdicts`].
+    Validate(Deferral),
+    /// Sends a message to another shard, in order.
+    Send { shard: ShardId, message: ShardMessage },
+    /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart
+    /// recovers from the real contents of storage.
+    Fatal(StorageError),
+}
+
+/// A message between shards. When either end starts, a shard resends its state and its outbox, which repairs the
+/// messages lost in a crash.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ShardMessage {
+    /// Home to owner: the full list of topics placed on the owner. The owner creates missing partitions, updates
+    /// settings and drops unlisted partitions. The list covers all ids below `partition_next`.
+    Reconcile { epoch: ShardEpoch, partition_next: u64, topics: Vec<Arc<crate::catalog::Topic>> },
+    /// Home to owner: create this topic's missing partitions and update its settings.
+    Place { epoch: ShardEpoch, number: u64, topic: Arc<crate::catalog::Topic> },
+    /// Home to owner: drop these partitions.
+    Unplace { partitions: Vec<PartitionId> },
+    /// Owner to home: the `Place` with this epoch and number is durable.
+    Placed { epoch: ShardEpoch, number: u64, topic: model::TopicId },
+    /// To every sibling: this shard has opened in this epoch.
+    Epoch { epoch: ShardEpoch },
+    /// Meta shard to every sibling: the cell of each namespace. The sibling serves the namespaces whose rows name the
+    /// sibling.
+    Cells { epoch: ShardEpoch, cells: Cells },
+    /// An encoded transfer (`tables/outbox.rs`). The receiver must have seen the transfer `previous` of this stage
+    /// first.
+    Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
+    /// The effects of all transfers of this stage up to `number` are durable.
+    Confirm { stage: Stage, number: u64 },
+    /// From the driver, in a sibling's name: the sibling is reachable in this epoch, and earlier messages may be lost.
+    Resync { epoch: ShardEpoch },
+    /// To every sibling: the sender's bytes in namespaces that have a quota of stored bytes.
+    Stored { sums: Vec<(model::NamespaceId, u64)> },
+    /// Owner to cell: a batch waits until its partition, given by id and by topic and index, joins this transaction.
+    Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), payer: Payer },
+    /// Cell to owner: the partition has not joined.
+    JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
+    /// To every sibling: the sender's declared bytes for each namespace and each owner that has such a quota.
+    Declared { sums: Vec<(model::NamespaceId, Option<Arc<str>>, u64)> },
+    /// Cell to every sibling: the latest order about a role. A `question` asks for `Obeyed`.
+    Obey { epoch: ShardEpoch, scope: Scope, order: Order, question: Option<u64> },
+    /// Owner to cell: the owner has done its part of the order, durably. `asked` repeats the question with its epoch.
+    Obeyed { scope: Scope, asked: (ShardEpoch, u64), histories: Vec<(PartitionId, History)> },
+}
+
+impl ShardMessage {
+    /// Returns the sender's epoch, if a late copy of the message could undo the work of the sender's successor.
+    /// `Unplace` needs no epoch, because a deleted partition never returns.
+    pub(crate) fn home_epoch(&self) -> Option<ShardEpoch> {
+        match self {
+            Self::Reconcile { epoch, .. }
+            | Self::Place { epoch, .. }
+            | Self::Cells { epoch, .. }
+            | Self::Obey { epoch, .. } => Some(*epoch),
+            Self::Unplace { .. }
+            | Self::Placed { .. }
+            | Self::Epoch { .. }
+            | Self::Resync { .. }
+            | Self::Transfer { .. }
+            | Self::Confirm { .. }
+            | Self::Join { .. }
+            | Self::JoinRefused { .. }
+            | Self::Obeyed { .. }
+            | Self::Declared { .. }
+            | Self::Stored { .. } => None,
+        }
+    }
+}

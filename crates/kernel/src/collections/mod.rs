@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: Apache-2.0
+//! General data structures that know nothing about messages.
+
+pub(crate) mod small_map;
+pub mod timer;
+pub(crate) mod trail;

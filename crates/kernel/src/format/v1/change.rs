@@ -1,0 +1,529 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The facts that a namespace's home sends to a mirror, and the rows of a mirror's inventory.
+//!
+//! Owns: the layout, which crosses between sites of different versions. Must not know: when a fact is sent.
+//!
+//! Objects keep their stored encodings, with 0 for every local id. A later version adds kinds, and changes no kind.
+//!
+//! Layout (`text`, `bytes` = varint length, then the bytes; numbers are varints; `opt` = u8 0 or 1, then u64):
+//! ```text
+//! kind u8, then:
+//!  1 routed topic   as in `routes.rs`                     2 its deletion   name text
+//!  3 topic          fork | partition count | as in `topic.rs`               4 its deletion   id 16 B | fork
+//!  5 queue          is delay u8 | lineage | generation | history | as in `queue.rs`
+//!  6 its deletion   name | fork | orphans from opt
+//!  7 binding        ends | as in `routes.rs`              8 its deletion   the same
+//!  9 records        name | uid | first offset | lane u8 | origin u8 | arrival ms
+//!                   | awaiting queues, each { the sender's id | name text } | batch
+//! 10 skip           name | uid | first offset | end offset
+//! 11 queue state    name | uid | end offset | expires u8 | delayed count | ledger bytes | [group, as in `ledger.rs`]
+//! 12 group ledger   topic id 16 B | index u32 | as in `ledger.rs`          13 its deletion   id | index | group text
+//! 14 note           coordinator u8 | key bytes | [payer text | value]
+//! 15 fork           fork
+//! 16 has            digest u64 | the object's deletion, as a piece
+//! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
+//! 18 stamp          is own u8 | salt | count
+//! 19 unseen note    coordinator u8 | key bytes | fork
+//!
+//! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
+//! ends: source text | 0 and a queue's name text, 1 and a routed topic's name text, or 2 and a topic's id 16 B
+//! ```
+
+use crate::api::coordinator::Note;
+use crate::api::origin::Origin;
+use crate::api::queue::{Queue, RoutedTopic};
+use crate::catalog::Topic;
+use crate::format::FormatError;
+use crate::format::v1::OFFSET_MAX;
+use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
+use crate::format::v1::ledger::{put_delta, read_delta};
+use crate::format::v1::queue::{put_queue, read_queue};
+use crate::format::v1::routes::{put_binding, put_routed_topic, read_binding, read_routed_topic};
+use crate::format::v1::topic::{put_topic, read_topic};
+use crate::ledger::group::Delta;
+use crate::mirror::state::RECORDS_KIND;
+use crate::routing::{Binding, Destination};
+use crate::tables::lineages::{Lineage, Stamp, Uid};
+use bytes::Bytes;
+use model::batch::Batch;
+use model::compression::Compression;
+use model::partitioner::stable_hash;
+use model::varint::write_u64;
+use model::{NamespaceId, PartitionId, TopicId};
+use std::sync::Arc;
+
+const NOWHERE: NamespaceId = NamespaceId(0);
+pub(crate) const STAMP_KIND: u8 = 18;
+
+/// One piece, decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fact {
+    /// The name identifies a routed topic. The mirror takes the id if that id is free.
+    Routed(RoutedTopic),
+    RoutedGone(Arc<str>),
+    /// `fork` is the sender's, here and below. A mirror on another fork keeps a displaced object's records as orphans.
+    Topic {
+        topic: Topic,
+        partition_count: u32,
+        fork: u64,
+    },
+    TopicGone {
+        id: TopicId,
+        fork: u64,
+    },
+    Queue(QueueDefinition),
+    QueueGone {
+        name: QueueName,
+        fork: u64,
+        orphans_from: Option<u64>,
+    },
+    Bound(NamedBinding),
+    Unbound(NamedBinding),
+    Records(QueueRef, QueueRecords),
+    /// The offsets `first..end` hold no unsettled record.
+    Skip {
+        queue: QueueRef,
+        first: u64,
+        end: u64,
+    },
+    QueueState(QueueRef, QueueState),
+    Ledger {
+        topic: TopicId,
+        index: u32,
+        group: Arc<str>,
+        snapshot: Option<Delta>,
+    },
+    /// The key has 0 in the place of the namespace.
+    Note {
+        which: u8,
+        note: Note,
+        payer: Option<Arc<str>>,
+    },
+    /// Every queue of the mirror is now on this fork.
+    Fork(u64),
+    /// The mirror has the object that `deletion` names.
+    Has {
+        digest: u64,
+        deletion: Box<Fact>,
+    },
+    HasQueue(QueueRow),
+    /// Begins a page. An inventory begins with the last stamps that the mirror's site has got and has sent.
+    Stamp {
+        stamp: Stamp,
+        /// The site that sends this piece has issued the stamp.
+        is_own: bool,
+    },
+    /// The home has never had the message in the mirror's note with this key.
+    Unseen {
+        which: u8,
+        key: Bytes,
+        fork: u64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueName {
+    /// The queue holds the namespace's delayed records.
+    pub is_delay: bool,
+    pub text: Arc<str>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueRef {
+    pub name: QueueName,
+    pub uid: Uid,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueDefinition {
+    pub queue: Queue,
+    pub is_delay: bool,
+    pub lineage: Lineage,
+    /// See `tables/delay_counts.rs`.
+    pub generation: u64,
+    pub history: History,
+}
+
+/// The fate of the mirror's queue of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum History {
+    Keeps,
+    /// An empty queue takes the name. The old queue's unsettled records from this offset on are orphans.
+    Replaces {
+        orphans_from: Option<u64>,
+    },
+}
+
+/// Consecutive records of one lane, uncompressed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueRecords {
+    pub first: u64,
+    pub lane: u8,
+    pub origin: Origin,
+    pub arrival_ms: u64,
+    /// The queues that the metadata of delayed records names by the sender's ids.
+    pub awaiting: Vec<(PartitionId, Arc<str>)>,
+    pub batch: Batch,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueState {
+    pub end: u64,
+    pub expires: bool,
+    pub delayed_count: u64,
+    /// The output of [`crate::ledger::queue::Ledger::encode`].
+    pub ledger: Bytes,
+    /// The ledger of the queue's timed leases.
+    pub group: Option<Delta>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueRow {
+    pub name: QueueName,
+    pub lineage: Lineage,
+    pub start: u64,
+    pub end: u64,
+    pub definition_digest: u64,
+    pub state_digest: u64,
+}
+
+/// A binding whose ends have names. The ids and the number in `binding` mean nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NamedBinding {
+    pub source: Arc<str>,
+    pub destination: NamedDestination,
+    pub binding: Arc<Binding>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum NamedDestination {
+    Queue(Arc<str>),
+    Routed(Arc<str>),
+    Log(TopicId),
+}
+
+impl Fact {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.put(&mut out);
+        out
+    }
+
+    /// Equal at two sites that hold the same object.
+    pub(crate) fn digest(&self) -> u64 {
+        stable_hash(&match self {
+            Fact::Routed(topic) => Fact::Routed(RoutedTopic { id: TopicId::NONE, ..topic.clone() }).encode(),
+            Fact::Note { which, note, .. } => Fact::Note { which: *which, note: note.clone(), payer: None }.encode(),
+            fact => fact.encode(),
+        })
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Fact::Routed(topic) => put_routed_topic(begin(out, 1), NOWHERE, topic),
+            Fact::RoutedGone(name) => put_text(begin(out, 2), name),
+            Fact::Topic { topic, partition_count, fork } => {
+                put_numbers(begin(out, 3), [*fork, (*partition_count).into()]);
+                put_topic(out, &Topic { namespace: NOWHERE, partitions: Arc::default(), ..topic.clone() });
+            }
+            Fact::TopicGone { id, fork } => {
+                begin(out, 4).extend(id.0);
+                write_u64(out, *fork);
+            }
+            Fact::Queue(definition) => definition.put(begin(out, 5)),
+            Fact::QueueGone { name, fork, orphans_from } => {
+                name.put(begin(out, 6));
+                write_u64(out, *fork);
+                put_optional_u64(out, *orphans_from);
+            }
+            Fact::Bound(binding) => binding.put(begin(out, 7)),
+            Fact::Unbound(binding) => binding.put(begin(out, 8)),
+            Fact::Records(queue, records) => {
+                queue.put(begin(out, RECORDS_KIND));
+                records.put(out);
+            }
+            Fact::Skip { queue, first, end } => {
+                queue.put(begin(out, 10));
+                put_numbers(out, [*first, *end]);
+            }
+            Fact::QueueState(queue, state) => {
+                queue.put(begin(out, 11));
+                state.put(out);
+            }
+            Fact::Ledger { topic, index, group, snapshot } => {
+                begin(out, if snapshot.is_some() { 12 } else { 13 }).extend(topic.0);
+                out.extend(index.to_le_bytes());
+                match snapshot {
+                    Some(snapshot) => put_delta(out, group, snapshot),
+                    None => put_text(out, group),
+                }
+            }
+            Fact::Note { which, note, payer } => {
+                begin(out, 14).push(*which);
+                put_bytes(out, &note.key);
+                if let Some(value) = &note.value {
+                    put_text(out, payer.as_deref().unwrap_or_default());
+                    out.extend_from_slice(value);
+                }
+            }
+            Fact::Fork(fork) => write_u64(begin(out, 15), *fork),
+            Fact::Has { digest, deletion } => {
+                begin(out, 16).extend(digest.to_le_bytes());
+                // A deletion holds no further piece.
+                deletion.put(out);
+            }
+            Fact::HasQueue(row) => row.put(begin(out, 17)),
+            Fact::Stamp { stamp, is_own } => {
+                put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
+            }
+            Fact::Unseen { which, key, fork } => {
+                begin(out, 19).push(*which);
+                put_bytes(out, key);
+                write_u64(out, *fork);
+            }
+        }
+    }
+
+    /// A batch in the result is a slice of `bytes`.
+    ///
+    /// # Errors
+    /// `Newer` for an unknown kind, and `Damaged` for malformed bytes.
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Fact, FormatError> {
+        let mut fields = Fields::of(bytes);
+        let digest = (bytes.first() == Some(&16)).then(|| (fields.u8(), fields.u64()).1);
+        let fact = read_fact(&mut fields, bytes)?;
+        fields.end().map_err(|at| FormatError::damaged(at as u64, "a piece is malformed"))?;
+        Ok(match digest {
+            Some(digest) => Fact::Has { digest, deletion: Box::new(fact) },
+            None => fact,
+        })
+    }
+}
+
+fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError> {
+    Ok(match fields.u8() {
+        1 => Fact::Routed(read_routed_topic(fields).1),
+        2 => Fact::RoutedGone(fields.text()),
+        3 => {
+            let (fork, partition_count) = (fields.varint(), u32::try_from(fields.varint()).unwrap_or(u32::MAX));
+            Fact::Topic { topic: read_topic(fields), partition_count, fork }
+        }
+        4 => Fact::TopicGone { id: TopicId(fields.id()), fork: fields.varint() },
+        5 => Fact::Queue(QueueDefinition::read(fields)),
+        6 => Fact::QueueGone {
+            name: QueueName::read(fields),
+            fork: fields.varint(),
+            orphans_from: fields.optional_u64(),
+        },
+        7 => Fact::Bound(NamedBinding::read(fields)),
+        8 => Fact::Unbound(NamedBinding::read(fields)),
+        RECORDS_KIND => {
+            let queue = QueueRef::read(fields);
+            let records = QueueRecords::read(fields, whole);
+            Fact::Records(queue, records.ok_or_else(|| FormatError::damaged(0, "a piece has a malformed batch"))?)
+        }
+        10 => Fact::Skip { queue: QueueRef::read(fields), first: read_offset(fields), end: read_offset(fields) },
+        11 => Fact::QueueState(QueueRef::read(fields), QueueState::read(fields)),
+        12 => {
+            let (topic, index, (group, snapshot)) = (TopicId(fields.id()), fields.u32(), read_delta(fields));
+            Fact::Ledger { topic, index, group, snapshot: Some(snapshot) }
+        }
+        13 => Fact::Ledger { topic: TopicId(fields.id()), index: fields.u32(), group: fields.text(), snapshot: None },
+        14 => {
+            let (which, key) = (fields.u8(), read_bytes(fields));
+            let payer = (!fields.is_empty()).then(|| fields.text());
+            let value = payer.is_some().then(|| Bytes::copy_from_slice(fields.rest()));
+            Fact::Note { which, note: Note { key, value }, payer: payer.filter(|name| !name.is_empty()) }
+        }
+        15 => Fact::Fork(fields.varint()),
+        17 => Fact::HasQueue(QueueRow::read(fields)),
+        STAMP_KIND => {
+            Fact::Stamp { is_own: fields.varint() != 0, stamp: Stamp { salt: fields.varint(), count: fields.varint() } }
+        }
+        19 => Fact::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
+        0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
+        kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
+    })
+}
+
+impl QueueName {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(self.is_delay.into());
+        put_text(out, &self.text);
+    }
+
+    fn read(fields: &mut Fields<'_>) -> QueueName {
+        QueueName { is_delay: read_flag(fields), text: fields.text() }
+    }
+}
+
+impl QueueRef {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.name.put(out);
+        put_numbers(out, [self.uid.0, self.uid.1]);
+    }
+
+    fn read(fields: &mut Fields<'_>) -> QueueRef {
+        QueueRef { name: QueueName::read(fields), uid: Uid(fields.varint(), fields.varint()) }
+    }
+}
+
+impl QueueDefinition {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(self.is_delay.into());
+        put_lineage(out, self.lineage);
+        write_u64(out, self.generation);
+        out.push((self.history != History::Keeps).into());
+        if let History::Replaces { orphans_from } = self.history {
+            put_optional_u64(out, orphans_from);
+        }
+        put_queue(out, NOWHERE, &self.queue);
+    }
+
+    fn read(fields: &mut Fields<'_>) -> QueueDefinition {
+        let (is_delay, lineage, generation) = (read_flag(fields), read_lineage(fields), fields.varint());
+        let replaces = read_flag(fields);
+        let history = if replaces { History::Replaces { orphans_from: fields.optional_u64() } } else { History::Keeps };
+        QueueDefinition { queue: read_queue(PartitionId(0), fields).1, is_delay, lineage, generation, history }
+    }
+}
+
+impl QueueRecords {
+    fn put(&self, out: &mut Vec<u8>) {
+        write_u64(out, self.first);
+        out.extend([self.lane, self.origin.0]);
+        put_numbers(out, [self.arrival_ms, self.awaiting.len() as u64]);
+        for (id, name) in &self.awaiting {
+            write_u64(out, id.0);
+            put_text(out, name);
+        }
+        out.extend_from_slice(self.batch.bytes());
+    }
+
+    fn read(fields: &mut Fields<'_>, whole: &Bytes) -> Option<QueueRecords> {
+        let (first, lane, origin, arrival_ms) =
+            (read_offset(fields), fields.u8(), Origin(fields.u8()), fields.varint());
+        let awaiting = (0..fields.count(2)).map(|_| (PartitionId(fields.varint()), fields.text())).collect();
+        // A record's metadata may take a batch beyond the limit of clients.
+        let batch = Batch::check_stored(whole.slice_ref(fields.rest())).ok()?;
+        let header = batch.header();
+        let is_plain =
+            header.compression() == Some(Compression::None) && !header.idempotent() && !header.transactional();
+        let is_dense = header.record_count > 0 && header.record_count - 1 == header.last_offset_delta;
+        (is_plain && is_dense && !header.control()).then_some(QueueRecords {
+            first,
+            lane,
+            origin,
+            arrival_ms,
+            awaiting,
+            batch,
+        })
+    }
+}
+
+impl QueueState {
+    fn put(&self, out: &mut Vec<u8>) {
+        write_u64(out, self.end);
+        out.push(self.expires.into());
+        write_u64(out, self.delayed_count);
+        put_bytes(out, &self.ledger);
+        self.group.iter().for_each(|snapshot| put_delta(out, "", snapshot));
+    }
+
+    fn read(fields: &mut Fields<'_>) -> QueueState {
+        QueueState {
+            end: read_offset(fields),
+            expires: read_flag(fields),
+            delayed_count: fields.varint(),
+            ledger: read_bytes(fields),
+            group: (!fields.is_empty()).then(|| read_delta(fields).1),
+        }
+    }
+}
+
+impl QueueRow {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.name.put(out);
+        put_lineage(out, self.lineage);
+        put_numbers(out, [self.start, self.end]);
+        out.extend([self.definition_digest, self.state_digest].into_iter().flat_map(u64::to_le_bytes));
+    }
+
+    fn read(fields: &mut Fields<'_>) -> QueueRow {
+        QueueRow {
+            name: QueueName::read(fields),
+            lineage: read_lineage(fields),
+            start: read_offset(fields),
+            end: read_offset(fields),
+            definition_digest: fields.u64(),
+            state_digest: fields.u64(),
+        }
+    }
+}
+
+impl NamedBinding {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_text(out, &self.source);
+        match &self.destination {
+            NamedDestination::Queue(name) => put_text(begin(out, 0), name),
+            NamedDestination::Routed(name) => put_text(begin(out, 1), name),
+            NamedDestination::Log(id) => begin(out, 2).extend(id.0),
+        }
+        let destination = Destination::Queue(PartitionId(0));
+        put_binding(out, &Binding { source: TopicId::NONE, destination, number: 0, ..Binding::clone(&self.binding) });
+    }
+
+    fn read(fields: &mut Fields<'_>) -> NamedBinding {
+        let source = fields.text();
+        let destination = match fields.u8() {
+            0 => NamedDestination::Queue(fields.text()),
+            1 => NamedDestination::Routed(fields.text()),
+            kind => {
+                fields.require(kind == 2);
+                NamedDestination::Log(TopicId(fields.id()))
+            }
+        };
+        NamedBinding { source, destination, binding: Arc::new(read_binding(fields)) }
+    }
+}
+
+fn begin(out: &mut Vec<u8>, kind: u8) -> &mut Vec<u8> {
+    out.push(kind);
+    out
+}
+
+fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    numbers.into_iter().for_each(|number| write_u64(out, number));
+}
+
+fn put_lineage(out: &mut Vec<u8>, Lineage { uid, fork }: Lineage) {
+    put_numbers(out, [uid.0, uid.1, fork]);
+}
+
+fn read_lineage(fields: &mut Fields<'_>) -> Lineage {
+    Lineage { uid: Uid(fields.varint(), fields.varint()), fork: fields.varint() }
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_u64(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+/// Copies the bytes, because a note outlives the message that has brought the note.
+fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
+    let length = fields.count(1);
+    Bytes::copy_from_slice(fields.bytes(length))
+}
+
+fn read_flag(fields: &mut Fields<'_>) -> bool {
+    let flag = fields.u8();
+    fields.require(flag <= 1);
+    flag == 1
+}
+
+/// The offset leaves room for any batch.
+fn read_offset(fields: &mut Fields<'_>) -> u64 {
+    let offset = fields.varint();
+    fields.require(offset <= OFFSET_MAX / 2);
+    offset
+}

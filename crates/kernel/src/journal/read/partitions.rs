@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Commands that concern one partition's stored records alone: read, locate, trim, describe.
+//!
+//! Owns: which frame each answer waits for. Must not know: the rules of each verb (`log/`), queues, other shards.
+
+use super::searches::Search;
+use crate::api::command::{Command, Ctx, Describe, Isolation, Locate, LocateBy, Read, Trim};
+use crate::api::error::{DescribeError, LocateError, ReadError, TrimError};
+use crate::api::reply::{Described, Located, Reply, Trimmed};
+use crate::auth::Action;
+use crate::format::v1::entry::Entry;
+use crate::journal::{Journal, Starved};
+use crate::log::{append, locate, producers, read, trim};
+use crate::telemetry::drops::DropReason;
+use model::{Lsn, Now, Ticket};
+
+impl Journal {
+    pub(crate) fn read(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, read: Read) {
+        let Some(partition) = self.state.partitions.get(read.partition) else {
+            let reply = Reply::Read(Err(ReadError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        let source = match read::plan(partition, &self.tail, &self.segments, self.epoch, ctx, &read) {
+            Ok(source) => source,
+            Err(error) => return self.reply_now(ctx.holder, ticket, Reply::Read(Err(error))),
+        };
+        let bytes = source.bytes();
+        if !self.pay(ctx.holder, ticket, bytes) {
+            // Records may arrive while the read waits. The read leaves them out, or it could demand forever.
+            let read = Read { bytes_max: read.bytes_max.min(bytes as u32), ..read };
+            let again = Box::new((ctx.clone(), Command::Read(read)));
+            return self.demand(ctx.holder, bytes, Starved::Command(ticket, again));
+        }
+        match source {
+            read::Source::Now(reply) => self.answer_read(ctx.holder, ticket, &read, reply),
+            read::Source::Blocks(range) => self.read_blocks(now, ctx.holder, ticket, range, read),
+        }
+    }
+
+    pub(crate) fn locate(&mut self, ctx: &Ctx, ticket: Ticket, locate: &Locate) {
+        let Some(partition) = self.state.partitions.get(locate.partition) else {
+            let reply = Reply::Located(Err(LocateError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        let leader_epoch = partition.leader_epoch(self.epoch);
+        let refused = if !append::allowed(ctx, &partition.hosted, Action::Describe) {
+            Some(LocateError::Denied)
+        } else {
+            append::check_epoch(leader_epoch, locate.leader_epoch).err().map(LocateError::Epoch)
+        };
+        if let Some(error) = refused {
+            return self.reply_now(ctx.holder, ticket, Reply::Located(Err(error)));
+        }
+        if let LocateBy::EpochEnd(epoch) = locate.by {
+            let located = locate::epoch_end(partition, leader_epoch, epoch);
+            return self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+        }
+        let offset = match locate.by {
+            LocateBy::Start => Some(partition.visible_start),
+            LocateBy::End => Some(read::end_of(partition, locate.isolation)),
+            LocateBy::Timestamp(_) | LocateBy::MaxTimestamp | LocateBy::EpochEnd(_) => None,
+        };
+        if offset.is_none()
+            && let Some(time) = locate::search(locate.by)
+        {
+            let end = (locate.isolation != Isolation::High).then(|| partition.stable());
+            let search = Search { holder: ctx.holder, ticket, partition: locate.partition, end };
+            return self.begin_search(search, time);
+        }
+        let located = Located { offset, timestamp_ms: None, leader_epoch };
+        self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+    }
+
+    pub(crate) fn trim(&mut self, ctx: &Ctx, ticket: Ticket, trim: &Trim) {
+        let Some(partition) = self.state.partitions.get(trim.partition) else {
+            let reply = Reply::Trimmed(Err(TrimError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        let decided = if self.failed {
+            Err(TrimError::LogFailed)
+        } else if !append::allowed(ctx, &partition.hosted, Action::Delete) {
+            Err(TrimError::Denied)
+        } else if partition.hosted.is_mirror {
+            Err(TrimError::NotOwner)
+        } else {
+            trim::decide(partition, trim.before)
+        };
+        let (start, after) = (partition.start, partition.last_lsn);
+        match decided {
+            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Trimmed(Err(error))),
+            Ok(before) if before <= start => {
+                self.reply_after(after, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start })));
+            }
+            Ok(before) => {
+                let object = format_args!("topic {}, partition {}", partition.hosted.name, partition.index);
+                ctx.audit(object, format_args!("deleted the offsets {} to {}", start.0, before.0 - 1));
+                let count = self.state.sites().offsets_between(trim.partition, start, before);
+                self.count_partition_drop(trim.partition, DropReason::Purged, count);
+                let lsn = self.log(Entry::Trim { partition: trim.partition, before });
+                self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
+            }
+        }
+    }
+
+    pub(crate) fn describe(&mut self, ctx: &Ctx, ticket: Ticket, describe: Describe) {
+        let (described, after) = match self.state.partitions.get(describe.partition) {
+            None => (Err(DescribeError::NotFound), self.state.placement_lsn),
+            Some(partition) if !append::allowed(ctx, &partition.hosted, Action::Describe) => {
+                (Err(DescribeError::Denied), Lsn(0))
+            }
+            Some(partition) => {
+                // Report the decided state, because the reply waits until the last change is durable.
+                let described = Described {
+                    start: partition.start,
+                    high: partition.next,
+                    stored_bytes: trim::stored_bytes(partition, &self.segments),
+                    pinned_bytes: trim::pinned_bytes(partition, &self.segments),
+                    drops: self.drops_of(partition.id),
+                    producers: producers::described(partition, describe.producers_max as usize),
+                };
+                (Ok(described), partition.last_lsn)
+            }
+        };
+        self.report_after(after, (ctx, ticket), Reply::Described(described), || Command::Describe(describe));
+    }
+}

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Finds the state that a newer version wrote, before recovery changes anything.
+//!
+//! Opening a WAL begins a new epoch on the disk, so a refusal during the replay would come too late.
+//! Must not know: damage, which recovery reports together with its cause.
+
+use crate::api::coordinator::Coordinator;
+use crate::api::error::OpenError;
+use crate::auth::registry::Registry;
+use crate::format::FormatError;
+use crate::format::v1::entry::{Entries, Entry};
+use crate::format::v1::object::{self, Object};
+use crate::segments::checkpoint::LoadedCheckpoints;
+use crate::tables::account_usage::Holdings;
+use crate::tables::delay_counts::DelayCounts;
+use crate::tables::jobs::Jobs;
+use crate::tables::outbox::Outbox;
+use crate::tables::recalls::Recalls;
+use crate::tables::transactions::Writers;
+use bytes::Bytes;
+use model::storage::{BlobKind, BlobName};
+use model::{Lsn, ShardId};
+
+/// Checks that this version knows every object, entry and note of a shard. `heads` are the heads' coordinators.
+///
+/// # Errors
+/// [`OpenError::Newer`] names the file and the first unknown kind.
+pub fn check_known<'a>(
+    shard: ShardId,
+    checkpoints: &LoadedCheckpoints,
+    frames: impl Iterator<Item = (Lsn, &'a Bytes)>,
+    heads: &[Box<dyn Coordinator>],
+) -> Result<(), OpenError> {
+    let own: [&dyn Coordinator; _] = [
+        &Registry::new(1),
+        &Recalls::default(),
+        &DelayCounts::default(),
+        &crate::tables::fanouts::FanoutNotes::default(),
+        &crate::tables::lineages::Lineages::default(),
+        &Jobs::default(),
+        &Outbox::default(),
+        &crate::tables::copy_positions::CopyPositions::default(),
+        &Writers::default(),
+        &crate::mirror::table::SiteTable::default(),
+        &Holdings::default(),
+    ];
+    let check_note = |which: u8, key: &[u8], value: Option<&[u8]>| {
+        let feature = match heads.iter().map(|head| &**head).chain(own).find(|machine| machine.which() == which) {
+            Some(machine) if machine.knows(key, value) => return Ok(()),
+            Some(_) => format!("a note of kind {} of coordinator {which}", key.first().unwrap_or(&0)),
+            None => format!("coordinator {which}"),
+        };
+        Err(FormatError::Newer { feature })
+    };
+    let mut previous_kind = None;
+    for (key, value) in &checkpoints.objects {
+        let checked = match key.key.split_first() {
+            Some((which, note_key)) if key.kind == object::NOTE => check_note(*which, note_key, Some(value)),
+            // Objects are sorted by kind, and one object shows whether its kind is known.
+            _ if previous_kind.replace(key.kind) != Some(key.kind) => Object::decode(key, value).map(drop),
+            _ => Ok(()),
+        };
+        if let Err(newer @ FormatError::Newer { .. }) = checked {
+            let number = checkpoints.number.unwrap_or_default();
+            return Err(newer.named(BlobName { shard, kind: BlobKind::Checkpoint, number }));
+        }
+    }
+    for (lsn, body) in frames {
+        let checked = Entries::of(body).try_for_each(|entry| match entry? {
+            Entry::Note { which, note } => check_note(which, &note.key, note.value.as_deref()),
+            _ => Ok(()),
+        });
+        if let Err(newer @ FormatError::Newer { .. }) = checked {
+            return Err(newer.named(format_args!("wal/{:02}, frame {lsn}", shard.0)));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Opens and ends transactions on this shard's partitions, for the cell on this shard or on another one.
+//!
+//! Owns: the entries of both steps. Must not know: who decides a step (`shard/transactions/`).
+
+use crate::api::origin::Origin;
+use crate::api::transaction::Identity;
+use crate::format::v1::entry::{Entry, entry_bytes};
+use crate::journal::Journal;
+use crate::log::transactions::Change;
+use crate::tables::outbox::Step;
+use model::{Now, PartitionId};
+
+/// A marker's batch has 78 bytes.
+const MARKER_BYTES: usize = entry_bytes(80);
+
+/// An upper bound on the frame bytes of a step on one partition.
+pub(crate) fn step_bytes(step: &Step) -> usize {
+    match step {
+        Step::Open { name } => entry_bytes(12 + name.len()),
+        Step::End(_) => MARKER_BYTES,
+    }
+}
+
+impl Journal {
+    /// Logs a step of a transaction on each of these partitions that still exists.
+    pub(crate) fn log_step(&mut self, now: Now, producer: Identity, partitions: &[PartitionId], step: &Step) {
+        let marker = match step {
+            Step::Open { name } => {
+                for id in partitions {
+                    if self.state.partitions.get(*id).is_some() {
+                        let change = Change::Open { producer: producer.id, epoch: producer.epoch, name: name.clone() };
+                        self.log(Entry::Transactions { partition: *id, change });
+                    }
+                }
+                return;
+            }
+            Step::End(marker) => marker.batch(producer.id, producer.epoch, now.wall_ms as i64),
+        };
+        for id in partitions {
+            let Some(partition) = self.state.partitions.get(*id) else { continue };
+            // A salvage may have ended the transaction already.
+            if partition.transactions.as_ref().is_some_and(|lists| lists.open().contains_key(&producer.id)) {
+                let place = (partition.next, partition.leader_epoch(self.epoch));
+                self.log_append(now, *id, (Origin::VERBATIM, 0), &marker, place);
+            }
+        }
+    }
+
+    /// Takes a partition whose owed records may be ready for its queues: the first from `from` on, or else the first.
+    pub(crate) fn take_due_feed(&mut self, from: PartitionId) -> Option<PartitionId> {
+        let due = &mut self.state.transactions.due;
+        let id = *due.range(from..).next().or(due.first())?;
+        due.take(&id)
+    }
+
+    pub(crate) fn set_feed_due(&mut self, id: PartitionId) {
+        self.state.transactions.due.insert(id);
+    }
+}

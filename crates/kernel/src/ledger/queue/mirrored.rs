@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A ledger as mirrors need it: the home lists the unsettled keys, and the mirror takes the home's durable state.
+
+use crate::ledger::queue::lane::Lane;
+use crate::ledger::queue::ledger::Ledger;
+use crate::ledger::queue::outcome::{Outcome, SettleReason};
+use std::ops::Range;
+
+impl Lane {
+    /// The maximal ranges of unsettled keys from `from` on.
+    fn unsettled_ranges(&self, from: u64) -> impl Iterator<Item = Range<u64>> {
+        let (settled, mut from) = (self.busy.as_ref().map(|busy| &busy.settled), from.max(self.floor));
+        std::iter::from_fn(move || {
+            let first = Some(settled.map_or(from, |settled| settled.next_out(from))).filter(|key| *key < self.end)?;
+            from = settled.and_then(|settled| settled.next_in(first)).map_or(self.end, |key| key.min(self.end));
+            Some(first..from)
+        })
+    }
+}
+
+impl Ledger {
+    /// The first `count_max` ranges of unsettled keys from `from` on, with their lanes. Also returns the first key of
+    /// the next range, if there is one.
+    pub(crate) fn unsettled_ranges(&self, from: u64, count_max: usize) -> (Vec<(Range<u64>, u8)>, Option<u64>) {
+        let mut lanes: Vec<_> =
+            self.lanes.iter().map(|(priority, lane)| (lane.unsettled_ranges(from).peekable(), *priority)).collect();
+        let mut ranges = Vec::new();
+        loop {
+            let heads = lanes.iter_mut().enumerate().filter_map(|(at, (ranges, _))| Some((ranges.peek()?.start, at)));
+            match heads.min() {
+                Some((_, at)) if ranges.len() < count_max => {
+                    let (lane, priority) = &mut lanes[at];
+                    ranges.extend(lane.next().map(|range| (range, *priority)));
+                }
+                next => return (ranges, next.map(|(first, _)| first)),
+            }
+        }
+    }
+
+    /// The outcomes that settle every key below `before`. They leave the byte counts too high.
+    pub(crate) fn settling_below(&self, before: u64) -> Vec<Outcome> {
+        let lanes = self.lanes.iter().filter(|(_, lane)| lane.floor < before.min(lane.end));
+        let settled = lanes.map(|(priority, lane)| {
+            let (ranges, bytes) =
+                (vec![(lane.floor, before.min(lane.end))], if before < lane.end { 0 } else { lane.bytes });
+            Outcome::Settled { lane: *priority, why: SettleReason::Trimmed, ranges, bytes }
+        });
+        settled.collect()
+    }
+
+    /// The outcomes after which every unsettled record counts as possibly delivered.
+    pub(crate) fn granting_all(&self) -> Vec<Outcome> {
+        let lanes = self.lanes.iter().filter(|(_, lane)| lane.floor.max(lane.granted) < lane.end);
+        lanes.map(|(priority, lane)| Outcome::Granted { lane: *priority, below: lane.end }).collect()
+    }
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The one place where a namespace that is not at home refuses its clients.
+//!
+//! Owns: which commands such a namespace still serves. Must not know: any protocol.
+//!
+//! The refusal is `NotOwner`, which every head maps to an error that its clients retry.
+//! Invariant: the match names every command, so a new command does not compile until it has an answer here.
+
+use super::Shard;
+use crate::api::command::{Command, Ctx};
+use crate::api::lease::LedgerAction;
+use crate::api::queue::SettleAction;
+use crate::api::reply::Reply;
+use crate::api::transaction;
+use crate::auth::{ACCESS, Principal};
+use crate::mirror::SiteRole;
+use crate::mirror::table::Scope;
+use model::Ticket;
+use model::planted::{Bug, planted};
+
+impl Shard {
+    #[inline]
+    pub(in crate::shard) fn is_turned_away(&self, ctx: &Ctx, command: &Command) -> bool {
+        self.journal.state().site_role(ctx.namespace) != SiteRole::Home && !self.is_served_away(ctx, command)
+    }
+
+    #[cold]
+    fn is_served_away(&self, ctx: &Ctx, command: &Command) -> bool {
+        let state = self.journal.state();
+        match command {
+            Command::Read(_)
+            | Command::Locate(_)
+            | Command::Describe(_)
+            | Command::Find(_)
+            | Command::Peek(_)
+            | Command::Browse(_)
+            | Command::Survey(_)
+            | Command::Cancel { .. }
+            | Command::CancelPoll { .. }
+            | Command::Credit(_)
+            | Command::Gone
+            | Command::Reserved { .. }
+            | Command::Pipeline
+            | Command::Barrier => true,
+            Command::Publish(_) if planted(Bug::MirrorTakesPublishes) => true,
+            Command::Mirror(request) => request.is_served_away(),
+            Command::Ledgers(manage) => {
+                matches!(manage.action, LedgerAction::Describe { .. } | LedgerAction::Inspect { .. })
+            }
+            Command::Transaction(request) => matches!(**request, transaction::Request::List(_)),
+            Command::Coordinator { which, input } => {
+                let machine = state.coordinators.get(which).map(|hosted| &hosted.machine);
+                // The broker's services follow a whole cell in the name of any one of the cell's namespaces.
+                let is_broker = matches!(ctx.principal, Principal::System);
+                *which == ACCESS
+                    || machine.is_none_or(|machine| {
+                        machine.serves_mirrors() || machine.is_query(input) || (is_broker && machine.only_reads(input))
+                    })
+            }
+            // An acknowledgement that crosses the stop spares its record a second delivery.
+            Command::Settle(settle) => {
+                let order = state.sites().order(Scope::of(ctx.namespace));
+                settle.how == SettleAction::Ack && order.is_some_and(|it| !it.is_settled && it.promotion.is_none())
+            }
+            Command::Publish(_)
+            | Command::PublishIf { .. }
+            | Command::Trim(_)
+            | Command::DeclareTopic(_)
+            | Command::AlterTopic(_)
+            | Command::DeleteTopic { .. }
+            | Command::InitProducer
+            | Command::PublishVia { .. }
+            | Command::CoordinatorIn { .. }
+            | Command::Acquire(_)
+            | Command::Resolve(_)
+            | Command::DeclareRoutedTopic(_)
+            | Command::AlterRoutedTopic(_)
+            | Command::DeleteRoutedTopic { .. }
+            | Command::DeclareQueue(_)
+            | Command::AlterQueue(_)
+            | Command::DeleteQueue { .. }
+            | Command::Purge { .. }
+            | Command::Move(_)
+            | Command::Bind(_)
+            | Command::Unbind(_)
+            | Command::Route(_)
+            | Command::Recall(_)
+            | Command::Handshake(_)
+            | Command::Atomic(_)
+            | Command::Consume(_)
+            | Command::Take { .. } => false,
+        }
+    }
+
+    /// The refusal follows the frame of the role, and so every answer to a record that the shard has accepted.
+    #[cold]
+    pub(in crate::shard) fn turn_away(&mut self, ctx: &Ctx, ticket: Ticket, command: &Command) {
+        let Some(reply) = Reply::not_owner(command) else { return };
+        if let Command::Publish(publish) = command {
+            self.producers.note_refusal(self.journal.state(), publish);
+        }
+        let state = self.journal.state();
+        let why = state.site_role(ctx.namespace).refusal().unwrap_or_default();
+        ctx.refused("the vhost", "site role", format_args!("refused: {why}"));
+        self.journal.reply_after(state.topics.last_lsn, ctx.holder, ticket, reply);
+    }
+}

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Checks and answers the requests of `mirror/logs.rs`.
+//!
+//! Owns: the right, the role and the room that each request needs, and the frame that its answer waits for.
+//! Must not know: the entries of a change.
+
+use super::{Failure, Shard};
+use crate::api::command::{Ctx, DeclareTopic};
+use crate::api::error::{DeclareError, flaw};
+use crate::auth::{Action, Resource};
+use crate::catalog::Topic;
+use crate::catalog::pools;
+use crate::log::append::allowed;
+use crate::mirror::kept::Label;
+use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, MIRROR_SETTING, ROWS_MAX, Request};
+use crate::mirror::table::{Scope, visible};
+use crate::mirror::{MirrorError, SiteRole};
+use model::{Lsn, NamespaceId, Now, PartitionId, Ticket, TopicId};
+use std::sync::Arc;
+
+/// The way in which a request that has passed gets its answer.
+enum Outcome {
+    /// The request has changed nothing. The answer needs fetch memory, and follows this frame.
+    Report(Answer, Lsn),
+    /// The answer follows every frame so far.
+    Logged(Answer),
+    /// `Done` follows the catalog.
+    Placed,
+    /// A change of the role answers later.
+    Waits,
+}
+
+impl Shard {
+    pub(super) fn handle_logs(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
+        let outcome = self.decide_logs(now, ctx, ticket, &request);
+        let applied = self.journal.state().applied;
+        match outcome {
+            Ok(Outcome::Report(answer, after)) => {
+                self.journal.report_after(after, (ctx, ticket), answer.reply(), || request.command());
+            }
+            Ok(Outcome::Logged(answer)) => self.journal.reply_after(applied, ctx.holder, ticket, answer.reply()),
+            Ok(Outcome::Placed) => {
+                self.placements().reply_when_shown(ctx.namespace, (ctx.holder, ticket, Answer::Done.reply()));
+            }
+            Ok(Outcome::Waits) => {}
+            Err(failure) => self.journal.reply_after(applied, ctx.holder, ticket, failure.reply()),
+        }
+    }
+
+    fn decide_logs(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: &Request) -> Result<Outcome, Failure> {
+        check_rights(ctx, request)?;
+        let (namespace, catalog_lsn) = (ctx.namespace, self.journal.state().topics.last_lsn);
+        Ok(match request {
+            Request::Standing => Outcome::Report(self.standing(namespace), catalog_lsn),
+            Request::SetStanding { seen, to, gap_offsets } => {
+                self.set_standing(now, (ctx, ticket), (*seen, *to), *gap_offsets)?;
+                Outcome::Waits
+            }
+            Request::Ends { since, after } => self.ends(namespace, *since, *after),
+            Request::Align { term, partitions } => {
+                self.check_mirror(namespace, Some(*term))?;
+                self.check_log_room(self.journal.has_room_for_notes())?;
+                let aligned = partitions.iter().map(|(id, source)| {
+                    self.check_partition(namespace, *id)?;
+                    self.align(now, *id, source)
+                });
+                Outcome::Logged(Answer::Aligned(aligned.collect()))
+            }
+            Request::Recopy { topic, partition, has_orphans } => {
+                self.check_mirror(namespace, None)?;
+                let topic = self.topic_in(namespace, *topic)?;
+                // A repeat finds the partition replaced.
+                if let Some(index) = topic.partitions.iter().position(|at| at.partition == *partition) {
+                    self.check_log_room(self.journal.has_room_for_notes())?;
+                    ctx.audit(format_args!("topic {}, partition {index}", topic.name), "set aside for a fresh copy");
+                    let why = if *has_orphans { KeptFor::Orphans } else { KeptFor::Recopy };
+                    self.placements().replace_partition(now, &topic, index, why);
+                }
+                Outcome::Placed
+            }
+            Request::Append { term, appends } => {
+                if !appends.iter().all(|append| self.may_append(ctx, append)) {
+                    return Err(MirrorError::Denied.into());
+                }
+                let appended = appends.iter().map(|append| {
+                    self.check_target(namespace, *term, append)?;
+                    self.append_mirrored(now, append)
+                });
+                Outcome::Logged(Answer::Appended(appended.collect()))
+            }
+            Request::PutTopic { topic, name, partition_count, settings } => {
+                let (topic, name, settings) = (*topic, name.clone(), settings.clone());
+                let wanted =
+                    DeclareTopic { topic, name, partition_count: *partition_count, settings, validate_only: false };
+                self.put_single_topic(now, ctx, wanted)?;
+                Outcome::Placed
+            }
+            Request::PromoteTopic { topic, gap_offsets } => {
+                self.check_home(namespace)?;
+                let name = self.topic_in(namespace, *topic)?.name.clone();
+                if !ctx.allows(Resource::Namespace, Action::Alter) && !ctx.may_topic(&name, Action::AlterSettings) {
+                    return Err(MirrorError::Denied.into());
+                }
+                self.promote_topic(now, (ctx, ticket), *topic, *gap_offsets)?;
+                Outcome::Waits
+            }
+            Request::Orphans { after } => {
+                let lsn = catalog_lsn.max(self.journal.state().placement_lsn);
+                Outcome::Report(Answer::Orphans(self.orphans(namespace, *after)), lsn)
+            }
+            Request::ForgetOrphans { partition } => {
+                let found = self.journal.state().partitions.get(*partition);
+                let found = found.filter(|it| it.queue.is_none() && visible(it.hosted.namespace) == namespace);
+                let object = found.map(|it| format!("topic {}, partition {}", it.hosted.name, it.index));
+                self.check_log_room(self.journal.has_room_for_consumers())?;
+                ctx.audit(object.ok_or(Error::NotFound)?, "released the orphans");
+                self.forget_orphans(*partition);
+                Outcome::Logged(Answer::Done)
+            }
+            Request::Kept => Outcome::Report(Answer::Kept(self.placements().kept_topics(namespace)), catalog_lsn),
+            Request::Restore { topic, name } => {
+                self.restore_topic(now, ctx, *topic, name.clone())?;
+                Outcome::Placed
+            }
+            Request::Discard { topic } => {
+                let kept = self.topic_in(NamespaceId(!namespace.0), *topic)?;
+                ctx.audit(format_args!("the kept topic {}", kept.name), "deleted");
+                self.placements().remove_topic(*topic, None);
+                Outcome::Placed
+            }
+        })
+    }
+
+    fn ends(&self, namespace: NamespaceId, since: Option<Cursor>, after: Option<PartitionId>) -> Outcome {
+        let state = self.journal.state();
+        // A frame that is not durable may still grow, so the next request lists that frame's partitions again.
+        let cursor = Cursor { epoch: self.journal.epoch(), lsn: self.journal.durable_lsn() };
+        let seen_lsn = since.filter(|since| since.epoch == cursor.epoch).map(|since| since.lsn);
+        let mut changed = Vec::new();
+        if Some(state.applied) > seen_lsn {
+            let ids = self.partitions_in(Scope::of(namespace)).filter(|id| Some(*id) > after);
+            changed.extend(ids.filter_map(|id| state.partitions.get(id)).filter(|it| Some(it.last_lsn) > seen_lsn));
+        }
+        changed.sort_unstable_by_key(|partition| partition.id);
+        changed.truncate(ROWS_MAX);
+        let lsn = changed.iter().map(|partition| partition.last_lsn).max().unwrap_or_default();
+        let ends = changed.into_iter().map(|it| End {
+            topic: it.hosted.topic,
+            index: it.index,
+            partition: it.id,
+            lineage: self.lineage(it),
+        });
+        Outcome::Report(Answer::Ends { ends: ends.collect(), cursor }, lsn)
+    }
+
+    fn put_single_topic(&mut self, now: Now, ctx: &Ctx, mut wanted: DeclareTopic) -> Result<(), Failure> {
+        self.check_home(ctx.namespace)?;
+        let before = self.journal.state().topics.catalog.named(ctx.namespace, &wanted.name).cloned();
+        if !ctx.may_topic(&wanted.name, if before.is_some() { Action::AlterSettings } else { Action::Create }) {
+            return Err(MirrorError::Denied.into());
+        }
+        if before.as_ref().is_some_and(|before| !before.is_mirror() || self.is_promoting(ctx.namespace, before.id)) {
+            return Err(Error::NotMirror.into());
+        }
+        if before.is_none() && self.journal.state().topics.get(wanted.topic).is_some() {
+            return Err(Error::Declare(DeclareError::Exists).into());
+        }
+        if pools::named_in(&wanted.settings.stored).is_some() && !ctx.may(Resource::Node, Action::Alter) {
+            return Err(Error::Declare(DeclareError::Setting(flaw::POOL_DENIED)).into());
+        }
+        if !wanted.settings.is_mirror() {
+            let mut stored = wanted.settings.stored.to_vec();
+            stored.push((MIRROR_SETTING.into(), "true".into()));
+            stored.sort();
+            wanted.settings.stored = stored.into();
+        }
+        self.check_log_room(self.journal.has_room())?;
+        let owner = before.map_or_else(|| ctx.user().cloned(), |before| before.owner.clone());
+        Ok(self.placements().put_mirrored_topic(now, ctx, (&wanted, owner), None)?)
+    }
+
+    fn restore_topic(&mut self, now: Now, ctx: &Ctx, id: TopicId, name: Option<Arc<str>>) -> Result<(), Failure> {
+        self.check_home(ctx.namespace)?;
+        let kept = self.topic_in(NamespaceId(!ctx.namespace.0), id)?;
+        let name = name.or_else(|| Some(Label::of(&kept.name)?.name.into())).ok_or(Error::NotFound)?;
+        let (partition_count, settings) = (kept.partitions.len() as u32, kept.settings.clone());
+        let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
+        self.check_log_room(self.journal.has_room())?;
+        self.placements().put_mirrored_topic(now, ctx, (&wanted, kept.owner.clone()), None)?;
+        let term = self.journal.state().sites().standing(ctx.namespace).term;
+        self.placements().raise_epochs(ctx.namespace, term);
+        self.coordinators().handle_new_topic(now, ctx.namespace, &name);
+        Ok(())
+    }
+
+    fn topic_in(&self, namespace: NamespaceId, id: TopicId) -> Result<Arc<Topic>, Error> {
+        self.journal.state().topics.get(id).filter(|topic| topic.namespace == namespace).cloned().ok_or(Error::NotFound)
+    }
+
+    fn check_partition(&self, namespace: NamespaceId, id: PartitionId) -> Result<(), Error> {
+        let partition = self.journal.state().partitions.get(id).filter(|partition| partition.queue.is_none());
+        partition.filter(|partition| partition.hosted.namespace == namespace).map(drop).ok_or(Error::NotFound)
+    }
+
+    fn check_home(&self, namespace: NamespaceId) -> Result<(), Error> {
+        let standing = self.journal.state().sites().standing(namespace);
+        if standing.role == SiteRole::Home { Ok(()) } else { Err(Error::Standing(standing)) }
+    }
+
+    fn check_mirror(&self, namespace: NamespaceId, term: Option<u64>) -> Result<(), Error> {
+        let standing = self.journal.state().sites().standing(namespace);
+        let is_mirror = standing.role == SiteRole::Mirror && term.is_none_or(|term| term == standing.term);
+        if is_mirror { Ok(()) } else { Err(Error::Standing(standing)) }
+    }
+
+    /// True from the start of a single topic's promotion until the topic is an ordinary topic.
+    fn is_promoting(&self, namespace: NamespaceId, topic: TopicId) -> bool {
+        self.journal.state().sites().order(Scope { namespace, topic }).is_some_and(|order| !order.is_settled)
+    }
+
+    fn may_append(&self, ctx: &Ctx, append: &Append) -> bool {
+        match append.foreign {
+            None => ctx.principal.has_every_right(),
+            Some(_) => {
+                let partition = self.journal.state().partitions.get(append.partition);
+                let own = partition.filter(|it| it.queue.is_none() && it.hosted.namespace == ctx.namespace);
+                own.is_none_or(|partition| allowed(ctx, &partition.hosted, Action::Write))
+            }
+        }
+    }
+
+    /// Another site's batches need a mirrored namespace, and another broker's batches need a single mirror topic.
+    fn check_target(&self, namespace: NamespaceId, term: u64, append: &Append) -> Result<(), Error> {
+        if append.foreign.is_none() {
+            self.check_mirror(namespace, Some(term))?;
+            return self.check_partition(namespace, append.partition);
+        }
+        self.check_home(namespace)?;
+        self.check_partition(namespace, append.partition)?;
+        let hosted = self.journal.state().partitions.get(append.partition).map(|partition| &partition.hosted);
+        let is_mirror = hosted.is_some_and(|hosted| hosted.is_mirror && !self.is_promoting(namespace, hosted.topic));
+        if is_mirror { Ok(()) } else { Err(Error::NotMirror) }
+    }
+}
+
+fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
+    let is_allowed = match request {
+        _ if ctx.namespace == crate::api::system::NAMESPACE => false,
+        // These requests may concern a single topic, and ask about that topic.
+        Request::Append { .. } | Request::PutTopic { .. } | Request::PromoteTopic { .. } => true,
+        Request::Align { .. } | Request::Recopy { .. } => ctx.principal.has_every_right(),
+        Request::Standing
+        | Request::SetStanding { .. }
+        | Request::Ends { .. }
+        | Request::Orphans { .. }
+        | Request::ForgetOrphans { .. }
+        | Request::Kept
+        | Request::Restore { .. }
+        | Request::Discard { .. } => ctx.principal.has_every_right() || ctx.may(Resource::Node, Action::Alter),
+    };
+    if is_allowed { Ok(()) } else { Err(MirrorError::Denied) }
+}

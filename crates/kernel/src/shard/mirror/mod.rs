@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries out the requests of links between sites (`mirror/`).
+//!
+//! Owns: the checks that all requests share. Must not know: the wire between sites.
+
+pub(super) mod copies;
+mod gate;
+mod logs;
+pub(super) mod objects;
+mod orphans;
+mod partitions;
+mod roles;
+
+use super::Shard;
+use crate::api::command::Ctx;
+use crate::api::reply::Reply;
+use crate::journal::Journal;
+use crate::limits::backpressure::DELAY_MS_MAX;
+use crate::mirror::{self, Answer, MirrorError, Request};
+use model::format::Format;
+use model::{Now, Ticket};
+
+/// The volatile state of a shard's mirrors.
+#[derive(Debug)]
+pub(super) struct Mirrors {
+    pub roles: roles::Roles,
+    /// The monotonic time of the next sweep (`orphans.rs`).
+    sweep_us: u64,
+}
+
+impl Mirrors {
+    pub(super) fn new(journal: &Journal) -> Mirrors {
+        Mirrors { roles: roles::Roles::new(journal), sweep_us: 0 }
+    }
+
+    #[inline]
+    pub(super) fn poll_timeout(&self, journal: &Journal) -> Option<u64> {
+        if journal.state().sites().has_no_orders() {
+            return None;
+        }
+        Some(self.roles.poll_timeout().map_or(self.sweep_us, |at_us| at_us.min(self.sweep_us)))
+    }
+}
+
+/// The reason why a request of `mirror/logs.rs` fails.
+enum Failure {
+    Shard(MirrorError),
+    Request(mirror::logs::Error),
+}
+
+impl From<MirrorError> for Failure {
+    fn from(error: MirrorError) -> Failure {
+        Failure::Shard(error)
+    }
+}
+
+impl From<mirror::logs::Error> for Failure {
+    fn from(error: mirror::logs::Error) -> Failure {
+        Failure::Request(error)
+    }
+}
+
+impl Failure {
+    fn reply(self) -> Reply {
+        Reply::Mirror(match self {
+            Failure::Shard(error) => Err(error),
+            Failure::Request(error) => Ok(Box::new(Answer::Logs(Err(error)))),
+        })
+    }
+}
+
+impl Shard {
+    #[cfg(test)]
+    pub(crate) fn hide_topic(&mut self, now: Now, topic: model::TopicId, why: mirror::logs::KeptFor) {
+        self.placements().hide_topic(now, topic, why);
+    }
+
+    fn check_log_room(&self, has_room: bool) -> Result<(), MirrorError> {
+        match has_room {
+            true => Ok(()),
+            false if self.journal.note_no_room() => Err(MirrorError::StorageFull),
+            false => Err(MirrorError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }),
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn handle_mirror(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
+        let error = if self.journal.has_failed() {
+            MirrorError::LogFailed
+        } else if !self.journal.config().format.allows(Format::V4) {
+            MirrorError::Format
+        } else {
+            match request {
+                Request::Copy(request) => {
+                    return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, ticket), &request);
+                }
+                Request::State(request) => return self.follows(now).handle(ctx, ticket, request),
+                Request::Logs(request) => return self.handle_logs(now, ctx, ticket, request),
+            }
+        };
+        self.journal.reply_now(ctx.holder, ticket, Reply::Mirror(Err(error)));
+    }
+}

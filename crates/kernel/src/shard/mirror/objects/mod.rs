@@ -1,0 +1,386 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Mirrors everything of a namespace but its topics' records. `mirror/state.rs` has the requests and their order.
+//!
+//! Owns: the links that follow or feed this shard, their open requests, and when an answer may leave.
+//! Must not know: the wire between sites.
+//!
+//! | file | site | owns |
+//! |---|---|---|
+//! | `walk.rs` | both | objects as facts, and the walk over a namespace |
+//! | `compare.rs` | home | the differences to a mirror's inventory |
+//! | `rounds.rs`, `records.rs` | home | the order of facts; the records of queues |
+//! | `apply.rs` | mirror | facts become entries |
+//! | `orphans.rs` | both | the records that a former home has kept |
+//! | `suspension.rs` | both | the effect of a new role on queues and lineages |
+//! | `stamps.rs` | both | whether a site has gone back to a backup |
+//!
+//! All state here is volatile. After a restart or a move, a link compares again, which sends no object twice.
+//! Pages are made at the end of a drain, when every ledger's outcomes are logged.
+
+mod apply;
+mod compare;
+mod orphans;
+mod records;
+mod rounds;
+mod stamps;
+mod suspension;
+mod walk;
+
+use crate::api::command::Ctx;
+use crate::api::reply::Reply;
+use crate::format::FormatError;
+use crate::format::v1::change::Fact;
+use crate::journal::{Journal, MirrorRead, QueueRead};
+use crate::mirror::state::{Answer, Error, PAGE_BYTES, Request, has_records};
+use crate::mirror::{self, MirrorError, SiteRole};
+use crate::shard::placements::Placements;
+use crate::shard::queues::Queues;
+use crate::state::replicated::Marks;
+use crate::tables::lineages::Branch;
+use bytes::Bytes;
+use model::limits::FRAME_BODY_BYTES_MAX;
+use model::partitioner::stable_hash;
+use model::{HolderId, Lsn, NamespaceId, Now, Ticket, TopicId};
+use orphans::OrphanRead;
+use rounds::{Follower, Progress, STEPS_MAX};
+use std::collections::BTreeMap;
+use walk::Walk;
+
+/// The links that may follow one namespace. Each has marks of its own.
+const FOLLOWERS_MAX: usize = 16;
+/// The answers that may wait for other shards. A link has one open request, so only a faulty link meets this bound.
+const HELD_MAX: usize = 4_096;
+
+/// A shard's links.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Follows {
+    followers: BTreeMap<(NamespaceId, HolderId), Following>,
+    /// The one holder that may feed each namespace, with the walk of its inventory.
+    feeders: BTreeMap<NamespaceId, (HolderId, Walk)>,
+    orphan_reads: Vec<OrphanRead>,
+    held: Vec<Held>,
+    /// Numbers the reads from segments.
+    read_count: u64,
+}
+
+#[derive(Debug)]
+struct Following {
+    follower: Follower,
+    /// The open `Follow`.
+    ticket: Option<Ticket>,
+    /// The number of the read that the follower waits for.
+    read: Option<u64>,
+}
+
+/// An answer that waits for other shards.
+#[derive(Debug)]
+struct Held {
+    to: (HolderId, Ticket),
+    answer: Answer,
+    after: Lsn,
+    /// The siblings must confirm the transfers up to this number, and must place these topics.
+    transfer: u64,
+    topics: Vec<TopicId>,
+}
+
+/// The links with the parts that they borrow.
+pub(in crate::shard) struct FollowOps<'a> {
+    pub now: Now,
+    pub follows: &'a mut Follows,
+    pub journal: &'a mut Journal,
+    pub placements: &'a mut Placements,
+    pub queues: &'a mut Queues,
+}
+
+impl Follows {
+    /// False if the end of a drain has nothing to do here.
+    #[inline]
+    pub(in crate::shard) fn is_in_use(&self) -> bool {
+        !(self.followers.is_empty() && self.held.is_empty() && self.orphan_reads.is_empty())
+    }
+}
+
+fn reply(answer: Result<Answer, Error>) -> Reply {
+    Reply::Mirror(Ok(Box::new(mirror::Answer::State(answer))))
+}
+
+fn forgotten() -> Error {
+    Error::OutOfStep("a shard has restarted, has moved, or serves another connection".into())
+}
+
+fn decode(piece: &Bytes) -> Result<Fact, Error> {
+    Fact::decode(piece).map_err(|error| match error {
+        FormatError::Newer { feature } => Error::Newer(feature),
+        FormatError::Damaged { .. } => Error::Malformed,
+    })
+}
+
+impl FollowOps<'_> {
+    pub(in crate::shard) fn handle(&mut self, ctx: &Ctx, ticket: Ticket, request: Request) {
+        if !ctx.principal.has_every_right() {
+            return self.journal.reply_now(ctx.holder, ticket, Reply::Mirror(Err(MirrorError::Denied)));
+        }
+        let answer = match request {
+            _ if self.follows.held.len() >= HELD_MAX => Err(Error::Busy),
+            Request::Begin => self.begin(ctx).map(|()| Some(Answer::Done)),
+            Request::Inventory { is_first } => self.inventory(ctx, is_first).map(Some),
+            Request::Compare(rows) => self.compare(ctx, &rows).map(|()| Some(Answer::Done)),
+            Request::Follow => self.follow(ctx, ticket).map(|()| None),
+            Request::Apply(pieces) => self.apply(ctx, ticket, &pieces).map(|()| None),
+            Request::ListOrphans { from } => Ok(Some(self.list_orphans(ctx, from))),
+            Request::ReadOrphans { id, from } => self.read_orphans(ctx, ticket, id, from).map(|()| None),
+            Request::DropOrphans { id, before } => self.drop_orphans(ctx, id, before).map(|()| Some(Answer::Done)),
+        };
+        if let Some(answer) = answer.transpose() {
+            self.answer((ctx.holder, ticket), answer);
+        }
+    }
+
+    /// An answer shows only durable state.
+    fn answer(&mut self, (holder, ticket): (HolderId, Ticket), answer: Result<Answer, Error>) {
+        self.journal.reply_after(self.journal.state().applied, holder, ticket, reply(answer));
+    }
+
+    fn is_cell(&self, namespace: NamespaceId) -> bool {
+        self.placements.cell_of(namespace) == Some(self.journal.config().shard)
+    }
+
+    /// A number that is never 0, and that no other site or promotion draws.
+    fn random(&self, namespace: NamespaceId, seed: u64) -> u64 {
+        let (epoch, frame) = (self.journal.epoch().0.into(), self.journal.state().applied.0);
+        // Two mirrors of one home can be alike in everything but their prefixes.
+        let site = self.journal.config().producer_prefix.into();
+        let numbers = [self.now.wall_ms, self.now.mono_us, site, namespace.0, epoch, frame, seed];
+        stable_hash(numbers.map(u64::to_le_bytes).as_flattened()).max(1)
+    }
+
+    /// Entries without records share the room of consumers, because a settlement frees space.
+    fn check_log_room(&self) -> Result<(), Error> {
+        match self.journal.has_room_for_consumers() {
+            true => Ok(()),
+            false if self.journal.is_storage_full() => Err(Error::StorageFull),
+            false => Err(Error::Busy),
+        }
+    }
+
+    // At the home.
+
+    fn begin(&mut self, ctx: &Ctx) -> Result<(), Error> {
+        let (namespace, key) = (ctx.namespace, (ctx.namespace, ctx.holder));
+        self.forget_follower(key);
+        if self.follows.followers.keys().filter(|(of, _)| *of == namespace).count() >= FOLLOWERS_MAX {
+            return Err(Error::TooManyLinks);
+        }
+        if self.is_cell(namespace) && self.journal.state().lineages().branch(namespace) == Branch::default() {
+            self.check_log_room()?;
+            let branch = Branch { salt: self.random(namespace, 0), fork: self.random(namespace, 1) };
+            self.journal.log(branch.entry(namespace));
+        }
+        self.journal.followed().0.insert(key, Marks::default());
+        self.follows.followers.insert(key, Following { follower: Follower::new(namespace), ticket: None, read: None });
+        Ok(())
+    }
+
+    fn forget_follower(&mut self, key: (NamespaceId, HolderId)) {
+        self.journal.followed().0.remove(&key);
+        if let Some(ticket) = self.follows.followers.remove(&key).and_then(|following| following.ticket) {
+            self.answer((key.1, ticket), Err(forgotten()));
+        }
+    }
+
+    /// Lends a follower its marks. An error ends the follower.
+    fn with_follower<T>(
+        &mut self,
+        key: (NamespaceId, HolderId),
+        work: impl FnOnce(&mut Follower, &Journal, &mut Marks) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let following = self.follows.followers.get_mut(&key).ok_or_else(forgotten)?;
+        let too_many = || Error::OutOfStep("the home has deleted too many objects since the last round".into());
+        let outcome = self.journal.followed().0.remove(&key).ok_or_else(too_many).and_then(|mut marks| {
+            let outcome = work(&mut following.follower, self.journal, &mut marks)?;
+            self.journal.followed().0.insert(key, marks);
+            Ok(outcome)
+        });
+        if let Err(error) = &outcome
+            && let Some(ticket) = self.follows.followers.remove(&key).and_then(|following| following.ticket)
+        {
+            self.answer((key.1, ticket), Err(error.clone()));
+        }
+        outcome
+    }
+
+    fn compare(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
+        self.compare_stamps(ctx, rows)?;
+        self.with_follower((ctx.namespace, ctx.holder), |follower, journal, marks| {
+            rows.iter().try_for_each(|row| match decode(row) {
+                // A newer mirror keeps the objects that this version does not know.
+                Err(Error::Newer(_)) => Ok(()),
+                fact => follower.compare(journal, marks, fact?, row.len()),
+            })
+        })
+    }
+
+    fn follow(&mut self, ctx: &Ctx, ticket: Ticket) -> Result<(), Error> {
+        let following = self.follows.followers.get_mut(&(ctx.namespace, ctx.holder)).ok_or_else(forgotten)?;
+        if following.ticket.is_some() {
+            return Err(Error::Busy);
+        }
+        following.ticket = Some(ticket);
+        Ok(())
+    }
+
+    /// Continues an open `Follow` until the page is ready or a read has started.
+    fn advance(&mut self, key: (NamespaceId, HolderId), mut read: Option<MirrorRead>) {
+        let is_cell = self.is_cell(key.0);
+        if self.journal.state().followed.0.get(&key).is_some_and(|marks| !marks.records.is_empty()) {
+            self.journal.close_frame();
+        }
+        let mut has_read = read.is_some();
+        let (mut page, transfer) = loop {
+            let progress = self.with_follower(key, |follower, journal, marks| {
+                if has_read {
+                    follower.take_blocks(journal, marks, read.take());
+                }
+                follower.advance(journal, marks, is_cell)
+            });
+            match progress {
+                Err(_) => return,
+                Ok(Progress::Page(page, transfer)) => break (page, transfer),
+                Ok(Progress::Cold(queue, from)) => match self.start_read(queue, from) {
+                    Some(number) => {
+                        return self.follows.followers.get_mut(&key).into_iter().for_each(|it| it.read = Some(number));
+                    }
+                    None => has_read = true,
+                },
+            }
+        };
+        if let Some(ticket) = self.follows.followers.get_mut(&key).and_then(|following| following.ticket.take()) {
+            if is_cell {
+                self.stamp(key.0, &mut page);
+            }
+            let (answer, after) = (Answer::Page(page), self.journal.state().applied);
+            self.follows.held.push(Held { to: (key.1, ticket), answer, after, transfer, topics: Vec::new() });
+        }
+    }
+
+    /// Returns the number of the read, or `None` if the read cannot start.
+    fn start_read(&mut self, queue: model::PartitionId, key: u64) -> Option<u64> {
+        self.follows.read_count += 1;
+        let number = self.follows.read_count;
+        (self.journal.read_for_mirror(queue, key, number) == QueueRead::Started).then_some(number)
+    }
+
+    // At the mirror.
+
+    fn inventory(&mut self, ctx: &Ctx, is_first: bool) -> Result<Answer, Error> {
+        if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror && self.is_cell(ctx.namespace) {
+            return Err(Error::NotMirror);
+        }
+        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        if is_first {
+            pieces = self.stamp_rows(ctx);
+            self.follows.feeders.insert(ctx.namespace, (ctx.holder, Walk::START));
+        }
+        let feeder = self.follows.feeders.get_mut(&ctx.namespace).filter(|(holder, _)| *holder == ctx.holder);
+        let (_, walk) = feeder.ok_or_else(forgotten)?;
+        let objects = walk::Objects { state: self.journal.state(), namespace: ctx.namespace };
+        for _ in 0..STEPS_MAX {
+            walk.step(objects, &mut |object| {
+                let piece = objects.row(&object).map(|row| objects.piece(&row));
+                pieces.extend(piece.inspect(|piece| bytes += piece.bytes.len()));
+            });
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Ok(Answer::Inventory { pieces, is_last: matches!(walk, Walk::Over) })
+    }
+
+    fn apply(&mut self, ctx: &Ctx, ticket: Ticket, pieces: &[Bytes]) -> Result<(), Error> {
+        if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror {
+            return Err(Error::NotMirror);
+        }
+        // A shard that has got its first partition since the inventory has no feeder.
+        match self.follows.feeders.get(&ctx.namespace) {
+            Some((holder, _)) if *holder == ctx.holder => {}
+            None if !self.is_cell(ctx.namespace) => {}
+            _ => return Err(forgotten()),
+        }
+        // Admission has judged a request with records.
+        if !pieces.iter().any(|piece| has_records(piece)) {
+            self.check_log_room()?;
+        }
+        let (mut topics, transfer_before) = (Vec::new(), self.journal.last_transfer());
+        // One frame keeps a round's settlements and notes together, as far as they fit.
+        self.journal.begin_group(pieces.iter().map(Bytes::len).sum::<usize>().min(FRAME_BODY_BYTES_MAX));
+        let applied = pieces.iter().try_for_each(|piece| {
+            let fact = decode(piece)?;
+            if let Fact::Topic { topic, .. } = &fact {
+                topics.push(topic.id);
+            }
+            self.apply_fact(ctx, fact)
+        });
+        self.journal.end_group();
+        if applied.is_err() {
+            self.follows.feeders.remove(&ctx.namespace);
+        }
+        applied?;
+        let transfer = Some(self.journal.last_transfer()).filter(|last| *last > transfer_before).unwrap_or(0);
+        let after = self.journal.state().applied;
+        self.follows.held.push(Held { to: (ctx.holder, ticket), answer: Answer::Done, after, transfer, topics });
+        Ok(())
+    }
+
+    // The end of a drain.
+
+    /// Makes the pages that are due, and releases answers. Follows the catalog's publication.
+    #[inline(never)]
+    pub(in crate::shard) fn serve(&mut self) {
+        while let Some(read) = self.journal.poll_mirror_read() {
+            let mut followers = self.follows.followers.iter_mut();
+            match followers.find_map(|(key, it)| it.read.take_if(|number| *number == read.number).map(|_| *key)) {
+                Some(key) => self.advance(key, Some(read)),
+                None => self.take_orphan_blocks(read),
+            }
+        }
+        let due = self.follows.followers.iter().filter(|(_, it)| it.ticket.is_some() && it.read.is_none());
+        for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.advance(key, None);
+        }
+        let (journal, placements) = (&*self.journal, &*self.placements);
+        let is_ready = |held: &mut Held| {
+            held.topics.retain(|topic| placements.is_pending(*topic));
+            held.topics.is_empty() && journal.has_confirmed(held.transfer)
+        };
+        for Held { to: (holder, ticket), answer, after, .. } in
+            self.follows.held.extract_if(.., is_ready).collect::<Vec<_>>()
+        {
+            // The catalog leaves after the last frame that changed a topic.
+            let after = after.max(self.journal.state().topics.last_lsn);
+            self.journal.reply_after(after, holder, ticket, reply(Ok(answer)));
+        }
+    }
+
+    pub(in crate::shard) fn holder_gone(&mut self, holder: HolderId) {
+        let Follows { followers, feeders, orphan_reads, held, read_count: _ } = &mut *self.follows;
+        followers.retain(|(_, of), _| *of != holder);
+        feeders.retain(|_, (of, _)| *of != holder);
+        orphan_reads.retain(|read| read.to.0 != holder);
+        held.retain(|held| held.to.0 != holder);
+        self.journal.followed().0.retain(|(_, of), _| *of != holder);
+        if !self.follows.is_in_use() {
+            while self.journal.poll_mirror_read().is_some() {}
+        }
+    }
+
+    /// Ends every link's work, before a hand-over or after a failure of the log.
+    pub(in crate::shard) fn turn_away(&mut self) {
+        let Follows { followers, orphan_reads, held, read_count, .. } = std::mem::take(self.follows);
+        self.follows.read_count = read_count;
+        self.journal.followed().0.clear();
+        let open = followers.into_iter().filter_map(|((_, holder), following)| Some((holder, following.ticket?)));
+        for (holder, ticket) in open.chain(orphan_reads.iter().map(|read| read.to)).chain(held.iter().map(|it| it.to)) {
+            self.journal.reply_now(holder, ticket, Reply::Mirror(Err(MirrorError::LogFailed)));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The effect of a namespace's new role on its queues and its lineages.
+//!
+//! Owns: the fork of a forced promotion, the waking of queues, and the cleanup after a namespace.
+//! Must not know: how a role changes.
+
+use super::FollowOps;
+use super::walk::Objects;
+use crate::api::account::Payer;
+use crate::auth::Access;
+use crate::format::v1::entry::Entry;
+use crate::tables::lineages::{self, Branch, Key};
+use crate::tables::transactions::{self, WRITERS, Writers};
+use model::{NamespaceId, PartitionId};
+
+impl FollowOps<'_> {
+    /// The namespace's durable queues, with its delay queues.
+    fn queue_ids(&self, namespace: NamespaceId) -> Vec<PartitionId> {
+        let objects = Objects { state: self.journal.state(), namespace };
+        objects.state.partitions.ids_from(PartitionId(0)).filter(|id| objects.queue(*id).is_some()).collect()
+    }
+
+    /// Begins a new fork, before the namespace takes its first record after a forced promotion.
+    ///
+    /// Returns the entry of the fork itself, for the frame that ends the promotion. Nothing reads the other notes
+    /// before that frame.
+    pub(in crate::shard) fn fork(&mut self, namespace: NamespaceId) -> Entry {
+        // A client may be further than its writer here, and a lost transaction would then pass for a committed one.
+        let writers = self.journal.state().machine::<Writers>(WRITERS).into_iter().flat_map(|all| all.of(namespace));
+        for note in writers.map(|(name, _)| transactions::Key::Writer(name.clone()).note(None)).collect::<Vec<_>>() {
+            self.journal.log(Entry::Note { which: WRITERS, note });
+        }
+        self.skip_unseen(namespace);
+        let before = self.journal.state().lineages().branch(namespace);
+        let fork = self.random(namespace, before.fork);
+        self.forget_forked(namespace);
+        for id in self.queue_ids(namespace) {
+            let objects = Objects { state: self.journal.state(), namespace };
+            let Some((partition, live, _)) = objects.queue(id).filter(|(found, ..)| found.next.0 > 0) else { continue };
+            // The former home may have delivered any record that the mirror has.
+            let granted = live.ledger.granting_all().into_iter().map(|outcome| Entry::Outcome { queue: id, outcome });
+            let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
+            self.journal.log_group(entries);
+        }
+        let digests = Objects { state: self.journal.state(), namespace }.message_digests();
+        for entry in lineages::had_entries(namespace, digests) {
+            self.journal.log(entry);
+        }
+        let salt = if before.salt == 0 { self.random(namespace, fork) } else { before.salt };
+        Branch { salt, fork }.entry(namespace)
+    }
+
+    fn skip_unseen(&mut self, namespace: NamespaceId) {
+        let machines = self.journal.state().coordinators.iter();
+        let skips: Vec<_> = machines.map(|(which, hosted)| (*which, hosted.machine.skip_unseen(namespace))).collect();
+        for (which, notes) in skips {
+            for note in notes {
+                let key = note.key.clone();
+                self.journal.log(Entry::Note { which, note });
+                self.journal.charge_note(which, &key, &Payer { namespace, user: None });
+            }
+        }
+    }
+
+    fn forget_forked(&mut self, namespace: NamespaceId) {
+        for key in self.journal.state().lineages().forked_keys(namespace) {
+            self.journal.log(key.removal());
+        }
+    }
+
+    /// Lets the queues of a namespace that has become home continue, as after a start.
+    pub(in crate::shard) fn wake_queues(&mut self, namespace: NamespaceId) {
+        self.follows.feeders.remove(&namespace);
+        let ids = self.queue_ids(namespace);
+        self.queues.with(self.journal).wake_mirrored(self.now, &ids);
+    }
+
+    /// Deletes the lineages and the orphans of the namespaces that new access tables have lost.
+    pub(in crate::shard) fn forget_deleted(&mut self, before: &Access) {
+        let state = self.journal.state();
+        let is_deleted = |id: &NamespaceId| {
+            before.namespace_name(*id).is_some() && state.published_access.namespace_name(*id).is_none()
+        };
+        if self.journal.has_failed() || state.published_access.is_empty() {
+            return;
+        }
+        for namespace in state.lineages().namespaces().filter(is_deleted).collect::<Vec<_>>() {
+            let orphans = self.journal.state().lineages().orphans(namespace, PartitionId(0));
+            // Only the delay queues are left, which nothing else would delete on a mirror.
+            for id in orphans.map(|(id, _)| id).chain(self.queue_ids(namespace)).collect::<Vec<_>>() {
+                self.queues.with(self.journal).delete_mirrored(namespace, id);
+            }
+            self.forget_forked(namespace);
+            for key in [Key::Sent(namespace), Key::Heard(namespace), Key::Branch(namespace)] {
+                if self.journal.state().lineages().has(key) {
+                    self.journal.log(key.removal());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,335 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A namespace's objects in one shard, as facts that any site understands, and the walk over all of them.
+//!
+//! Owns: the translation between local ids and names. Must not know: whether the shard is the home or the mirror.
+
+use crate::api::coordinator::{Mirroring, Note};
+use crate::api::lease::QUEUE_GROUP;
+use crate::api::queue::{Lifetime, RoutedTopic};
+use crate::catalog::Topic;
+use crate::format::v1::change::{Fact, History, NamedBinding, NamedDestination, QueueDefinition, QueueName};
+use crate::format::v1::change::{QueueRef, QueueRow, QueueState};
+use crate::ledger::live_queue::LiveQueue;
+use crate::log::partition::Partition;
+use crate::mirror::state::{Piece, Place};
+use crate::routing::{Binding, Destination, Kind};
+use crate::state::State;
+use crate::state::replicated::name_of;
+use crate::state::routes::{DurableRoute, RoutesWalk};
+use crate::tables::account_usage::Life;
+use crate::tables::delay_counts::{DELAY_COUNTS, DelayCount, DelayCounts};
+use crate::tables::lineages::Lineage;
+use bytes::Bytes;
+use model::partitioner::stable_hash;
+use model::{NamespaceId, PartitionId, TopicId};
+use std::sync::Arc;
+
+/// A shard's state, seen from one namespace.
+#[derive(Clone, Copy)]
+pub(super) struct Objects<'a> {
+    pub state: &'a State,
+    pub namespace: NamespaceId,
+}
+
+/// One object of a walk.
+pub(super) enum Object<'a> {
+    Queue(PartitionId),
+    Ledger(PartitionId, &'a Arc<str>),
+    Topic(&'a Topic),
+    Routed(&'a RoutedTopic),
+    Binding(Arc<Binding>),
+    Note(u8, &'a [u8]),
+}
+
+/// The position of a walk. Queues and routed topics come before their bindings.
+#[derive(Debug)]
+pub(super) enum Walk {
+    Partitions { from: PartitionId },
+    Topics { after: Arc<str> },
+    Routed { after: Option<Arc<str>> },
+    Bindings(Box<RoutesWalk>),
+    Notes { which: u8, after: Option<Box<[u8]>> },
+    Over,
+}
+
+impl Walk {
+    pub const START: Walk = Walk::Partitions { from: PartitionId(0) };
+
+    /// Passes one object, or a few bindings or ledgers, of whichever namespace. Visits those of the namespace.
+    pub fn step(&mut self, objects: Objects<'_>, visit: &mut dyn FnMut(Object<'_>)) {
+        let Objects { state, namespace } = objects;
+        *self = match self {
+            Walk::Partitions { from } => match state.partitions.ids_from(*from).next() {
+                Some(id) => {
+                    if objects.queue(id).is_some() {
+                        visit(Object::Queue(id));
+                    }
+                    let ledgers = objects.log(id).and_then(|partition| partition.ledgers.as_deref());
+                    ledgers.into_iter().flatten().for_each(|(group, _)| visit(Object::Ledger(id, group)));
+                    Walk::Partitions { from: PartitionId(id.0 + 1) }
+                }
+                None => Walk::Topics { after: "".into() },
+            },
+            Walk::Topics { after } => match state.topics.catalog.first_after(namespace, after) {
+                Some(topic) => {
+                    objects.topic(topic.id).into_iter().for_each(|topic| visit(Object::Topic(topic)));
+                    Walk::Topics { after: topic.name.clone() }
+                }
+                None => Walk::Routed { after: None },
+            },
+            Walk::Routed { after } => match state.routes.behind(namespace, &after.clone()).next() {
+                Some(topic) => {
+                    objects.routed(&topic.name).into_iter().for_each(|topic| visit(Object::Routed(topic)));
+                    Walk::Routed { after: Some(topic.name.clone()) }
+                }
+                None => Walk::Bindings(Box::new(RoutesWalk::of(&state.routes))),
+            },
+            Walk::Bindings(routes) => {
+                let count = routes.next(1, &mut |route| {
+                    if let DurableRoute::Binding(binding) = route
+                        && state.routes.with_namespace(binding.source).is_some_and(|(of, _)| *of == namespace)
+                    {
+                        visit(Object::Binding(Arc::new(binding.clone())));
+                    }
+                });
+                if count > 0 {
+                    return;
+                }
+                Walk::Notes { which: 0, after: None }
+            }
+            Walk::Notes { which, after } => {
+                match state.holdings().and_then(|holdings| holdings.next_note(*which, after.as_deref())) {
+                    Some((which, key)) => {
+                        if objects.owns_note(which, key) {
+                            visit(Object::Note(which, key));
+                        }
+                        Walk::Notes { which, after: Some(key.into()) }
+                    }
+                    None => Walk::Over,
+                }
+            }
+            Walk::Over => return,
+        };
+    }
+}
+
+impl<'a> Objects<'a> {
+    pub fn queue(self, id: PartitionId) -> Option<(&'a Partition, &'a LiveQueue, QueueName)> {
+        let partition = self.state.partitions.get(id)?;
+        let live = partition.queue.as_deref()?;
+        let (_, name) = name_of(live).filter(|(namespace, _)| *namespace == self.namespace)?;
+        Some((partition, live, name))
+    }
+
+    /// The namespace under which the shard files a queue.
+    pub fn filed_under(self, is_delay: bool) -> NamespaceId {
+        if is_delay { NamespaceId(!self.namespace.0) } else { self.namespace }
+    }
+
+    pub fn queue_named(self, name: &QueueName) -> Option<PartitionId> {
+        self.state.queue_named(self.filed_under(name.is_delay), &name.text).filter(|id| self.queue(*id).is_some())
+    }
+
+    pub fn fork(self) -> u64 {
+        self.state.lineages().branch(self.namespace).fork
+    }
+
+    pub fn lineage(self, id: PartitionId) -> Lineage {
+        self.state.lineages().of(self.namespace, id)
+    }
+
+    pub fn queue_ref(self, id: PartitionId) -> Option<QueueRef> {
+        Some(QueueRef { name: self.queue(id)?.2, uid: self.lineage(id).uid })
+    }
+
+    pub fn delay_count(self, id: PartitionId) -> DelayCount {
+        self.state.machine::<DelayCounts>(DELAY_COUNTS).map(|all| all.of(id)).unwrap_or_default()
+    }
+
+    /// A partition of one of the namespace's topics.
+    pub fn log(self, id: PartitionId) -> Option<&'a Partition> {
+        self.state.partitions.get(id).filter(|found| found.queue.is_none() && found.hosted.namespace == self.namespace)
+    }
+
+    pub fn log_at(self, topic: TopicId, index: u32) -> Option<&'a Partition> {
+        let ids = self.state.hosted.get(&topic)?.partitions.iter();
+        ids.filter_map(|id| self.log(*id)).find(|partition| partition.index == index)
+    }
+
+    pub fn topic(self, id: TopicId) -> Option<&'a Arc<Topic>> {
+        self.state.topics.get(id).filter(|topic| topic.namespace == self.namespace)
+    }
+
+    pub fn routed(self, name: &Arc<str>) -> Option<&'a Arc<RoutedTopic>> {
+        self.state.routes.named(self.namespace, name).filter(|topic| topic.settings.life == Lifetime::Durable)
+    }
+
+    /// The local ends of a binding, if both exist.
+    pub fn ends(self, named: &NamedBinding) -> Option<(TopicId, Destination)> {
+        let destination = match &named.destination {
+            NamedDestination::Queue(name) => Destination::Queue(self.state.queue_named(self.namespace, name)?),
+            NamedDestination::Routed(name) => Destination::Topic(self.routed(name)?.id),
+            NamedDestination::Log(id) => Destination::Queue(self.topic(*id)?.partitions.first()?.partition),
+        };
+        Some((self.routed(&named.source)?.id, destination))
+    }
+
+    pub fn binding(self, named: &NamedBinding) -> Option<&'a Arc<Binding>> {
+        let (source, destination) = self.ends(named)?;
+        self.state.routes.router().find(source, destination, &named.binding.key, &named.binding.arguments)
+    }
+
+    pub fn mirroring(self, which: u8, key: &[u8]) -> Mirroring {
+        self.state.coordinators.get(&which).map_or(Mirroring::Stays, |hosted| hosted.machine.mirroring(key))
+    }
+
+    pub fn owns_note(self, which: u8, key: &[u8]) -> bool {
+        match self.mirroring(which, key) {
+            Mirroring::Topic(id) => self.topic(id).is_some(),
+            mirroring => self.state.namespace_of_note(mirroring, key) == Some(self.namespace),
+        }
+    }
+
+    /// A note's key with `namespace` in the place of its own. `None` for a note that stays.
+    pub fn key_in(self, namespace: NamespaceId, which: u8, key: &[u8]) -> Option<Bytes> {
+        let (at, id) = match self.mirroring(which, key) {
+            Mirroring::Stays => return None,
+            Mirroring::Namespace { at } => (at, namespace.0.to_be_bytes()),
+            Mirroring::Message(_) => (1, namespace.0.to_be_bytes()),
+            Mirroring::NamespaceLittleEndian { at } => (at, namespace.0.to_le_bytes()),
+            Mirroring::Topic(_) | Mirroring::Partition(..) => return Some(Bytes::copy_from_slice(key)),
+        };
+        Some([key.get(..at)?, &id, key.get(at + id.len()..)?].concat().into())
+    }
+
+    pub fn note_value(self, which: u8, key: &Bytes) -> Option<Bytes> {
+        self.state.coordinators.get(&which)?.machine.note(key)
+    }
+
+    pub fn precedes_records(self, which: u8) -> bool {
+        self.state.coordinators.get(&which).is_some_and(|hosted| hosted.machine.precedes_records())
+    }
+
+    // Facts.
+
+    pub fn definition(self, id: PartitionId, history: History) -> Option<Fact> {
+        let (_, live, QueueName { is_delay, .. }) = self.queue(id)?;
+        let (queue, lineage, generation) = ((*live.queue).clone(), self.lineage(id), self.delay_count(id).generation);
+        Some(Fact::Queue(QueueDefinition { queue, is_delay, lineage, generation, history }))
+    }
+
+    pub fn queue_state(self, id: PartitionId) -> Option<Fact> {
+        let (partition, live, _) = self.queue(id)?;
+        let mut ledger = Vec::new();
+        live.ledger.encode(&mut ledger);
+        let state = QueueState {
+            end: partition.next.0,
+            expires: live.expires,
+            delayed_count: self.delay_count(id).waiting,
+            ledger: ledger.into(),
+            group: partition.ledgers.as_ref().and_then(|all| Some(all.get(QUEUE_GROUP)?.ledger.snapshot())),
+        };
+        Some(Fact::QueueState(self.queue_ref(id)?, state))
+    }
+
+    pub fn queue_row(self, id: PartitionId) -> Option<QueueRow> {
+        let (partition, _, name) = self.queue(id)?;
+        Some(QueueRow {
+            name,
+            lineage: self.lineage(id),
+            start: partition.start.0,
+            end: partition.next.0,
+            definition_digest: self.definition(id, History::Keeps)?.digest(),
+            state_digest: self.queue_state(id)?.digest(),
+        })
+    }
+
+    /// A group's ledger, or its deletion.
+    pub fn ledger(self, id: PartitionId, group: &Arc<str>) -> Option<Fact> {
+        let partition = self.log(id)?;
+        let snapshot = partition.ledgers.as_ref().and_then(|all| Some(all.get(group)?.ledger.snapshot()));
+        Some(Fact::Ledger { topic: partition.hosted.topic, index: partition.index, group: group.clone(), snapshot })
+    }
+
+    /// A note, or its deletion.
+    pub fn note(self, which: u8, key: &Bytes) -> Option<Fact> {
+        let payer =
+            self.state.holdings().and_then(|holdings| holdings.payer_of(which, Life::Durable, key)?.user.clone());
+        let note = Note { key: self.key_in(NamespaceId(0), which, key)?, value: self.note_value(which, key) };
+        Some(Fact::Note { which, note, payer })
+    }
+
+    /// The digests of the namespace's notes that hold a client's message.
+    pub fn message_digests(self) -> Vec<u64> {
+        let (mut walk, mut digests) = (Walk::Notes { which: 0, after: None }, Vec::new());
+        while !matches!(walk, Walk::Over) {
+            walk.step(self, &mut |object| {
+                if let Object::Note(which, key) = object
+                    && let Mirroring::Message(_) = self.mirroring(which, key)
+                {
+                    digests.extend(self.note(which, &Bytes::copy_from_slice(key)).map(|note| note.digest()));
+                }
+            });
+        }
+        digests
+    }
+
+    pub fn topic_fact(topic: &Topic, fork: u64) -> Fact {
+        Fact::Topic { topic: topic.clone(), partition_count: topic.partitions.len() as u32, fork }
+    }
+
+    /// The durable bindings of a hash topic in the order of its buckets. Empty for other kinds.
+    pub fn buckets(self, topic: &RoutedTopic) -> Vec<&'a Arc<Binding>> {
+        if !matches!(topic.settings.kind, Kind::Hash(_)) {
+            return Vec::new();
+        }
+        let mut bindings: Vec<_> = self.state.routes.router().from(topic.id).collect();
+        bindings.retain(|binding| self.state.routes.binding_survives(binding.source, binding.destination));
+        bindings.sort_by_key(|binding| binding.number);
+        bindings
+    }
+
+    /// The object's row in an inventory.
+    pub fn row(self, object: &Object<'_>) -> Option<Fact> {
+        let (digest, deletion) = match *object {
+            Object::Queue(id) => return self.queue_row(id).map(Fact::HasQueue),
+            Object::Ledger(id, group) => {
+                let (partition, digest) = (self.log(id)?, self.ledger(id, group)?.digest());
+                let (topic, index) = (partition.hosted.topic, partition.index);
+                (digest, Fact::Ledger { topic, index, group: group.clone(), snapshot: None })
+            }
+            Object::Topic(topic) => (Objects::topic_fact(topic, 0).digest(), Fact::TopicGone { id: topic.id, fork: 0 }),
+            Object::Routed(topic) => {
+                let buckets = self.buckets(topic).into_iter().filter_map(|binding| self.state.named_binding(binding));
+                let facts = buckets.map(|(_, named)| Fact::Bound(named)).chain([Fact::Routed(topic.clone())]);
+                let digests: Vec<u8> = facts.flat_map(|fact| fact.digest().to_le_bytes()).collect();
+                (stable_hash(&digests), Fact::RoutedGone(topic.name.clone()))
+            }
+            Object::Binding(ref binding) => {
+                let (_, named) = self.state.named_binding(binding)?;
+                (Fact::Bound(named.clone()).digest(), Fact::Unbound(named))
+            }
+            Object::Note(which, key) => {
+                let digest = self.note(which, &Bytes::copy_from_slice(key))?.digest();
+                let note = Note { key: self.key_in(NamespaceId(0), which, key)?, value: None };
+                (digest, Fact::Note { which, note, payer: None })
+            }
+        };
+        Some(Fact::Has { digest, deletion: Box::new(deletion) })
+    }
+
+    pub fn piece(self, fact: &Fact) -> Piece {
+        Piece { place: self.place(fact), bytes: fact.encode().into() }
+    }
+
+    pub fn place(self, fact: &Fact) -> Place {
+        match if let Fact::Has { deletion, .. } = fact { deletion } else { fact } {
+            Fact::Ledger { topic, index, .. } => Place::Partition(*topic, *index),
+            Fact::Note { which, note, .. } => match self.mirroring(*which, &note.key) {
+                Mirroring::Partition(topic, index) => Place::Partition(topic, index),
+                _ => Place::Cell,
+            },
+            _ => Place::Cell,
+        }
+    }
+}

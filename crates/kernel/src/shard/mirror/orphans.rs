@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lists and releases the orphans of partitions, and clears away what mirrors no longer need.
+//!
+//! Owns: the sweep and its timer. Must not know: how orphans are found (`partitions.rs`).
+
+use super::Shard;
+use crate::format::v1::entry::Entry;
+use crate::log::partition::Partition;
+use crate::mirror::kept::Label;
+use crate::mirror::logs::{KEPT_MS, KeptFor, Orphans, ROWS_MAX, Stretch};
+use crate::mirror::table::{History, SITES, Scope, visible};
+use crate::telemetry::drops::DropReason;
+use model::{NamespaceId, Now, PartitionId, TopicId};
+
+const SWEEP_MS: u64 = 60_000;
+
+impl Shard {
+    pub(super) fn orphans(&self, namespace: NamespaceId, after: Option<PartitionId>) -> Vec<Orphans> {
+        let state = self.journal.state();
+        let noted = state.sites().histories().filter(|(_, history)| !history.orphans.is_empty()).map(|(id, _)| id);
+        let mut ids: Vec<PartitionId> = noted.chain(self.partitions_in(Scope::of(NamespaceId(!namespace.0)))).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        let mut rows = Vec::new();
+        for partition in ids.into_iter().filter(|id| Some(*id) > after).filter_map(|id| state.partitions.get(id)) {
+            if visible(partition.hosted.namespace) == namespace && rows.len() < ROWS_MAX {
+                rows.extend(self.orphans_of(partition));
+            }
+        }
+        rows
+    }
+
+    fn orphans_of(&self, partition: &Partition) -> impl Iterator<Item = Orphans> + use<> {
+        let hosted = &partition.hosted;
+        let label = Label::of(&hosted.name).filter(|_| hosted.namespace.is_hidden());
+        let history = self.journal.state().sites().history(partition.id);
+        let mut stretches = history.map_or_else(Vec::new, |history| history.orphans.clone());
+        if stretches.is_empty() && label.is_some_and(|label| label.why == KeptFor::Orphans) {
+            // The new home has never had this partition.
+            stretches.push(Stretch { from: partition.start, to: partition.next, aborted: Vec::new() });
+        }
+        let (id, start, kept) = (partition.id, partition.start, label.map(|_| hosted.topic));
+        let topic = label.map_or_else(|| hosted.name.clone(), |label| label.name.into());
+        let index = partition.index + label.map_or(0, |label| label.first_index);
+        stretches.into_iter().filter(move |stretch| stretch.to > start).map(move |mut stretch| {
+            stretch.from = stretch.from.max(start);
+            stretch.aborted.iter_mut().for_each(|(_, first)| *first = start.max(*first));
+            Orphans { partition: id, topic: topic.clone(), index, kept, stretch }
+        })
+    }
+
+    pub(super) fn forget_orphans(&mut self, id: PartitionId) {
+        if let Some(history) = self.journal.state().sites().history(id).cloned() {
+            self.log_history(id, &History { orphans: Vec::new(), ..history });
+        }
+    }
+
+    /// Deletes the kept topics whose time is over, and the notes of deleted objects.
+    #[cold]
+    pub(in crate::shard) fn sweep_mirrors(&mut self, now: Now) {
+        if now.mono_us < self.mirrors.sweep_us {
+            return;
+        }
+        self.mirrors.sweep_us = now.mono_us_after_ms(SWEEP_MS);
+        let sites = self.journal.state().sites().clone();
+        for (scope, order) in sites.orders() {
+            if !self.journal.has_room_for_consumers() {
+                return;
+            }
+            let state = self.journal.state();
+            // The tables may be older than the namespace.
+            let access = &state.published_access;
+            let is_deleted =
+                scope.namespace.0 < access.namespace_next() && access.cells().get(scope.namespace).is_none();
+            let has_topic = state.topics.get(scope.topic).is_some() || state.hosted.contains_key(&scope.topic);
+            if scope.topic == TopicId::NONE {
+                self.expire_kept(now, scope.namespace, is_deleted);
+            }
+            if is_deleted || (scope.topic != TopicId::NONE && order.is_settled && !has_topic) {
+                self.journal.log(Entry::Note { which: SITES, note: scope.note(None) });
+            }
+        }
+        for (id, history) in sites.histories() {
+            if self.journal.has_room_for_consumers() {
+                self.sweep_history(id, history);
+            }
+        }
+    }
+
+    fn expire_kept(&mut self, now: Now, namespace: NamespaceId, is_deleted: bool) {
+        for kept in self.placements().kept_topics(namespace) {
+            if is_deleted || (kept.why != KeptFor::Orphans && now.wall_ms >= kept.since_ms.saturating_add(KEPT_MS)) {
+                self.placements().remove_topic(kept.topic, None);
+            }
+        }
+    }
+
+    fn sweep_history(&mut self, id: PartitionId, history: &History) {
+        let state = self.journal.state();
+        let Some(start) = state.partitions.get(id).map(|partition| partition.start) else {
+            let placed = state.topics.get(history.topic).and_then(|topic| topic.partitions.get(history.index as usize));
+            if placed.is_none_or(|placement| placement.partition != id) {
+                self.log_history(id, &History::default());
+            }
+            return;
+        };
+        // Only a full disk or a client's trim passes orphans.
+        let (lost, orphans): (Vec<_>, Vec<_>) = history.orphans.iter().cloned().partition(|it| it.to <= start);
+        if !lost.is_empty() {
+            self.journal.count_partition_drop(
+                id,
+                DropReason::Retention,
+                lost.iter().map(|it| it.to.0 - it.from.0).sum(),
+            );
+            self.log_history(id, &History { orphans, ..history.clone() });
+        }
+    }
+}

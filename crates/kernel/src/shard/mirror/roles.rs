@@ -1,0 +1,415 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Changes the role of a namespace on all shards, and promotes single mirror topics.
+//!
+//! Owns: the steps of a change, in the cell and on the other shards. Must not know: why a site changes its role.
+//!
+//! ```text
+//! cell   log the unsettled order -> work -> ask -> work -> ask -> work -> log the settled order -> ask -> reply
+//! other  log the order; on a question: work -> confirm, once everything is durable
+//! work   abort open transactions, append gaps, feed owed records, and wait until the outbox has delivered
+//! ```
+//! A shard treats an unsettled order as [`SiteRole::Stopped`]. Two questions empty all outboxes, because the longest
+//! chain of transfers is: a dead letter to another shard, its feed to the cell, and a copy for another shard.
+//!
+//! Invariants:
+//! 1. No shard takes a client's record or a link's record while another shard may still have work.
+//! 2. All work is idempotent. After a restart or a move, the cell begins an unsettled order again.
+//!
+//! Bounds: one drain promotes `SLICE_PARTITIONS` partitions. A reply waits `WAIT_MS_MAX`, and the change goes on.
+
+use super::{Failure, Shard};
+use crate::api::command::Ctx;
+use crate::api::effect::{Effect, ShardMessage};
+use crate::api::reply::Reply;
+use crate::format::v1::entry::Entry;
+use crate::journal::Journal;
+use crate::mirror::logs::{Answer, Error, GAP_OFFSETS, Gap};
+use crate::mirror::table::{History, Order, Promotion, SITES, Scope};
+use crate::mirror::{MirrorError, SiteRole, Standing};
+use model::{HolderId, NamespaceId, Now, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
+use std::collections::BTreeMap;
+
+const SLICE_PARTITIONS: usize = 2_048;
+const WAIT_MS_MAX: u64 = 5_000;
+/// Beyond this many waiting replies for one scope, a further request gets `Unconfirmed` at once.
+const WAITERS_MAX: usize = 64;
+
+/// The changes under way. All of them follow from the stored orders, so a planned move carries none.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Roles {
+    changes: BTreeMap<Scope, Change>,
+    duties: BTreeMap<Scope, Duty>,
+    /// Some work has another slice.
+    wants_turn: bool,
+}
+
+/// A cell's progress with its order.
+#[derive(Debug)]
+struct Change {
+    steps: &'static [Step],
+    work: Work,
+    /// Each with its deadline in monotonic microseconds, the earliest first.
+    waiters: Vec<(u64, HolderId, Ticket)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Work,
+    Ask,
+    AwaitHosts,
+    Settle,
+}
+
+const UNSETTLED_STEPS: &[Step] = {
+    use Step::{Ask, AwaitHosts, Settle, Work};
+    &[Work, Ask, AwaitHosts, Work, Ask, AwaitHosts, Work, Settle, Ask, AwaitHosts]
+};
+const SETTLED_STEPS: &[Step] = &[Step::Ask, Step::AwaitHosts];
+
+/// A cell's question that this shard has yet to answer.
+#[derive(Debug)]
+struct Duty {
+    cell: ShardId,
+    asked: (ShardEpoch, u64),
+    work: Work,
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    /// The partitions that a promotion has yet to visit. `None` before the first slice.
+    unvisited: Option<Vec<PartitionId>>,
+    /// The last transfer that the work waits for, once nothing is owed.
+    transfer_last: Option<u64>,
+}
+
+impl Change {
+    fn of(order: &Order) -> Change {
+        let steps = if order.is_settled { SETTLED_STEPS } else { UNSETTLED_STEPS };
+        Change { steps, work: Work::default(), waiters: Vec::new() }
+    }
+}
+
+impl Roles {
+    pub(in crate::shard) fn new(journal: &Journal) -> Roles {
+        let orders = journal.state().sites().orders();
+        let open = orders.filter(|(_, order)| order.cell == journal.config().shard && !order.is_settled);
+        let changes: BTreeMap<_, _> = open.map(|(scope, order)| (scope, Change::of(&order))).collect();
+        Roles { wants_turn: !changes.is_empty(), changes, duties: BTreeMap::new() }
+    }
+
+    #[inline]
+    pub(in crate::shard) fn is_idle(&self) -> bool {
+        self.changes.is_empty() && self.duties.is_empty()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        let deadlines = self.changes.values().filter_map(|change| Some(change.waiters.first()?.0));
+        deadlines.chain(self.wants_turn.then_some(0)).min()
+    }
+}
+
+// The cell's side.
+impl Shard {
+    pub(super) fn standing(&self, namespace: NamespaceId) -> Answer {
+        let order = self.journal.state().sites().order(Scope::of(namespace));
+        Answer::Standing {
+            standing: order.map(|order| order.standing).unwrap_or_default(),
+            is_settled: order.is_none_or(|order| order.is_settled),
+            producer_prefix: self.journal.config().producer_prefix,
+        }
+    }
+
+    pub(super) fn set_standing(
+        &mut self,
+        now: Now,
+        (ctx, ticket): (&Ctx, Ticket),
+        (seen, to): (Standing, Standing),
+        gap_offsets: Option<u32>,
+    ) -> Result<(), Failure> {
+        let scope = Scope::of(ctx.namespace);
+        let before =
+            self.journal.state().sites().order(scope).unwrap_or(Order { is_settled: true, ..Order::default() });
+        let standing = before.standing;
+        if standing != to {
+            if standing != seen || !standing.may_become(to) {
+                return Err(Error::Standing(standing).into());
+            }
+            if before.promotion.is_some() && !before.is_settled && to.role != SiteRole::Mirror {
+                return Err(Error::Unsettled.into());
+            }
+            self.check_log_room(self.journal.has_room_for_consumers())?;
+            let is_promotion = (standing.role, to.role) == (SiteRole::Mirror, SiteRole::Home);
+            let promotion = is_promotion.then(|| promotion_with(gap_offsets));
+            let has_served = standing.role == SiteRole::Home || !before.is_settled;
+            let is_settled = !is_promotion && (to.role == SiteRole::Home || !has_served);
+            let how = if matches!(promotion, Some(Promotion::Forced { .. })) { ", by force" } else { "" };
+            ctx.audit("the vhost", format_args!("got the role {} in term {}{how}", to.role.word(), to.term));
+            // A home that wins against another home must also win over that home's clients.
+            if is_settled && to.role == SiteRole::Home && (1..to.term).contains(&standing.term) {
+                self.placements().raise_epochs(ctx.namespace, to.term);
+            }
+            let (cell, number) = (self.journal.config().shard, next_number(now, Some(before)));
+            self.give_order(now, scope, Order { standing: to, cell, number, promotion, is_settled });
+        }
+        self.await_order(now, scope, (ctx.holder, ticket))
+    }
+
+    pub(super) fn promote_topic(
+        &mut self,
+        now: Now,
+        (ctx, ticket): (&Ctx, Ticket),
+        topic: TopicId,
+        gap_offsets: Option<u32>,
+    ) -> Result<(), Failure> {
+        let (scope, state) = (Scope { namespace: ctx.namespace, topic }, self.journal.state());
+        let found = state.topics.get(topic).filter(|found| found.is_mirror()).cloned();
+        let before = state.sites().order(scope);
+        if let Some(found) = found.filter(|_| before.is_none_or(|order| order.is_settled)) {
+            self.check_log_room(self.journal.has_room_for_notes())?;
+            ctx.audit(format_args!("topic {}", found.name), "promoted");
+            let (cell, promotion) = (self.journal.config().shard, Some(promotion_with(gap_offsets)));
+            let number = next_number(now, before);
+            self.give_order(now, scope, Order { cell, number, promotion, ..Order::default() });
+        }
+        self.await_order(now, scope, (ctx.holder, ticket))
+    }
+
+    /// Replaces the scope's order. The senders of the earlier order learn of the new standing.
+    fn give_order(&mut self, now: Now, scope: Scope, order: Order) {
+        self.publish_order(now, scope, order);
+        if let Some(before) = self.mirrors.roles.changes.insert(scope, Change::of(&order)) {
+            self.answer_waiters(before.waiters, &Failure::from(Error::Standing(order.standing)).reply());
+        }
+    }
+
+    fn publish_order(&mut self, now: Now, scope: Scope, order: Order) {
+        self.log_order(now, scope, order);
+        self.placements().announce_order(scope);
+        self.placements().catalog_changed(Vec::new());
+    }
+
+    fn await_order(&mut self, now: Now, scope: Scope, (holder, ticket): (HolderId, Ticket)) -> Result<(), Failure> {
+        let Some(order) = self.journal.state().sites().order(scope) else {
+            self.answer_obeyed(scope, (holder, ticket));
+            return Ok(());
+        };
+        let change = self.mirrors.roles.changes.entry(scope).or_insert_with(|| Change::of(&order));
+        if change.waiters.len() >= WAITERS_MAX {
+            return Err(Error::Unconfirmed.into());
+        }
+        change.waiters.push((now.mono_us_after_ms(WAIT_MS_MAX), holder, ticket));
+        Ok(())
+    }
+
+    fn answer_obeyed(&mut self, scope: Scope, (holder, ticket): (HolderId, Ticket)) {
+        let answer = if scope.topic == TopicId::NONE { self.standing(scope.namespace) } else { Answer::Done };
+        self.placements().reply_when_shown(scope.namespace, (holder, ticket, answer.reply()));
+    }
+
+    fn answer_waiters(&mut self, waiters: Vec<(u64, HolderId, Ticket)>, reply: &Reply) {
+        let after = self.journal.state().topics.last_lsn;
+        waiters
+            .into_iter()
+            .for_each(|(_, holder, ticket)| self.journal.reply_after(after, holder, ticket, reply.clone()));
+    }
+
+    /// Answers every waiting request with "in doubt", because the shard is about to stop.
+    pub(in crate::shard) fn abandon_role_changes(&mut self) {
+        let changes = self.mirrors.roles.changes.values_mut();
+        let waiters = changes.flat_map(|change| std::mem::take(&mut change.waiters)).collect();
+        self.answer_waiters(waiters, &Reply::Mirror(Err(MirrorError::LogFailed)));
+    }
+
+    /// Advances every change and every duty, at the end of a drain.
+    #[cold]
+    pub(in crate::shard) fn tend_roles(&mut self, now: Now) {
+        self.mirrors.roles.wants_turn = false;
+        for (scope, mut change) in std::mem::take(&mut self.mirrors.roles.changes) {
+            while let Some((step, rest)) = change.steps.split_first()
+                && self.take_step(now, scope, *step, &mut change.work)
+            {
+                (change.steps, change.work) = (rest, Work::default());
+            }
+            if change.steps.is_empty() {
+                change.waiters.into_iter().for_each(|(_, holder, ticket)| self.answer_obeyed(scope, (holder, ticket)));
+                continue;
+            }
+            let overdue = change.waiters.extract_if(.., |(until_us, ..)| *until_us <= now.mono_us).collect();
+            self.answer_waiters(overdue, &Failure::from(Error::Unconfirmed).reply());
+            self.mirrors.roles.changes.insert(scope, change);
+        }
+        for (scope, mut duty) in std::mem::take(&mut self.mirrors.roles.duties) {
+            if self.work(now, scope, &mut duty.work) {
+                self.confirm_order(scope, &duty);
+            } else {
+                self.mirrors.roles.duties.insert(scope, duty);
+            }
+        }
+    }
+
+    /// Returns true once the step is done.
+    fn take_step(&mut self, now: Now, scope: Scope, step: Step, work: &mut Work) -> bool {
+        match step {
+            Step::Work => return self.work(now, scope, work),
+            Step::Ask => self.placements().ask_hosts(scope),
+            Step::AwaitHosts => return !self.placements().awaits_hosts(scope),
+            Step::Settle if !self.journal.has_room_for_consumers() => return false,
+            Step::Settle => self.settle_order(now, scope),
+        }
+        true
+    }
+
+    fn settle_order(&mut self, now: Now, scope: Scope) {
+        let Some(order) = self.journal.state().sites().order(scope) else { return };
+        if scope.topic != TopicId::NONE {
+            self.placements().promote_topic(scope.topic);
+        } else if order.promotion.is_some() {
+            self.placements().raise_epochs(scope.namespace, order.standing.term);
+        }
+        let is_forced = scope.topic == TopicId::NONE && matches!(order.promotion, Some(Promotion::Forced { .. }));
+        let fork = is_forced.then(|| self.follows(now).fork(scope.namespace));
+        // A second fork after a crash would know nothing of the old home's queues.
+        self.journal.begin_group(0);
+        if let Some(fork) = fork {
+            self.journal.log(fork);
+        }
+        self.publish_order(now, scope, Order { is_settled: true, ..order });
+        self.journal.end_group();
+    }
+
+    /// Takes a sibling's confirmation, and copies the sibling's gaps into the catalog.
+    pub(in crate::shard) fn handle_obeyed(
+        &mut self,
+        from: ShardId,
+        (scope, asked): (Scope, (ShardEpoch, u64)),
+        histories: &[(PartitionId, History)],
+    ) {
+        if !self.journal.has_failed() && self.placements().note_obeyed(from, scope, asked) {
+            histories.iter().for_each(|(id, history)| self.log_history(*id, history));
+        }
+    }
+}
+
+// The side of every shard.
+impl Shard {
+    /// After a start, tells the coordinators which namespaces are not at home.
+    pub(in crate::shard) fn repeat_rests(&mut self, now: Now) {
+        let state = self.journal.state();
+        let namespaces =
+            state.sites().orders().filter(|(scope, _)| scope.topic == TopicId::NONE).map(|it| it.0.namespace);
+        for namespace in namespaces.filter(|id| state.site_role(*id) != SiteRole::Home).collect::<Vec<_>>() {
+            self.coordinators().set_resting(now, namespace, true);
+        }
+    }
+
+    /// Takes a cell's order. A repeat or an older order changes nothing.
+    pub(in crate::shard) fn handle_order(
+        &mut self,
+        now: Now,
+        (scope, order): (Scope, Order),
+        asked: Option<(ShardEpoch, u64)>,
+    ) {
+        if self.journal.has_failed() {
+            return;
+        }
+        let rank = |order: Order| (order.number, order.is_settled);
+        if self.journal.state().sites().order(scope).map(rank) < Some(rank(order)) {
+            self.mirrors.roles.duties.remove(&scope);
+            self.log_order(now, scope, order);
+        }
+        let is_newer = |duty: &Duty| asked.is_some_and(|asked| duty.asked < asked);
+        if let Some(asked) = asked.filter(|_| self.mirrors.roles.duties.get(&scope).is_none_or(is_newer)) {
+            self.mirrors.roles.duties.insert(scope, Duty { cell: order.cell, asked, work: Work::default() });
+        }
+    }
+
+    fn log_order(&mut self, now: Now, scope: Scope, order: Order) {
+        let before = self.journal.state().site_role(scope.namespace);
+        if before == SiteRole::Home {
+            // A wide publish that has begun must reach all its queues.
+            self.end_fanouts(now);
+            // The coordinators go first, because their last acts need a home.
+            if scope.topic == TopicId::NONE && !(order.is_settled && order.standing.role == SiteRole::Home) {
+                self.coordinators().set_resting(now, scope.namespace, true);
+                self.queues().shorten_copies(now, 0);
+            }
+        }
+        self.journal.log(Entry::Note { which: SITES, note: scope.note(Some(&order)) });
+        if self.journal.state().site_role(scope.namespace) != before {
+            self.role_changed(now, scope.namespace, before, &order);
+        }
+    }
+
+    /// Follows each change of the role that this shard obeys. `order.cell` tells whether this shard is the cell.
+    fn role_changed(&mut self, now: Now, namespace: NamespaceId, before: SiteRole, _order: &Order) {
+        if self.journal.state().site_role(namespace) == SiteRole::Home {
+            self.follows(now).wake_queues(namespace);
+            self.coordinators().set_resting(now, namespace, false);
+        }
+        if before == SiteRole::Home {
+            self.leases(now).turn_away(namespace);
+            for waiting in self.joins.take_of(namespace) {
+                self.turn_away(&waiting.ctx, waiting.ticket, &crate::Command::Publish(waiting.publish));
+            }
+        }
+    }
+
+    /// Does this shard's part of an unsettled order. Returns true once nothing is left.
+    fn work(&mut self, now: Now, scope: Scope, work: &mut Work) -> bool {
+        let Some(order) = self.journal.state().sites().order(scope).filter(|order| !order.is_settled) else {
+            return true;
+        };
+        let is_namespace = scope.topic == TopicId::NONE;
+        if is_namespace && !self.transactions(now).abort_all(scope.namespace) {
+            self.mirrors.roles.wants_turn |= self.journal.has_room_for_consumers();
+            return false;
+        }
+        if let Some(promotion) = order.promotion {
+            let unvisited = work.unvisited.get_or_insert_with(|| self.partitions_in(scope).collect());
+            for _ in 0..SLICE_PARTITIONS {
+                let Some(id) = unvisited.pop_if(|_| self.journal.has_room_for_notes()) else { break };
+                self.promote_partition(now, id, order.standing, promotion);
+            }
+            if !unvisited.is_empty() {
+                self.mirrors.roles.wants_turn |= self.journal.has_room_for_notes();
+                return false;
+            }
+        }
+        !is_namespace || self.has_drained(scope, work)
+    }
+
+    /// True once the bound queues have every committed record, and the other shards have taken every transfer.
+    fn has_drained(&self, scope: Scope, work: &mut Work) -> bool {
+        let state = self.journal.state();
+        let owes =
+            |id| state.partitions.get(id).is_some_and(|it| it.owed_from().is_some_and(|at| at < it.decided_stable()));
+        if work.transfer_last.is_none() && state.transactions.bytes > 0 && self.partitions_in(scope).any(owes) {
+            return false;
+        }
+        let number = *work.transfer_last.get_or_insert(self.journal.last_transfer());
+        self.journal.outbox().backlogs.keys().all(|link| self.journal.is_confirmed(*link, number))
+    }
+
+    fn confirm_order(&mut self, scope: Scope, duty: &Duty) {
+        let state = self.journal.state();
+        let is_promoting = state.sites().order(scope).is_some_and(|it| it.promotion.is_some() && !it.is_settled);
+        let copy = |id| {
+            let history = state.sites().history(id).filter(|history| !history.gaps.is_empty())?;
+            let gaps = history.gaps.iter().map(|gap| Gap { aborted: Vec::new(), ..*gap }).collect();
+            Some((id, History { topic: history.topic, index: history.index, gaps, ..History::default() }))
+        };
+        let histories = if is_promoting { self.partitions_in(scope).filter_map(copy).collect() } else { Vec::new() };
+        let message = ShardMessage::Obeyed { scope, asked: duty.asked, histories };
+        self.journal.emit_after(state.applied, Effect::Send { shard: duty.cell, message });
+    }
+}
+
+/// The clock keeps a number above those of the orders that the cell has lost, to a sweep or to a salvage.
+fn next_number(now: Now, before: Option<Order>) -> u64 {
+    before.map_or(0, |before| before.number + 1).max(now.wall_ms)
+}
+
+fn promotion_with(gap_offsets: Option<u32>) -> Promotion {
+    let forced = |count: u32| Promotion::Forced { gap_offsets: count.clamp(GAP_OFFSETS.start, GAP_OFFSETS.end) };
+    gap_offsets.map_or(Promotion::Planned, forced)
+}

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Pays for a queue's deliveries and disk reads with fetch memory (`api/demand.rs`).
+//!
+//! Owns: the reservations of consumers, and the size of their demands. Must not know: which consumer is next.
+//!
+//! A consumer without memory *starves*: it leaves the rotation and keeps its place until its reservation arrives.
+//! A reservation lasts for one turn of its queue, and through the disk read that this turn may need first.
+
+use super::consume::Taker;
+use crate::api::demand::{PORTION_BYTES_MAX, RECORD_OVERHEAD_BYTES, record_price};
+use crate::api::queue::VOLATILE_FROM;
+use crate::journal::{Reservation, Starved};
+use crate::ledger::queue::{ConsumerId, RecordLookup, Records, Starving};
+use crate::log::read::COLD_READ_BYTES_MAX;
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::store::records::QueueRecords;
+use model::PartitionId;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// The reservations of a shard's consumers.
+#[derive(Debug, Default)]
+pub(in crate::shard::queues) struct Reservations {
+    by_queue: BTreeMap<PartitionId, BTreeMap<ConsumerId, Funds>>,
+    /// These reservations get their replies behind the deliveries of the current drain.
+    ended: Vec<Reservation>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Funds {
+    reservation: Reservation,
+    spent_bytes: u64,
+}
+
+/// The memory of one turn or take.
+#[derive(Debug)]
+pub(in crate::shard::queues) struct Purse {
+    spare_bytes: u64,
+    spent_bytes: Cell<u64>,
+    funds: Option<RefCell<BTreeMap<ConsumerId, Funds>>>,
+    /// The price of the last record that found no memory.
+    lacking_bytes: Cell<u64>,
+}
+
+/// A queue's records together with the purse that pays for them.
+pub(in crate::shard::queues) struct PaidRecords<'a, 'r> {
+    pub records: &'a QueueRecords<'r>,
+    pub purse: &'a Purse,
+}
+
+impl Purse {
+    pub(in crate::shard::queues) fn new(spare_bytes: u64) -> Purse {
+        Purse { spare_bytes, spent_bytes: Cell::new(0), funds: None, lacking_bytes: Cell::new(0) }
+    }
+
+    pub(super) fn spent_bytes(&self) -> u64 {
+        self.spent_bytes.get()
+    }
+
+    pub(super) fn lacking_bytes(&self) -> u64 {
+        self.lacking_bytes.get()
+    }
+
+    #[cold]
+    fn pay_from_funds(&self, consumer: Option<ConsumerId>, bytes: u64) -> bool {
+        let Some((consumer, funds)) = consumer.zip(self.funds.as_ref()) else { return false };
+        let mut funds = funds.borrow_mut();
+        let own = funds.get_mut(&consumer).filter(|own| own.spent_bytes + bytes <= own.reservation.bytes);
+        own.map(|own| own.spent_bytes += bytes).is_some()
+    }
+}
+
+impl Records for PaidRecords<'_, '_> {
+    fn look(&self, lane: u8, key: u64) -> RecordLookup {
+        self.records.look(lane, key)
+    }
+
+    fn key_hash(&self, key: u64) -> u64 {
+        self.records.key_hash(key)
+    }
+
+    fn can_extend(&self, from: u64, key: u64) -> bool {
+        self.records.can_extend(from, key)
+    }
+
+    fn pay(&self, consumer: Option<ConsumerId>) -> bool {
+        let (purse, bytes) = (self.purse, record_price(self.records.last_bytes()));
+        if purse.funds.is_some() && purse.pay_from_funds(consumer, bytes) {
+            return true;
+        }
+        let spent_bytes = purse.spent_bytes.get() + bytes;
+        let is_spare = spent_bytes <= purse.spare_bytes;
+        if is_spare {
+            purse.spent_bytes.set(spent_bytes)
+        } else {
+            purse.lacking_bytes.set(bytes)
+        }
+        is_spare
+    }
+}
+
+impl QueueOps<'_> {
+    /// Lets a starving consumer back into the rotation, with memory for its next turn.
+    pub(in crate::shard) fn feed(&mut self, queue: PartitionId, consumer: ConsumerId, reservation: Reservation) {
+        if let Some(live) = self.queue_with_turn(queue) {
+            live.ledger.feed(consumer);
+        }
+        let funds = self.queues.reservations.by_queue.entry(queue).or_default();
+        let replaced = funds.insert(consumer, Funds { reservation, spent_bytes: 0 });
+        self.queues.reservations.ended.extend(replaced.map(|funds| funds.reservation));
+    }
+
+    pub(super) fn open_purse(&mut self, queue: PartitionId) -> Purse {
+        let by_queue = &mut self.queues.reservations.by_queue;
+        let funds = if by_queue.is_empty() { None } else { by_queue.remove(&queue).map(RefCell::new) };
+        Purse { funds, ..Purse::new(self.journal.spare_bytes()) }
+    }
+
+    /// Ends the turn's reservations. If the first record `is_cold`, the unused reservations wait for that record.
+    pub(super) fn close_purse(&mut self, queue: PartitionId, purse: Purse, is_cold: bool) {
+        self.journal.spend_spare(purse.spent_bytes());
+        let Some(mut funds) = purse.funds.map(RefCell::into_inner) else { return };
+        let ended = funds.extract_if(.., |_, funds| !is_cold || funds.spent_bytes > 0);
+        self.queues.reservations.ended.extend(ended.map(|(_, funds)| funds.reservation));
+        if !funds.is_empty() {
+            self.queues.reservations.by_queue.insert(queue, funds);
+        }
+    }
+
+    /// Asks the consumer's driver for at least `bytes_min`, and for a portion of the records behind.
+    pub(super) fn demand_for(&mut self, queue: PartitionId, starving: Starving, bytes_min: u64) {
+        let Starving { consumer, holder, wanted_bytes } = starving;
+        let bytes = bytes_min.max(wanted_bytes.min(PORTION_BYTES_MAX));
+        self.journal.demand(holder, bytes, Starved::Consumer { queue, consumer });
+    }
+
+    /// Reads the first record from disk, once memory for the read exists.
+    pub(super) fn read_if_paid(&mut self, id: PartitionId, key: u64) {
+        if self.queues.reading.contains(&id) {
+            return;
+        }
+        let whole_bytes = self.read_bytes(id, key, COLD_READ_BYTES_MAX);
+        if whole_bytes <= self.journal.spare_bytes() {
+            self.journal.spend_spare(whole_bytes);
+            return self.read_wanted(id, key);
+        }
+        if let Some(funds) = self.queues.reservations.by_queue.get(&id) {
+            let reserved_bytes = funds.values().map(|funds| funds.reservation.bytes).sum();
+            return self.read_up_to(id, key, reserved_bytes);
+        }
+        let Some(live) = self.queue_uncaptured(id) else { return };
+        let starving = live.ledger.starve_next();
+        // Dropping and expiring free storage, so both go on. The lanes of `read/cold.rs` bound those reads.
+        let expires = live.expires || live.ledger.settings().ttl_ms.is_some();
+        if live.ledger.exceeds_limit() || (expires && !live.ledger.has_starving()) {
+            self.read_wanted(id, key);
+        }
+        if let Some(starving) = starving {
+            let bytes_min = self.read_bytes(id, key, 0) + RECORD_OVERHEAD_BYTES;
+            self.demand_for(id, starving, bytes_min);
+        }
+    }
+
+    /// Makes a take or a peek wait for its record, which is on disk.
+    pub(in crate::shard::queues) fn read_for_take(&mut self, taker: Taker, key: u64) {
+        let Taker { queue, holder, ticket, .. } = taker;
+        let (bytes, bytes_max) = (self.read_bytes(queue, key, 0), self.journal.price_max(holder, ticket));
+        if bytes > bytes_max {
+            return self.journal.demand(holder, bytes + RECORD_OVERHEAD_BYTES, taker.starved());
+        }
+        self.journal.spend_spare(self.read_bytes(queue, key, bytes_max));
+        self.queues.takers.push_back(taker);
+        self.read_up_to(queue, key, bytes_max);
+    }
+
+    /// The size of a read that starts at `key` and has this limit.
+    fn read_bytes(&self, id: PartitionId, key: u64, bytes_max: u64) -> u64 {
+        if id.0 < VOLATILE_FROM {
+            return self.journal.queue_blocks(id, key, bytes_max).map_or(0, |range| range.bytes().into());
+        }
+        self.queues.volatile.get(&id).and_then(|queue| queue.held.away(key)).map_or(0, |away| away.bytes.into())
+    }
+
+    /// Answers the reservations that have ended or cannot be used now. Call this after the drain's deliveries.
+    pub(super) fn return_reservations(&mut self) {
+        if !self.queues.reservations.by_queue.is_empty() {
+            let (mut by_queue, can_deliver) =
+                (std::mem::take(&mut self.queues.reservations.by_queue), self.can_deliver());
+            let has_turn = |id| can_deliver && self.queue(id).is_some_and(|live| live.has_turn || live.is_postponed);
+            let idle = by_queue.extract_if(.., |id, _| !has_turn(*id) && !self.queues.reading.contains(id));
+            let idle: Vec<_> = idle.flat_map(|(_, funds)| funds.into_values()).map(|funds| funds.reservation).collect();
+            self.queues.reservations.ended.extend(idle);
+            self.queues.reservations.by_queue = by_queue;
+        }
+        while let Some(reservation) = self.queues.reservations.ended.pop() {
+            self.journal.end_reservation(self.journal.deliveries_lsn(), reservation);
+        }
+    }
+}

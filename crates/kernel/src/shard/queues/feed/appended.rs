@@ -1,0 +1,394 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Feeds records that clients append to a topic's log into the queues bound to that topic.
+//!
+//! Owns: choosing each record's queues, and building the copies.
+//! Must not know: how a route is computed, or what a queue does with a record.
+//!
+//! A partitioned topic and a routed topic with the same name are one topic (`State::join`). A routed publish is also
+//! stored in the log (`routing/`). A log append is routed here, record by record, by the `subject` header or else the
+//! key.
+//!
+//! ```text
+//! append to a log -> group the records by destination -> one frame { copies in the queues, the batch in the log }
+//! ```
+//! A record is therefore in the queues if and only if it is in the log, and no cursor is needed. Copies that exceed one
+//! frame are logged before the batch. A crash in between can duplicate them, because the producer resends the batch.
+//! For thousands of queues, the frame stores the copies once, and the queues get them in slices (`publish/fanout.rs`).
+//!
+//! A partition outside the cell logs a transfer in place of the copies, and the cell routes the transfer (`spread.rs`).
+//!
+//! A transactional batch, and each batch behind it, is only marked as owed here. `pending.rs` feeds those batches
+//! later.
+
+use crate::api::command::{Ack, Origin, Publish};
+use crate::api::provenance;
+use crate::api::queue::{Attributes, Route};
+use crate::format::v1::entry::{Entry, entry_bytes};
+use crate::journal::Journal;
+use crate::log::hosted::Hosted;
+use crate::log::transactions::Change;
+use crate::routing::Set;
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::publish::copies::{Conversions, Passing, QueueCopy, Screened, is_conversion};
+use crate::shard::queues::publish::intake::{WhenFull, numbered_batch_of_one};
+use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::telemetry::drops::DropReason;
+use bytes::Bytes;
+use model::batch::{self, Batch, Builder, Numbering, Record, Records};
+use model::limits::FRAME_BODY_BYTES_MAX;
+use model::planted::{Bug, planted};
+use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
+use std::sync::Arc;
+
+/// The header that overrides the record's key as its routing key.
+const SUBJECT: &[u8] = b"subject";
+
+/// A copy ends at this size, so that no copy outgrows a frame through its metadata.
+const COPY_BYTES_MAX: usize = 256 * 1024;
+/// A compressed batch can hold millions of records that each need a copy of their own. Further records are dropped.
+const COPIES_MAX: usize = 128 * 1024;
+/// The framing and metadata of one copied record, without the topic's name.
+const RECORD_OVERHEAD_BYTES: usize = 48;
+
+/// A copy that is still collecting records.
+struct OpenCopy {
+    set: Arc<Set>,
+    records: Builder,
+    subject: Bytes,
+    /// The size of the records with their metadata.
+    bytes: usize,
+}
+
+/// The topic that feeds.
+struct Source {
+    namespace: NamespaceId,
+    name: Arc<str>,
+    routed_topic: TopicId,
+    /// The topic's own log, which already has the records.
+    log: Option<PartitionId>,
+    /// The origin of the copies.
+    origin: Origin,
+}
+
+/// The entries that bring one batch to a topic's bindings.
+enum Feed {
+    Copies(Vec<QueueCopy>, Conversions),
+    ToCell(ShardId, Transfer),
+}
+
+impl Feed {
+    fn nothing() -> Feed {
+        Feed::Copies(Vec::new(), Conversions::default())
+    }
+
+    fn awaits_verdict(&self) -> bool {
+        matches!(self, Feed::Copies(_, conversions) if conversions.awaits_verdict)
+    }
+}
+
+impl QueueOps<'_> {
+    /// Appends a batch to a log together with its copies for bound queues.
+    pub(in crate::shard) fn append_and_feed(
+        &mut self,
+        now: Now,
+        publish: &Publish,
+        place: (Offset, LeaderEpoch),
+    ) -> Lsn {
+        if self.is_owed(publish) {
+            return self.append_and_feed_with(now, publish, place, 0, |_| {});
+        }
+        let Publish { partition, origin, batch, .. } = publish;
+        let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
+        let Some(feed) = self.feed_of(now, publish) else { return append(self.journal) };
+        if planted(Bug::FedLater) {
+            let lsn = append(self.journal);
+            self.journal.close_frame();
+            return self.log_feed(now, &feed, 0, |_| lsn);
+        }
+        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append)
+    }
+
+    /// Like `append_and_feed` for a topic with [`Ack::Written`]. Also tells if the reply may be early.
+    pub(in crate::shard) fn append_written(
+        &mut self,
+        now: Now,
+        publish: &Publish,
+        place: (Offset, LeaderEpoch),
+    ) -> (Lsn, Ack) {
+        if !self.may_answer_early(publish) {
+            return (self.append_and_feed(now, publish, place), Ack::Synced);
+        }
+        let Publish { partition, origin, batch, .. } = publish;
+        let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
+        let Some(feed) = self.feed_of(now, publish) else { return (append(self.journal), Ack::Written) };
+        let ack = match &feed {
+            Feed::Copies(copies, conversions) if self.are_all_written(&[], copies, Some(conversions)) => Ack::Written,
+            Feed::Copies(..) | Feed::ToCell(..) => Ack::Synced,
+        };
+        (self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append), ack)
+    }
+
+    /// Like `append_and_feed`, and lets `mark` log up to `mark_bytes` in the batch's frame.
+    pub(in crate::shard) fn append_and_feed_with(
+        &mut self,
+        now: Now,
+        publish: &Publish,
+        place: (Offset, LeaderEpoch),
+        mark_bytes: usize,
+        mark: impl FnOnce(&mut Journal),
+    ) -> Lsn {
+        let Publish { partition, origin, batch, .. } = publish;
+        let is_owed = self.is_owed(publish);
+        let feed = if is_owed { None } else { self.feed_of(now, publish) };
+        let bytes = entry_bytes(batch.bytes().len()) + entry_bytes(16) + mark_bytes;
+        self.log_feed(now, &feed.unwrap_or_else(Feed::nothing), bytes, |journal| {
+            let lsn = journal.log_append(now, *partition, (*origin, 0), batch, place);
+            if is_owed {
+                journal.log(Entry::Transactions { partition: *partition, change: Change::Owed { from: place.0 } });
+            }
+            mark(journal);
+            lsn
+        })
+    }
+
+    /// Routes records that a partition holds already, and lets `mark` log up to `mark_bytes` in the same frame.
+    /// Returns false, and logs nothing, if a copy must wait for a verdict.
+    pub(super) fn feed_stored(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        (origin, batch): (Origin, &Batch),
+        mark_bytes: usize,
+        mark: impl FnOnce(&mut Journal),
+    ) -> bool {
+        let feed = self.feed_from(now, partition, origin, batch).unwrap_or_else(Feed::nothing);
+        if feed.awaits_verdict() {
+            self.queues.awaiting_verdicts.insert(partition);
+            return false;
+        }
+        self.log_feed(now, &feed, mark_bytes, mark);
+        true
+    }
+
+    /// Routes a batch that another shard has appended, and lets `mark` log one note of the outbox in the same frame.
+    /// Returns false, and logs nothing, if a copy must wait for a verdict.
+    pub(in crate::shard) fn feed_from_owner(
+        &mut self,
+        now: Now,
+        owner: ShardId,
+        (namespace, name): (NamespaceId, &Arc<str>),
+        (origin, batch): (Origin, &Batch),
+        mark: impl FnOnce(&mut Journal),
+    ) -> bool {
+        let source = self.source(namespace, name, origin);
+        if let (None, Some(topic)) = (&source, self.journal.state().topics.catalog.named(namespace, name)) {
+            let topic = topic.clone();
+            self.journal.stop_feed(&topic, owner);
+        }
+        let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_cell(now, &source, batch));
+        if feed.awaits_verdict() {
+            return false;
+        }
+        self.log_feed(now, &feed, NOTE_BYTES, mark);
+        true
+    }
+
+    /// Fetches the verdicts on the copies of a publish. An invalid copy is dropped, and does not fail the publish.
+    pub(in crate::shard::queues) fn screen_feed(&mut self, now: Now, publish: &Publish) -> Screened {
+        match if self.is_owed(publish) { None } else { self.feed_of(now, publish) } {
+            Some(Feed::Copies(_, conversions)) if conversions.is_unavailable => Screened::Unavailable,
+            Some(feed) if feed.awaits_verdict() => Screened::Waits,
+            _ => Screened::Passes,
+        }
+    }
+
+    /// True if the outbox has room for the transfers that this publish causes.
+    pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
+        if self.journal.has_stage_room(Stage::Feed) && self.journal.has_stage_room(Stage::Append) {
+            return true;
+        }
+        self.feed_of(now, publish).is_none_or(|feed| match feed {
+            Feed::Copies(copies, conversions) => {
+                copies.iter().all(|copy| self.can_reach(&copy.queues)) && self.can_reach_conversions(&conversions)
+            }
+            Feed::ToCell(sibling, _) => self.journal.has_outbox_room(Link { sibling, stage: Stage::Feed }),
+        })
+    }
+
+    /// Logs a feed and then its cause of `cause_bytes`, in one frame if they fit.
+    fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
+        // One drain can feed thousands of batches.
+        if self.queues.fanouts.has_copies() {
+            self.shorten_copies(now, self.journal.config().tail_bytes_max);
+        }
+        let feed_bytes = match feed {
+            Feed::Copies(copies, conversions) => {
+                let copied = copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
+                copied.sum::<usize>() + self.frame_bytes_of_conversions(conversions)
+            }
+            Feed::ToCell(_, transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
+        };
+        let log = |ops: &mut Self| {
+            match feed {
+                Feed::Copies(copies, conversions) => {
+                    copies.iter().for_each(|copy| ops.append_copy(now, copy));
+                    ops.log_conversions(ops.queues.clock.at(now), conversions);
+                }
+                Feed::ToCell(cell, transfer) => drop(ops.journal.send_transfer(*cell, transfer)),
+            }
+            ops.in_one_frame(cause_bytes, |ops| cause(ops.journal))
+        };
+        let bytes = feed_bytes + cause_bytes;
+        if bytes <= FRAME_BODY_BYTES_MAX { self.in_one_frame(bytes, log) } else { log(self) }
+    }
+
+    fn append_copy(&mut self, now: Now, copy: &QueueCopy) {
+        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.batch(), WhenFull::Reject);
+        self.received(&copy.batch, routed);
+    }
+
+    /// Returns `None` if the topic has no bindings.
+    fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
+        let has_bindings = self.journal.state().routes.router().binding_count() > 0;
+        // This test spares the commonest case a lookup.
+        let is_at_home = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
+        if !publish.feeds_queues || (is_at_home && !has_bindings) {
+            return None;
+        }
+        self.feed_from(now, publish.partition, publish.origin, &publish.batch)
+    }
+
+    fn feed_from(&mut self, now: Now, partition: PartitionId, origin: Origin, batch: &Batch) -> Option<Feed> {
+        let hosted = &self.journal.state().partitions.get(partition)?.hosted;
+        if self.feeds_cell(hosted, partition) {
+            let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), batch.clone());
+            return Some(Feed::ToCell(hosted.home(partition), Transfer::Feed { namespace, topic, origin, batch }));
+        }
+        let source = self.source(hosted.namespace, &hosted.name, origin)?;
+        Some(self.feed_in_cell(now, &source, batch))
+    }
+
+    fn feeds_cell(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+        hosted.home(partition) != self.journal.config().shard && self.journal.outbox().feeds(hosted.topic)
+    }
+
+    pub(super) fn has_bindings(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+        self.feeds_cell(hosted, partition) || self.leads_on(hosted.namespace, &hosted.name).is_some()
+    }
+
+    fn feed_in_cell(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {
+        let mut conversions = Conversions::fed_by(source.log);
+        let mut copies = self.copies(now, source, batch, Some(&mut conversions));
+        if self.journal.state().topics.has_checks(source.namespace) {
+            self.sift(now, source.namespace, &mut copies, &mut conversions);
+        }
+        Feed::Copies(copies, conversions)
+    }
+
+    /// The copies of a converted batch for the queues that are bound to the batch's log.
+    pub(in crate::shard::queues) fn plain_copies(
+        &mut self,
+        now: Now,
+        (namespace, name): (NamespaceId, &Arc<str>),
+        origin: Origin,
+        batch: &Batch,
+    ) -> Vec<QueueCopy> {
+        self.source(namespace, name, origin).map_or_else(Vec::new, |source| self.copies(now, &source, batch, None))
+    }
+
+    /// The routed topic of this name, if that topic has a binding or an alternate.
+    pub(in crate::shard::queues) fn leads_on(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<TopicId> {
+        let routes = &self.journal.state().routes;
+        let topic = routes.named(namespace, name)?;
+        (routes.router().bindings_from(topic.id) > 0 || topic.settings.alternate.is_some()).then_some(topic.id)
+    }
+
+    fn source(&self, namespace: NamespaceId, name: &Arc<str>, writer: Origin) -> Option<Source> {
+        let routed_topic = self.leads_on(namespace, name)?;
+        // A transfer can outlive its topic. A stream does not join the routed topic of its name.
+        let log = match self.journal.state().topics.catalog.named(namespace, name) {
+            Some(topic) => Some(topic.routed_log()?),
+            None => None,
+        };
+        let origin = if writer == Origin::VERBATIM { Origin::COPIED } else { writer };
+        Some(Source { namespace, name: name.clone(), routed_topic, log, origin })
+    }
+
+    /// Builds the queue copies of a batch, in record order. Without `conversions`, converting bindings get nothing.
+    fn copies(
+        &mut self,
+        now: Now,
+        source: &Source,
+        batch: &Batch,
+        mut conversions: Option<&mut Conversions>,
+    ) -> Vec<QueueCopy> {
+        let may_convert = self.journal.state().routes.router().has_conversions();
+        let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else {
+            self.queues.totals.malformed_batches += 1;
+            let count = batch.header().record_count.max(0) as u64;
+            self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unreadable, count);
+            return Vec::new();
+        };
+        let (mut copies, numbering) = (Vec::new(), provenance::inherited(batch.header(), source.origin));
+        let mut open: Option<OpenCopy> = None;
+        for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
+            let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
+            let key = record.key.unwrap_or_default();
+            let subject = said.unwrap_or(key);
+            let asked = if record.header_count > 0 { Attributes::of(&record) } else { Attributes::default() };
+            let Ok(mut set) = self.route_set(source.routed_topic, &[subject], &asked) else {
+                self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unroutable, 1);
+                continue;
+            };
+            if may_convert && set.queues.iter().any(is_conversion) {
+                let mut queues = set.queues.to_vec();
+                if let Some(conversions) = conversions.as_deref_mut() {
+                    let (keys, alone) = (vec![inner.slice_ref(subject)], numbered_batch_of_one(&record, numbering));
+                    let route = &Route::plain(source.name.clone(), keys, alone, source.origin);
+                    let passing = Passing { namespace: source.namespace, route, user: None };
+                    self.convert_all(now, &mut queues, passing, conversions);
+                }
+                queues.retain(|id| !is_conversion(id));
+                set = self.queues.destinations.set(&queues);
+            }
+            if set.queues.iter().all(|queue| Some(*queue) == source.log) {
+                continue;
+            }
+            if copies.len() >= COPIES_MAX {
+                self.journal.count_topic_drop(source.namespace, &source.name, DropReason::TooLarge, 1);
+                continue;
+            }
+            // Metadata applies to a whole batch, so a record that needs its own metadata gets its own batch.
+            let is_like_others = subject == key;
+            let bytes = record.fields.len() + source.name.len() + RECORD_OVERHEAD_BYTES;
+            let takes_record = |open: &OpenCopy| open.set.id == set.id && open.bytes + bytes <= COPY_BYTES_MAX;
+            if let Some(before) = open.take_if(|open| !is_like_others || !takes_record(open)) {
+                copies.push(self.copy(now, source, before, numbering));
+            }
+            let subject = inner.slice_ref(subject);
+            let gathered = open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, bytes: 0 });
+            gathered.bytes += bytes;
+            put(&mut gathered.records, &record);
+            if !is_like_others && let Some(alone) = open.take() {
+                copies.push(self.copy(now, source, alone, numbering));
+            }
+        }
+        copies.extend(open.map(|last| self.copy(now, source, last, numbering)));
+        copies
+    }
+
+    /// Every copy gets metadata, so a client's header of the same name is never trusted.
+    fn copy(&self, now: Now, source: &Source, gathered: OpenCopy, numbering: Numbering) -> QueueCopy {
+        let OpenCopy { set, records, subject, .. } = gathered;
+        let mut queues = self.journal.state().with_logs(set.queues.to_vec());
+        queues.retain(|queue| Some(*queue) != source.log);
+        let batch = records.finish(numbering);
+        let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
+        let batch = self.with_record_meta(now, &queues, &route, true).into_owned();
+        QueueCopy { queues, batch, chosen: None, is_expendable: false }
+    }
+}
+
+fn put(records: &mut Builder, record: &Record<'_>) {
+    records.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
+}

@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Feeds the records of committed transactions, and the records behind them, into a topic's bound queues.
+//!
+//! Owns: which owed records are ready, and how they are read. Must not know: how a record is routed (`appended.rs`).
+//!
+//! ```text
+//! append -> the records are owed -> their transaction is stable -> one frame { copies, Change::Fed }
+//! ```
+//! The bindings at that last moment apply. A cursor would not do: routed publishes share the log, and have reached
+//! their queues already.
+//!
+//! Invariants: a committed record reaches each bound queue once, in offset order. An aborted record reaches none.
+//! Bounds: one drain feeds about `TURN_BYTES_MAX`, and `READS_MAX` partitions read from segments at a time.
+
+use crate::api::command::{Origin, Publish};
+use crate::api::provenance;
+use crate::format::v1::entry::{Entry, entry_bytes};
+use crate::journal::{Journal, QueueRead};
+use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
+use crate::log::transactions::Change;
+use crate::shard::queues::{QueueOps, Queues};
+use crate::tables::outbox::Stage;
+use crate::telemetry::drops::DropReason;
+use bytes::Bytes;
+use model::batch::{self, Builder, Header, Records};
+use model::limits::BATCH_BYTES_MAX;
+use model::planted::{Bug, planted};
+use model::{Now, Offset, PartitionId};
+use std::collections::BTreeSet;
+
+const TURN_BYTES_MAX: usize = 256 * 1024;
+/// Examining a partition or a batch counts as this many bytes.
+const STEP_BYTES: usize = 256;
+/// The copies of this many records share a frame with their entry, unless the records reach thousands of queues.
+const SLICE_RECORDS_MAX: i32 = 1_024;
+/// A compressed batch can hold millions of records, so a turn ends after this many.
+const TURN_RECORDS_MAX: u64 = 128 * 1_024;
+const READS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(in crate::shard::queues) struct OwedFeeds {
+    reading: BTreeSet<PartitionId>,
+    /// The partitions that wait for one of those reads to end.
+    waiting: BTreeSet<PartitionId>,
+    /// The partitions take turns from this id on.
+    turn: PartitionId,
+}
+
+/// The outcome of feeding one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fed {
+    /// This much work is done.
+    Bytes(usize),
+    /// A part of the batch is fed, and the partition's next turn goes on.
+    Paused,
+    /// The batch has no durable outcome yet, or waits for a verdict.
+    Undecided,
+}
+
+fn has_room(journal: &Journal) -> bool {
+    let has_links = journal.has_stage_room(Stage::Append) && journal.has_stage_room(Stage::Feed);
+    journal.has_room() && !journal.takes_no_publishes() && has_links
+}
+
+impl Queues {
+    pub(in crate::shard) fn has_owed_work(journal: &Journal) -> bool {
+        !journal.state().transactions.due.is_empty() && has_room(journal)
+    }
+}
+
+impl QueueOps<'_> {
+    /// True if the batch must wait for a transaction before it reaches the bound queues.
+    pub(in crate::shard::queues) fn is_owed(&self, publish: &Publish) -> bool {
+        let state = self.journal.state();
+        let owes = || state.partitions.get(publish.partition).is_some_and(|found| found.owed_from().is_some());
+        let is_held = || match publish.batch.header().transactional() {
+            true => !planted(Bug::FedAtAppend),
+            false => owes() && !planted(Bug::OwedOvertaken),
+        };
+        state.transactions.bytes > 0 && publish.feeds_queues && is_held()
+    }
+
+    /// Gives the partitions that owe records their turns, at the end of a drain.
+    pub(in crate::shard) fn feed_owed(&mut self, now: Now) {
+        let mut bytes = 0;
+        while bytes < TURN_BYTES_MAX
+            && Queues::has_owed_work(self.journal)
+            && let Some(id) = self.journal.take_due_feed(self.queues.owed.turn)
+        {
+            self.queues.owed.turn = PartitionId(id.0 + 1);
+            bytes += STEP_BYTES + self.feed_next(now, id);
+        }
+    }
+
+    /// Feeds the partition's first owed batch, which makes the partition due again. Returns the work in bytes.
+    fn feed_next(&mut self, now: Now, id: PartitionId) -> usize {
+        let Some(partition) = self.journal.state().partitions.get(id) else { return 0 };
+        let Some(from) = partition.owed_from().filter(|from| *from < partition.decided_stable()) else { return 0 };
+        if !self.has_bindings(&partition.hosted, partition.id) {
+            // Nothing leaves the shard, so the entry can share the frame of the marker, and costs no further sync.
+            self.log_fed(id, partition.decided_stable());
+            return 0;
+        }
+        if from < partition.tail_start() {
+            self.read_owed(id, from);
+            return 0;
+        }
+        let Some(entry) = partition.tail.get(partition.tail_index(from)) else { return 0 };
+        let in_open_frame = || {
+            let pos = entry.pos() as usize;
+            self.journal.open_frame().get(pos..pos + entry.bytes as usize).map(Bytes::copy_from_slice)
+        };
+        let Some(batch) = self.journal.tail().batch(entry).or_else(in_open_frame) else { return 0 };
+        match Header::read(&batch).map(|header| self.feed_batch(now, id, &header, &batch)) {
+            Some(Fed::Bytes(bytes)) => bytes,
+            Some(Fed::Paused) => TURN_BYTES_MAX,
+            Some(Fed::Undecided) | None => 0,
+        }
+    }
+
+    fn read_owed(&mut self, id: PartitionId, from: Offset) {
+        let owed = &mut self.queues.owed;
+        if owed.reading.contains(&id) {
+            return;
+        }
+        if owed.reading.len() >= READS_MAX {
+            owed.waiting.insert(id);
+            return;
+        }
+        match self.journal.read_owed(id, from, TURN_BYTES_MAX as u64) {
+            QueueRead::Started => {
+                owed.reading.insert(id);
+            }
+            // A salvage has left a gap before the tail.
+            QueueRead::NothingStored => {
+                let tail_start = self.journal.state().partitions.get(id).map(|partition| partition.tail_start());
+                self.log_fed(id, tail_start.unwrap_or(from));
+            }
+            QueueRead::Overloaded => {}
+        }
+    }
+
+    /// Feeds the owed batches of a finished read. The next check of retention repeats a failed read.
+    pub(in crate::shard::queues) fn handle_owed_read(
+        &mut self,
+        now: Now,
+        range: &BlockRange,
+        checked: &VerifiedBlocks,
+    ) {
+        let id = range.partition;
+        self.queues.owed.reading.remove(&id);
+        if let Some(next) = self.queues.owed.waiting.pop_first() {
+            self.journal.set_feed_due(next);
+        }
+        if self.journal.has_failed() {
+            return;
+        }
+        for piece in &checked.pieces {
+            for batch in Walk::of(&piece.bytes) {
+                let Ok((pos, header)) = batch else { return };
+                if !has_room(self.journal) {
+                    return self.journal.set_feed_due(id);
+                }
+                match self.feed_batch(now, id, &header, &piece.bytes.slice(pos..pos + header.bytes)) {
+                    Fed::Bytes(_) => {}
+                    Fed::Paused | Fed::Undecided => return,
+                }
+            }
+        }
+        let owed_from = self.journal.state().partitions.get(id).and_then(|partition| partition.owed_from());
+        if checked.stopped.is_none() && owed_from.is_some_and(|from| from < range.end) {
+            self.log_fed(id, range.end);
+        }
+    }
+
+    /// Feeds the owed records of one stored batch. No earlier batch may hold an owed record.
+    fn feed_batch(&mut self, now: Now, id: PartitionId, header: &Header, stored: &Bytes) -> Fed {
+        let end = header.next_offset();
+        let Some(partition) = self.journal.state().partitions.get(id) else { return Fed::Undecided };
+        // A salvage can leave a gap where an owed range was, so the batch itself must be owed.
+        let mut ranges = partition.transactions.iter().flat_map(|transactions| &transactions.owed);
+        let owed = ranges.find(|range| range.end > header.base_offset).filter(|range| range.start < end);
+        let Some((from, first_end)) = owed.map(|range| (range.start, range.end)) else { return Fed::Bytes(0) };
+        // A volatile queue would deliver a record whose commit a crash can still undo.
+        if header.transactional() && !header.control() && end > partition.stable() {
+            return Fed::Undecided;
+        }
+        let is_committed = partition.is_committed(header) || (planted(Bug::AbortedFed) && !header.control());
+        let Some(Ok(inner)) = is_committed.then(|| batch::inflate(stored, header)) else {
+            let count = if is_committed { header.record_count.max(0) as u64 } else { 0 };
+            self.journal.count_partition_drop(id, DropReason::Unreadable, count);
+            self.log_fed(id, end);
+            return Fed::Bytes(0);
+        };
+        let mut slice = Builder::default();
+        let mut previous = None;
+        for record in Records::of(&inner, header).map_while(Result::ok) {
+            // Nobody has checked the offsets inside a compressed batch, and a slice must end inside the batch.
+            let offset = previous.map_or(header.base_offset, |previous: Offset| previous.plus(1));
+            previous = Some(offset);
+            if !(from..end).contains(&offset) {
+                continue;
+            }
+            // A spill can pack owed records with routed ones, which have reached their queues already.
+            if offset >= first_end && !self.owes_record(id, offset) {
+                continue;
+            }
+            if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
+                if !self.feed_slice(now, id, (header, std::mem::take(&mut slice)), offset) {
+                    return Fed::Undecided;
+                }
+                if !has_room(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
+                    return Fed::Paused;
+                }
+            }
+            if record.fields.len() > BATCH_BYTES_MAX {
+                self.journal.count_partition_drop(id, DropReason::TooLarge, 1);
+                continue;
+            }
+            slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
+        }
+        if self.feed_slice(now, id, (header, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
+    }
+
+    fn owes_record(&self, id: PartitionId, offset: Offset) -> bool {
+        let partition = self.journal.state().partitions.get(id);
+        let Some(transactions) = partition.and_then(|found| found.transactions.as_ref()) else { return false };
+        let at = transactions.owed.partition_point(|range| range.end <= offset);
+        transactions.owed.get(at).is_some_and(|range| range.start <= offset)
+    }
+
+    /// Logs the copies of the records before `before` together with the entry that says so.
+    /// Returns false if the records must wait for a verdict.
+    fn feed_slice(&mut self, now: Now, id: PartitionId, (source, records): (&Header, Builder), before: Offset) -> bool {
+        if records.count() == 0 {
+            self.log_fed(id, before);
+            return true;
+        }
+        let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
+        let (origin, batch) = (Origin::of_stored(source), records.finish(provenance::kept(source)));
+        if planted(Bug::OwedFedTwice) {
+            self.feed_stored(now, id, (origin, &batch), 0, |_| {});
+            self.journal.close_frame();
+            self.log_fed(id, before);
+            return true;
+        }
+        self.feed_stored(now, id, (origin, &batch), entry_bytes(16), |journal| {
+            journal.log(fed);
+        })
+    }
+
+    fn log_fed(&mut self, id: PartitionId, before: Offset) {
+        self.journal.log(Entry::Transactions { partition: id, change: Change::Fed { before } });
+    }
+}

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Collects the records of one [`Browse`].
+//!
+//! Owns: the bounds of a reply. Must not know: why the caller looks.
+//! Invariant: as for a peek (`peek.rs`), no ledger changes, and the queue counts no use and no traffic.
+
+use crate::api::browse::{BYTES_MAX, Browse, Browsed, BrowsedRecord, RECORDS_MAX};
+use crate::api::command::Ctx;
+use crate::api::demand::record_price;
+use crate::api::queue::QueueError;
+use crate::api::record_meta;
+use crate::api::reply::Reply;
+use crate::journal::{RecordBytes, Taking};
+use crate::ledger::queue::{RecordLookup, RecordState};
+use crate::shard::queues::deliver::consume::Taker;
+use crate::shard::queues::{QueueOps, QueueWithRecords};
+use model::{Now, Ticket};
+
+impl QueueOps<'_> {
+    pub(in crate::shard::queues) fn browse(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, browse: &Browse) {
+        let how = Taking::Browse { from: browse.from, records_max: browse.records_max.min(RECORDS_MAX) };
+        match self.queue_to_look_at(ctx, &browse.queue) {
+            Ok(queue) => self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how }),
+            Err(error) => self.answer(ctx, ticket, Err(error), Reply::Browsed),
+        }
+    }
+
+    pub(in crate::shard::queues) fn browse_from(&mut self, now: Now, taker: Taker, mut next: u64, records_max: u32) {
+        let Taker { queue: id, holder, ticket, .. } = taker;
+        let (mut after, price_max) = (self.queue_lsn(id), self.journal.price_max(holder, ticket).min(BYTES_MAX));
+        let logged_end = self.journal.state().partitions.get(id).map_or(0, |partition| partition.next.0);
+        let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
+            return self.journal.reply_now(holder, ticket, Reply::Browsed(Err(QueueError::NoQueue)));
+        };
+        let (end, mut price, mut collected) = (live.ledger.end().max(logged_end), 0, Vec::new());
+        for step in 0..=records_max {
+            let Some((grant, standing)) = live.ledger.unsettled_from(holder, next) else {
+                next = next.max(end);
+                break;
+            };
+            next = grant.handle.key;
+            if step == records_max {
+                break;
+            }
+            match queue_records.find(next) {
+                Ok(found) => {
+                    after = after.max(found.lsn);
+                    // The bytes of the open frame are not shareable yet. The next command finds that frame closed.
+                    let is_open = matches!(found.fields, RecordBytes::Open(_));
+                    let new_price = price + record_price(found.fields.bytes());
+                    if is_open || (new_price > price_max && !collected.is_empty()) {
+                        break;
+                    }
+                    price = new_price;
+                    collected.push((grant, standing, found));
+                }
+                Err(RecordLookup::Cold) if collected.is_empty() => return self.read_for_take(taker, next),
+                Err(RecordLookup::Cold) => break,
+                // Only damage leaves a key without its record.
+                Err(_) => {}
+            }
+            next += 1;
+        }
+        if !self.journal.pay(holder, ticket, price) {
+            return self.journal.demand(holder, price, taker.starved());
+        }
+        let records = collected.into_iter().map(|(grant, mut standing, found)| {
+            if self.has_timed_lease(now, id, grant.handle.key) {
+                (standing.state, standing.due_ms) = (RecordState::Leased, None);
+            }
+            let (mut delivery, place) = (self.delivery(id, &grant, &found), found.place());
+            if let RecordBytes::Here(bytes) = place.fields {
+                delivery.record = bytes;
+            }
+            if place.has_record_meta
+                && let Some((meta, record)) = record_meta::strip(&delivery.record)
+            {
+                (delivery.topic, delivery.deaths, delivery.record) = (meta.topic, meta.deaths, record);
+            }
+            BrowsedRecord { delivery, standing }
+        });
+        let browsed = Browsed { records: records.collect(), next, end };
+        self.journal.reply_after(after, holder, ticket, Reply::Browsed(Ok(browsed)));
+    }
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Notes the steps of a queue's records for the trace, with the records' message ids.
+//!
+//! Must not know: which queues are traced. Invariant: without an operator's trace, each call tests only one flag.
+
+use crate::api::find::message_id;
+use crate::api::queue::{Settle, SettleAction};
+use crate::journal::RecordBytes;
+use crate::ledger::queue::{Grant, Outcome, SettleReason};
+use crate::shard::queues::QueueOps;
+use crate::telemetry::trace::{BROKER, Event, Object, Step};
+use model::batch::{self, Batch, Record, Records};
+use model::{HolderId, PartitionId};
+use std::ops::Range;
+
+impl QueueOps<'_> {
+    /// `first` is the offset of the batch's first record.
+    #[inline]
+    pub(in crate::shard::queues) fn trace_append(&mut self, id: PartitionId, first: u64, batch: &Batch) {
+        let step = Step::of(Event::Published, self.journal.tracer.actor);
+        if self.is_traced(id, step.holder) {
+            let inflated = batch::inflate(batch.bytes(), batch.header()).unwrap_or_default();
+            for (offset, record) in (first..).zip(Records::of(&inflated, batch.header()).map_while(Result::ok)) {
+                self.trace(id, step, offset..offset + 1, message_id(&record));
+            }
+        }
+    }
+
+    #[inline]
+    pub(in crate::shard::queues) fn trace_delivery(&mut self, id: PartitionId, grant: &Grant, fields: &RecordBytes) {
+        if self.is_traced(id, grant.holder) {
+            let fields = match fields {
+                RecordBytes::Here(bytes) => Some(&bytes[..]),
+                RecordBytes::Open(range) => self.journal.open_frame().get(range.clone()),
+            };
+            let named = fields.and_then(|fields| message_id(&Record::of(fields, 0)?)).map(<[u8]>::to_vec);
+            let (step, offset) = (Step::of(Event::Delivered, grant.holder), grant.handle.key);
+            self.trace(id, step, offset..offset + 1, named.as_deref());
+        }
+    }
+
+    /// Call this before the leases end.
+    #[inline]
+    pub(in crate::shard::queues) fn trace_settle(&mut self, holder: HolderId, settle: &Settle) {
+        if !self.journal.tracer.has_targets() {
+            return;
+        }
+        let event = match settle.how {
+            SettleAction::Ack => Event::Acknowledged,
+            SettleAction::Release => Event::Released,
+            SettleAction::Reject => Event::Rejected,
+            SettleAction::Drop(_) => Event::Removed(SettleReason::Dropped),
+        };
+        for lease in &settle.leases {
+            if self.queue(lease.queue).is_some_and(|live| live.ledger.is_held_by(lease.handle, holder)) {
+                self.trace(lease.queue, Step::of(event, holder), lease.handle.key..lease.handle.key + 1, None);
+            }
+        }
+    }
+
+    /// Notes the records that left without a consumer's word.
+    #[inline]
+    pub(in crate::shard::queues) fn trace_removals(&mut self, id: PartitionId, decided: &[Outcome]) {
+        if !self.is_traced(id, BROKER) {
+            return;
+        }
+        for outcome in decided {
+            if let Outcome::Settled { why, ranges, .. } = outcome
+                && !matches!(why, SettleReason::Acked | SettleReason::Rejected)
+            {
+                let step = Step::of(Event::Removed(*why), BROKER);
+                ranges.iter().for_each(|(first, end)| self.trace(id, step, *first..*end, None));
+            }
+        }
+    }
+
+    #[inline]
+    pub(in crate::shard::queues) fn is_traced(&self, partition: PartitionId, holder: HolderId) -> bool {
+        self.journal.tracer.has_targets()
+            && self.queue(partition).is_some_and(|live| {
+                let object = Object { namespace: live.namespace, partition, name: &live.queue.name, index: None };
+                self.journal.tracer.follows(object, holder)
+            })
+    }
+
+    #[cold]
+    pub(in crate::shard::queues) fn trace(
+        &mut self,
+        partition: PartitionId,
+        step: Step<'_>,
+        offsets: Range<u64>,
+        id: Option<&[u8]>,
+    ) {
+        if let Some((namespace, name)) = self.queue(partition).map(|live| (live.namespace, live.queue.name.clone())) {
+            self.journal.tracer.note(Object { namespace, partition, name: &name, index: None }, step, offsets, id);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries records through converting bindings: a coordinator rewrites the records, and the shard stores the result.
+//!
+//! Owns: the destinations of converted records, and the bound on their size. Must not know: what a conversion does.
+//!
+//! ```text
+//! route -> a binding to a routed topic -> convert -> that topic's queues, and its converting bindings to logs
+//!       -> a binding to a log          -> convert -> the log, and the queues that are bound to the log
+//! ```
+//! A record passes each kind of binding once at most, and a dead letter keeps its history, so nothing loops.
+//! The coordinator's own queues get a message in one form only: the form that lies on their side of the binding.
+//!
+//! Planning changes nothing, so a caller can still refuse or retry. The caller then logs the result in the frame of the
+//! original records, which gives a converted record every guarantee of its original.
+//!
+//! Bound: `CONVERTED_BYTES_MAX` for a publish or fed batch. A larger publish is refused. Other paths count drops.
+
+use super::checks::report_unheard;
+use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
+use super::intake::WhenFull;
+use crate::api::account::Payer;
+use crate::api::coordinator::{Converted, Coordinator, Unconverted};
+use crate::api::provenance::Provenance;
+use crate::api::queue::{Attributes, Route, Routed};
+use crate::auth::Principal;
+use crate::format::v1::entry::{Entry, entry_bytes};
+use crate::routing::{Binding, Destination};
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::denials::absent;
+use crate::tables::outbox::NOTE_BYTES;
+use crate::telemetry::drops::{DropReason, Dropped};
+use model::{Lsn, Now, PartitionId, TopicId};
+use std::sync::Arc;
+
+impl QueueOps<'_> {
+    /// Takes the converting bindings out of a route, and returns their records. `None` if the route has none.
+    #[inline]
+    pub(in crate::shard::queues) fn plan_conversions(
+        &mut self,
+        now: Now,
+        queues: &mut Vec<PartitionId>,
+        passing: Passing<'_>,
+    ) -> Option<Box<Conversions>> {
+        if !self.journal.state().routes.router().has_conversions() || !queues.iter().any(is_conversion) {
+            return None;
+        }
+        let mut conversions = Box::default();
+        self.convert_all(now, queues, passing, &mut conversions);
+        Some(conversions)
+    }
+
+    /// Like `plan_conversions`, and adds to the conversions of earlier records.
+    pub(in crate::shard::queues) fn convert_all(
+        &mut self,
+        now: Now,
+        queues: &mut Vec<PartitionId>,
+        passing: Passing<'_>,
+        all: &mut Conversions,
+    ) {
+        for binding in self.take_conversions(queues) {
+            let Destination::Topic(topic) = binding.destination else {
+                self.convert_for_log(now, &binding, passing, all);
+                continue;
+            };
+            let router = self.journal.state().routes.router();
+            let start = self.journal.state().routes.named(passing.namespace, &passing.route.topic);
+            if start.is_some_and(|start| start.id == topic) {
+                // The record has the converted form already.
+                continue;
+            }
+            queues.retain(|id| !(router.has_binding(binding.source, *id) && self.is_own_queue(&binding, *id)));
+            all.source_log = self.log_id(passing.namespace, &self.converted_topic(&binding));
+            for route in self.convert(now, &binding, passing, all) {
+                self.route_converted(now, (&binding, topic), Passing { route: &route, ..passing }, all);
+            }
+            all.source_log = None;
+        }
+    }
+
+    fn take_conversions(&self, queues: &mut Vec<PartitionId>) -> Vec<Arc<Binding>> {
+        let router = self.journal.state().routes.router();
+        queues.extract_if(.., |id| is_conversion(id)).filter_map(|id| router.conversion(id).cloned()).collect()
+    }
+
+    fn converter(&self, binding: &Binding) -> Option<(u8, &dyn Coordinator)> {
+        let which = binding.arguments.converter?;
+        Some((which, &*self.journal.state().coordinators.get(&which)?.machine))
+    }
+
+    /// A coordinator has a rule for shedding for exactly the queues that the coordinator has made.
+    fn is_own_queue(&self, binding: &Binding, id: PartitionId) -> bool {
+        let both = self.converter(binding).zip(self.queue(id));
+        both.is_some_and(|((_, machine), live)| machine.shedding(&live.queue.name).is_some())
+    }
+
+    /// The end of a converting binding that log clients know. Drops and log lines name this topic.
+    pub(in crate::shard::queues) fn converted_topic(&self, binding: &Binding) -> Arc<str> {
+        let state = self.journal.state();
+        let name = match binding.destination {
+            Destination::Queue(log) => state.topics.of_log(log).map(|topic| &topic.name),
+            Destination::Topic(_) => state.routes.get(binding.source).map(|topic| &topic.name),
+        };
+        name.cloned().unwrap_or_default()
+    }
+
+    /// Asks the coordinator, keeps its notes and drops, and returns its records.
+    fn convert(&self, now: Now, binding: &Binding, passing: Passing<'_>, all: &mut Conversions) -> Vec<Route> {
+        let Passing { namespace, route, user } = passing;
+        let Some((which, machine)) = self.converter(binding) else { return Vec::new() };
+        if all.copied_bytes + route.batch.bytes().len() > CONVERTED_BYTES_MAX {
+            self.drop_converted(binding, passing, DropReason::TooLarge, all);
+            return Vec::new();
+        }
+        let room = || {
+            // Unchecked: the principal only names the payer, whose rights the binding has passed.
+            let maker = binding.user.as_deref().map_or(Principal::System, Principal::trusted);
+            self.journal.coordinator_room(&absent(maker, namespace), which)
+        };
+        let unconverted = Unconverted {
+            namespace,
+            options: &binding.arguments.stored,
+            key: route.keys.first().map_or(&[], |key| key),
+            batch: &route.batch,
+            origin: route.origin,
+            client: route.client.as_deref(),
+            user,
+            room: &room,
+            noted_bytes: all.noted_bytes,
+        };
+        let Converted { mut routes, notes, drops } = machine.convert(now, &unconverted);
+        if let Some(provenance) = Provenance::of(route.batch.header()) {
+            for Route { batch, origin, .. } in &mut routes {
+                *batch = model::batch::renumbered(batch, provenance.numbering(*origin));
+            }
+        }
+        for note in notes {
+            all.noted_bytes += note.value.as_ref().map_or(0, |value| machine.note_bytes(&note.key, value));
+            all.copied_bytes += note.key.len() + note.value.as_ref().map_or(0, |value| value.len()) + NOTE_BYTES;
+            all.notes.push((which, note, Payer { namespace, user: binding.user.clone() }));
+        }
+        for reason in drops {
+            all.count_drop(Dropped { namespace, topic: self.converted_topic(binding), reason }, 1);
+        }
+        routes
+    }
+
+    fn drop_converted(&self, binding: &Binding, passing: Passing<'_>, reason: DropReason, all: &mut Conversions) {
+        let dropped = Dropped { namespace: passing.namespace, topic: self.converted_topic(binding), reason };
+        all.count_drop(dropped, passing.route.batch.header().record_count.max(0) as u64);
+    }
+
+    fn route_converted(
+        &mut self,
+        now: Now,
+        (binding, topic): (&Binding, TopicId),
+        passing: Passing<'_>,
+        all: &mut Conversions,
+    ) {
+        let route = passing.route;
+        let keys: Vec<&[u8]> = route.keys.iter().map(|key| &key[..]).collect();
+        let Ok(set) = self.route_set(topic, &keys, &Attributes::default()) else {
+            return self.drop_converted(binding, passing, DropReason::Unroutable, all);
+        };
+        let mut queues = self.journal.state().with_logs(set.queues.to_vec());
+        for further in self.take_conversions(&mut queues) {
+            self.convert_for_log(now, &further, passing, all);
+        }
+        if !queues.is_empty() {
+            let batch = self.with_record_meta(now, &queues, route, self.names_topic(passing.namespace, route));
+            all.push(QueueCopy {
+                queues,
+                batch: batch.into_owned(),
+                chosen: None,
+                is_expendable: route.is_expendable(),
+            });
+        }
+    }
+
+    /// Ignores a binding to a routed topic.
+    fn convert_for_log(&mut self, now: Now, binding: &Binding, passing: Passing<'_>, all: &mut Conversions) {
+        let Destination::Queue(log) = binding.destination else { return };
+        if all.has_original(log) {
+            return;
+        }
+        let (name, is_expendable) = (self.converted_topic(binding), passing.route.is_expendable());
+        for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
+            let fed = self.plain_copies(now, (passing.namespace, &name), origin, &batch);
+            let chosen = self.partition_by_key(log, &batch);
+            all.push(QueueCopy { queues: vec![log], batch, chosen, is_expendable });
+            for mut copy in fed {
+                copy.queues.retain(|id| !self.is_own_queue(binding, *id));
+                all.push(QueueCopy { is_expendable, ..copy });
+            }
+        }
+    }
+
+    /// An upper bound on the frame bytes of `log_conversions`.
+    pub(in crate::shard::queues) fn frame_bytes_of_conversions(&self, conversions: &Conversions) -> usize {
+        let copies = conversions.copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
+        // The payer's own note repeats the key.
+        let notes = conversions.notes.iter().map(|(_, note, payer)| {
+            let value_bytes = note.value.as_ref().map_or(0, |value| value.len());
+            let user_bytes = payer.user.as_ref().map_or(0, |user| user.len());
+            entry_bytes(2 * (NOTE_BYTES + note.key.len()) + value_bytes + user_bytes)
+        });
+        copies.chain(notes).sum()
+    }
+
+    /// True if the outbox has room for every copy.
+    pub(in crate::shard::queues) fn can_reach_conversions(&self, conversions: &Conversions) -> bool {
+        conversions.copies.iter().all(|copy| self.can_reach(&copy.queues))
+    }
+
+    /// Stores the copies and notes, and counts the drops. A queue that refuses a copy counts that drop itself.
+    pub(in crate::shard::queues) fn log_conversions(&mut self, now: Now, conversions: &Conversions) -> (Routed, Lsn) {
+        let (mut queues, mut last) = (0, Lsn(0));
+        for copy in &conversions.copies {
+            let (routed, lsn) = self.append_to_each(now, &copy.queues, copy.batch(), WhenFull::Reject);
+            (queues, last) = (queues + routed.queues, last.max(lsn));
+        }
+        for (which, note, payer) in &conversions.notes {
+            last = self.journal.log(Entry::Note { which: *which, note: note.clone() });
+            if note.value.is_some() {
+                self.journal.charge_note(*which, &note.key, payer);
+            }
+        }
+        if let Some((topic, flaws)) = &conversions.flaw {
+            report_unheard(topic, flaws);
+        }
+        for (Dropped { namespace, topic, reason }, count) in &conversions.drops {
+            self.journal.count_topic_drop(*namespace, topic, *reason, *count);
+        }
+        (Routed { queues, refused: 0 }, last)
+    }
+}

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries out a coordinator's acts inside the frame of the coordinator's notes.
+//!
+//! Owns: the checks that an act fits the open frame and the tail. Must not know: why a coordinator acts.
+//!
+//! An act takes the same path and passes the same permission checks as a client's command. An act never waits, because
+//! its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
+
+use super::all_or_none::Planned;
+use super::intake::{OUTCOME_BYTES, Plan};
+use crate::api::command::{Command, Ctx};
+use crate::api::coordinator::DECISION_BYTES_MAX;
+use crate::api::error::Full;
+use crate::api::queue::{Atomic, QueueError, Route, Routed, Settle};
+use crate::api::reply::Reply;
+use crate::auth::quotas::Measure;
+use crate::limits::backpressure::{DELAY_MS_MAX, Refusal};
+use crate::shard::queues::{Outcome, QueueOps};
+use model::limits::FRAME_BODY_BYTES_MAX;
+use model::{Lsn, Now};
+
+/// Acts leave this much of the frame unused, for the notes that follow. Any declare or binding is far smaller.
+const SPARE_BYTES: usize = FRAME_BODY_BYTES_MAX - DECISION_BYTES_MAX;
+/// A purge logs at most one range of two varints for each ready record.
+const RANGE_BYTES: usize = 20;
+
+impl QueueOps<'_> {
+    /// Returns the act's reply and the frame that the reply depends on. The caller has begun a group.
+    /// `quota` tells whether the act may store records.
+    pub(in crate::shard) fn act(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        command: Command,
+        quota: Result<(), Full>,
+    ) -> (Reply, Lsn) {
+        let now = self.queues.clock.at(now);
+        if self.journal.frame_room_bytes() < SPARE_BYTES {
+            return (Refusal::BUSY.reply(&command), Lsn(0));
+        }
+        let done = match command {
+            Command::Route(route) => {
+                let routed = self.route_in_frame(now, ctx, &route, quota);
+                return self.reply_to(routed, Reply::Routed);
+            }
+            Command::Atomic(atomic) => return self.commit_in_frame(now, ctx, &atomic, quota),
+            Command::Survey(survey) => {
+                return (Reply::Surveyed(self.surveyed(now, ctx, &survey).map(Box::new)), Lsn(0));
+            }
+            Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
+            Command::Purge { queue } => {
+                let live = self.queue_id(ctx.namespace, &queue).and_then(|id| self.queue(id));
+                let depth = live.map(|live| live.ledger.depth()).unwrap_or_default();
+                self.fits_frame((depth.ready + depth.held) as usize * RANGE_BYTES)
+                    .and_then(|()| self.purge(now, ctx, &queue))
+            }
+            command => return self.change_and_subscribe(now, ctx, command),
+        };
+        self.reply_to(done, Reply::Done)
+    }
+
+    fn fits_frame(&self, bytes: usize) -> Result<(), QueueError> {
+        if bytes > DECISION_BYTES_MAX {
+            return Err(QueueError::TooLarge { bytes_max: DECISION_BYTES_MAX as u32 });
+        }
+        if bytes + SPARE_BYTES > self.journal.frame_room_bytes() {
+            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+        }
+        Ok(())
+    }
+
+    fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
+        let mut plan = self.plan(now, ctx, route)?;
+        if !self.sift_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
+            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+        }
+        self.has_room_for_act((ctx, route), self.frame_bytes_of_plan(&plan), quota)?;
+        Ok(self.execute_in_frame(now, (ctx, route), &plan))
+    }
+
+    fn commit_in_frame(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic, quota: Result<(), Full>) -> (Reply, Lsn) {
+        let planned = match atomic.settles.is_empty() {
+            true => self.plan_all(now, ctx, &atomic.routes),
+            false => Err(QueueError::Unsupported),
+        };
+        let plans = match planned {
+            Ok(Planned::All(plans)) => plans,
+            Ok(Planned::Failed(failed)) => {
+                // A missing destination is an observation too.
+                let state = self.journal.state();
+                let after = state.queue_names.last_lsn.max(state.routes.last_lsn).max(state.topics.last_lsn);
+                return (Reply::Uncommitted(failed), after);
+            }
+            Err(error) => return (Reply::Committed(Err(error)), Lsn(0)),
+        };
+        let bytes = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
+        if let Some(Err(error)) = atomic.routes.first().map(|route| self.has_room_for_act((ctx, route), bytes, quota)) {
+            return (Reply::Committed(Err(error)), Lsn(0));
+        }
+        let (mut all, mut after) = (Vec::with_capacity(plans.len()), Lsn(0));
+        for (route, plan) in atomic.routes.iter().zip(&plans) {
+            let (routed, lsn) = self.execute_in_frame(now, (ctx, route), plan);
+            all.push(routed);
+            after = after.max(lsn);
+        }
+        (Reply::Committed(Ok(all)), after)
+    }
+
+    /// Checks that an act may add `bytes` of records to the frame. A refusal's log line names `route`.
+    fn has_room_for_act(
+        &mut self,
+        (ctx, route): (&Ctx, &Route),
+        bytes: usize,
+        quota: Result<(), Full>,
+    ) -> Result<(), QueueError> {
+        // Volatile queues need no room in the log.
+        if bytes == 0 {
+            return Ok(());
+        }
+        if let Err(full) = quota {
+            ctx.refused(self.journal.describe_route(ctx, route), Measure::StoredBytes.name(), full);
+            return Err(QueueError::Full(full));
+        }
+        if self.journal.refuses_records() {
+            return Err(QueueError::StorageFull);
+        }
+        self.has_room_for_queues()?;
+        self.fits_frame(bytes)
+    }
+
+    #[inline]
+    fn execute_in_frame(&mut self, now: Now, (ctx, route): (&Ctx, &Route), plan: &Plan<'_>) -> (Routed, Lsn) {
+        let (routed, lsn) = self.execute_plan(now, plan);
+        self.received(&route.batch, routed);
+        self.count_publish(ctx.namespace, route, routed);
+        (routed, lsn.max(self.journal.state().queue_names.last_lsn))
+    }
+
+    fn settle_in_frame(&mut self, ctx: &Ctx, settle: &Settle) -> Outcome<u64> {
+        self.fits_frame(settle.leases.len() * OUTCOME_BYTES)?;
+        self.settle_leases(ctx, settle);
+        Ok((0, settle.leases.iter().map(|lease| self.log_decided(lease.queue)).max().unwrap_or(Lsn(0))))
+    }
+}

@@ -1,0 +1,492 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Publishing to queues: routes records and appends them to each destination.
+//!
+//! Owns: the order of the checks, and the publisher's reply.
+//! Must not know: consumers.
+//!
+//! Publishes to queues pass the same admission control (`limits/backpressure/`) as log publishes and wait when the tail
+//! is full. A publish to volatile queues alone waits only behind its own sender, and a full disk does not refuse it.
+
+use super::copies::{CONVERTED_BYTES_MAX, ChosenPartition, Conversions, Passing, QueueCopy};
+use super::delays::DelayTarget;
+use super::shedding::Intake;
+use crate::api::command::{Ctx, Origin};
+use crate::api::provenance;
+use crate::api::query::Flow;
+use crate::api::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
+use crate::api::reply::Reply;
+use crate::auth::Sender;
+use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
+use crate::journal::Receipt;
+use crate::ledger::queue::Overflow;
+use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::routes::Publisher;
+use crate::shard::queues::store::records::{HELD_OVERHEAD_BYTES, VolatileRecords as HeldRecords};
+use crate::telemetry::drops::DropReason;
+use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
+use model::limits::{BATCH_BYTES_MAX, FRAME_BODY_BYTES_MAX};
+use model::{Lsn, Now, PartitionId, Ticket};
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+/// Frame space reserved for the outcomes of one settled lease.
+pub(in crate::shard::queues) const OUTCOME_BYTES: usize = 64;
+
+/// Maximum queues per `Share` entry. A wider fan-out uses several entries.
+const SHARES_AN_ENTRY_MAX: usize = 16 * 1024;
+
+/// Inflation, conversions and metadata can make a batch larger than any client may send. The rest of a frame holds the
+/// places of a share.
+pub(in crate::shard::queues) const QUEUED_BYTES_MAX: usize = BATCH_BYTES_MAX + 512 * 1024;
+const _: () = assert!(QUEUED_BYTES_MAX + SHARES_AN_ENTRY_MAX * SHARE_PLACE_BYTES + 4096 < FRAME_BODY_BYTES_MAX);
+
+/// A batch to append to queues.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard::queues) struct QueueBatch<'a> {
+    pub batch: &'a Batch,
+    pub origin: Origin,
+    pub priority: u8,
+    pub chosen: Option<ChosenPartition>,
+    pub is_expendable: bool,
+}
+
+impl QueueCopy {
+    pub(in crate::shard::queues) fn batch(&self) -> QueueBatch<'_> {
+        QueueBatch {
+            batch: &self.batch,
+            origin: Origin::of_stored(self.batch.header()),
+            priority: 0,
+            chosen: self.chosen,
+            is_expendable: self.is_expendable,
+        }
+    }
+}
+
+/// The response of a full queue whose overflow setting rejects records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::shard::queues) enum WhenFull {
+    /// The queue dispatches to its consumers, and rejects only the records that still do not fit.
+    DispatchFirst,
+    /// The queue rejects at once. A turn would log entries that the caller's frame has no space for.
+    Reject,
+}
+
+/// The destinations of a publish, decided before anything is appended.
+#[derive(Debug)]
+pub(in crate::shard::queues) struct Plan<'a> {
+    pub queues: Vec<PartitionId>,
+    pub batch: Cow<'a, Batch>,
+    origin: Origin,
+    priority: u8,
+    chosen: Option<ChosenPartition>,
+    is_expendable: bool,
+    /// Set if the records are delayed.
+    held: Option<DelayTarget>,
+    pub conversions: Option<Box<Conversions>>,
+}
+
+impl Plan<'_> {
+    pub(in crate::shard::queues) fn batch(&self) -> QueueBatch<'_> {
+        let Plan { origin, priority, chosen, is_expendable, .. } = *self;
+        QueueBatch { batch: &self.batch, origin, priority, chosen, is_expendable }
+    }
+}
+
+/// Splits a batch into one batch per record.
+pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
+    if batch.header().record_count <= 1 {
+        return vec![batch.clone()];
+    }
+    let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Vec::new() };
+    let records = Records::of(&inner, batch.header()).map_while(Result::ok);
+    let numbering = provenance::kept(batch.header());
+    records.map(|record| numbered_batch_of_one(&record, numbering)).collect()
+}
+
+/// Builds a batch that holds only this record.
+pub(in crate::shard::queues) fn batch_of_one(record: &Record<'_>, origin: Origin) -> Batch {
+    numbered_batch_of_one(record, origin.numbering())
+}
+
+/// Like [`batch_of_one`], for a record that may have a provenance.
+pub(in crate::shard::queues) fn numbered_batch_of_one(record: &Record<'_>, numbering: batch::Numbering) -> Batch {
+    let mut builder = Builder::default();
+    builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
+    builder.finish(numbering)
+}
+
+impl QueueOps<'_> {
+    pub(in crate::shard::queues) fn route(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route) {
+        match self.plan(now, ctx, route) {
+            Ok(plan) if plan.queues.len() > self.journal.config().whole_queues_max && !self.goes_as_copy(&plan) => {
+                self.begin_fanout(now, ctx, ticket, route, &plan)
+            }
+            Ok(plan) => {
+                let (routed, lsn) = self.execute_whole(now, &plan);
+                self.received(&route.batch, routed);
+                self.count_publish(ctx.namespace, route, routed);
+                if self.journal.state().topics.written_count > 0 && self.is_early(&plan, lsn) {
+                    let (to, bytes) = ((ctx.holder, ticket), route.batch.bytes().len());
+                    return self.journal.reply_when_written(lsn, to, Receipt::Routed(routed), bytes);
+                }
+                // A missing queue is an observation too: reply once its deletion is durable.
+                let is_missing = plan.queues.len() < route.keys.len();
+                let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };
+                self.journal.routed_after(after, ctx.holder, ticket, routed);
+            }
+            Err(error) => self.journal.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
+        }
+    }
+
+    /// True if the reply may precede the sync of `lsn`. A publish that has stored nothing has no frame to wait for.
+    #[inline(never)]
+    fn is_early(&self, plan: &Plan<'_>, lsn: Lsn) -> bool {
+        lsn == self.journal.tail().next() && self.are_all_written(&plan.queues, &[], plan.conversions.as_deref())
+    }
+
+    /// Executes the plan of a client's publish without slices.
+    #[inline]
+    pub(super) fn execute_whole(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        if plan.priority > 0 {
+            self.catch_up_for_priority(now, &plan.queues);
+        }
+        match plan.held {
+            Some(_) => self.in_one_frame(self.frame_bytes_of_plan(plan), |ops| ops.execute_plan(now, plan)),
+            None if self.may_span_frames(plan) => self.append_in_one_frame(now, plan),
+            None => self.append_planned(now, plan, WhenFull::DispatchFirst),
+        }
+    }
+
+    /// False for most publishes, which thus save the look at each destination that a frame's group needs.
+    #[inline]
+    fn may_span_frames(&self, plan: &Plan<'_>) -> bool {
+        let bytes = || plan.queues.len().saturating_mul(entry_bytes(plan.batch.bytes().len()) + OUTCOME_BYTES);
+        plan.conversions.is_some() || (plan.queues.len() > 1 && self.journal.may_close_frame(bytes()))
+    }
+
+    /// Keeps the records of all destinations in one frame, unless no frame can hold those records.
+    #[inline(never)]
+    fn append_in_one_frame(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        let append = |ops: &mut Self| ops.append_planned(now, plan, WhenFull::DispatchFirst);
+        match self.frame_bytes_of_plan(plan) {
+            bytes @ 1..=FRAME_BODY_BYTES_MAX => self.in_one_frame(bytes, append),
+            _ => append(self),
+        }
+    }
+
+    /// Authorizes and routes a publish without appending it.
+    pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
+        self.may_publish(ctx, &route.topic, &route.keys)?;
+        let (origin, priority, is_expendable) = (route.origin, route.priority, route.is_expendable());
+        let chosen = self.chosen_partition(ctx.namespace, route)?;
+        if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
+            let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
+            return Ok(Plan {
+                queues,
+                batch,
+                origin,
+                priority: 0,
+                chosen: None,
+                is_expendable: false,
+                held: Some(held),
+                conversions: None,
+            });
+        }
+        if let Some(sender) = &route.sender {
+            let checked = self.check_sender(ctx.namespace, sender, &route.topic, &route.keys);
+            if let Err(QueueError::Denied { .. }) = checked {
+                let topic = sender.original.as_ref().unwrap_or(&route.topic);
+                self.journal.count_denied_publish(ctx.namespace, topic, route);
+            }
+            checked?;
+        }
+        let mut queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
+        let user = route.sender.as_deref().map(Sender::user).or(ctx.user()).map(|user| &**user);
+        let conversions = self.plan_conversions(now, &mut queues, Passing { namespace: ctx.namespace, route, user });
+        if conversions.as_deref().is_some_and(Conversions::is_too_large) {
+            let object = format_args!("a batch of {} bytes", route.batch.bytes().len());
+            ctx.refused(object, "copies of a publish", "refused: too many topics would record the batch");
+            return Err(QueueError::TooLarge { bytes_max: CONVERTED_BYTES_MAX as u32 });
+        }
+        if !self.can_reach(&queues) || conversions.as_deref().is_some_and(|all| !self.can_reach_conversions(all)) {
+            self.journal.note_refusal(Refusal::Stalled);
+            return Err(QueueError::Overloaded { retry_after_ms: Some(STALLED_RETRY_MS) });
+        }
+        let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
+        Ok(Plan { queues, batch, origin, priority, chosen, is_expendable, held: None, conversions })
+    }
+
+    /// True if a publish reaches only volatile queues.
+    pub(in crate::shard) fn is_volatile(&mut self, ctx: &Ctx, route: &Route) -> bool {
+        let Route { topic, keys, attributes, delay_ms: None, partition: None, .. } = route else { return false };
+        let queues = self.destinations_of(ctx.namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref());
+        queues.is_ok_and(|queues| queues.iter().all(|id| id.0 >= VOLATILE_FROM))
+    }
+
+    /// True if a publish puts nothing into the log while the disk is full.
+    pub(in crate::shard) fn stores_nothing(&mut self, ctx: &Ctx, route: &Route) -> bool {
+        (route.is_expendable() && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
+    }
+
+    /// A consumer's group only settles, or moves the settled records into named queues.
+    pub(in crate::shard) fn commit_passes_full_disk(&mut self, ctx: &Ctx, atomic: &Atomic) -> bool {
+        let settled: usize = atomic.settles.iter().map(|settle| settle.leases.len()).sum();
+        let routed: usize = atomic.routes.iter().map(|route| route.batch.header().record_count as usize).sum();
+        let is_move = routed <= settled && atomic.routes.iter().all(|route| route.topic.is_empty());
+        (is_move && self.journal.has_room_for_notes() && !self.journal.takes_no_publishes())
+            || (self.journal.has_room_for_consumers() && atomic.routes.iter().all(|one| self.stores_nothing(ctx, one)))
+    }
+
+    /// Executes a plan. The caller has reserved space in one frame.
+    pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        match plan.held {
+            Some(target) => self.append_delayed(now, target, plan.batch()),
+            None => self.append_planned(now, plan, WhenFull::Reject),
+        }
+    }
+
+    #[inline]
+    fn append_planned(&mut self, now: Now, plan: &Plan<'_>, when_full: WhenFull) -> (Routed, Lsn) {
+        let (routed, lsn) = self.append_to_each(now, &plan.queues, plan.batch(), when_full);
+        let Some(conversions) = &plan.conversions else { return (routed, lsn) };
+        let (converted, converted_lsn) = self.log_conversions(now, conversions);
+        (Routed { queues: routed.queues + converted.queues, ..routed }, lsn.max(converted_lsn))
+    }
+
+    /// An upper bound on the frame bytes of `execute_plan`.
+    pub(super) fn frame_bytes_of_plan(&self, plan: &Plan<'_>) -> usize {
+        let converted_bytes = plan.conversions.as_deref().map_or(0, |all| self.frame_bytes_of_conversions(all));
+        let counted_bytes = if plan.held.is_some() { OUTCOME_BYTES } else { 0 };
+        self.frame_bytes_of(&plan.queues, plan.batch()) + converted_bytes + counted_bytes
+    }
+
+    /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one
+    /// frame. Returns the counts and the frame that the publisher's reply must wait for.
+    ///
+    /// Very many queues get the records in later frames, and the returned frame stores that promise (`fanout.rs`).
+    #[inline]
+    pub(in crate::shard::queues) fn append_to_each(
+        &mut self,
+        now: Now,
+        queues: &[PartitionId],
+        incoming: QueueBatch<'_>,
+        when_full: WhenFull,
+    ) -> (Routed, Lsn) {
+        if queues.len() > self.queues.fanouts.direct_queues_max {
+            return self.append_in_order(now, queues, incoming, when_full);
+        }
+        self.append_at_once(now, queues, incoming, when_full)
+    }
+
+    /// Like `append_to_each`, without regard for width or for unfinished fan-outs.
+    pub(super) fn append_at_once(
+        &mut self,
+        now: Now,
+        queues: &[PartitionId],
+        incoming: QueueBatch<'_>,
+        when_full: WhenFull,
+    ) -> (Routed, Lsn) {
+        let (mut routed, mut last) = (Routed { queues: 0, refused: 0 }, Lsn(0));
+        let count = incoming.batch.header().record_count.max(0) as u32;
+        if incoming.batch.bytes().len() > QUEUED_BYTES_MAX {
+            queues.iter().for_each(|id| self.count_drop(*id, DropReason::TooLarge, count.into()));
+            return (Routed { queues: 0, refused: count }, last);
+        }
+        let mut shares = Vec::new();
+        if queues.len() > 1 {
+            shares.extend(queues.iter().filter_map(|id| self.share_of(*id, incoming)));
+        }
+        let is_shared = shares.len() > 1;
+        for places in shares.chunks(SHARES_AN_ENTRY_MAX).filter(|_| is_shared) {
+            last = self.journal.log_share(now, places.to_vec(), incoming.origin, incoming.batch);
+            for (id, _, first) in places {
+                self.queue_with_turn(*id);
+                self.trace_append(*id, first.0, incoming.batch);
+                self.count_flow(*id, published(incoming.batch));
+            }
+            routed.queues += places.len() as u32;
+        }
+        let has_it = |id: &PartitionId| is_shared && shares.binary_search_by_key(id, |(shared, ..)| *shared).is_ok();
+        for id in queues.iter().filter(|id| !has_it(id)) {
+            let intake = self.queue(*id).map_or_else(|| self.storing(incoming), |live| self.intake_of(live, incoming));
+            let intake = if intake == Intake::Pass { self.pass(*id, incoming) } else { intake };
+            let (refused, lsn) = match intake {
+                Intake::Pass => (0, Lsn(0)),
+                Intake::Append => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
+                Intake::Offer => self.offer(now, *id, incoming, when_full),
+                Intake::Shed(reason) => {
+                    reason.into_iter().for_each(|reason| self.count_drop(*id, reason, count.into()));
+                    (0, Lsn(0))
+                }
+            };
+            if refused > 0 {
+                self.count_refusal(*id, intake, refused);
+            }
+            routed.queues += u32::from(refused < count);
+            routed.refused = routed.refused.max(refused);
+            last = last.max(lsn);
+        }
+        (routed, last)
+    }
+
+    /// An upper bound on the frame bytes of appending to these queues, even if the batch is split.
+    #[inline]
+    pub(in crate::shard::queues) fn frame_bytes_of(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> usize {
+        if queues.len() > self.queues.fanouts.direct_queues_max {
+            return self.frame_bytes_in_order(queues, incoming);
+        }
+        self.frame_bytes_at_once(queues, incoming)
+    }
+
+    pub(super) fn frame_bytes_at_once(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> usize {
+        let logged = queues.iter().filter(|id| id.0 < VOLATILE_FROM);
+        let (shares, others) =
+            logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, incoming) {
+                Some(_) => (shares + 1, others),
+                None => (shares, others + 1),
+            });
+        let count = incoming.batch.header().record_count.max(1) as usize;
+        let parted_bytes = if count > 1 { count * (entry_bytes(HEADER_BYTES) + OUTCOME_BYTES) } else { OUTCOME_BYTES };
+        let once_bytes = entry_bytes(incoming.batch.bytes().len()) + OUTCOME_BYTES;
+        let shared_bytes =
+            shares.div_ceil(SHARES_AN_ENTRY_MAX) * once_bytes + shares * (SHARE_PLACE_BYTES + OUTCOME_BYTES);
+        shared_bytes + others * (once_bytes + parted_bytes)
+    }
+
+    /// The records' position in a queue that can share them: one that is durable and never rejects publishes.
+    fn share_of(&self, id: PartitionId, incoming: QueueBatch<'_>) -> Option<ShareTarget> {
+        let partition = self.journal.state().partitions.get(id)?;
+        let live = partition.queue.as_deref().filter(|live| self.intake_of(live, incoming) == Intake::Append)?;
+        Some((id, incoming.priority.min(live.queue.settings.priority_max), partition.next))
+    }
+
+    /// A refusal counts as a drop, because only some publishers learn of it: dead letters and feeds have none.
+    #[cold]
+    fn count_refusal(&mut self, id: PartitionId, intake: Intake, count: u32) {
+        let reason = match self.queue(id) {
+            None => DropReason::NoKey,
+            Some(_) if intake == Intake::Offer => DropReason::Refused,
+            Some(_) => DropReason::NoMemory,
+        };
+        self.count_drop(id, reason, count.into());
+    }
+
+    /// Appends records one by one until the queue is full. Returns the number rejected and the last frame.
+    fn offer(&mut self, now: Now, id: PartitionId, incoming: QueueBatch<'_>, when_full: WhenFull) -> (u32, Lsn) {
+        let mut last = Lsn(0);
+        let mut singles: VecDeque<Batch> = singles(incoming.batch).into();
+        while let Some(batch) = singles.front() {
+            let (bytes, _) = weigh(incoming.origin, batch.bytes(), batch.header());
+            let is_full =
+                |ops: &mut Self| ops.queue_for_change(id).is_none_or(|live| live.ledger.refuses(bytes.into()));
+            let mut is_refused = is_full(self);
+            if is_refused && when_full == WhenFull::DispatchFirst && self.can_deliver() {
+                let mut records_left = singles.len();
+                self.turn(now, id, &mut records_left);
+                is_refused = is_full(self);
+            }
+            let appended =
+                if is_refused { None } else { self.append_to_queue(now, id, QueueBatch { batch, ..incoming }) };
+            let Some(lsn) = appended else { break };
+            last = lsn;
+            singles.pop_front();
+        }
+        let refused = singles.len() as u32;
+        if self.queue(id).is_some_and(|live| live.ledger.settings().overflow == Overflow::RejectToDeadLetters) {
+            self.queues.refused.extend(singles.into_iter().map(|batch| (id, batch, incoming.origin)));
+        }
+        (refused, last)
+    }
+
+    /// Returns `None` if the destination rejects the records.
+    pub(in crate::shard::queues) fn append_to_queue(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        incoming: QueueBatch<'_>,
+    ) -> Option<Lsn> {
+        let QueueBatch { batch, origin, priority, .. } = incoming;
+        let Some(live) = self.queue(id) else { return self.append_to_log(now, id, incoming) };
+        let lane = priority.min(live.queue.settings.priority_max);
+        if id.0 >= VOLATILE_FROM {
+            let need = self.queues.payloads.need(batch.bytes()) + HELD_OVERHEAD_BYTES;
+            if !self.queues.has_volatile_room(now, id, need, self.journal.config().volatile_bytes_max) {
+                return None;
+            }
+            let queue = self.queues.volatile.get_mut(&id)?;
+            let (appended, expires) = queue.held.push(now.wall_ms, origin, lane, batch);
+            queue.live.ledger.apply(&appended);
+            queue.live.expires |= expires;
+            let held_bytes = queue.held.bytes;
+            self.queues.volatile_bytes += HELD_OVERHEAD_BYTES;
+            self.queues.payloads.hold(batch.bytes());
+            self.evict_to_scratch(now, id, (held_bytes, HeldRecords::need(batch)));
+            if let crate::ledger::queue::Outcome::Appended { first, .. } = appended {
+                self.trace_append(id, first, batch);
+            }
+            self.queue_with_turn(id);
+            self.count_flow(id, published(batch));
+            return Some(Lsn(0));
+        }
+        let partition = self.journal.state().partitions.get(id)?;
+        let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
+        let lsn = self.journal.log_append(now, id, (origin, lane), batch, place);
+        self.trace_append(id, place.0.0, batch);
+        self.queue_with_turn(id);
+        self.count_flow(id, published(batch));
+        Some(lsn)
+    }
+
+    /// Commits an atomic group in one frame, or not at all.
+    pub(in crate::shard::queues) fn commit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, atomic: &Atomic) {
+        let committed = self.try_commit(now, ctx, atomic);
+        self.answer(ctx, ticket, committed, Reply::Committed);
+    }
+
+    fn try_commit(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic) -> Result<(Vec<Routed>, Lsn), QueueError> {
+        let plans = atomic.routes.iter().map(|route| self.plan(now, ctx, route));
+        let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
+        let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
+        let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
+        // The holder may have disconnected while parked, which aborts the group. Leases of a deleted queue do not abort
+        // it.
+        let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
+        let is_own = |leases: &[Lease]| self.own_leases(ctx, leases).len() == leases.len();
+        if !leases.clone().all(is_held) || !atomic.settles.iter().all(|settle| is_own(&settle.leases)) {
+            return Err(QueueError::LeaseEnded);
+        }
+        // Earlier outcomes of these queues are logged first, so that the group holds only this commit.
+        let mut touched: Vec<PartitionId> = leases.map(|lease| lease.queue).collect();
+        bytes += touched.len() * OUTCOME_BYTES;
+        if bytes > FRAME_BODY_BYTES_MAX {
+            return Err(QueueError::TooLarge { bytes_max: FRAME_BODY_BYTES_MAX as u32 });
+        }
+        touched.sort_unstable();
+        touched.dedup();
+        for id in &touched {
+            self.log_decided(*id);
+        }
+        // The reply also waits for the deletion of any queue that routing did not find.
+        let mut last = self.journal.state().queue_names.last_lsn;
+        Ok(self.in_one_frame(bytes, |ops| {
+            let mut routed = Vec::with_capacity(plans.len());
+            for (plan, route) in plans.iter().zip(&atomic.routes) {
+                let (one, lsn) = ops.execute_plan(now, plan);
+                ops.received(&plan.batch, one);
+                ops.count_publish(ctx.namespace, route, one);
+                routed.push(one);
+                last = last.max(lsn);
+            }
+            atomic.settles.iter().for_each(|settle| ops.settle_leases(ctx, settle));
+            for id in &touched {
+                last = last.max(ops.log_decided(*id));
+            }
+            (routed, last)
+        }))
+    }
+}
+
+pub(super) fn published(batch: &Batch) -> Flow {
+    Flow { published: batch.header().record_count as u64, ..Flow::default() }
+}

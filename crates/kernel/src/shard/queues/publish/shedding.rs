@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps expendable records from displacing promised records, and from waiting for the disk.
+//!
+//! Owns: the way in which one queue takes one arriving batch. Must not know: which records a protocol calls expendable.
+//!
+//! Invariant: expendable records join only while all ready records fit into a fraction of the length limits. They
+//! therefore never hold more than that fraction, apart from one batch that finds the queue empty. The rule needs no
+//! state, so a restart changes nothing.
+
+use super::intake::{QueueBatch, published};
+use crate::api::demand::RECORD_OVERHEAD_BYTES;
+use crate::api::query::Flow;
+use crate::api::queue::{Shedding, VOLATILE_FROM};
+use crate::ledger::live_queue::LiveQueue;
+use crate::ledger::queue::Overflow;
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::store::records::FoundRecord;
+use crate::telemetry::drops::DropReason;
+use model::PartitionId;
+use model::batch::{self, Records};
+
+/// The way in which a queue takes an arriving batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::shard::queues) enum Intake {
+    Append,
+    /// Record by record, until the queue is full.
+    Offer,
+    /// Straight to the consumers. The expendable batch is never stored, so the batch costs no sync.
+    Pass,
+    /// The queue leaves the expendable batch out. A queue that asks for nothing while idle counts no drop.
+    Shed(Option<DropReason>),
+}
+
+impl QueueOps<'_> {
+    pub(super) fn intake_of(&self, live: &LiveQueue, incoming: QueueBatch<'_>) -> Intake {
+        if incoming.is_expendable
+            && let Some(shed) = self.shedding_of(live, incoming)
+        {
+            return shed;
+        }
+        if live.ledger.settings().overflow == Overflow::DropHead { Intake::Append } else { Intake::Offer }
+    }
+
+    fn shedding_of(&self, live: &LiveQueue, incoming: QueueBatch<'_>) -> Option<Intake> {
+        let (is_idle, is_crowded) = (live.ledger.consumer_count() == 0, is_crowded(live, incoming));
+        let is_durable = live.queue.id.0 < VOLATILE_FROM;
+        if !is_idle && !is_crowded && !is_durable {
+            return None;
+        }
+        let mut coordinators = self.journal.state().coordinators.values();
+        match coordinators.find_map(|hosted| hosted.machine.shedding(&live.queue.name)) {
+            Some(Shedding::WhenCrowdedOrIdle) if is_idle => Some(Intake::Shed(None)),
+            Some(_) if is_crowded => Some(Intake::Shed(Some(DropReason::Shed))),
+            Some(_) if is_durable && !is_idle && live.ledger.depth().ready == 0 => Some(Intake::Pass),
+            _ => Some(self.storing(incoming)).filter(|intake| is_durable && *intake != Intake::Append),
+        }
+    }
+
+    /// The way into a destination on the disk.
+    pub(super) fn storing(&self, incoming: QueueBatch<'_>) -> Intake {
+        let is_shed = incoming.is_expendable && self.journal.is_storage_full();
+        if is_shed { Intake::Shed(Some(DropReason::StorageFull)) } else { Intake::Append }
+    }
+
+    /// Hands a batch to the consumers of a queue without ready records. Without credit or memory, returns another way.
+    pub(in crate::shard::queues) fn pass(&mut self, id: PartitionId, incoming: QueueBatch<'_>) -> Intake {
+        let QueueBatch { batch, origin, .. } = incoming;
+        let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return self.storing(incoming) };
+        let price_bytes = inner.len() as u64 + batch.header().record_count.max(0) as u64 * RECORD_OVERHEAD_BYTES;
+        if price_bytes > self.journal.spare_bytes() {
+            return self.storing(incoming);
+        }
+        // The queue's earlier deliveries wait for this frame at most.
+        let (after, mut last) = (self.queue_lsn(id), None);
+        for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
+            let bytes = record.value.map_or(0, <[u8]>::len) as u32;
+            let Some(grant) = self.queue_uncaptured(id).and_then(|live| live.ledger.pass(bytes, last)) else {
+                return self.storing(incoming);
+            };
+            last = grant.consumer;
+            let found = FoundRecord::unstored(&record, inner.slice_ref(record.fields), origin);
+            let delivery = self.delivery(id, &grant, &found);
+            self.journal.pack(grant.holder, after, delivery, found.place());
+        }
+        self.journal.spend_spare(price_bytes);
+        let flow = published(batch);
+        self.count_flow(id, Flow { delivered_no_ack: flow.published, ..flow });
+        Intake::Pass
+    }
+}
+
+fn is_crowded(live: &LiveQueue, incoming: QueueBatch<'_>) -> bool {
+    if live.ledger.is_empty() {
+        return false;
+    }
+    let (depth, limits, header) = (live.ledger.depth(), live.ledger.settings(), incoming.batch.header());
+    let divisor = live.queue.settings.life.expendable_divisor();
+    let exceeds = |amount: u64, max: Option<u64>| max.is_some_and(|max| amount.saturating_mul(divisor) > max);
+    depth.ready > 0
+        && (exceeds(depth.ready + header.record_count.max(0) as u64, limits.records_max)
+            || exceeds(depth.ready_bytes + header.bytes as u64, limits.bytes_max))
+}

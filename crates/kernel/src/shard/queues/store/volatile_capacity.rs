@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps the last eighth of the memory for volatile queues from the owners who have filled the rest.
+//!
+//! Owns: the bytes of each owner, which exist only while that memory is nearly full. Must not know: scratch files.
+//!
+//! The owner of a queue is the user who declared the queue. The broker's own queues may use all that is free.
+//! An ordinary append pays nothing for this rule.
+
+use crate::ledger::live_queue::LiveQueue;
+use model::{NamespaceId, Now};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A count visits every volatile queue, and serves for this long.
+const RECOUNT_MS: u64 = 1_000;
+
+type Owner = (NamespaceId, Option<Arc<str>>);
+
+#[derive(Debug, Default)]
+pub(in crate::shard::queues) struct OwnerBytes {
+    /// The bytes of each owner at the last count, and the bytes appended since.
+    by_owner: BTreeMap<Owner, (u64, u64)>,
+    recount_us: u64,
+}
+
+impl OwnerBytes {
+    /// Whether `queue` may take `need_bytes` of the last eighth. An owner may hold as much as remains free.
+    ///
+    /// `all` yields every volatile queue with its bytes.
+    #[cold]
+    pub(in crate::shard::queues) fn try_take<'a>(
+        &mut self,
+        now: Now,
+        queue: &LiveQueue,
+        (need_bytes, free_bytes): (u64, u64),
+        all: impl Iterator<Item = (&'a LiveQueue, u64)>,
+    ) -> bool {
+        if queue.queue.owner.is_none() {
+            return true;
+        }
+        let (counted_bytes, added_bytes) = self.by_owner.get(&owner(queue)).copied().unwrap_or_default();
+        // Consumers may have taken the added bytes already.
+        let is_doubtful = added_bytes > counted_bytes && counted_bytes + added_bytes > free_bytes;
+        if is_doubtful || self.recount_us <= now.mono_us {
+            *self = OwnerBytes { by_owner: BTreeMap::new(), recount_us: now.mono_us_after_ms(RECOUNT_MS) };
+            for (queue, bytes) in all.filter(|(_, bytes)| *bytes > 0) {
+                self.by_owner.entry(owner(queue)).or_default().0 += bytes;
+            }
+        }
+        let (counted_bytes, added_bytes) = self.by_owner.entry(owner(queue)).or_default();
+        let has_room = *counted_bytes + *added_bytes <= free_bytes;
+        *added_bytes += if has_room { need_bytes } else { 0 };
+        has_room
+    }
+}
+
+fn owner(live: &LiveQueue) -> Owner {
+    (live.namespace, live.queue.owner.clone())
+}

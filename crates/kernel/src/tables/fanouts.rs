@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The stored form of an unfinished fan-out: its records, and the durable queues that still lack those records.
+//!
+//! Owns: the notes. Must not know: when a slice is appended (`shard/queues/publish/fanout.rs`).
+//!
+//! ```text
+//! records  key: number u64 (big-endian)             value: origin u8 | priority u8 | expendable u8 | batch
+//! a slice  key: number u64 (big-endian) | name u64  value: for each queue, its id minus the id before, as a varint
+//! ```
+//! Invariant: the frame that appends the records to a queue also takes that queue out of its slice.
+//! Bound: the shard bounds its unfinished fan-outs.
+
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::Parting;
+use crate::api::origin::Origin;
+use crate::api::queue::VOLATILE_FROM;
+use crate::format::v1::entry::Entry;
+use crate::format::v1::fields::Fields;
+use bytes::Bytes;
+use model::batch::Batch;
+use model::{Now, PartitionId, Ticket, varint};
+use std::collections::BTreeMap;
+
+/// The coordinator number of the fan-outs, as stored.
+pub const FANOUTS: u8 = 147;
+
+/// Sorted queues in groups. A group's name is the first queue that the group has ever had.
+pub(crate) type Slices = BTreeMap<PartitionId, Vec<PartitionId>>;
+
+/// The records of a fan-out.
+#[derive(Clone, Debug)]
+pub(crate) struct FanoutRecords {
+    pub batch: Batch,
+    pub origin: Origin,
+    pub priority: u8,
+    pub is_expendable: bool,
+}
+
+impl FanoutRecords {
+    fn decode(value: &Bytes) -> Option<FanoutRecords> {
+        let ([origin, priority, expendable], batch) = value.split_first_chunk()?;
+        let batch = Batch::check_stored(value.slice_ref(batch)).ok()?;
+        Some(FanoutRecords { batch, origin: Origin(*origin), priority: *priority, is_expendable: *expendable != 0 })
+    }
+}
+
+/// The entry that stores or removes the records of a fan-out.
+pub(crate) fn records_entry(number: u64, records: Option<&FanoutRecords>) -> Entry {
+    let value = records.map(|FanoutRecords { batch, origin, priority, is_expendable }| {
+        Bytes::from([&[origin.0, *priority, u8::from(*is_expendable)][..], &batch.bytes()[..]].concat())
+    });
+    Entry::Note { which: FANOUTS, note: Note { key: Bytes::copy_from_slice(&number.to_be_bytes()), value } }
+}
+
+/// The entry that stores the durable queues of a slice. A slice without durable queues has no note.
+pub(crate) fn slice_entry(number: u64, name: PartitionId, queues: &[PartitionId]) -> Entry {
+    let (mut value, mut before) = (Vec::new(), 0);
+    for id in queues.iter().take_while(|id| id.0 < VOLATILE_FROM) {
+        varint::write_u64(&mut value, id.0 - before);
+        before = id.0;
+    }
+    let key = [number.to_be_bytes(), name.0.to_le_bytes()].concat().into();
+    Entry::Note { which: FANOUTS, note: Note { key, value: (!value.is_empty()).then(|| value.into()) } }
+}
+
+fn decode_slice(value: &[u8]) -> Vec<PartitionId> {
+    let (mut fields, mut queues, mut id) = (Fields::of(value), Vec::new(), 0u64);
+    while !fields.is_empty() {
+        id = id.saturating_add(fields.varint());
+        queues.push(PartitionId(id));
+    }
+    queues
+}
+
+/// A shard's notes of unfinished fan-outs.
+#[derive(Debug, Default)]
+pub(crate) struct FanoutNotes(BTreeMap<Bytes, Bytes>);
+
+impl FanoutNotes {
+    /// A number that no note has.
+    pub(crate) fn number_next(&self) -> u64 {
+        let last = self.0.last_key_value().and_then(|(key, _)| key.first_chunk());
+        last.map_or(0, |number| u64::from_be_bytes(*number).saturating_add(1))
+    }
+
+    /// The fan-outs with their numbers, oldest first. Skips the slices whose records a salvage has lost.
+    pub(crate) fn unfinished(&self) -> Vec<(u64, FanoutRecords, Slices)> {
+        let mut all = Vec::new();
+        for (key, value) in &self.0 {
+            let Some((number, name)) = key.split_first_chunk() else { continue };
+            let number = u64::from_be_bytes(*number);
+            if name.is_empty() {
+                all.extend(FanoutRecords::decode(value).map(|records| (number, records, Slices::new())));
+            } else if let Some((.., slices)) = all.last_mut().filter(|last| last.0 == number) {
+                slices.insert(PartitionId(Fields::of(name).u64()), decode_slice(value));
+            }
+        }
+        all
+    }
+}
+
+impl Coordinator for FanoutNotes {
+    fn which(&self) -> u8 {
+        FANOUTS
+    }
+
+    /// A shard completes its fan-outs before it serves a mirror.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
+    /// The queues write the notes, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    fn apply(&mut self, note: &Note) {
+        // A replayed note is a slice that would keep its whole frame in memory.
+        match &note.value {
+            Some(value) => self.0.insert(Bytes::copy_from_slice(&note.key), Bytes::copy_from_slice(value)),
+            None => self.0.remove(&note.key),
+        };
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.0.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.0.get(key).cloned()
+    }
+}

@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The durable state of operators' jobs, in the cell of each job's namespace.
+//!
+//! Owns: the ids and bounds of jobs, and the rule that a writer must have seen a job's latest version.
+//! Must not know: what a job does. A job's state and a topic's marks are opaque.
+//!
+//! ```text
+//! key:   0 | namespace u64 | id u64, big-endian      value: version u64 | subject text | state
+//! key:   1 | topic id                                value: the marks that jobs have left on the topic's records
+//! ```
+//! A running job has a subject, and a subject has at most one running job. Of two nodes that both run a job, the
+//! version lets only one take the next step.
+
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::Parting;
+use crate::format::v1::fields::{Fields, put_text};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use model::{NamespaceId, Now, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The coordinator number of the jobs, as stored.
+pub const JOBS: u8 = 140;
+/// A new job beyond this number replaces the oldest ended job of its namespace.
+pub const KEPT_MAX: usize = 32;
+/// A namespace refuses further running jobs.
+pub const RUNNING_MAX: usize = 8;
+/// Larger states and marks are refused.
+pub const VALUE_BYTES_MAX: usize = 256 * 1024;
+
+const JOB: u8 = 0;
+const MARKS: u8 = 1;
+
+/// One job as stored.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Row {
+    /// Ascends from 1 in each namespace. 0 asks for a new job.
+    pub id: u64,
+    /// Grows with every write.
+    pub version: u64,
+    /// The object that the job works on. Empty after the job's end.
+    pub subject: Arc<str>,
+    pub state: Bytes,
+}
+
+/// A request about the caller's namespace. Only administration sends requests, after its own checks.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Request {
+    /// One job, or else all jobs with the oldest first.
+    Rows(Option<u64>),
+    /// The running jobs of all namespaces of the cell.
+    Running,
+    Marks(TopicId),
+    /// Stores a job that still has the row's version, and a topic's marks in the same frame.
+    Put {
+        row: Row,
+        marks: Option<(TopicId, Bytes)>,
+    },
+    /// Forgets all jobs.
+    Purge,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Answer {
+    Rows(Vec<Row>),
+    Running(Vec<(NamespaceId, u64)>),
+    /// Empty for a topic without marks.
+    Marks(Bytes),
+    Stored {
+        id: u64,
+    },
+    Purged,
+    /// The job has another version, or is gone.
+    Changed,
+    /// This job already runs on the subject.
+    Taken {
+        id: u64,
+    },
+    /// [`RUNNING_MAX`] jobs run.
+    TooMany,
+    /// The request is malformed, or exceeds [`VALUE_BYTES_MAX`].
+    Invalid,
+}
+
+/// A shard's notes about jobs.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    notes: BTreeMap<Bytes, Bytes>,
+    bytes: u64,
+    /// The namespaces whose jobs run at another site.
+    resting: BTreeSet<NamespaceId>,
+}
+
+fn job_key(namespace: NamespaceId, id: u64) -> Bytes {
+    [&[JOB][..], &namespace.0.to_le_bytes(), &id.to_be_bytes()].concat().into()
+}
+
+fn marks_key(topic: TopicId) -> Bytes {
+    [&[MARKS][..], &topic.0].concat().into()
+}
+
+fn read_job((key, value): (&Bytes, &Bytes)) -> (NamespaceId, Row) {
+    let (mut key, mut fields) = (Fields::of(key), Fields::of(value));
+    let (_kind, namespace, id) = (key.u8(), NamespaceId(key.u64()), key.u64().swap_bytes());
+    (namespace, Row { id, version: fields.u64(), subject: fields.text(), state: value.slice_ref(fields.rest()) })
+}
+
+impl Jobs {
+    fn rows(&self, namespace: NamespaceId) -> impl Iterator<Item = Row> {
+        self.notes.range(job_key(namespace, 0)..=job_key(namespace, u64::MAX)).map(|note| read_job(note).1)
+    }
+
+    fn decide(&self, namespace: NamespaceId, request: Request, notes: &mut Vec<Note>) -> Answer {
+        match request {
+            Request::Rows(id) => {
+                Answer::Rows(self.rows(namespace).filter(|row| id.is_none_or(|id| id == row.id)).collect())
+            }
+            Request::Running => {
+                let jobs = self.notes.range(..Bytes::from_static(&[MARKS])).map(read_job);
+                let running =
+                    jobs.filter(|(namespace, row)| !row.subject.is_empty() && !self.resting.contains(namespace));
+                Answer::Running(running.map(|(namespace, row)| (namespace, row.id)).collect())
+            }
+            Request::Marks(topic) => Answer::Marks(self.note(&marks_key(topic)).unwrap_or_default()),
+            Request::Put { row, marks } => {
+                if marks.iter().map(|(_, marks)| marks).chain([&row.state]).any(|it| it.len() > VALUE_BYTES_MAX) {
+                    return Answer::Invalid;
+                }
+                let answer = self.put(namespace, &row, notes);
+                if let (Answer::Stored { .. }, Some((topic, marks))) = (&answer, marks) {
+                    notes.push(Note { key: marks_key(topic), value: Some(marks) });
+                }
+                answer
+            }
+            Request::Purge => {
+                notes.extend(self.rows(namespace).map(|row| Note { key: job_key(namespace, row.id), value: None }));
+                Answer::Purged
+            }
+        }
+    }
+
+    fn put(&self, namespace: NamespaceId, row: &Row, notes: &mut Vec<Note>) -> Answer {
+        let known: Vec<Row> = self.rows(namespace).collect();
+        let mut id = row.id;
+        if id == 0 {
+            if let Some(other) = known.iter().find(|other| other.subject == row.subject) {
+                return Answer::Taken { id: other.id };
+            }
+            if known.iter().filter(|other| !other.subject.is_empty()).count() >= RUNNING_MAX {
+                return Answer::TooMany;
+            }
+            if let Some(oldest) = known.iter().find(|other| other.subject.is_empty() && known.len() >= KEPT_MAX) {
+                notes.push(Note { key: job_key(namespace, oldest.id), value: None });
+            }
+            id = known.last().map_or(1, |last| last.id + 1);
+        } else if !known.iter().any(|other| (other.id, other.version) == (id, row.version)) {
+            return Answer::Changed;
+        }
+        let mut value = row.version.wrapping_add(1).to_le_bytes().to_vec();
+        put_text(&mut value, &row.subject);
+        value.extend_from_slice(&row.state);
+        notes.push(Note { key: job_key(namespace, id), value: Some(value.into()) });
+        Answer::Stored { id }
+    }
+}
+
+impl Coordinator for Jobs {
+    fn which(&self) -> u8 {
+        JOBS
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&JOB) {
+            Mirroring::NamespaceLittleEndian { at: 1 }
+        } else {
+            Mirroring::topic_after_kind(key)
+        }
+    }
+
+    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        if is_resting {
+            self.resting.insert(namespace)
+        } else {
+            self.resting.remove(&namespace)
+        };
+        Decision::default()
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let mut notes = Vec::new();
+        let request = borsh::from_slice(input);
+        let answer = request.map_or(Answer::Invalid, |request| self.decide(ctx.namespace, request, &mut notes));
+        let answer = borsh::to_vec(&answer).expect("a vector takes every write");
+        Decision { notes, replies: vec![(ctx.holder, ticket, answer.into())], ..Decision::default() }
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        self.is_query(input)
+    }
+
+    fn is_query(&self, input: &Bytes) -> bool {
+        matches!(borsh::from_slice(input), Ok(Request::Rows(_) | Request::Running | Request::Marks(_)))
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        matches!(key.first(), Some(&(JOB | MARKS)))
+    }
+
+    fn apply(&mut self, note: &Note) {
+        if let Some(before) = self.notes.remove(&note.key) {
+            self.bytes -= self.note_bytes(&note.key, &before);
+        }
+        if let Some(value) = &note.value {
+            self.bytes += self.note_bytes(&note.key, value);
+            // A replayed note is a slice that would keep its whole frame in memory.
+            self.notes.insert(Bytes::copy_from_slice(&note.key), Bytes::copy_from_slice(value));
+        }
+    }
+
+    fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
+        let key = marks_key(topic);
+        if !self.notes.contains_key(&key) {
+            return Vec::new();
+        }
+        self.apply(&Note { key: key.clone(), value: None });
+        vec![key]
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.notes.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.notes.get(key).cloned()
+    }
+}

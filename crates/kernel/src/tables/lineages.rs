@@ -1,0 +1,297 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tells whether two sites' queues of one name share their offsets, and up to which offset.
+//!
+//! Owns: the notes that store this. Must not know: what a link does with the answer (`shard/mirror/objects/`).
+//!
+//! A queue has one [`Uid`] at all sites. A **fork** is a random number for a namespace's history since its latest
+//! forced promotion. That promotion notes each queue's end: the former home's records from there on are orphans.
+//! The promotion also stores a digest of each note with a message. The former home's other such notes are orphans.
+//!
+//! A site that is restored from a backup gives used offsets to other records. A [`Stamp`] on each page reveals this.
+//!
+//! ```text
+//! key (big-endian)                  value (little-endian)
+//! 0 | namespace u64                 salt u64 | fork u64                           a namespace that has had a link
+//! 1 | queue u64                     uid | fork u64 | the namespace's fork u64     a queue that a mirror has received
+//! 2 | namespace u64 | uid           fork before u64 | fork after u64 | end u64    a queue at a forced promotion
+//! 3 | namespace u64 | queue u64     the former name, or nothing for delays        a queue of orphans
+//! 4 | namespace u64                 count u64                                     the last stamp that has left
+//! 5 | namespace u64                 salt u64 | count u64                          the last stamp that has arrived
+//! 6 | namespace u64 | first digest  ascending digests, u64 each                   messages at a forced promotion
+//! ```
+//! Bound: a queue has one note of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
+
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::Parting;
+use crate::format::v1::entry::Entry;
+use bytes::Bytes;
+use model::{NamespaceId, Now, PartitionId, Ticket};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The coordinator number of the lineages, as stored.
+pub const LINEAGES: u8 = 146;
+/// The memory of one note in a half-full tree.
+const ROW_BYTES: u64 = 112;
+/// One note holds this many digests, which take 32 KiB.
+const DIGESTS_MAX: usize = 4_096;
+
+/// Names a queue at all sites: the salt of the site that has created the queue, and the queue's id there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Uid(pub u64, pub u64);
+
+/// Two queues with the same lineage have the same record at each offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    pub uid: Uid,
+    pub fork: u64,
+}
+
+/// A namespace's numbers. Both are 0 before its first link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Branch {
+    pub salt: u64,
+    pub fork: u64,
+}
+
+/// Numbers a page that the site with this salt has sent to any mirror. The count is durable before the page leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub salt: u64,
+    pub count: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Branch(NamespaceId),
+    Received(PartitionId),
+    Forked(NamespaceId, Uid),
+    Orphans(NamespaceId, PartitionId),
+    Sent(NamespaceId),
+    Heard(NamespaceId),
+    Had(NamespaceId, u64),
+}
+
+impl Key {
+    fn encode(self) -> Bytes {
+        let (kind, numbers): (u8, &[u64]) = match self {
+            Key::Branch(namespace) => (0, &[namespace.0]),
+            Key::Received(queue) => (1, &[queue.0]),
+            Key::Forked(namespace, Uid(salt, id)) => (2, &[namespace.0, salt, id]),
+            Key::Orphans(namespace, queue) => (3, &[namespace.0, queue.0]),
+            Key::Sent(namespace) => (4, &[namespace.0]),
+            Key::Heard(namespace) => (5, &[namespace.0]),
+            Key::Had(namespace, first) => (6, &[namespace.0, first]),
+        };
+        [kind].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
+    }
+
+    fn decode(key: &[u8]) -> Option<Key> {
+        let (kind, rest) = key.split_first()?;
+        let (numbers, []) = rest.as_chunks() else { return None };
+        let number = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
+        Some(match (kind, numbers) {
+            (0, [namespace]) => Key::Branch(NamespaceId(number(namespace))),
+            (1, [queue]) => Key::Received(PartitionId(number(queue))),
+            (2, [namespace, salt, id]) => Key::Forked(NamespaceId(number(namespace)), Uid(number(salt), number(id))),
+            (3, [namespace, queue]) => Key::Orphans(NamespaceId(number(namespace)), PartitionId(number(queue))),
+            (4, [namespace]) => Key::Sent(NamespaceId(number(namespace))),
+            (5, [namespace]) => Key::Heard(NamespaceId(number(namespace))),
+            (6, [namespace, first]) => Key::Had(NamespaceId(number(namespace)), number(first)),
+            _ => return None,
+        })
+    }
+
+    fn entry(self, value: Option<Bytes>) -> Entry {
+        Entry::Note { which: LINEAGES, note: Note { key: self.encode(), value } }
+    }
+
+    fn put(self, numbers: &[u64]) -> Entry {
+        self.entry(Some(numbers.iter().flat_map(|number| number.to_le_bytes()).collect()))
+    }
+
+    pub(crate) fn removal(self) -> Entry {
+        self.entry(None)
+    }
+}
+
+impl Branch {
+    pub(crate) fn entry(self, namespace: NamespaceId) -> Entry {
+        Key::Branch(namespace).put(&[self.salt, self.fork])
+    }
+}
+
+impl Stamp {
+    pub(crate) fn sent(self, namespace: NamespaceId) -> Entry {
+        Key::Sent(namespace).put(&[self.count])
+    }
+
+    pub(crate) fn heard(self, namespace: NamespaceId) -> Entry {
+        Key::Heard(namespace).put(&[self.salt, self.count])
+    }
+
+    /// True if both stamps are one site's, and this stamp is the later.
+    pub(crate) fn follows(self, other: Stamp) -> bool {
+        self.salt == other.salt && self.count > other.count
+    }
+}
+
+impl Lineage {
+    /// The entry for a queue that a mirror receives while its namespace is on `branch`.
+    pub(crate) fn received(self, queue: PartitionId, branch: Branch) -> Entry {
+        Key::Received(queue).put(&[self.uid.0, self.uid.1, self.fork, branch.fork])
+    }
+
+    /// The entry for a queue that ends at `end` when its namespace begins the fork `after`.
+    pub(crate) fn forked(self, namespace: NamespaceId, after: u64, end: u64) -> Entry {
+        Key::Forked(namespace, self.uid).put(&[self.fork, after, end])
+    }
+}
+
+/// The entry for a queue of orphans. Records with their own routes have no `former_name`.
+pub(crate) fn orphans_entry(namespace: NamespaceId, queue: PartitionId, former_name: Option<&str>) -> Entry {
+    Key::Orphans(namespace, queue).entry(Some(Bytes::copy_from_slice(former_name.unwrap_or_default().as_bytes())))
+}
+
+/// The entries for the digests of the notes that hold a message at a forced promotion.
+pub(crate) fn had_entries(namespace: NamespaceId, mut digests: Vec<u64>) -> Vec<Entry> {
+    digests.sort_unstable();
+    digests.dedup();
+    digests.chunks(DIGESTS_MAX).map(|chunk| Key::Had(namespace, chunk[0]).put(chunk)).collect()
+}
+
+/// A cell's lineages.
+#[derive(Debug, Default)]
+pub(crate) struct Lineages {
+    notes: BTreeMap<Key, Box<[u8]>>,
+    digest_bytes: usize,
+}
+
+impl Lineages {
+    fn numbers<const N: usize>(&self, key: Key) -> Option<[u64; N]> {
+        let numbers: [[u8; 8]; N] = self.notes.get(&key)?.as_chunks().0.try_into().ok()?;
+        Some(numbers.map(u64::from_le_bytes))
+    }
+
+    pub(crate) fn has(&self, key: Key) -> bool {
+        self.notes.contains_key(&key)
+    }
+
+    pub(crate) fn branch(&self, namespace: NamespaceId) -> Branch {
+        self.numbers(Key::Branch(namespace)).map_or_else(Branch::default, |[salt, fork]| Branch { salt, fork })
+    }
+
+    /// This site's last stamp.
+    pub(crate) fn sent(&self, namespace: NamespaceId) -> Stamp {
+        let count = self.numbers(Key::Sent(namespace)).map_or(0, |[count]| count);
+        Stamp { salt: self.branch(namespace).salt, count }
+    }
+
+    /// The last stamp that this site has got as a mirror.
+    pub(crate) fn heard(&self, namespace: NamespaceId) -> Option<Stamp> {
+        self.numbers(Key::Heard(namespace)).map(|[salt, count]| Stamp { salt, count })
+    }
+
+    /// The namespaces that have had a link.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = NamespaceId> {
+        self.notes.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
+    }
+
+    /// A received queue keeps its own fork only until its namespace takes another. A failback can therefore stop
+    /// halfway, and a promotion need not rewrite the note.
+    pub(crate) fn of(&self, namespace: NamespaceId, queue: PartitionId) -> Lineage {
+        let branch = self.branch(namespace);
+        match self.numbers(Key::Received(queue)) {
+            Some([salt, id, fork, under]) => {
+                Lineage { uid: Uid(salt, id), fork: if under == branch.fork { fork } else { branch.fork } }
+            }
+            None => Lineage { uid: Uid(branch.salt, queue.0), fork: branch.fork },
+        }
+    }
+
+    /// The offset below which this site has had every record of a queue on another fork. 0 if that is unknown.
+    pub(crate) fn shared_end(&self, namespace: NamespaceId, other: Lineage) -> u64 {
+        match self.numbers(Key::Forked(namespace, other.uid)) {
+            Some([before, after, end]) if (before, after) == (other.fork, self.branch(namespace).fork) => end,
+            _ => 0,
+        }
+    }
+
+    /// True if this site had a note with this digest at its latest forced promotion.
+    pub(crate) fn has_had(&self, namespace: NamespaceId, digest: u64) -> bool {
+        let chunk = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
+        let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
+        chunk.is_some_and(|(_, digests)| digests.as_chunks().0.binary_search_by_key(&digest, number).is_ok())
+    }
+
+    /// The notes of the latest forced promotion.
+    pub(crate) fn forked_keys(&self, namespace: NamespaceId) -> Vec<Key> {
+        let range = Key::Forked(namespace, Uid(0, 0))..=Key::Forked(namespace, Uid(u64::MAX, u64::MAX));
+        let had = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
+        self.notes.range(range).chain(had).map(|(key, _)| *key).collect()
+    }
+
+    /// The queues of orphans from this id on, with their former names.
+    pub(crate) fn orphans(
+        &self,
+        namespace: NamespaceId,
+        from: PartitionId,
+    ) -> impl Iterator<Item = (PartitionId, Option<Arc<str>>)> {
+        let rows = self.notes.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
+        rows.filter_map(|(key, name)| {
+            let Key::Orphans(_, queue) = key else { return None };
+            Some((*queue, (!name.is_empty()).then(|| String::from_utf8_lossy(name).into())))
+        })
+    }
+}
+
+impl Coordinator for Lineages {
+    fn which(&self) -> u8 {
+        LINEAGES
+    }
+
+    /// A queue's lineage travels with the queue.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
+    /// The shard writes the notes, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.notes.len() as u64 * ROW_BYTES + self.digest_bytes as u64
+    }
+
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        Key::decode(key).is_some()
+    }
+
+    fn apply(&mut self, note: &Note) {
+        let Some(key) = Key::decode(&note.key) else { return };
+        let before = match &note.value {
+            Some(value) => self.notes.insert(key, value[..].into()),
+            None => self.notes.remove(&key),
+        };
+        if let Key::Had(..) = key {
+            self.digest_bytes += note.value.as_ref().map_or(0, Bytes::len);
+            self.digest_bytes -= before.map_or(0, |digests| digests.len());
+        }
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (key, value) in &self.notes {
+            emit(Note { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.notes.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
+    }
+}

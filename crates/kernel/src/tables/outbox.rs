@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state of exactly-once delivery between shards: unconfirmed transfers, and the last transfer taken from each
+//! sibling.
+//!
+//! Owns: the notes that store this state. Must not know: when transfers leave (`journal/write/transfers.rs`), or their
+//! effects (`shard/inbox.rs`).
+//!
+//! ```text
+//! sender:   one frame { the cause, the transfer }    -> durable -> ShardMessage::Transfer
+//! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the transfer ends
+//!
+//! note key (little-endian)                 value
+//! 0 | sibling u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
+//! 1 | sibling u32 | stage u8                  number u64 of the last transfer taken
+//! 2 | topic id 16 B                        1 u8: the topic's owners feed the cell
+//! ```
+//! Invariant: a shard's transfer numbers only grow, even across a salvage, because each number starts with the epoch.
+
+pub use crate::format::v1::transfer::{Stage, Step, Transfer};
+
+use crate::api::command::Ctx;
+use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::live_state::{Arrival, Parting};
+use crate::api::reply::Reply;
+use crate::format::v1::fields::Fields;
+use bytes::Bytes;
+use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+
+/// The coordinator number of the outbox, as stored.
+pub const OUTBOX: u8 = 130;
+
+/// An upper bound on the frame bytes of a transfer's note without its batch, or of any other note of the outbox.
+pub(crate) const NOTE_BYTES: usize = 384;
+/// The memory of one transfer in the sender's and the receiver's tables.
+const ROW_BYTES: u64 = 256;
+/// 44 bits last for 200 days at a million transfers a second, and leave room for a million starts.
+const COUNT_BITS: u32 = 44;
+
+/// An ordered stream of transfers between this shard and a sibling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Link {
+    pub sibling: ShardId,
+    pub stage: Stage,
+}
+
+/// The subject of a note.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Key {
+    Transfer(Link, u64),
+    Taken(Link),
+    Feeds(TopicId),
+}
+
+impl Key {
+    pub(crate) fn note(self, value: Option<Bytes>) -> Note {
+        let of_link = |kind: u8, link: Link, rest: &[u8]| {
+            [&[kind][..], &link.sibling.0.to_le_bytes(), &[link.stage as u8], rest].concat()
+        };
+        let key = match self {
+            Key::Transfer(link, number) => of_link(0, link, &number.to_le_bytes()),
+            Key::Taken(link) => of_link(1, link, &[]),
+            Key::Feeds(topic) => [&[2][..], &topic.0].concat(),
+        };
+        Note { key: key.into(), value }
+    }
+
+    fn decode(key: &[u8]) -> Option<Key> {
+        let link = |fields: &mut Fields<'_>| {
+            Some(Link { sibling: ShardId(fields.u32()), stage: *Stage::ALL.get(usize::from(fields.u8()))? })
+        };
+        let mut fields = Fields::of(key);
+        let key = match fields.u8() {
+            0 => Key::Transfer(link(&mut fields)?, fields.u64()),
+            1 => Key::Taken(link(&mut fields)?),
+            2 => Key::Feeds(TopicId(fields.id())),
+            _ => return None,
+        };
+        fields.end().ok().map(|()| key)
+    }
+}
+
+/// The transfers of a stage that a receiver has yet to take. Offline tools hold each shard's outbox as plain notes.
+pub fn untaken(
+    stage: Stage,
+    (sender, sent): (ShardId, &dyn Coordinator),
+    (receiver, received): (ShardId, Option<&dyn Coordinator>),
+) -> Vec<Transfer> {
+    let taken = received.and_then(|notes| notes.note(&Key::Taken(Link { sibling: sender, stage }).note(None).key));
+    let (taken, mut transfers) = (taken.map_or(0, |number| Fields::of(&number).u64()), Vec::new());
+    sent.snapshot(&mut |note| {
+        if let Some(Key::Transfer(link, number)) = Key::decode(&note.key)
+            && link == (Link { sibling: receiver, stage })
+            && number > taken
+        {
+            transfers.extend(note.value.and_then(|bytes| Transfer::decode(stage, &bytes)));
+        }
+    });
+    transfers
+}
+
+/// The unconfirmed transfers of one link. Only `transfers` is durable.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    pub transfers: BTreeMap<u64, Bytes>,
+    pub bytes: u64,
+    /// The sibling has confirmed the transfers up to this number. They stay until the log has room for their removal.
+    pub confirmed: u64,
+    /// The time of the next probe, unless a confirmation arrives first.
+    pub probe_us: Option<u64>,
+    /// A whole probe interval has passed without a confirmation.
+    pub is_stalled: bool,
+}
+
+/// A reply that waits until some shards have confirmed every `Subscribe` transfer up to `number`.
+#[derive(Debug)]
+pub(crate) struct HeldReply {
+    pub number: u64,
+    pub after: Lsn,
+    pub reply: (HolderId, Ticket, Reply),
+}
+
+/// One shard's side of all its links.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// Only links with transfers have a backlog.
+    pub backlogs: BTreeMap<Link, Backlog>,
+    taken: BTreeMap<Link, u64>,
+    feeding: BTreeSet<TopicId>,
+
+    // Volatile.
+    pub number_last: u64,
+    /// By the shards that the replies wait for. No line is empty.
+    pub held: BTreeMap<Vec<ShardId>, VecDeque<HeldReply>>,
+}
+
+impl Outbox {
+    pub(crate) fn new(epoch: ShardEpoch) -> Outbox {
+        Outbox { number_last: u64::from(epoch.0) << COUNT_BITS, ..Outbox::default() }
+    }
+
+    /// The number of the last transfer taken from a link, or 0.
+    pub(crate) fn taken(&self, link: Link) -> u64 {
+        self.taken.get(&link).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn feeds(&self, topic: TopicId) -> bool {
+        self.feeding.contains(&topic)
+    }
+
+    fn value(&self, key: Key) -> Option<Bytes> {
+        match key {
+            Key::Transfer(link, number) => self.backlogs.get(&link)?.transfers.get(&number).cloned(),
+            Key::Taken(link) => self.taken.get(&link).map(|number| Bytes::copy_from_slice(&number.to_le_bytes())),
+            Key::Feeds(topic) => self.feeds(topic).then_some(Bytes::from_static(&[1])),
+        }
+    }
+
+    fn set_transfer(&mut self, link: Link, number: u64, transfer: Option<&Bytes>) {
+        let backlog = self.backlogs.entry(link).or_default();
+        if let Some(before) = backlog.transfers.remove(&number) {
+            backlog.bytes -= before.len() as u64 + ROW_BYTES;
+        }
+        if let Some(transfer) = transfer {
+            backlog.bytes += transfer.len() as u64 + ROW_BYTES;
+            backlog.transfers.insert(number, transfer.clone());
+        }
+        if backlog.transfers.is_empty() {
+            self.backlogs.remove(&link);
+        }
+    }
+}
+
+impl Coordinator for Outbox {
+    fn which(&self) -> u8 {
+        OUTBOX
+    }
+
+    /// A mirror gets the effects of the transfers.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
+    }
+
+    fn hand_over(&self) -> Parting {
+        let lines = self.held.iter().flat_map(|(shards, line)| line.iter().map(move |held| (shards, held)));
+        Parting::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
+    }
+
+    fn take_over(&mut self, _arrival: Arrival, state: &[u8]) -> io::Result<()> {
+        for (shards, number, reply) in borsh::from_slice::<Vec<_>>(state)? {
+            self.held.entry(shards).or_default().push_back(HeldReply { number, after: Lsn(0), reply });
+        }
+        Ok(())
+    }
+
+    /// The journal writes the notes, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    /// The journal probes at the end of the drain that this timeout starts.
+    fn poll_timeout(&self) -> Option<u64> {
+        self.backlogs.values().filter_map(|backlog| backlog.probe_us).min()
+    }
+
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        Key::decode(key).is_some()
+    }
+
+    fn apply(&mut self, note: &Note) {
+        match (Key::decode(&note.key), &note.value) {
+            (Some(Key::Transfer(link, number)), transfer) => self.set_transfer(link, number, transfer.as_ref()),
+            (Some(Key::Taken(link)), Some(number)) => drop(self.taken.insert(link, Fields::of(number).u64())),
+            (Some(Key::Feeds(topic)), Some(_)) => drop(self.feeding.insert(topic)),
+            (Some(Key::Feeds(topic)), None) => drop(self.feeding.remove(&topic)),
+            (Some(Key::Taken(_)), None) | (None, _) => {}
+        }
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        let backlogs = self.backlogs.iter();
+        let transfers =
+            backlogs.flat_map(|(link, backlog)| backlog.transfers.keys().map(|at| Key::Transfer(*link, *at)));
+        let taken = self.taken.keys().copied().map(Key::Taken);
+        for key in transfers.chain(taken).chain(self.feeding.iter().copied().map(Key::Feeds)) {
+            emit(key.note(self.value(key)));
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.value(Key::decode(key)?)
+    }
+}

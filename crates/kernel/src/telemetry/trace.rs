@@ -1,0 +1,304 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Notes which client published, got and settled which offsets, until the driver takes the notes.
+//!
+//! Owns: the joining of notes, their bounds, and the stored form of an operator's traces.
+//! Must not know: any protocol, or where the driver keeps the notes.
+//!
+//! Every topic is traced. A queue is traced only while a [`Target`] names the queue or the client.
+//!
+//! Invariants:
+//! - A trace changes no decision, and replay notes nothing.
+//! - A note that continues a span needs no allocation and no hash. Direct-mapped tables find the span and the client.
+//! - Beyond `SPANS_MAX` or `RUNS_MAX`, notes are dropped until the next harvest, which says so.
+
+use crate::auth::{Access, Principal};
+use crate::ledger::queue::SettleReason;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use model::{HolderId, NamespaceId, Now, PartitionId};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A node stores 256 KiB a second, which about 1,000 spans or 8,000 runs fill.
+const SPANS_MAX: usize = 1_024;
+const RUNS_MAX: usize = 8_192;
+const SPAN_SLOTS: usize = 4_096;
+const CLIENT_SLOTS: usize = 256;
+/// Further clients stay nameless.
+const CLIENTS_MAX: usize = 1_000_000;
+const PASSING_CLIENTS_MAX: usize = 4_096;
+/// A longer message id is cut.
+const ID_BYTES_MAX: usize = 128;
+/// The start of each target's name among the settings of its namespace. The value is the end, in ms since 1970.
+const SETTING_PREFIX: &str = "trace:";
+/// The holder of steps that no client asked for.
+pub const BROKER: HolderId = HolderId(0);
+
+/// The fate of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    Published,
+    Delivered,
+    Acknowledged,
+    Released,
+    Rejected,
+    /// The broker removed the record from its queue.
+    Removed(SettleReason),
+}
+
+/// The subject of a trace that an operator has started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Queue(Arc<str>),
+    Connection(HolderId),
+}
+
+impl Target {
+    /// The name of the namespace's setting that holds the end of this trace.
+    pub fn setting(&self) -> Arc<str> {
+        match self {
+            Target::Queue(name) => format!("{SETTING_PREFIX}queue:{name}").into(),
+            Target::Connection(holder) => format!("{SETTING_PREFIX}connection:{holder}").into(),
+        }
+    }
+
+    /// The targets among a namespace's settings, each with its end in milliseconds since 1970.
+    pub fn all(settings: &BTreeMap<Arc<str>, Arc<str>>) -> impl Iterator<Item = (Target, u64)> {
+        settings.iter().filter_map(|(name, until_ms)| {
+            let target = match name.strip_prefix(SETTING_PREFIX)?.split_once(':')? {
+                ("queue", name) => Target::Queue(name.into()),
+                ("connection", holder) => Target::Connection(HolderId(holder.parse().ok()?)),
+                _ => return None,
+            };
+            Some((target, until_ms.parse().ok()?))
+        })
+    }
+}
+
+/// The records that one client moved in one way on one partition or queue, since the last harvest.
+#[derive(Clone, Debug)]
+pub struct Span {
+    pub namespace: NamespaceId,
+    pub partition: PartitionId,
+    pub name: Arc<str>,
+    /// The partition's index in its topic. `None` for a queue.
+    pub index: Option<u32>,
+    pub event: Event,
+    pub holder: HolderId,
+    pub principal: Option<Principal>,
+    pub group: Option<Arc<str>>,
+    /// A [`Target::Connection`] names the holder.
+    pub is_of_target: bool,
+    pub runs: Vec<Run>,
+}
+
+/// Consecutive offsets.
+#[derive(Clone, Debug)]
+pub struct Run {
+    pub offsets: Range<u64>,
+    /// Microseconds since 1970, unique within the shard. A joined run has the time of its first publish or delivery,
+    /// or else of its last settlement, so no settlement precedes its delivery.
+    pub at_us: u64,
+    pub message_id: Option<String>,
+}
+
+/// The notes of one shard since the previous harvest.
+#[derive(Debug, Default)]
+pub struct Harvest {
+    pub spans: Vec<Span>,
+    pub dropped_count: u64,
+    /// Publishes wait or fail on this shard, so the driver should add no record.
+    pub is_under_pressure: bool,
+}
+
+/// The partition or queue of a note.
+#[derive(Clone, Copy)]
+pub(crate) struct Object<'a> {
+    pub namespace: NamespaceId,
+    pub partition: PartitionId,
+    pub name: &'a Arc<str>,
+    pub index: Option<u32>,
+}
+
+/// An event with its actor.
+#[derive(Clone, Copy)]
+pub(crate) struct Step<'a> {
+    pub event: Event,
+    pub holder: HolderId,
+    pub group: Option<&'a Arc<str>>,
+}
+
+impl Step<'_> {
+    pub(crate) fn of(event: Event, holder: HolderId) -> Step<'static> {
+        Step { event, holder, group: None }
+    }
+}
+
+type Clients = HashMap<HolderId, Principal, FixedState>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Tracer {
+    pub is_on: bool,
+    /// The sender of the running command, or [`BROKER`].
+    pub actor: HolderId,
+    now_ms: u64,
+    last_us: u64,
+    targets: BTreeMap<NamespaceId, Vec<(Target, u64)>>,
+    spans: Vec<Span>,
+    /// Indices into `spans`, which may be stale.
+    span_slots: Vec<u16>,
+    run_count: usize,
+    dropped_count: u64,
+    /// Consumers and pollers, which get records long after their commands.
+    standing: Clients,
+    /// The other senders since the last harvest, and before that harvest.
+    passing: [Clients; 2],
+    /// Senders that are in `passing[0]`, each with the address of its user.
+    client_slots: Vec<(HolderId, usize)>,
+}
+
+impl Tracer {
+    #[inline]
+    pub(crate) fn set_time(&mut self, now: Now) {
+        self.now_ms = now.wall_ms;
+    }
+
+    pub(crate) fn read_targets(&mut self, access: &Access) {
+        let all = access.namespaces().map(|(_, row)| (row.id, Target::all(&row.settings).collect::<Vec<_>>()));
+        self.targets = all.filter(|(_, targets)| !targets.is_empty()).collect();
+    }
+
+    /// False spares the queues every further question.
+    #[inline]
+    pub(crate) fn has_targets(&self) -> bool {
+        self.is_on && !self.targets.is_empty()
+    }
+
+    /// Remembers the user behind a holder for a second or two.
+    #[inline]
+    pub(crate) fn meet(&mut self, holder: HolderId, principal: &Principal) {
+        let Principal::User(user) = principal else { return };
+        let sender = (holder, Arc::as_ptr(user).addr());
+        if self.client_slots.get(holder.0 as usize % CLIENT_SLOTS) != Some(&sender) {
+            self.meet_anew(sender, principal);
+        }
+    }
+
+    #[cold]
+    fn meet_anew(&mut self, sender: (HolderId, usize), principal: &Principal) {
+        self.client_slots.resize(CLIENT_SLOTS, (BROKER, 0));
+        self.client_slots[sender.0.0 as usize % CLIENT_SLOTS] = sender;
+        if self.passing[0].len() < PASSING_CLIENTS_MAX {
+            self.passing[0].insert(sender.0, principal.clone());
+        }
+    }
+
+    /// Remembers the user behind a holder until [`Tracer::forget`].
+    pub(crate) fn keep(&mut self, holder: HolderId, principal: &Principal) {
+        if matches!(principal, Principal::User(_)) && self.standing.len() < CLIENTS_MAX {
+            self.standing.insert(holder, principal.clone());
+        }
+    }
+
+    pub(crate) fn forget(&mut self, holder: HolderId) {
+        self.standing.remove(&holder);
+    }
+
+    /// True if notes about this object and this holder are wanted.
+    #[inline]
+    pub(crate) fn follows(&self, object: Object<'_>, holder: HolderId) -> bool {
+        let is_wanted = |target: &Target| match target {
+            Target::Queue(name) => name == object.name,
+            Target::Connection(traced) => *traced == holder,
+        };
+        self.is_on
+            && object.namespace != crate::api::system::NAMESPACE
+            && (object.index.is_some() || self.running(object.namespace).any(is_wanted))
+    }
+
+    fn running(&self, namespace: NamespaceId) -> impl Iterator<Item = &Target> {
+        let all = self.targets.get(&namespace).into_iter().flatten();
+        all.filter(|(_, until_ms)| self.now_ms < *until_ms).map(|(target, _)| target)
+    }
+
+    /// Notes a step, if the step is wanted. Only the offsets of a topic are joined.
+    #[inline]
+    pub(crate) fn note(&mut self, object: Object<'_>, step: Step<'_>, offsets: Range<u64>, id: Option<&[u8]>) {
+        if !self.follows(object, step.holder) || offsets.is_empty() {
+            return;
+        }
+        self.last_us = (self.last_us + 1).max(self.now_ms * 1_000);
+        let Some(at) = self.span_of(object, step) else { return self.dropped_count += 1 };
+        let runs = &mut self.spans[at].runs;
+        match runs.last_mut() {
+            Some(last) if last.offsets.end == offsets.start && object.index.is_some() => {
+                last.offsets.end = offsets.end;
+                if !matches!(step.event, Event::Published | Event::Delivered) {
+                    last.at_us = self.last_us;
+                }
+            }
+            _ if self.run_count >= RUNS_MAX => self.dropped_count += 1,
+            _ => {
+                let message_id = id.map(|id| String::from_utf8_lossy(&id[..id.len().min(ID_BYTES_MAX)]).into_owned());
+                runs.push(Run { offsets, at_us: self.last_us, message_id });
+                self.run_count += 1;
+            }
+        }
+    }
+
+    #[inline]
+    fn span_of(&mut self, object: Object<'_>, step: Step<'_>) -> Option<usize> {
+        let kind = match step.event {
+            Event::Published => 0,
+            Event::Delivered => 1,
+            Event::Acknowledged => 2,
+            Event::Released | Event::Rejected | Event::Removed(_) => 3,
+        };
+        let slot = object.partition.0.wrapping_add(step.holder.0.wrapping_mul(101)).wrapping_mul(4) + kind;
+        let slot = slot as usize % SPAN_SLOTS;
+        let fits = |at: &usize| {
+            self.spans.get(*at).is_some_and(|span| {
+                (span.partition, span.holder, span.event) == (object.partition, step.holder, step.event)
+                    && span.group.as_ref() == step.group
+            })
+        };
+        let known = self.span_slots.get(slot).map(|at| usize::from(*at)).filter(fits);
+        known.or_else(|| self.open_span(slot, object, step))
+    }
+
+    #[cold]
+    fn open_span(&mut self, slot: usize, object: Object<'_>, step: Step<'_>) -> Option<usize> {
+        if self.spans.len() >= SPANS_MAX || self.run_count >= RUNS_MAX {
+            return None;
+        }
+        let (Object { namespace, partition, name, index }, Step { event, holder, group }) = (object, step);
+        let principal = self.passing.iter().chain([&self.standing]).find_map(|clients| clients.get(&holder)).cloned();
+        let is_of_target = self.running(namespace).any(|target| *target == Target::Connection(holder));
+        let (name, group, runs) = (name.clone(), group.cloned(), Vec::new());
+        self.spans.push(Span {
+            namespace,
+            partition,
+            name,
+            index,
+            event,
+            holder,
+            principal,
+            group,
+            is_of_target,
+            runs,
+        });
+        self.span_slots.resize(SPAN_SLOTS, 0);
+        self.span_slots[slot] = (self.spans.len() - 1) as u16;
+        Some(self.spans.len() - 1)
+    }
+
+    pub(crate) fn harvest(&mut self, now: Now) -> Harvest {
+        self.targets.retain(|_, targets| targets.iter().any(|(_, until_ms)| now.wall_ms < *until_ms));
+        self.passing[1] = std::mem::take(&mut self.passing[0]);
+        self.client_slots.clear();
+        self.run_count = 0;
+        let (spans, dropped_count) = (std::mem::take(&mut self.spans), std::mem::take(&mut self.dropped_count));
+        Harvest { spans, dropped_count, is_under_pressure: false }
+    }
+}

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One message, with the status of each group that reads its topic.
+//!
+//! Owns: the meaning of a status. Must not know: how a coordinator stores commits.
+//! Nothing records a status. A group's ledger tells the status, or else the group's committed offset.
+
+use super::scan::{Source, VALUE_BYTES_MAX};
+use super::stored::{Seen, StoredMessage};
+use crate::admin::connections::Connection;
+use crate::admin::error::{not_now, optional};
+use crate::admin::groups::{GroupSummary, visible_groups};
+use crate::admin::messages::json_bytes;
+use crate::admin::schemas::Decoder;
+use crate::admin::{Admin, AdminError, Result, Scope, offsets, topics};
+use kernel::api::lease::{self, LedgerAction, Manage, Progress};
+use kernel::auth::Principal;
+use kernel::catalog::Topic;
+use kernel::{Command, Reply};
+use model::Offset;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An answer asks this many groups at most, and this many at a time.
+const GROUPS_MAX: usize = 1_000;
+const WAVE_GROUPS_MAX: usize = 64;
+
+/// The place of one message.
+#[derive(Clone, Copy, Debug)]
+pub enum Place<'a> {
+    Topic { name: &'a str, partition: u32, offset: u64 },
+    Queue { name: &'a str, offset: u64 },
+}
+
+/// One message.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageAnswer {
+    /// The message.
+    pub message: StoredMessage,
+    /// The connection that holds a queue's message, if the caller may see that connection.
+    pub holder: Option<Connection>,
+    /// The visible groups that read the message's topic.
+    pub groups: Vec<GroupStatus>,
+    /// False if some groups did not answer, or if the namespace has more than 1,000 groups.
+    pub groups_complete: bool,
+}
+
+/// One group's progress with one message.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupStatus {
+    /// The group's id.
+    pub group_id: String,
+    /// The group's protocol.
+    pub protocol: String,
+    /// The status.
+    pub status: Status,
+    /// The group's committed offset in the message's partition.
+    pub committed_offset: Option<u64>,
+    /// The deliveries so far of a leased or retrying message.
+    pub deliveries: Option<u32>,
+    /// The end of the lease or of the retry's delay, in milliseconds since 1970.
+    pub until_ms: Option<u64>,
+}
+
+/// The progress of a group with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// The group has not received the message, or has not committed its offset yet.
+    Waiting,
+    /// A member holds the message.
+    Leased,
+    /// A delivery failed, and the group gets the message again.
+    Retrying,
+    /// The group has finished, filtered, skipped or given up the message.
+    Passed,
+}
+
+impl Place<'_> {
+    pub(super) async fn find(self, scope: &Scope) -> Result<(Source, Seen)> {
+        let (source, partition, offset) = match self {
+            Place::Topic { name, partition, offset } => (Source::topic(scope, name)?, partition, offset),
+            Place::Queue { name, offset } => (Source::queue(scope, name)?, 0, offset),
+        };
+        let seen = source.record(scope, partition, offset).await?;
+        Ok((source, seen))
+    }
+}
+
+impl Admin {
+    /// Needs the right to read the topic or the queue. The body is cut at `value_bytes_max`, by default at 64 KiB.
+    pub async fn message(
+        &self,
+        namespace: &str,
+        at: Place<'_>,
+        value_bytes_max: Option<usize>,
+    ) -> Result<MessageAnswer> {
+        let scope = self.enter(namespace)?;
+        let (source, seen) = at.find(&scope).await?;
+        let message =
+            seen.show(&*self.host, &mut Decoder::new(&scope), value_bytes_max.unwrap_or(VALUE_BYTES_MAX)).await?;
+        self.pay_for_answer(json_bytes(&message)).map_err(|_| AdminError::unavailable("no memory for the message"))?;
+        match at {
+            Place::Topic { name, .. } => self.audit_view(namespace, format_args!("topic {name}")),
+            Place::Queue { name, .. } => self.audit_view(namespace, format_args!("queue {name}")),
+        }
+        let holder = match message.connection_id {
+            Some(id) => optional(self.connection(id).await)?,
+            None => None,
+        };
+        let (groups, groups_complete) = match source {
+            // A lost coordinator must not hide the message.
+            Source::Topic(topic) => statuses(&scope, &topic, &seen).await.unwrap_or((Vec::new(), false)),
+            Source::Queue(_) => (Vec::new(), true),
+        };
+        Ok(MessageAnswer { message, holder, groups, groups_complete })
+    }
+
+    /// The offset of the first record at or after a time, or else the partition's end.
+    pub async fn offset_by_time(&self, namespace: &str, topic: &str, partition: u32, time_ms: i64) -> Result<u64> {
+        let scope = self.enter(namespace)?;
+        let placement = topics::placement(&*topics::find(&scope, topic)?, partition)?;
+        match offsets::offset_at(&scope, placement, time_ms).await? {
+            Some(offset) => Ok(offset),
+            None => Ok(offsets::bounds(&scope, placement).await?.end),
+        }
+    }
+}
+
+/// Returns the statuses, and whether every visible group was asked.
+async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<GroupStatus>, bool)> {
+    let (partition, offset) = (seen.partition.unwrap_or(0), seen.offset());
+    let place = topics::placement(topic, partition)?;
+    let action = LedgerAction::Inspect { offset: Offset(offset), key: kernel::ledger::group::key_of(&seen.record()?) };
+    let inspect = Manage { group: None, partitions: vec![place.partition], action };
+    let Reply::Ledgers(ledgers) = scope.ask_shard(place.shard, Command::Ledgers(Box::new(inspect))).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    let ledgers = ledgers.map_err(|error| not_now(&error))?;
+    let has_scope = |name: &str| ledgers.iter().any(|ledger| lease::unscoped(&ledger.group).1 == Some(name));
+    // A scope tells a ledger from those of another protocol's group of the same id. A scope is named after its type.
+    let progress_of = |group: &GroupSummary| {
+        let is_own = |(id, scope): (&str, Option<&str>)| {
+            let is_unscoped = || group.group_type == group.protocol && !has_scope(&group.group_type);
+            id == group.group_id && scope.map_or_else(is_unscoped, |scope| scope == group.group_type)
+        };
+        ledgers.iter().find(|ledger| is_own(lease::unscoped(&ledger.group))).and_then(|ledger| ledger.record)
+    };
+    let mut groups = visible_groups(scope, None).await?;
+    let mut is_complete = groups.len() <= GROUPS_MAX;
+    groups.truncate(GROUPS_MAX);
+    // Unchecked: the caller may describe each listed group, and may read the only topic whose commits count.
+    let (system, mut rows) = (scope.acting_as(Principal::System), Vec::new());
+    for dialect in scope.host.group_dialects() {
+        let own: Vec<_> = groups.iter().filter(|group| group.protocol == dialect.protocol()).collect();
+        for wave in own.chunks(WAVE_GROUPS_MAX) {
+            let ids: Vec<&str> = wave.iter().map(|group| group.group_id.as_str()).collect();
+            for (group, commits) in wave.iter().zip(dialect.commits(&system, &ids).await?) {
+                is_complete &= commits.is_ok();
+                let mut commits = commits.unwrap_or_default();
+                commits.retain(|commit| commit.topic == topic.id);
+                let committed = commits.iter().find(|commit| commit.partition == partition).map(|commit| commit.offset);
+                if !commits.is_empty() {
+                    let is_committed = committed.is_some_and(|committed| committed > offset);
+                    let progress = if is_committed { Some(Progress::Settled) } else { progress_of(group) };
+                    rows.push(row(group, committed, progress.unwrap_or(Progress::Waiting)));
+                }
+            }
+        }
+    }
+    rows.sort_by(|one, other| one.group_id.cmp(&other.group_id));
+    Ok((rows, is_complete))
+}
+
+fn row(group: &GroupSummary, committed_offset: Option<u64>, progress: Progress) -> GroupStatus {
+    let (status, deliveries, until_ms) = match progress {
+        Progress::Waiting => (Status::Waiting, None, None),
+        Progress::Leased { deliveries, until_ms } => (Status::Leased, Some(deliveries), Some(until_ms)),
+        Progress::Retrying { deliveries, due_ms } => {
+            (Status::Retrying, Some(deliveries), (due_ms > 0).then_some(due_ms))
+        }
+        Progress::Settled => (Status::Passed, None, None),
+    };
+    let (group_id, protocol) = (group.group_id.clone(), group.protocol.clone());
+    GroupStatus { group_id, protocol, status, committed_offset, deliveries, until_ms }
+}
