@@ -59,7 +59,8 @@ fn measure(plan: &FairnessPlan, data: &Path) -> Outcome<bool> {
     KafkaConnection::open(broker.address, TIMEOUT)?.create_topic("burst", 1, &[("retention.bytes", "100000000")])?;
     let quota = |limits: &str| http::call(broker.http, "PUT /v1/users/guest/limits", limits);
     quota(&format!(r#"{{"in_bytes_per_s":{GUARANTEE_BYTES_PER_S},"burst":{BURST}}}"#))?;
-    let (endpoints, loads): (Endpoints, _) = ((&broker).into(), &Loads::default());
+    let endpoints: Endpoints = (&broker).into();
+    let loads = &Loads::default();
     loads.wished_bytes_per_s.store(USUAL_BYTES_PER_S, Relaxed);
     println!("| phase | steady tenants' p99 ms | bursting tenant MB/s |\n|---|---|---|");
     let row = |name: &str, phase_count: u32| {
@@ -85,7 +86,8 @@ fn measure(plan: &FairnessPlan, data: &Path) -> Outcome<bool> {
             thread.join().map_err(|_| "a sender panicked")??;
         }
         lifted?;
-        let (growth, part) = (bursting_ms / usual_ms, alone_bytes_per_s / (BURST * GUARANTEE_BYTES_PER_S) as f64);
+        let growth = bursting_ms / usual_ms;
+        let part = alone_bytes_per_s / (BURST * GUARANTEE_BYTES_PER_S) as f64;
         println!(
             "\nThe p99 changed by {:+.0}%, and an idle node gave {:.0}% of the ceiling.",
             100.0 * (growth - 1.0),
@@ -109,7 +111,8 @@ impl Loads {
     }
 
     fn publish(&self, endpoints: Endpoints, user: &str) -> Outcome<()> {
-        let (mut connection, mut unconfirmed) = (open_publisher(endpoints, user)?, Unconfirmed::default());
+        let mut connection = open_publisher(endpoints, user)?;
+        let mut unconfirmed = Unconfirmed::default();
         let properties = Properties { persistent: true, ..Properties::default() };
         while !self.is_over.load(Relaxed) {
             let began = Instant::now();
@@ -130,7 +133,9 @@ impl Loads {
         let record =
             NewRecord { value: Some(vec![7; MESSAGE_BYTES].into()), timestamp_ms: now_ms(), ..NewRecord::default() };
         let batch = batch::build(&vec![record; BATCH_MESSAGES], Numbering::NONE);
-        let (bytes, mut answers, mut due) = (batch.bytes().len() as u64, Vec::new(), Instant::now());
+        let bytes = batch.bytes().len() as u64;
+        let mut answers = Vec::new();
+        let mut due = Instant::now();
         while !self.is_over.load(Relaxed) {
             connection.send_produce("burst", -1, &[(0, batch.bytes())])?;
             connection.receive_produce(&mut answers)?;

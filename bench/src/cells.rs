@@ -13,7 +13,8 @@ pub struct Cell {
 pub fn cell<T>(measured: &[&T], figure: impl Fn(&T) -> f64) -> Option<Cell> {
     let mut values: Vec<f64> = measured.iter().map(|one| figure(one)).collect();
     values.sort_by(f64::total_cmp);
-    let (low, high) = (*values.first()?, *values.last()?);
+    let low = *values.first()?;
+    let high = *values.last()?;
     let middle = values.len() / 2;
     let median = if values.len() % 2 == 1 { values[middle] } else { (values[middle - 1] + values[middle]) / 2.0 };
     Some(Cell { median, low, high, count: values.len() })

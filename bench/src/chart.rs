@@ -113,11 +113,13 @@ impl Chart {
         }
         self.y += ROW_HEIGHT;
         self.text(MARGIN, "class='title'", peer);
-        let (top, bottom) = (self.y + 4.0, self.y + 4.0 + row_count as f64 * ROW_HEIGHT);
+        let top = self.y + 4.0;
+        let bottom = self.y + 4.0 + row_count as f64 * ROW_HEIGHT;
         for (_, left) in PANELS {
             for power in self.powers.0..=self.powers.1 {
                 let tick = 10f64.powi(power);
-                let (x, class) = (left + self.offset(tick), if power == 0 { "even" } else { "grid" });
+                let x = left + self.offset(tick);
+                let class = if power == 0 { "even" } else { "grid" };
                 self.text(x, "text-anchor='middle'", &format!("{tick:.*}", (-power).max(0) as usize));
                 let _ =
                     writeln!(self.elements, "<line class='{class}' x1='{x:.1}' x2='{x:.1}' y1='{top}' y2='{bottom}'/>");
@@ -133,7 +135,8 @@ impl Chart {
         self.text(MARGIN, "", &label(&row.title));
         for ((_, left), ratio) in PANELS.into_iter().zip([row.speed, row.efficiency]) {
             let Some(ratio) = ratio else { continue };
-            let (even, end) = (left + self.offset(1.0), left + self.offset(ratio));
+            let even = left + self.offset(1.0);
+            let end = left + self.offset(ratio);
             self.rectangle(if ratio < 1.0 { "behind" } else { "ahead" }, even.min(end), (end - even).abs(), 10.0);
             self.text(even.max(end) + 4.0, "", &short(ratio));
         }

@@ -170,7 +170,9 @@ impl Comparison {
     /// The file of a run, by date, time and commit.
     pub fn file_name(&self, machine: &Machine) -> String {
         let seconds = machine.unix_s % (24 * 60 * 60);
-        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let hour = seconds / 3600;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         let kind = machine.bench.strip_prefix(self.bench).unwrap_or_default();
         format!("{}-{}-{hour:02}{minute:02}{second:02}-{}{kind}.jsonl", self.bench, machine.date, machine.commit)
     }
@@ -318,7 +320,8 @@ impl Comparison {
         };
         let enough = [POLYLOG, self.peers[0]].into_iter().map(calm_of).all(|(all, calm)| all == 0 || calm >= 2);
         let mine = runs.iter().filter(|run| run.workload == workload && run.broker == broker).copied();
-        let (calm, all): (Vec<_>, Vec<_>) = (mine.clone().filter(|run| !run.disturbed).collect(), mine.collect());
+        let calm: Vec<_> = mine.clone().filter(|run| !run.disturbed).collect();
+        let all: Vec<_> = mine.collect();
         if enough && !calm.is_empty() { calm } else { all }
     }
 
@@ -406,7 +409,9 @@ impl Comparison {
                 let end_to_end =
                     all.map(|at| shown(&cell(&mine, |run| at.of(&run.end_to_end.unwrap_or_default())))).join(" | ");
                 let cpu = shown(&cell_of_all(&mine, cpu_s_per_million));
-                let (client, durable, count) = (&first.client, &first.durable_at_ack, mine.len());
+                let client = &first.client;
+                let durable = &first.durable_at_ack;
+                let count = mine.len();
                 let _ = writeln!(
                     out,
                     "| {} ({client}) | {broker} | {durable} | {end_to_end} | {cpu} | {count} |",
@@ -479,7 +484,9 @@ fn goals(out: &mut String, all: &[Judged], reasons: &Reasons) {
     out.push_str("| workload | goal | Polylog | met? | run |\n|---|---|---|---|---|\n");
     for judged in all {
         for GoalResult { what, limit, figure, met } in &judged.goals {
-            let (title, met, run) = (judged.title, verdict(*met), judged.run_name());
+            let title = judged.title;
+            let met = verdict(*met);
+            let run = judged.run_name();
             let _ = writeln!(out, "| {title} | {what} {limit} | {figure} | {met} | {run} |");
         }
     }
@@ -503,7 +510,8 @@ fn source<'a>(recorded: &'a [Recorded], workload: &str) -> Option<&'a Recorded> 
 }
 
 fn head(out: &mut String, file: &Recorded) {
-    let (machine, runs) = (&file.machine, file.runs());
+    let machine = &file.machine;
+    let runs = file.runs();
     let disturbed = runs.iter().filter(|run| run.disturbed).count();
     let _ = writeln!(
         out,
@@ -720,7 +728,9 @@ mod tests {
 
     #[test]
     fn a_single_figure_is_judged_beside_its_workload() {
-        let (group, what, unit) = ("write".to_owned(), "early messages".to_owned(), String::new());
+        let group = "write".to_owned();
+        let what = "early messages".to_owned();
+        let unit = String::new();
         let figure = Line::Bound(BoundFigure { group, what, value: 2.0, unit, max: Some(0.0) });
         let lines = vec![run("write", POLYLOG, 100e3, false), figure];
         let text = comparison().tables(&[recorded("it", 1, lines)], &no_reasons());

@@ -52,7 +52,8 @@ pub fn run(program: &Path, folder: &Path) -> Outcome<bool> {
     on_broker("lists", true, &mut |broker| lists(broker, &mut table))?;
     on_broker("search", true, &mut |broker| searches(broker, &mut table))?;
     // The two settings take turns, so that a drift of the machine hits both.
-    let (mut rates, mut idle_bytes) = ([Vec::new(), Vec::new()], [0, 0]);
+    let mut rates = [Vec::new(), Vec::new()];
+    let mut idle_bytes = [0, 0];
     for traces in [true, false].repeat(ROUNDS) {
         on_broker("trace", traces, &mut |broker| {
             idle_bytes[usize::from(traces)] = process::resident_bytes(broker.pid())?;
@@ -75,7 +76,8 @@ fn lists(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     }
     let amqp = broker.amqp.ok_or("the broker has no AMQP listener")?;
     queue::declare_at_once(&mut AmqpConnection::open(amqp)?, "queue", OBJECT_COUNT)?;
-    let (address, names) = (broker.address, &names);
+    let address = broker.address;
+    let names = &names;
     let commit = move |first: u64| -> Outcome<()> {
         let mut kafka = KafkaConnection::open(address, TIMEOUT)?;
         for number in (first..OBJECT_COUNT).step_by(COMMITTERS as usize) {
@@ -112,7 +114,8 @@ fn searches(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     let alone_us = paced_p99_us(&mut kafka)?;
     let (beside_us, scanned) = std::thread::scope(|scope| {
         let publisher = scope.spawn(|| paced_p99_us(&mut kafka));
-        let (began, mut bytes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bytes = 0;
         while !publisher.is_finished() {
             bytes += search(http, "$.order:1234567")?;
         }
@@ -127,13 +130,16 @@ fn searches(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
 
 fn order(number: u64) -> NewRecord {
     let value = format!(r#"{{"order":{number},"customer":"customer-{:06}","note":"{:40}"}}"#, number % 999_983, "");
-    let (key, value) = (Some(format!("order-{number}").into()), Some(value.into()));
+    let key = Some(format!("order-{number}").into());
+    let value = Some(value.into());
     NewRecord { key, value, timestamp_ms: now_ms(), ..NewRecord::default() }
 }
 
 /// Runs a search that has exactly one match to its end, and returns the scanned bytes.
 fn search(http: Option<SocketAddr>, term: &str) -> Outcome<u64> {
-    let (mut request, mut match_count, mut bytes) = (json!({ "topic": "orders", "terms": [term] }), 0, 0);
+    let mut request = json!({ "topic": "orders", "terms": [term] });
+    let mut match_count = 0;
+    let mut bytes = 0;
     loop {
         let mut step: Value = serde_json::from_str(&http::fetch(http, "POST /v1/search", &request.to_string())?)?;
         match_count += step["messages"].as_array().map_or(0, Vec::len);
@@ -147,7 +153,9 @@ fn search(http: Option<SocketAddr>, term: &str) -> Outcome<u64> {
 
 /// Publishes one record at a time, with a millisecond's pause.
 fn paced_p99_us(kafka: &mut KafkaConnection) -> Outcome<u64> {
-    let (began, mut answer_us, batch) = (Instant::now(), histogram(), batch::build(&[order(0)], Numbering::NONE));
+    let began = Instant::now();
+    let mut answer_us = histogram();
+    let batch = batch::build(&[order(0)], Numbering::NONE);
     while began.elapsed() < 2 * PHASE {
         let sent = Instant::now();
         kafka.send_produce("paced", -1, &[(0, batch.bytes())])?;
@@ -165,7 +173,8 @@ fn small_batches_per_s(address: SocketAddr) -> Outcome<f64> {
     kafka.create_topic("small", PARTITIONS, &[])?;
     let batch = batch::build(&[order(0)], Numbering::NONE);
     let batches: Vec<(i32, &[u8])> = (0..PARTITIONS).map(|partition| (partition, &batch.bytes()[..])).collect();
-    let (began, mut count) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut count = 0;
     while began.elapsed() < PHASE {
         kafka.send_produce("small", -1, &batches)?;
         if kafka.in_flight() >= 32 {

@@ -68,7 +68,8 @@ fn megabytes_per_s(broker: &Broker, workload: &Workload) -> Outcome<f64> {
         vec![NewRecord { value, timestamp_ms: rig::now_ms(), ..NewRecord::default() }; workload.batch_records];
     let batch = batch::build(&records, Numbering::NONE);
     let batches: Vec<(i32, &[u8])> = (0..workload.partitions).map(|index| (index, &batch.bytes()[..])).collect();
-    let (began, mut bytes) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut bytes = 0;
     while began.elapsed() < PHASE && bytes < PHASE_BYTES_MAX {
         kafka.send_produce("load", -1, &batches)?;
         if kafka.in_flight() >= workload.in_flight {

@@ -93,7 +93,8 @@ fn measure(plan: &FairnessPlan, data: &Path, fairness: bool, window: u64, load: 
     let broker = Broker::start(&broker_plan, TIMEOUT)?;
     http::add_user(broker.http, "light")?;
     KafkaConnection::open(broker.address, TIMEOUT)?.create_topic("heavy", 1, &[("retention.bytes", "100000000")])?;
-    let (endpoints, is_over) = ((&broker).into(), &AtomicBool::new(false));
+    let endpoints = (&broker).into();
+    let is_over = &AtomicBool::new(false);
     let [light, heavy] = ["light", "guest"].map(|user| Sender { endpoints, user, confirmed: 0.into(), is_over });
     let phase = || {
         let began = Instant::now();

@@ -174,13 +174,15 @@ fn pair() -> io::Result<(TcpStream, TcpStream)> {
 fn loopback_stream(time: Duration) -> io::Result<f64> {
     let (mut near, mut far) = pair()?;
     let reader = thread::spawn(move || {
-        let (mut buffer, mut bytes) = (vec![0; 64 << 10], 0u64);
+        let mut buffer = vec![0; 64 << 10];
+        let mut bytes = 0u64;
         while let Ok(count @ 1..) = far.read(&mut buffer) {
             bytes += count as u64;
         }
         bytes
     });
-    let (begin, buffer) = (Instant::now(), vec![1; 64 << 10]);
+    let begin = Instant::now();
+    let buffer = vec![1; 64 << 10];
     while begin.elapsed() < time {
         near.write_all(&buffer)?;
     }
@@ -195,7 +197,9 @@ fn loopback_turns(time: Duration) -> io::Result<Spread> {
         let mut buffer = [0; 64];
         while far.read_exact(&mut buffer).is_ok() && far.write_all(&buffer).is_ok() {}
     });
-    let (begin, mut buffer, mut times) = (Instant::now(), [0; 64], Vec::new());
+    let begin = Instant::now();
+    let mut buffer = [0; 64];
+    let mut times = Vec::new();
     while begin.elapsed() < time {
         let turn = Instant::now();
         near.write_all(&buffer)?;
@@ -212,7 +216,8 @@ fn stolen(time: Duration) -> io::Result<StealTime> {
     let count = thread::available_parallelism()?.get();
     let begin = Instant::now();
     let work = move || {
-        let (mut before, mut gaps) = (begin, Vec::new());
+        let mut before = begin;
+        let mut gaps = Vec::new();
         while before - begin < time {
             let now = Instant::now();
             gaps.extend(Some(now - before).filter(|gap| *gap >= GAP_MIN));
@@ -246,7 +251,8 @@ fn sync_loop(folder: &Path, bytes: usize, count: usize) -> io::Result<Spread> {
     let path = folder.join("floor-sync");
     let slots = (64 << 20) / bytes;
     let file = prewritten(&path, 64 << 20)?;
-    let (buffer, mut times) = (vec![7; bytes], Vec::with_capacity(count));
+    let buffer = vec![7; bytes];
+    let mut times = Vec::with_capacity(count);
     let begin = Instant::now();
     for index in 0..count {
         let turn = Instant::now();

@@ -151,7 +151,9 @@ impl Bound {
     pub fn judge(self, figures: &Figures, names: [&str; 2]) -> GoalResult {
         use Limit::{Fixed, Times};
         const BARE: &str = "the bare sync's";
-        let (mine, peer, [name, synced]) = (&figures.polylog, &figures.peer, names);
+        let mine = &figures.polylog;
+        let peer = &figures.peer;
+        let [name, synced] = names;
         let rate = |limit| GoalResult::at_least(("records/s", mine.records_per_s, ""), limit);
         let cpu = |limit| GoalResult::at_most(("broker CPU s per million", mine.broker_cpu_s_per_million, ""), limit);
         let p50 = |limit| GoalResult::at_most(("p50", mine.p50_ms, " ms"), limit);

@@ -59,7 +59,8 @@ type Counts = [u64; Share::Rest as usize + 1];
 /// `perf` is missing or cannot see the kernel, or a load failed.
 pub fn run(root: &Path, program: &Path) -> Outcome<()> {
     let run = results::machine("hardware", root).of_program(program);
-    let (program, folder) = (program.canonicalize()?, root.join("target").join("bench"));
+    let program = program.canonicalize()?;
+    let folder = root.join("target").join("bench");
     fs::create_dir_all(&folder)?;
     let mut table = format!("{}\n\n{HEAD}", run.described());
     for (title, arguments) in LOADS {
@@ -93,7 +94,8 @@ fn profile(program: &Path, arguments: &str, data: &Path) -> Outcome<Counts> {
 ///
 /// A sample is a line with the process id, then a line `address symbol (file)` for each frame, the innermost first.
 fn count(script: &str, program: &str) -> Counts {
-    let (own_frame, mut processes) = (format!("({program})"), BTreeMap::<&str, (bool, Counts)>::new());
+    let own_frame = format!("({program})");
+    let mut processes = BTreeMap::<&str, (bool, Counts)>::new();
     for sample in script.split("\n\n") {
         let mut lines = sample.trim().lines();
         let Some(pid) = lines.next() else { continue };

@@ -59,7 +59,8 @@ impl Meter {
     /// `known_cpu_s` is the CPU time of a separate client process, which does not count as disturbance.
     pub fn end(self, known_cpu_s: f64) -> io::Result<ResourceUse> {
         let own_cpu_s = process::cpu_seconds(std::process::id())? - self.own_s;
-        let (wall_s, machine) = (self.begin.elapsed().as_secs_f64(), MachineCpu::now()?);
+        let wall_s = self.begin.elapsed().as_secs_f64();
+        let machine = MachineCpu::now()?;
         let broker_cpu_s = process::cpu_seconds(self.pid)? - self.broker_s;
         let steal_s = machine.steal_s - self.machine.steal_s;
         let busy_s = machine.busy_s - self.machine.busy_s - steal_s;

@@ -35,7 +35,8 @@ pub struct Relayed {
 /// Makes calls for the duration `time`.
 pub fn run(callers: usize, time: Duration) -> io::Result<Relayed> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (mut near, mut far) = (Vec::new(), Vec::new());
+    let mut near = Vec::new();
+    let mut far = Vec::new();
     for _ in 0..=callers {
         near.push(TcpStream::connect(listener.local_addr()?)?);
         far.push(listener.accept()?.0);
@@ -71,7 +72,8 @@ pub fn run(callers: usize, time: Duration) -> io::Result<Relayed> {
         times.push(now - std::mem::replace(&mut asked_at[from], now));
         (now - begin < time).then_some(from)
     })?;
-    let (calls, whole) = (times.len(), begin.elapsed());
+    let calls = times.len();
+    let whole = begin.elapsed();
     drop(near);
     let cpu_s = relay.join().expect("the relay does not panic")?;
     Ok(Relayed { callers, calls: Spread::of(times, whole), cpu_s_per_million: cpu_s / calls as f64 * 1e6 })

@@ -71,7 +71,8 @@ fn tables(root: &Path, comparisons: &[Comparison]) -> Result<String, String> {
          ![Polylog's speed and CPU efficiency, as multiples of the other broker's](benchmarks/ratios.svg)\n",
     );
     for comparison in comparisons {
-        let (peer, page) = (comparison.peers[0], comparison.page.trim_start_matches("docs/"));
+        let peer = comparison.peers[0];
+        let page = comparison.page.trim_start_matches("docs/");
         let _ = writeln!(out, "\n| Polylog / [{peer}]({page}) | speed | messages per CPU second |\n|---|---|---|");
         for row in comparison.recorded_ratios(root)? {
             let _ = writeln!(out, "| {} | {} | {} |", row.title, ratio(row.speed), ratio(row.efficiency));

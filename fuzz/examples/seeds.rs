@@ -101,7 +101,8 @@ fn main() -> std::io::Result<()> {
     put("sqs_request", "query", SQS_QUERY.as_bytes())?;
     put("wal_frame", "slot", &slot(&plain))?;
     put("wal_frame", "body", &[plain.as_ref(), &[0; 8]].concat())?;
-    let (base, delta) = (checkpoint_file(true), checkpoint_file(false));
+    let base = checkpoint_file(true);
+    let delta = checkpoint_file(false);
     put("checkpoint", "base", &base)?;
     put("checkpoint", "delta", &delta)?;
     for kind in 0..8u8 {
@@ -431,7 +432,9 @@ fn request(api_key: i16, version: i16, flexible: bool, body: &[u8]) -> Vec<u8> {
 }
 
 fn slot(body: &[u8]) -> Vec<u8> {
-    let (cluster_id, shard, slot) = ([7; 16], ShardId(0), 3);
+    let cluster_id = [7; 16];
+    let shard = ShardId(0);
+    let slot = 3;
     let life = Life { epoch: ShardEpoch(1), turn: 1, nonce: 99 };
     let header = SlotHeader {
         cluster_id,
@@ -498,7 +501,8 @@ fn remoting() -> [(&'static str, &'static str, Vec<u8>); 5] {
         fields.iter().fold(Frame::new(310), |frame, (name, value)| frame.with(name, value)).with_body(batch.clone());
     let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"t"}]}]}"#;
     let record = batch::Record::of(b"\x02k\x02v\0", 0).expect("a key, a value and no header");
-    let (place, mut message) = (stored::Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 }, Vec::new());
+    let place = stored::Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
+    let mut message = Vec::new();
     stored::write(&mut message, &Default::default(), place, &View::of(record, head_rocketmq::ORIGIN), &[]);
     [
         ("rocketmq_frame", "send", send.to_bytes()),

@@ -13,7 +13,9 @@ const BODY_BYTES_MAX: usize = 1024;
 
 /// Returns the whole requests, and whether a fault follows them.
 fn read(bytes: &[u8], piece_bytes: usize) -> (Vec<(Request, Manner)>, bool) {
-    let (mut reader, mut input, mut requests) = (Reader::new(BODY_BYTES_MAX), BytesMut::new(), Vec::new());
+    let mut reader = Reader::new(BODY_BYTES_MAX);
+    let mut input = BytesMut::new();
+    let mut requests = Vec::new();
     for piece in bytes.chunks(piece_bytes) {
         input.extend_from_slice(piece);
         loop {

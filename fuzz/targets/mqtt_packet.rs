@@ -28,9 +28,11 @@ fn next<'a>(input: &mut &'a [u8], version: Version) -> Option<Packet<'a>> {
 
 fn round_trip(publish: Publish<'_>, version: Version) {
     let Publish { qos, retain, packet_id, topic, payload, .. } = publish;
-    let (mut block, mut out) = (Vec::new(), Vec::new());
+    let mut block = Vec::new();
+    let mut out = Vec::new();
     publish.properties.iter().for_each(|(id, value)| properties::put(&mut block, id, value));
-    let (topic, payload_bytes) = (topic.as_bytes(), payload.len());
+    let topic = topic.as_bytes();
+    let payload_bytes = payload.len();
     let header = PublishHeader { dup: false, qos, retain, packet_id, topic, properties: &block, payload_bytes };
     assert!(Encoder::new(version).publish(&mut out, &header));
     out.extend_from_slice(payload);

@@ -20,7 +20,8 @@ fuzz_target!(|data: &[u8]| {
 
 /// Every command fails, so every request ends.
 fn serve(mut input: BytesMut) {
-    let (now, catalog) = (Now::default(), Catalog::default());
+    let now = Now::default();
+    let catalog = Catalog::default();
     let mut session = RocketMq::default().open(&Peer::local(HolderId(1), 1, now));
     loop {
         session.handle_input(now, &catalog, &mut input);

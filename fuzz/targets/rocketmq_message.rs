@@ -28,7 +28,8 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn deliver(view: &View<'_>) -> Message {
-    let (place, mut out) = (Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 }, Vec::new());
+    let place = Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
+    let mut out = Vec::new();
     stored::write(&mut out, &Settings::default(), place, view, &[]);
     stored::read(&out.into()).unwrap().remove(0).message
 }

@@ -273,7 +273,8 @@ impl Ownership {
     fn load(&self, state: &mut State, me: &mut Process) -> Option<()> {
         let Phase::Loading { writer } = me.phase else { return None };
         let earlier = state.processes[usize::from(writer)];
-        let (epoch, count) = (earlier.epoch?, earlier.checkpoint?);
+        let epoch = earlier.epoch?;
+        let count = earlier.checkpoint?;
         let has_anchor = state.object(epoch, count - 1).is_some_and(|object| object != Object::Fence);
         if state.has_checkpoint[usize::from(writer)] && has_anchor && epoch < me.epoch? {
             (me.inherited, me.predecessor_may_answer) = (earlier.frames(count), self.has_clock);

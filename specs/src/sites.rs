@@ -163,7 +163,8 @@ impl Sites {
 
     fn decide(&self, state: &mut State, at: usize) -> Option<()> {
         let site = &mut state.sites[at];
-        let (own, other) = (site.standing, site.heard?);
+        let own = site.standing;
+        let other = site.heard?;
         let is_early = !self.keeps(Rule::AwaitTheHandOver) && state.is_ordered && own.role == Role::Mirror;
         if is_early && other.term == own.term {
             site.change(Standing { role: Role::Home, term: own.term + 1, home: at as u8 });

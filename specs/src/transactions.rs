@@ -295,7 +295,8 @@ impl State {
     }
 
     fn produce(&mut self, batch: Request) -> Reply {
-        let (owner, record) = (&mut self.owner, 1 << batch.transaction);
+        let owner = &mut self.owner;
+        let record = 1 << batch.transaction;
         if batch.epoch < owner.epoch {
             return Reply::Fenced;
         }
@@ -381,7 +382,8 @@ impl Transactions {
 
     /// The broker's side of a request. `is_known` tells whether the cell remembers the request's connection.
     fn serve(&self, state: &mut State, request: Request, is_known: bool) -> Reply {
-        let (is_current, is_previous) = (request.epoch == state.cell.epoch, request.epoch + 1 == state.cell.epoch);
+        let is_current = request.epoch == state.cell.epoch;
+        let is_previous = request.epoch + 1 == state.cell.epoch;
         let repeat = |outcome, last| if last == Some(outcome) { Reply::Done } else { Reply::InvalidState };
         match request.verb {
             Verb::Produce => return state.produce(request),
@@ -433,7 +435,8 @@ impl Transactions {
     fn request(&self, state: &mut State) {
         let request = state.client.request;
         let reply = self.serve(state, request, Self::is_client_known(state));
-        let (client, own) = (&mut state.client, 1 << request.transaction);
+        let client = &mut state.client;
+        let own = 1 << request.transaction;
         if self.is_old() && matches!(reply, Reply::Done | Reply::Retry) && state.cell.is_open {
             client.is_known_for_ends |= matches!(request.verb, Verb::Join | Verb::End(_));
             client.is_known_for_notes |= request.verb == Verb::Stage;

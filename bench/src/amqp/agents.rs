@@ -61,7 +61,8 @@ impl Agent {
         consume(&mut connection, &answers)?;
         consume(&mut connection, &news)?;
         let body = super::body(load.body_bytes);
-        let (mut request, mut cast) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut cast = Vec::new();
         let asks =
             Properties { correlation_id: Some(b"call"), reply_to: Some(answers.as_bytes()), ..Properties::default() };
         frames::put_message(&mut request, b"", service.as_bytes(), asks, &body);
@@ -104,8 +105,10 @@ impl Agents {
     /// The scheduled time of a call.
     fn due(&self, number: u64) -> Duration {
         let rate = self.load.rate;
-        let (steady, peak) = (STEADY_S * rate, PEAK_TIMES * rate);
-        let (cycle, at) = (number / (steady + peak), number % (steady + peak));
+        let steady = STEADY_S * rate;
+        let peak = PEAK_TIMES * rate;
+        let cycle = number / (steady + peak);
+        let at = number % (steady + peak);
         let in_cycle = match at.checked_sub(steady) {
             None => at as f64 / rate as f64,
             Some(at) => STEADY_S as f64 + at as f64 / peak as f64,
@@ -115,8 +118,11 @@ impl Agents {
 
     /// Makes calls for `time` and waits for the last replies. `records` counts calls.
     pub fn run(&mut self, time: Duration) -> Result<LoadOutcome, LinkError> {
-        let (ended, time) = (AtomicBool::new(false), time.max(TIME_MIN));
-        let (address, load, service) = (self.address, self.load, self.service.clone());
+        let ended = AtomicBool::new(false);
+        let time = time.max(TIME_MIN);
+        let address = self.address;
+        let load = self.load;
+        let service = self.service.clone();
         let (sender, started) = mpsc::channel();
         std::thread::scope(|scope| {
             let starting = scope.spawn(|| start_anew(address, &service, load, sender, &ended));
@@ -134,9 +140,13 @@ impl Agents {
         frames::put_message(&mut to_all, TO_ALL.as_bytes(), b"", Properties::default(), &super::body(8));
         let agents = self.words.len();
         // Open calls per agent.
-        let (mut open, mut open_count) = (vec![0u64; agents], 0);
-        let (mut answer_us, begin) = (histogram(), Instant::now());
-        let (mut sent, mut said_to_all, mut next_to_start) = (0u64, 0u32, 0);
+        let mut open = vec![0u64; agents];
+        let mut open_count = 0;
+        let mut answer_us = histogram();
+        let begin = Instant::now();
+        let mut sent = 0u64;
+        let mut said_to_all = 0u32;
+        let mut next_to_start = 0;
         // The next reply address of each server.
         let mut asks: Vec<Option<Vec<u8>>> = vec![None; SERVERS];
         while begin.elapsed() < time || open_count > 0 {

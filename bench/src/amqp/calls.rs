@@ -61,7 +61,8 @@ impl Calls {
     pub fn run(&mut self, time: Duration) -> Result<LoadOutcome, LinkError> {
         let mut sockets = Sockets::new(std::mem::take(&mut self.connections))?;
         let mut asked_at: Vec<Option<Instant>> = vec![None; self.requests.len()];
-        let (mut answer_us, begin) = (histogram(), Instant::now());
+        let mut answer_us = histogram();
+        let begin = Instant::now();
         // The properties of the request whose body comes next.
         let mut asks: Option<(Vec<u8>, Vec<u8>)> = None;
         loop {

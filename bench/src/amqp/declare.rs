@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 /// Declares durable queues sequentially for `time`.
 pub fn one_by_one(connection: &mut Connection, names: &str, time: Duration) -> Result<LoadOutcome, LinkError> {
-    let (begin, mut answer_us, mut count) = (Instant::now(), histogram(), 0);
+    let begin = Instant::now();
+    let mut answer_us = histogram();
+    let mut count = 0;
     while begin.elapsed() < time {
         let at = Instant::now();
         Queue::Classic.declare(connection, &queue::name(names, count))?;
@@ -22,7 +24,8 @@ pub fn one_by_one(connection: &mut Connection, names: &str, time: Duration) -> R
 
 /// Pipelines `count` declarations, and times them as one request.
 pub fn at_once(connection: &mut Connection, names: &str, count: u64) -> Result<LoadOutcome, LinkError> {
-    let (begin, mut answer_us) = (Instant::now(), histogram());
+    let begin = Instant::now();
+    let mut answer_us = histogram();
     queue::declare_at_once(connection, names, count)?;
     answer_us.saturating_record(begin.elapsed().as_micros() as u64);
     Ok(LoadOutcome { records: count, seconds: begin.elapsed().as_secs_f64(), answer_us })

@@ -72,7 +72,8 @@ impl Flow {
         let mut flow = Flow { load, name: name.to_owned(), connections: Vec::new() };
         let mut consumers = Vec::new();
         for pair in 0..load.pairs {
-            let (mut producer, mut consumer) = (Connection::open(address)?, Connection::open(address)?);
+            let mut producer = Connection::open(address)?;
+            let mut consumer = Connection::open(address)?;
             if load.copies > 1 {
                 let exchange = Arguments::default().u16(0).short(&flow.exchange(pair)).short("fanout").u8(2).table(&[]);
                 producer.call(frames::EXCHANGE_DECLARE, &exchange, frames::EXCHANGE_DECLARE_OK)?;
@@ -134,7 +135,8 @@ impl Flow {
 
     /// Publishes for `time`, then waits until everything has arrived. `records` counts deliveries.
     pub fn run(&mut self, time: Duration) -> Result<LoadOutcome, LinkError> {
-        let (load, pairs) = (self.load, self.load.pairs as usize);
+        let load = self.load;
+        let pairs = self.load.pairs as usize;
         let mut producers: Vec<Producer> = (0..self.load.pairs).map(|pair| self.producer(pair)).collect();
         let mut sockets = Sockets::new(std::mem::take(&mut self.connections))?;
         let mut answer_us = histogram();
@@ -184,7 +186,8 @@ impl Flow {
 /// Adds progress counts to an error, to show which side stalled.
 fn stuck(error: LinkError, producers: &[Producer]) -> LinkError {
     let all = |count: fn(&Producer) -> u64| producers.iter().map(count).sum::<u64>();
-    let (published, unconfirmed) = (all(|producer| producer.published), all(|producer| producer.unconfirmed.count()));
+    let published = all(|producer| producer.published);
+    let unconfirmed = all(|producer| producer.unconfirmed.count());
     let delivered = all(|producer| producer.delivered);
     LinkError::Stuck(format!(
         "{error}: {published} published, {unconfirmed} of them unconfirmed, {delivered} delivered"

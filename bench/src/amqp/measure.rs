@@ -63,7 +63,8 @@ pub fn run(
     folder: &Path,
     pair: u32,
 ) -> Result<RunFigures, String> {
-    let (address, time) = (peer.address, Duration::from_secs(seconds));
+    let address = peer.address;
+    let time = Duration::from_secs(seconds);
     let said = |error: LinkError| error.to_string();
     let failed = |error: std::io::Error| error.to_string();
     let measured = |run: &mut dyn FnMut() -> Result<Outcome, String>| {
@@ -141,7 +142,9 @@ fn durable_at_ack(workload: &Workload, peer: &Peer) -> &'static str {
 
 /// Runs a paced load, alternating with the bare disk loop if it has slices.
 fn keep_pace(paced: &mut Paced, seconds: u64, folder: &Path) -> Result<Outcome, String> {
-    let (load, count, begin) = (paced.load, paced.load.rate * seconds, Instant::now() + SOON);
+    let load = paced.load;
+    let count = paced.load.rate * seconds;
+    let begin = Instant::now() + SOON;
     let run = |paced: &mut Paced| paced.run(begin, count).map_err(|error| error.to_string());
     let (waited, bare) = match load.slice {
         None => (run(paced)?, None),

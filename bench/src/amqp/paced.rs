@@ -82,8 +82,10 @@ impl Paced {
         let members = self.load.members as usize;
         let messages: Vec<(Vec<u8>, usize)> = (0..self.load.members).map(|member| self.message(member)).collect();
         let mut sockets = Sockets::new(std::mem::take(&mut self.connections))?;
-        let (warm_count, mut waits) = (self.load.rate * self.load.warm_seconds, LatencyRecorder::default());
-        let (mut sent, mut arrived) = (0, 0);
+        let warm_count = self.load.rate * self.load.warm_seconds;
+        let mut waits = LatencyRecorder::default();
+        let mut sent = 0;
+        let mut arrived = 0;
         let mut unconfirmed: Vec<Unconfirmed> = (0..members).map(|_| Unconfirmed::default()).collect();
         while arrived < count || unconfirmed.iter().any(|publisher| publisher.count() > 0) {
             let due = (sent < count).then(|| begin + self.due(sent).1);

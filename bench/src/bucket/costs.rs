@@ -39,12 +39,15 @@ fn measure(trial: &mut Trial, nodes: &Nodes, phase: impl FnOnce() -> Outcome) ->
         Ok((nodes.metric(&series)?, trial.store.requests(operation)?))
     };
     let counts = || KINDS.iter().map(count).collect::<Outcome<Vec<_>>>();
-    let (before, began) = (counts()?, Instant::now());
+    let before = counts()?;
+    let began = Instant::now();
     phase()?;
-    let (after, seconds) = (counts()?, began.elapsed().as_secs_f64());
+    let after = counts()?;
+    let seconds = began.elapsed().as_secs_f64();
     let mut dollars = 0.0;
     for (((kind, _, price), before), after) in KINDS.iter().zip(&before).zip(&after) {
-        let (counted, served) = ((after.0 - before.0) / seconds, (after.1 - before.1) / seconds);
+        let counted = (after.0 - before.0) / seconds;
+        let served = (after.1 - before.1) / seconds;
         trial.row(format!("{kind}s according to `/metrics`"), counted, "/s", None);
         trial.row(format!("{kind}s according to the store"), served, "/s", None);
         dollars += served * price;

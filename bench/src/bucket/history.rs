@@ -52,7 +52,8 @@ pub fn run(trial: &mut Trial) -> Outcome {
 }
 
 fn write_and_read(trial: &mut Trial, nodes: &Nodes, old: &mut [Partition<'_>], bytes: u64, budget: u64) -> Outcome {
-    let (appends, megabytes) = (bytes / APPEND_BYTES / old.len() as u64, bytes as f64 / 1e6);
+    let appends = bytes / APPEND_BYTES / old.len() as u64;
+    let megabytes = bytes as f64 / 1e6;
     let mut peak = [0];
     let watch_disk = |peak: &mut u64| {
         *peak = process::folder_bytes(&nodes.data_dir(0)).max(*peak);
@@ -86,7 +87,8 @@ fn latency_beside_cold_reads(trial: &mut Trial, old: &mut Partition<'_>, live: &
         *next = old.read(*next)? % (old.end / 2);
         Ok(())
     };
-    let (mut reader, mut times) = ([(old, 0)], [histogram(), histogram(), histogram()]);
+    let mut reader = [(old, 0)];
+    let mut times = [histogram(), histogram(), histogram()];
     for _ in 0..trial.scaled(5) {
         produce(&mut times[0])?;
         beside(&mut reader, Duration::from_millis(20), read, || produce(&mut times[1]))?;

@@ -29,7 +29,8 @@ pub fn latency(trial: &mut Trial) -> Outcome {
             against_bare_puts(trial, &nodes, &stores)?;
         }
         let mut publisher = Publisher::open(nodes.address("amqp")?, true)?;
-        let (began, mut confirms) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut confirms = 0;
         while began.elapsed() < trial.scaled_seconds(20) {
             publisher.publish(confirms..confirms + 1)?;
             confirms += 1;
@@ -45,14 +46,16 @@ pub fn latency(trial: &mut Trial) -> Outcome {
 fn against_bare_puts(trial: &mut Trial, nodes: &Nodes, stores: &[Store]) -> Outcome {
     let mut partitions = partition::create(nodes, "latency", 1)?;
     let mut clients = stores.iter().map(Store::bare_client).collect::<Outcome<Vec<_>>>()?;
-    let (mut puts, mut acks) = (histogram(), histogram());
+    let mut puts = histogram();
+    let mut acks = histogram();
     for _ in 0..trial.scaled(1_000) {
         puts.record(BareClient::put_to_all(&mut clients, RECORD_BYTES)?[stores.len() / 2].as_micros() as u64)?;
         std::thread::sleep(REST);
         timed(&mut acks, || partitions[0].append(1, 1))?;
         std::thread::sleep(REST);
     }
-    let (puts, acks) = (Times::from(&puts), Times::from(&acks));
+    let puts = Times::from(&puts);
+    let acks = Times::from(&acks);
     let put = if stores.len() == 1 { "the store's own put" } else { "the second-fastest of three bare puts" };
     trial.row(format!("{put}, p50"), puts.p50_ms, "ms", None);
     trial.row("acknowledgement, p50", acks.p50_ms, "ms", None);

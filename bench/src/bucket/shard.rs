@@ -16,9 +16,11 @@ pub fn run(trial: &mut Trial) -> Outcome {
     let duration = trial.scaled_seconds(10);
 
     let mut partitions = partition::create(&nodes, "shard", 8)?;
-    let (began, cpu_s) = (Instant::now(), nodes.cpu_seconds()?);
+    let began = Instant::now();
+    let cpu_s = nodes.cpu_seconds()?;
     beside(&mut partitions, Duration::ZERO, |partition| partition.append(4, 250), lasting(duration))?;
-    let (seconds, millions) = (began.elapsed().as_secs_f64(), partition::acknowledged(&partitions) / 1e6);
+    let seconds = began.elapsed().as_secs_f64();
+    let millions = partition::acknowledged(&partitions) / 1e6;
     trial.row("8 Kafka producers", millions * RECORD_BYTES as f64 / seconds, "MB/s", None);
     trial.row("the broker's CPU for each record", (nodes.cpu_seconds()? - cpu_s) / millions, "µs", None);
     partition::verify(&mut partitions)?;

@@ -22,13 +22,16 @@ pub fn timed(times: &mut Histogram<u64>, work: impl FnOnce() -> Outcome) -> Outc
 pub fn latency(trial: &mut Trial) -> Outcome {
     trial.table("bucket: one record of 1 KB at a time");
     let nodes = Nodes::begin(trial, "latency", 1, &[("SHARDS", "1")])?;
-    let (mut partitions, mut bare) = (partition::create(&nodes, "latency", 1)?, trial.store.bare_client()?);
-    let (mut puts, mut acks) = (histogram(), histogram());
+    let mut partitions = partition::create(&nodes, "latency", 1)?;
+    let mut bare = trial.store.bare_client()?;
+    let mut puts = histogram();
+    let mut acks = histogram();
     for _ in 0..trial.scaled(1_500) {
         timed(&mut puts, || bare.put(RECORD_BYTES))?;
         timed(&mut acks, || partitions[0].append(1, 1))?;
     }
-    let (puts, acks) = (Times::from(&puts), Times::from(&acks));
+    let puts = Times::from(&puts);
+    let acks = Times::from(&acks);
     trial.row("the store's own put, p50", puts.p50_ms, "ms", None);
     trial.row("acknowledgement, p50", acks.p50_ms, "ms", None);
     trial.row("difference", acks.p50_ms - puts.p50_ms, "ms", Some(2.0));
@@ -56,10 +59,13 @@ pub fn throughput(trial: &mut Trial) -> Outcome {
 
 fn produce(trial: &mut Trial, nodes: &Nodes, topic: &'static str) -> Outcome {
     let mut partitions = partition::create(nodes, topic, 12)?;
-    let (began, nodes_s, store_s) = (Instant::now(), nodes.cpu_seconds()?, trial.store.cpu_seconds()?);
+    let began = Instant::now();
+    let nodes_s = nodes.cpu_seconds()?;
+    let store_s = trial.store.cpu_seconds()?;
     beside(&mut partitions, Duration::ZERO, |partition| partition.append(4, 250), lasting(trial.scaled_seconds(10)))?;
     let millions = partition::acknowledged(&partitions) / 1e6;
-    let (nodes_s, store_s) = (nodes.cpu_seconds()? - nodes_s, trial.store.cpu_seconds()? - store_s);
+    let nodes_s = nodes.cpu_seconds()? - nodes_s;
+    let store_s = trial.store.cpu_seconds()? - store_s;
     let label = topic.replace('-', " ");
     trial.row(&label, millions * RECORD_BYTES as f64 / began.elapsed().as_secs_f64(), "MB/s", None);
     trial.row(format!("{label}: the brokers' CPU for each record"), nodes_s / millions, "µs", None);
@@ -79,7 +85,8 @@ fn second_hop(trial: &mut Trial) -> Outcome {
             timed(&mut times, || Ok(publisher.publish(0..1)?))?;
         }
         trial.row(format!("{label}: one at a time, p50"), Times::from(&times).p50_ms * 1e3, "µs", None);
-        let (rounds, before_s) = (trial.scaled(5_000), nodes.cpu_seconds()?);
+        let rounds = trial.scaled(5_000);
+        let before_s = nodes.cpu_seconds()?;
         (0..rounds).try_for_each(|_| publisher.publish(0..100))?;
         let cpu_us = (nodes.cpu_seconds()? - before_s) * 1e6 / (rounds * 100) as f64;
         trial.row(format!("{label}: 100 at a time, both nodes' CPU for each message"), cpu_us, "µs", None);

@@ -108,7 +108,8 @@ fn pipes(folder: &Path) -> String {
 }
 
 fn build_stopped_clock(folder: &Path) -> Outcome<PathBuf> {
-    let (source, library) = (folder.join("stopped_clock.c"), folder.join("stopped_clock.so"));
+    let source = folder.join("stopped_clock.c");
+    let library = folder.join("stopped_clock.so");
     fs::write(&source, include_str!("stopped_clock.c"))?;
     let mut cc = Command::new("cc");
     cc.args(["-O2", "-shared", "-fPIC", &format!("-DSTOPPED_AT_S={STOPPED_AT_S}")]);
@@ -125,7 +126,8 @@ fn run(command: &mut Command) -> Outcome {
 /// Source: "Callgrind Format Specification", in valgrind's manual. A line `calls=COUNT TARGET` counts the calls from
 /// one place to the function that the last line `cfn=NAME` named.
 fn read_profile(profile: &str) -> Outcome<Work> {
-    let (mut work, mut callee) = (Work { instructions: 0, allocations: 0 }, "");
+    let mut work = Work { instructions: 0, allocations: 0 };
+    let mut callee = "";
     let first_number = |text: &str| text.split_whitespace().next().unwrap_or_default().parse::<u64>();
     for line in profile.lines() {
         if let Some(name) = line.strip_prefix("cfn=") {

@@ -113,7 +113,9 @@ pub fn record(figures: &mut Vec<Figure>, counts: &[Count], reason: &str) -> Resu
         return Err(format!("nothing is recorded, because the {unit} of {path} are too far above their first value"));
     }
     for count in counts {
-        let (path, present, reason) = (count.path.to_owned(), count.value, reason.to_owned());
+        let path = count.path.to_owned();
+        let present = count.value;
+        let reason = reason.to_owned();
         match figures.iter_mut().find(|figure| count.is_of(figure)) {
             None => figures.push(Figure { path, unit: count.unit, first: present, present, reason }),
             Some(figure) if (present / figure.present - 1.0).abs() <= NOISE_MAX => {}

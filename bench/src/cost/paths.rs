@@ -62,7 +62,8 @@ fn numbers(round: u64) -> Range<u64> {
 
 /// One of `count` equal shares of a round's messages, for one partition or queue.
 fn share(round: u64, index: u64, count: u64) -> Range<u64> {
-    let (first, length) = (numbers(round).start, ROUND_MESSAGES / count);
+    let first = numbers(round).start;
+    let length = ROUND_MESSAGES / count;
     first + index * length..first + (index + 1) * length
 }
 
@@ -113,7 +114,8 @@ impl Kafka {
         let timestamp_ms = STOPPED_AT_S * 1000;
         let record = |number| NewRecord { value: Some(body(number).into()), timestamp_ms, ..NewRecord::default() };
         let records: Vec<_> = share(round, partition, KAFKA_PARTITIONS).map(record).collect();
-        let (producer_id, producer_epoch) = (ProducerId(self.producer.0), ProducerEpoch(self.producer.1));
+        let producer_id = ProducerId(self.producer.0);
+        let producer_epoch = ProducerEpoch(self.producer.1);
         batch::build(&records, Numbering { producer_id, producer_epoch, base_sequence: Kafka::offset(round) as i32 })
     }
 }
@@ -136,7 +138,8 @@ impl LogClient for Kafka {
     }
 
     fn read(&mut self, counted: &Counted, round: u64) -> Outcome {
-        let (offset, partition_bytes_max) = (Kafka::offset(round), self.batch(round, 0).bytes().len() as i32);
+        let offset = Kafka::offset(round);
+        let partition_bytes_max = self.batch(round, 0).bytes().len() as i32;
         let positions: Vec<_> = (0..KAFKA_PARTITIONS as i32).map(|partition| (partition, offset)).collect();
         self.connection.send_fetch(TOPIC, &positions, FetchBounds { partition_bytes_max, ..FetchBounds::default() })?;
         counted.rest()?;
@@ -178,7 +181,8 @@ impl LogClient for Rocketmq {
         counted.rest()?;
         (0..ROCKETMQ_QUEUES).try_for_each(|_| {
             let answer = self.0.frame()?;
-            let (queue, (_, bodies)) = (answer.opaque, answer.pulled()?);
+            let queue = answer.opaque;
+            let (_, bodies) = answer.pulled()?;
             let arrived: Vec<_> = bodies.iter().map(|body| value::number_of(body)).collect();
             check_arrival(&arrived, share(round, queue, ROCKETMQ_QUEUES))
         })
@@ -191,7 +195,8 @@ impl LogClient for Rocketmq {
 fn amqp(counted: &Counted) -> Outcome<Work> {
     use rig::amqp::connection::Connection;
     let address = counted.broker.amqp.ok_or("no AMQP listener")?;
-    let (mut publisher, mut consumer) = (Connection::open(address)?, Connection::open(address)?);
+    let mut publisher = Connection::open(address)?;
+    let mut consumer = Connection::open(address)?;
     Queue::Classic.declare(&mut publisher, TOPIC)?;
     publisher.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
     let prefetch = Arguments::default().u32(0).u16(ROUND_MESSAGES as u16).u8(0);
@@ -199,7 +204,8 @@ fn amqp(counted: &Counted) -> Outcome<Work> {
     let consume = Arguments::default().u16(0).short(TOPIC).short("consumer").u8(0).table(&[]);
     consumer.call(frames::BASIC_CONSUME, &consume, frames::BASIC_CONSUME_OK)?;
 
-    let (mut unconfirmed, properties) = (Unconfirmed::default(), Properties { persistent: true, ..Default::default() });
+    let mut unconfirmed = Unconfirmed::default();
+    let properties = Properties { persistent: true, ..Default::default() };
     count_rounds(counted, |round| {
         for number in numbers(round) {
             frames::put_message(&mut publisher.out, b"", TOPIC.as_bytes(), properties, &body(number));
@@ -208,7 +214,8 @@ fn amqp(counted: &Counted) -> Outcome<Work> {
         publisher.flush()?;
         counted.rest()?;
         publisher.until(|frame| unconfirmed.take(frame, drop).map(|()| (unconfirmed.count() == 0).then_some(())))?;
-        let (mut arrived, mut acks) = (Vec::new(), Vec::new());
+        let mut arrived = Vec::new();
+        let mut acks = Vec::new();
         consumer.until(|frame| {
             match frame {
                 Frame::Deliver { tag } => frames::put_ack(&mut acks, tag, false),
@@ -242,10 +249,13 @@ fn mqtt(counted: &Counted, qos: u8) -> Outcome<Work> {
 
     count_rounds(counted, |round| {
         for number in numbers(round) {
-            let (topic, payload, id) = (TOPIC.as_bytes(), &body(number), id_of(number));
+            let topic = TOPIC.as_bytes();
+            let payload = &body(number);
+            let id = id_of(number);
             fleet.output(PUBLISHER).publish(Publish { topic, payload, qos, id, ..Publish::default() });
         }
-        let (mut arrived, mut acked_count) = (Vec::new(), if qos == 0 { ROUND_MESSAGES } else { 0 });
+        let mut arrived = Vec::new();
+        let mut acked_count = if qos == 0 { ROUND_MESSAGES } else { 0 };
         loop {
             fleet.flush();
             counted.rest()?;

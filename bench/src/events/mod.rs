@@ -91,7 +91,9 @@ fn triggers(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
         http::call(broker.http, &format!("PUT /v1/queues/q{number}"), "{}")?;
         http::call(broker.http, &format!("PUT /v1/triggers/t{number}"), &trigger.to_string())?;
     }
-    let (mut connection, batch, began) = (connect(broker)?, events(BATCH_EVENTS), Instant::now());
+    let mut connection = connect(broker)?;
+    let batch = events(BATCH_EVENTS);
+    let began = Instant::now();
     for _ in 0..EVENT_COUNT / BATCH_EVENTS {
         connection.post("/topics/bus", BATCHED, &batch)?;
     }
@@ -116,14 +118,17 @@ fn webhooks(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     http::call(broker.http, "PUT /v1/topics/bus", r#"{"partition_count":1}"#)?;
     http::call(broker.http, "PUT /v1/webhooks/hook", &json!({ "url": format!("http://{address}/") }).to_string())?;
     http::call(broker.http, "PUT /v1/triggers/all", r#"{"topic":"bus","targets":[{"webhook":"hook"}]}"#)?;
-    let (mut connection, one, mut took_us) = (connect(broker)?, events(1), histogram());
+    let mut connection = connect(broker)?;
+    let one = events(1);
+    let mut took_us = histogram();
     for _ in 0..IDLE_CALL_COUNT {
         std::thread::sleep(Duration::from_millis(20));
         let sent = Instant::now();
         connection.post("/topics/bus", BATCHED, &one)?;
         took_us.saturating_record((arrivals.recv_timeout(TIMEOUT)? - sent).as_micros() as u64);
     }
-    let (batch, began) = (events(BATCH_EVENTS), Instant::now());
+    let batch = events(BATCH_EVENTS);
+    let began = Instant::now();
     for _ in 0..CALL_COUNT / BATCH_EVENTS {
         connection.post("/topics/bus", BATCHED, &batch)?;
     }
@@ -137,7 +142,8 @@ fn webhooks(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
 
 fn receivers(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     http::call(broker.http, "PUT /v1/queues/jobs", "{}")?;
-    let (mut waiting, idle_mb) = (Vec::new(), process::resident_bytes(broker.pid())? as f64 / 1e6);
+    let mut waiting = Vec::new();
+    let idle_mb = process::resident_bytes(broker.pid())? as f64 / 1e6;
     for _ in 0..RECEIVER_COUNT {
         // The first answer shows that the broker has accepted and logged in the connection.
         let mut connection = connect(broker)?;
@@ -170,7 +176,8 @@ fn connect(broker: &Broker) -> Outcome<Connection> {
 fn repeat(broker: &Broker, count: usize, step: impl Fn(&mut Connection) -> Outcome<usize> + Sync) -> Outcome<f64> {
     let began = Instant::now();
     let client = || -> Outcome<usize> {
-        let (mut connection, mut done) = (connect(broker)?, 0);
+        let mut connection = connect(broker)?;
+        let mut done = 0;
         while began.elapsed() < PHASE {
             done += step(&mut connection)?;
         }
@@ -190,7 +197,8 @@ fn data(number: u64) -> Value {
 
 fn events(count: u64) -> String {
     let event = |number: u64| {
-        let (id, kind) = (number.to_string(), format!("order.{}", number % TRIGGER_COUNT));
+        let id = number.to_string();
+        let kind = format!("order.{}", number % TRIGGER_COUNT);
         json!({ "specversion": "1.0", "id": id, "source": "/shop", "type": kind, "data": data(number) })
     };
     (0..count).map(event).collect::<Value>().to_string()

@@ -29,7 +29,8 @@ impl Connection {
 
     /// Sends a `POST`. Each line of `headers` ends with CR LF.
     pub fn send(&mut self, path: &str, headers: &str, body: &str) -> io::Result<()> {
-        let (host, bytes) = (self.host, body.len());
+        let host = self.host;
+        let bytes = body.len();
         let request = format!("POST {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {bytes}\r\n{headers}\r\n{body}");
         self.stream.get_mut().write_all(request.as_bytes())
     }
@@ -55,11 +56,13 @@ impl Connection {
         const SIGNED: &str = "amz-sdk-invocation-id;amz-sdk-request;host;x-amz-date;x-amz-target";
         self.call_count += 1;
         let now = chrono::DateTime::from_timestamp_millis(rig::now_ms()).unwrap_or_default();
-        let (time, body) = (now.format("%Y%m%dT%H%M%SZ").to_string(), input.to_string());
+        let time = now.format("%Y%m%dT%H%M%SZ").to_string();
+        let body = input.to_string();
         let id = format!("{}-{}", self.stream.get_ref().local_addr()?.port(), self.call_count);
         let before_host = format!("amz-sdk-invocation-id:{id}\namz-sdk-request:attempt=1\n");
         let after_host = format!("x-amz-date:{time}\nx-amz-target:AmazonSQS.{operation}\n");
-        let (host, body_hash) = (self.host, hex(&Sha256::digest(&body)));
+        let host = self.host;
+        let body_hash = hex(&Sha256::digest(&body));
         let canonical = format!("POST\n/\n\n{before_host}host:{host}\n{after_host}\n{SIGNED}\n{body_hash}");
         let scope = format!("{}/us-east-1/sqs/aws4_request", &time[..8]);
         let signed = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&Sha256::digest(canonical)));
@@ -76,7 +79,8 @@ impl Connection {
 ///
 /// The endpoint's threads end with their connections, and the listener ends with the process.
 pub fn endpoint() -> io::Result<(SocketAddr, Receiver<Instant>)> {
-    let (listener, (sender, arrivals)) = (TcpListener::bind("127.0.0.1:0")?, channel());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (sender, arrivals) = channel();
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
@@ -98,7 +102,10 @@ fn answer_all(stream: TcpStream, arrivals: &Sender<Instant>) -> io::Result<()> {
 
 /// Returns the first line and the body. The broker frames every message of these workloads by its length.
 fn read_message(stream: &mut BufReader<TcpStream>) -> io::Result<(String, String)> {
-    let (mut first, mut line, mut body, mut bytes) = (String::new(), String::new(), String::new(), 0);
+    let mut first = String::new();
+    let mut line = String::new();
+    let mut body = String::new();
+    let mut bytes = 0;
     stream.read_line(&mut first)?;
     while line != "\r\n" {
         line.clear();

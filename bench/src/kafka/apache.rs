@@ -89,9 +89,11 @@ impl ApacheKafka {
     /// Formats `data` if it is new, starts the node and waits until it answers.
     pub fn start(jars: &Path, data: &Path, shared: Option<&Shared>) -> io::Result<ApacheKafka> {
         fs::create_dir_all(data)?;
-        let (kafka, controller) = (free_address()?, free_address()?);
+        let kafka = free_address()?;
+        let controller = free_address()?;
         let settings = data.with_extension("properties");
-        let (mut text, mut tls_address) = (properties(kafka, controller, data), None);
+        let mut text = properties(kafka, controller, data);
+        let mut tls_address = None;
         if let Some(shared) = shared {
             text += &shared_properties(kafka, controller, *tls_address.insert(free_address()?), shared);
         }

@@ -68,8 +68,10 @@ pub fn produce(address: SocketAddr, load: &ProduceLoad) -> Result<LoadOutcome, W
 /// Sends `requests` over the connections of one thread. Every answer is counted.
 fn carry(mut crowd: Vec<Member>, requests: u64, load: &ProduceLoad) -> Result<Histogram<u64>, WireError> {
     let mut template = Template::new(load.batch_records, load.record_bytes);
-    let (mut left, mut answered) = (requests, 0);
-    let (mut answer_us, mut produced) = (histogram(), Vec::new());
+    let mut left = requests;
+    let mut answered = 0;
+    let mut answer_us = histogram();
+    let mut produced = Vec::new();
     let mut send = |member: &mut Member, left: &mut u64| -> Result<(), WireError> {
         let mut now = Instant::now();
         while *left > 0 && member.connection.in_flight() < load.in_flight_max {

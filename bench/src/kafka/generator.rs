@@ -190,7 +190,8 @@ fn produce_on(
 pub fn read_until(address: SocketAddr, topic: &str, partitions: i32, ended: &AtomicBool) -> Result<u64, WireError> {
     let mut connection = Connection::open(address, TIMEOUT)?;
     let mut positions: Vec<(i32, i64)> = Vec::new();
-    let (mut bytes, mut ends) = (0, Vec::new());
+    let mut bytes = 0;
+    let mut ends = Vec::new();
     while !ended.load(Ordering::Relaxed) {
         if positions.is_empty() {
             ends.clear();
@@ -249,7 +250,8 @@ fn replay_on(address: SocketAddr, topic: &str, partitions: &[i32]) -> Result<(u6
         let (end, _) = connection.list_offset(topic, partition, LATEST)?;
         positions.push((partition, begin, end));
     }
-    let (mut records, mut answer_us) = (0, histogram());
+    let mut records = 0;
+    let mut answer_us = histogram();
     loop {
         let wanted: Vec<(i32, i64)> = positions
             .iter()

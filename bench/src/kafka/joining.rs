@@ -53,7 +53,8 @@ pub fn run(
         Ok(Member { connection: Connection::open(address, TIMEOUT)?, consumer, interval: HASTE, due: Instant::now() })
     };
     let mut members = (0..=member_count).map(member).collect::<Result<Vec<Member>, WireError>>()?;
-    let (mut waits_us, begin) = (histogram(), Instant::now());
+    let mut waits_us = histogram();
+    let begin = Instant::now();
     for _ in 0..join_count {
         settle(&mut members[..member_count], partition_count / member_count)?;
         let joined = Instant::now();
@@ -75,7 +76,8 @@ pub fn run(
     for Member { connection, consumer, .. } in members.iter_mut().filter(|member| member.consumer.epoch > 0) {
         connection.consumer_leave(consumer)?;
     }
-    let (seconds, end_to_end) = (begin.elapsed().as_secs_f64(), Some(Times::from(&waits_us)));
+    let seconds = begin.elapsed().as_secs_f64();
+    let end_to_end = Some(Times::from(&waits_us));
     Ok(ClientOutcome { records: join_count, seconds, end_to_end, ..ClientOutcome::default() })
 }
 

@@ -250,7 +250,8 @@ fn raw(
             })
         }
         Kind::Join => {
-            let (partition_count, member_count) = (workload.partitions as usize, load.connections as usize);
+            let partition_count = workload.partitions as usize;
+            let member_count = load.connections as usize;
             let outcome = joining::run(peer.address, topic, partition_count, member_count, records);
             return outcome.map_err(|error| error.to_string());
         }

@@ -505,7 +505,8 @@ impl Bench {
         self.topics += 1;
         let topic = format!("{}-{}", workload.name, self.topics);
         // Apache Kafka deletes only whole segments. Polylog ignores their size.
-        let (retained, segment) = (RETAINED_BYTES.to_string(), (RETAINED_BYTES / 2).to_string());
+        let retained = RETAINED_BYTES.to_string();
+        let segment = (RETAINED_BYTES / 2).to_string();
         let mut settings: Vec<(&str, &str)> = peer.ack_setting.into_iter().collect();
         if workload.topic == Topic::Retaining {
             settings.extend([("retention.bytes", retained.as_str()), ("segment.bytes", segment.as_str())]);

@@ -35,7 +35,8 @@ struct Progress {
 /// A connection failed, a request was refused, or a member saw no progress for a minute.
 pub fn work_off(address: SocketAddr, topic: &str, member_count: u32, records: u64) -> Result<LoadOutcome, WireError> {
     let members = join(address, topic, member_count)?;
-    let (begin, progress) = (Instant::now(), Progress { wanted: records, accepted: 0.into(), ended: OnceLock::new() });
+    let begin = Instant::now();
+    let progress = Progress { wanted: records, accepted: 0.into(), ended: OnceLock::new() };
     let times: Vec<_> = thread::scope(|scope| {
         let running: Vec<_> = members.into_iter().map(|member| scope.spawn(|| work(member, &progress))).collect();
         running.into_iter().map(|thread| thread.join().expect("a load thread does not panic")).collect()
@@ -74,8 +75,10 @@ fn join(address: SocketAddr, topic: &str, member_count: u32) -> Result<Vec<(Conn
 }
 
 fn work((mut connection, mut sharer): (Connection, Sharer), progress: &Progress) -> Result<Histogram<u64>, WireError> {
-    let (mut held, mut answer_us) = (Acquired::default(), histogram());
-    let (mut beaten, mut seen) = (Instant::now(), (0, Instant::now()));
+    let mut held = Acquired::default();
+    let mut answer_us = histogram();
+    let mut beaten = Instant::now();
+    let mut seen = (0, Instant::now());
     while progress.ended.get().is_none() {
         if beaten.elapsed() >= HEARTBEAT {
             // The assignment is stable, so a copy takes the heartbeat and the session keeps its partitions.
@@ -83,7 +86,8 @@ fn work((mut connection, mut sharer): (Connection, Sharer), progress: &Progress)
             beaten = Instant::now();
         }
         // A fetch that waits would delay the answer to its acknowledgements.
-        let (sent, count) = (Instant::now(), held.count());
+        let sent = Instant::now();
+        let count = held.count();
         held = connection.share_fetch(&mut sharer, &held.ranges, if count == 0 { WAIT_MS } else { 0 })?;
         answer_us.saturating_record(sent.elapsed().as_micros() as u64);
         let accepted = progress.accepted.fetch_add(count, Ordering::Relaxed) + count;

@@ -33,7 +33,9 @@ impl Shared {
 
     /// Adds the settings to Polylog's plan. Returns the address of the TLS listener.
     pub fn configure(&self, plan: &mut BrokerPlan) -> io::Result<SocketAddr> {
-        let (file, tls, identity) = (plan.data_dir.with_extension("toml"), free_address()?, &self.identity);
+        let file = plan.data_dir.with_extension("toml");
+        let tls = free_address()?;
+        let identity = &self.identity;
         let text = format!(
             "[retention]\ncheck_ms = \"{RETENTION_CHECK_MS}ms\"\n\
              [[kafka.listener]]\nname = \"plain\"\nbind = \"127.0.0.1:0\"\n\

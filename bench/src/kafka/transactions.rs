@@ -41,7 +41,9 @@ pub fn commit(
     let share = |partition: i32| (COMMIT_RECORDS as i32 + partition) / partitions;
     let mut templates: Vec<_> =
         (0..partitions).map(|each| Template::transactional(share(each).unsigned_abs(), record_bytes)).collect();
-    let (begin, mut answer_us, commits) = (Instant::now(), histogram(), records.div_ceil(COMMIT_RECORDS));
+    let begin = Instant::now();
+    let mut answer_us = histogram();
+    let commits = records.div_ceil(COMMIT_RECORDS);
     for _ in 0..commits {
         let batches: Vec<_> = (0..).zip(templates.iter_mut().map(|template| first_batch(template, &writer))).collect();
         let sent = Instant::now();
@@ -67,7 +69,8 @@ pub fn open(
 ) -> Result<LoadOutcome, WireError> {
     let mut connection = connect(address, topic)?;
     let mut template = Template::transactional(1, record_bytes);
-    let (begin, mut answer_us) = (Instant::now(), histogram());
+    let begin = Instant::now();
+    let mut answer_us = histogram();
     for (number, partition) in (0..count).zip((0..partitions).cycle()) {
         let sent = Instant::now();
         let writer = patiently(|| connection.init_writer(&format!("{topic}-{number}"), TRANSACTION_MS))?;

@@ -140,8 +140,10 @@ impl Crew {
 
     /// Runs one consumer and its replacements. Each finished task orders a new task.
     fn fill(&self, place: u32, order: &Sender<()>) -> Outcome<Vec<Hold>> {
-        let (mut rng, mut holds) = (Rng::of(1, place.into()), Vec::new());
-        let (mut death, mut frozen) = (LIFE * place / CONSUMER_COUNT, None);
+        let mut rng = Rng::of(1, place.into());
+        let mut holds = Vec::new();
+        let mut death = LIFE * place / CONSUMER_COUNT;
+        let mut frozen = None;
         let mut connection = Connection::open(self.address)?;
         order.send(())?;
         while let Some(left) = (self.end + LEASE + GRACE).checked_sub(self.begin.elapsed()) {
@@ -167,7 +169,8 @@ impl Crew {
     }
 
     fn receive(&self, connection: &mut Connection, left: Duration) -> Outcome<Option<(Hold, Value)>> {
-        let (wait_s, asked) = (left.as_secs().clamp(1, POLL_S_MAX), self.begin.elapsed());
+        let wait_s = left.as_secs().clamp(1, POLL_S_MAX);
+        let asked = self.begin.elapsed();
         let input = json!({ "QueueUrl": self.url, "WaitTimeSeconds": wait_s, "VisibilityTimeout": LEASE.as_secs() });
         let output = connection.sqs(WORKER, "ReceiveMessage", &input)?;
         let Some(message) = output["Messages"].get(0) else { return Ok(None) };

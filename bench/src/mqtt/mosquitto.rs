@@ -30,7 +30,8 @@ impl Mosquitto {
     /// Waits until the port accepts connections. The settings and the log go into `folder`.
     pub fn start(folder: &Path, deadline: Instant) -> io::Result<Mosquitto> {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let (settings, log) = (folder.join("mosquitto.conf"), folder.join("mosquitto.log"));
+        let settings = folder.join("mosquitto.conf");
+        let log = folder.join("mosquitto.log");
         fs::write(&settings, format!("listener {} 127.0.0.1\n{SETTINGS}", address.port()))?;
         let mut command = Command::new(Mosquitto::find().ok_or(io::ErrorKind::NotFound)?);
         let child = command.arg("-c").arg(settings).stderr(File::create(&log)?).spawn()?;

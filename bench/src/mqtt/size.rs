@@ -37,7 +37,8 @@ const DEVICE_RULE: &str = r#"{"user": "*", "effect": "allow", "action": "all", "
 
 /// Measures the slope from a tenth of the clients on, which leaves out the broker's fixed costs.
 pub fn idle_clients(trial: &mut Trial) -> io::Result<()> {
-    let (mut fleet, count) = (trial.fleet()?, trial.count);
+    let mut fleet = trial.fleet()?;
+    let count = trial.count;
     let greet = |device, output: &mut Output| {
         output.connect(Connect { client_id: &name(device), ..Connect::default() }).subscribe(&commands(device), 1);
     };
@@ -49,7 +50,8 @@ pub fn idle_clients(trial: &mut Trial) -> io::Result<()> {
 }
 
 pub fn offline_sessions(trial: &mut Trial) -> io::Result<()> {
-    let (mut fleet, devices) = (trial.fleet()?, until(trial.setup_end(0.8), 0..trial.count));
+    let mut fleet = trial.fleet()?;
+    let devices = until(trial.setup_end(0.8), 0..trial.count);
     let greet = |device, output: &mut Output| connect(device, output).subscribe(&commands(device), 1);
     let load = || fleet.join(devices, greet, |packet| Ok(Progress::Leaves.after_suback(packet)));
     let (count, bytes) = measure_growth(trial, load)?;
@@ -59,7 +61,8 @@ pub fn offline_sessions(trial: &mut Trial) -> io::Result<()> {
     let started = trial.restart()?;
     let mut fleet = trial.fleet()?;
     fleet.join(0..1, resume, resumed)?;
-    let (first_answer_ms, idle_rss_mb) = (started.elapsed().as_secs_f64() * 1e3, trial.resident_bytes()? / 1e6);
+    let first_answer_ms = started.elapsed().as_secs_f64() * 1e3;
+    let idle_rss_mb = trial.resident_bytes()? / 1e6;
     fleet.join((1..count).rev().step_by(1_000), resume, resumed)?;
     // The row of the start cannot show a size, so only a full run fills that row.
     if trial.is_scaled_down() {
@@ -72,7 +75,9 @@ pub fn offline_sessions(trial: &mut Trial) -> io::Result<()> {
 
 /// Sends one message to persistent sessions, 15% of which are online. The other sessions return for the message.
 pub fn broadcast(trial: &mut Trial) -> io::Result<()> {
-    let (mut fleet, online, setup_end) = (trial.fleet()?, trial.count * 15 / 100, trial.setup_end(0.5));
+    let mut fleet = trial.fleet()?;
+    let online = trial.count * 15 / 100;
+    let setup_end = trial.setup_end(0.5);
     let greet = |device, output: &mut Output| connect(device, output).subscribe(BROADCAST, 1);
     fleet.join(0..online, greet, |packet| Ok(Progress::Stays.after_suback(packet)))?;
     let offline = until(setup_end, online..trial.count);
@@ -85,7 +90,8 @@ pub fn broadcast(trial: &mut Trial) -> io::Result<()> {
     })?;
     // A retained message takes the path of QoS 2, wills, feeds and dead letters.
     let times = Paced::open(trial, BYSTANDER_PER_S)?.during(|| {
-        let (topic, payload) = (BROADCAST.as_bytes(), &1u64.to_be_bytes());
+        let topic = BROADCAST.as_bytes();
+        let payload = &1u64.to_be_bytes();
         fleet.output(0).publish(Publish { topic, payload, qos: 1, id: id_of(1), retain: true, dup: false });
         // The PUBACK of this message follows the broadcast's last slice.
         speed::publish(fleet.output(0), "fleet/nobody", 1, 2);
@@ -121,8 +127,10 @@ fn await_broadcast(fleet: &mut Fleet, expected: &mut [u64], puback_count: usize)
 /// Two clients subscribe to `#`. One client never reads, and the other client must get every topic once.
 pub fn retained_topics(trial: &mut Trial) -> io::Result<()> {
     trial.count = retain(trial)?;
-    let (count, pid) = (trial.count, trial.pid());
-    let (mut stalled, mut reader) = (speed::publishers(trial, "stalled", 1)?, speed::publishers(trial, "reader", 1)?);
+    let count = trial.count;
+    let pid = trial.pid();
+    let mut stalled = speed::publishers(trial, "stalled", 1)?;
+    let mut reader = speed::publishers(trial, "reader", 1)?;
     let before_bytes = process::resident_bytes(pid)?;
     let mut peak_bytes = before_bytes;
     measure_beside_bystander(trial, (size_of::<u64>(), REPLAY_P99_MS_MAX), || {
@@ -191,7 +199,8 @@ fn measure_beside_bystander(
     (payload_bytes, p99_ms_max): (usize, f64),
     load: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
-    let (bystander, count) = (Paced::open(trial, BYSTANDER_PER_S)?, trial.count);
+    let bystander = Paced::open(trial, BYSTANDER_PER_S)?;
+    let count = trial.count;
     let load = || Ok(ClientOutcome { ack: Some(bystander.during(load)?), ..counted(count) });
     if let Some(times) = trial.measure(payload_bytes, load)?.ack {
         trial.bound("p99 of QoS 0 on other connections", times.p99_ms, p99_ms_max, "ms");
@@ -202,11 +211,15 @@ fn measure_beside_bystander(
 /// Returns the number of topics.
 fn retain(trial: &Trial) -> io::Result<usize> {
     let mut fleet = speed::publishers(trial, "retainer", 1)?;
-    let (mut numbers, mut sent, mut acked) = (until(trial.setup_end(0.7), 0..trial.count), 0, 0);
+    let mut numbers = until(trial.setup_end(0.7), 0..trial.count);
+    let mut sent = 0;
+    let mut acked = 0;
     loop {
         for number in numbers.by_ref().take(RETAINED_WINDOW + acked - sent).map(|number| number as u64) {
-            let (topic, payload) = (format!("fleet/{number}/state"), &number.to_be_bytes());
-            let (topic, id) = (topic.as_bytes(), id_of(number));
+            let topic = format!("fleet/{number}/state");
+            let payload = &number.to_be_bytes();
+            let topic = topic.as_bytes();
+            let id = id_of(number);
             fleet.output(0).publish(Publish { topic, payload, qos: 1, id, retain: true, dup: false });
             sent += 1;
         }
@@ -222,7 +235,9 @@ fn retain(trial: &Trial) -> io::Result<usize> {
 
 /// Returns the broker's highest memory use in bytes, from a hundred samples.
 fn read_retained(reader: &mut Fleet, count: usize, pid: u32) -> io::Result<u64> {
-    let (mut is_missing, mut left, mut peak_bytes) = (vec![true; count], count, 0);
+    let mut is_missing = vec![true; count];
+    let mut left = count;
+    let mut peak_bytes = 0;
     while left > 0 {
         reader.receive(None, |_, packet, _| {
             let Packet::Publish(message) = packet else { return Ok(()) };

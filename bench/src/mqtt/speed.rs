@@ -30,15 +30,19 @@ pub struct Flow {
 
 impl Flow {
     pub fn run(self, trial: &mut Trial) -> io::Result<()> {
-        let (subscribers, time) = (trial.count, trial.time);
+        let subscribers = trial.count;
+        let time = trial.time;
         let mut fleet = open(trial, TOPIC, subscribers, self.qos)?;
         self.send(&mut fleet, subscribers, time / 10)?;
         trial.measure(PAYLOAD_BYTES, || self.send(&mut fleet, subscribers, time)).map(drop)
     }
 
     fn send(self, fleet: &mut Fleet, subscribers: usize, time: Duration) -> io::Result<ClientOutcome> {
-        let (Flow { qos, window, burst }, end) = (self, Instant::now() + time);
-        let (mut sent, mut acked, mut delivered) = (0, 0, 0);
+        let Flow { qos, window, burst } = self;
+        let end = Instant::now() + time;
+        let mut sent = 0;
+        let mut acked = 0;
+        let mut delivered = 0;
         let mut expected = vec![0; 1 + subscribers];
         loop {
             let finished = (delivered / subscribers as u64).min(if qos == 0 { sent } else { acked });
@@ -79,7 +83,8 @@ impl Paced {
 
     /// Sends from another thread during `work`. A latency counts from the message's scheduled time.
     pub fn during(self, work: impl FnOnce() -> io::Result<()>) -> io::Result<Times> {
-        let (is_over, begin) = (AtomicBool::new(false), Instant::now());
+        let is_over = AtomicBool::new(false);
+        let begin = Instant::now();
         thread::scope(|scope| {
             let sender = scope.spawn(|| self.send(begin, &is_over));
             let outcome = work();
@@ -93,7 +98,9 @@ impl Paced {
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
         let Paced { mut fleet, interval } = self;
         let due = |number: u64| begin + interval * number as u32;
-        let (mut sent, mut delivered, mut took_us) = (0, 0, histogram());
+        let mut sent = 0;
+        let mut delivered = 0;
+        let mut took_us = histogram();
         let mut is_sending = true;
         while is_sending || delivered < sent {
             while is_sending && due(sent) <= Instant::now() {
@@ -111,7 +118,8 @@ impl Paced {
 }
 
 pub fn latency(trial: &mut Trial, per_s: u32) -> io::Result<()> {
-    let (paced, time) = (Paced::open(trial, per_s)?, trial.time);
+    let paced = Paced::open(trial, per_s)?;
+    let time = trial.time;
     let load = || {
         let times = paced.during(|| {
             thread::sleep(time);

@@ -28,19 +28,23 @@ const STRIDE_MAX: usize = 64;
 
 /// Each device has at most one message in flight. A paced device sends one message a second.
 pub fn run(trial: &mut Trial, is_paced: bool) -> io::Result<()> {
-    let (devices, time, deadline) = (trial.count, 2 * trial.time, trial.deadline);
+    let devices = trial.count;
+    let time = 2 * trial.time;
+    let deadline = trial.deadline;
     let mut member = Member::join(trial.polylog()?.address).map_err(io::Error::other)?;
     let recording = format!(r#"{{"filter": "fleet/+/reading", "topic": "{LOG}", "key": "2"}}"#);
     http::call(trial.polylog()?.http, "POST /v1/mqtt/recordings", &recording)?;
     let mut fleet = speed::publishers(trial, "device", devices)?;
     let interval = is_paced.then(|| Duration::from_secs(1) / devices as u32);
     let load = || {
-        let (begin, total) = (Instant::now(), OnceLock::new());
+        let begin = Instant::now();
+        let total = OnceLock::new();
         thread::scope(|scope| {
             let reader = scope.spawn(|| member.read(begin, &total, deadline));
             let sent = send(&mut fleet, devices, interval, begin, time);
             total.get_or_init(|| sent.as_ref().map_or(0, |sent| *sent));
-            let (records, times) = (sent?, reader.join().expect("the reader does not panic")?);
+            let records = sent?;
+            let times = reader.join().expect("the reader does not panic")?;
             ensure(times.count == records, "the group read more records than the devices sent")?;
             Ok(ClientOutcome { records, end_to_end: Some(times), ack: Some(times), ..ClientOutcome::default() })
         })
@@ -55,7 +59,8 @@ fn send(
     begin: Instant,
     time: Duration,
 ) -> io::Result<u64> {
-    let (mut idle, mut sent): (VecDeque<usize>, u32) = ((0..devices).collect(), 0);
+    let mut idle: VecDeque<usize> = (0..devices).collect();
+    let mut sent: u32 = 0;
     let due = |sent| Some(interval.map_or(begin.elapsed(), |interval| interval * sent)).filter(|due| *due < time);
     while due(sent).is_some() || idle.len() < devices {
         for _ in 0..STRIDE_MAX {
@@ -93,14 +98,16 @@ impl Member {
     }
 
     fn read(&mut self, begin: Instant, total: &OnceLock<u64>, deadline: Instant) -> io::Result<Times> {
-        let (mut took_us, mut committed) = (histogram(), begin);
+        let mut took_us = histogram();
+        let mut committed = begin;
         while total.get().is_none_or(|total| took_us.len() < *total) {
             ensure(Instant::now() < deadline, "the group did not get every record")?;
             let bounds = FetchBounds { wait_ms_max: 10, ..FetchBounds::default() };
             self.connection.send_fetch(LOG, &self.positions, bounds)?;
             for part in self.connection.receive_fetch().map_err(io::Error::other)? {
                 ensure(part.error == Code::NONE, "the broker refused a fetch")?;
-                let (now_us, (_, offset)) = (begin.elapsed().as_micros(), &mut self.positions[part.partition as usize]);
+                let now_us = begin.elapsed().as_micros();
+                let (_, offset) = &mut self.positions[part.partition as usize];
                 let next = kafka::records(part.records, *offset, |_, value| {
                     if let Some(due_us) = value.and_then(speed::number_of) {
                         took_us.saturating_record((now_us as u64).saturating_sub(due_us));

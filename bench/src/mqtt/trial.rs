@@ -99,9 +99,11 @@ impl Trial {
         payload_bytes: usize,
         load: impl FnOnce() -> io::Result<ClientOutcome>,
     ) -> io::Result<&mut RunFigures> {
-        let (meter, begin) = (Meter::begin(self.pid(), &self.folder)?, Instant::now());
+        let meter = Meter::begin(self.pid(), &self.folder)?;
+        let begin = Instant::now();
         let outcome = load()?;
-        let (seconds, rss_mb) = (begin.elapsed().as_secs_f64(), self.resident_bytes()? / 1e6);
+        let seconds = begin.elapsed().as_secs_f64();
+        let rss_mb = self.resident_bytes()? / 1e6;
         let spent = meter.end(0.0)?;
         rig::mqtt::fleet::ensure(outcome.records > 0, "the load did nothing")?;
         let outcome = ClientOutcome { seconds, client_cpu_s: spent.own_cpu_s, ..outcome };
@@ -116,7 +118,9 @@ impl Trial {
 
     /// Adds a figure with its goal.
     pub fn bound(&mut self, what: &str, value: f64, max: f64, unit: &str) {
-        let (group, what, unit) = (self.workload.name.to_owned(), self.labelled(what), unit.to_owned());
+        let group = self.workload.name.to_owned();
+        let what = self.labelled(what);
+        let unit = unit.to_owned();
         self.bounds.push(BoundFigure { group, what, value, unit, max: Some(max) });
     }
 

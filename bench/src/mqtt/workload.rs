@@ -36,7 +36,8 @@ pub enum Runs {
 }
 
 const fn compared(name: &'static str, count: usize, load: Load) -> Workload {
-    let (shows, runs) = (Shows::Throughput, Runs::Pairs);
+    let shows = Shows::Throughput;
+    let runs = Runs::Pairs;
     Workload { name, title: name, count, load, bounds: &[], shows, runs, is_durable: false, quick_s_max: 12 }
 }
 

@@ -66,7 +66,8 @@ impl Java {
 
     fn server(&self, heap: &str, main: &str, arguments: &str, address: SocketAddr) -> Result<Jvm> {
         let log = self.home.join(main).with_extension("log");
-        let (file, mut command) = (File::create(&log)?, self.command("apache")?);
+        let file = File::create(&log)?;
+        let mut command = self.command("apache")?;
         command.args(heap.split(' ')).arg(format!("org.apache.rocketmq.{main}")).args(arguments.split(' '));
         let mut jvm = Jvm { child: command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?, log };
         let status = until(START_TIMEOUT, || match jvm.child.try_wait()? {
@@ -88,7 +89,8 @@ impl Java {
     fn installed(&self, project: &str) -> Result<PathBuf> {
         let folder = std::path::absolute(self.jars.join(project))?;
         if !folder.exists() {
-            let (partial, mut maven) = (folder.with_extension("partial"), Command::new(program("mvn")?));
+            let partial = folder.with_extension("partial");
+            let mut maven = Command::new(program("mvn")?);
             maven.args(["--batch-mode", "--quiet", "dependency:copy-dependencies", "-DincludeScope=runtime"]);
             maven.args(["outputDirectory", "conformance.build"].map(|name| format!("-D{name}={}", partial.display())));
             let status = maven.current_dir(self.root.join("conformance/rocketmq/java").join(project)).status()?;
@@ -130,7 +132,8 @@ fn program(name: &str) -> Result<PathBuf> {
 
 /// Apache cannot report an ephemeral port, so Apache gets ports that were just free.
 fn free_addresses<const N: usize>() -> io::Result<[SocketAddr; N]> {
-    let (mut addresses, mut held) = ([SocketAddr::from(([127, 0, 0, 1], 0)); N], Vec::new());
+    let mut addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); N];
+    let mut held = Vec::new();
     for address in &mut addresses {
         let listener = TcpListener::bind(*address)?;
         *address = listener.local_addr()?;

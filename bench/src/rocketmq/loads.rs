@@ -59,8 +59,10 @@ pub fn send(client: &mut Remoting, topic: &str, numbers: impl Iterator<Item = u6
 }
 
 pub fn grpc_send(client: &mut Grpc, mut numbers: impl Iterator<Item = u64>) -> Result<LoadOutcome> {
-    let (begin, body) = (Instant::now(), value::payload(0, BODY_BYTES));
-    let (mut open, mut answer_us) = (HashMap::new(), outcome::histogram());
+    let begin = Instant::now();
+    let body = value::payload(0, BODY_BYTES);
+    let mut open = HashMap::new();
+    let mut answer_us = outcome::histogram();
     loop {
         for number in numbers.by_ref().take(GRPC_IN_FLIGHT - open.len()) {
             open.insert(client.send(number, &body)?, Instant::now());
@@ -75,8 +77,10 @@ pub fn grpc_send(client: &mut Grpc, mut numbers: impl Iterator<Item = u64>) -> R
 
 /// Consumes until `time` has passed or the backlog is empty. As in the official clients, each ack is one call.
 pub fn grpc_receive(client: &mut Grpc, backlog_count: u64, time: Duration) -> Result<LoadOutcome> {
-    let (begin, mut receives) = (Instant::now(), HashSet::new());
-    let (mut received, mut acked) = (0, 0);
+    let begin = Instant::now();
+    let mut receives = HashSet::new();
+    let mut received = 0;
+    let mut acked = 0;
     while acked == 0 || acked < backlog_count && begin.elapsed() < time {
         while received + receives.len() as u64 * RECEIVE_COUNT_MAX < backlog_count.min(acked + UNACKED_MAX) {
             // No lease that a run leaves behind expires during a later run.
@@ -106,7 +110,8 @@ pub fn paced(client: &mut Remoting, topic: &str, time: Duration, folder: &Path) 
         let bare = scope.spawn(|| bare::run(folder, pace));
         (keep_pace(client, topic, pace), bare.join().expect("the bare loop does not panic"))
     });
-    let ((client, mean_ms), bare) = (sent?, bare?);
+    let (client, mean_ms) = sent?;
+    let bare = bare?;
     let stalls = bare::stalls(&client, &bare, SLICE);
     let own_count = stalls.iter().filter(|stall| !stall.bare && stall.other_ms <= STALL.as_millis() as f64).count();
     let figures = vec![
@@ -118,18 +123,25 @@ pub fn paced(client: &mut Remoting, topic: &str, time: Duration, folder: &Path) 
 
 /// Stores all timer messages, and then awaits each message with long polls.
 pub fn timers(client: &mut Remoting, topic: &str, size: Size) -> Result<Outcome> {
-    let (begin, first_ms, count) = (Instant::now(), now_ms() + size.timer_lead_ms, size.timer_count);
+    let begin = Instant::now();
+    let first_ms = now_ms() + size.timer_lead_ms;
+    let count = size.timer_count;
     let due_ms = |number: u64| first_ms + (number * TIMER_GAP_US / 1000) as i64;
     pipeline(client, 0..count, |client, number| {
-        let (timing, body) = (Timing::At { due_ms: due_ms(number) }, value::payload(number, SMALL_BODY_BYTES));
+        let timing = Timing::At { due_ms: due_ms(number) };
+        let body = value::payload(number, SMALL_BODY_BYTES);
         client.put_send(&Message { timing, ..plain(topic, number, &body) });
     })?;
     ensure(now_ms() < first_ms, "the first message was due before the last message was stored")?;
     (0..QUEUES).for_each(|queue| client.put_pull(topic, queue, 0, 5_000));
-    let (mut has_arrived, mut distance_us, mut early_count) = (vec![false; count as usize], outcome::histogram(), 0);
+    let mut has_arrived = vec![false; count as usize];
+    let mut distance_us = outcome::histogram();
+    let mut early_count = 0;
     while distance_us.len() < count {
         let frame = client.frame()?;
-        let (queue, arrival_ms, (next, bodies)) = (frame.opaque, now_ms(), frame.pulled()?);
+        let queue = frame.opaque;
+        let arrival_ms = now_ms();
+        let (next, bodies) = frame.pulled()?;
         ensure(arrival_ms < due_ms(count) + TIMEOUT.as_millis() as i64, "timer messages are missing")?;
         for body in bodies {
             let number = value::number_of(&body).filter(|number| *number < count).ok_or_else(unasked)?;
@@ -139,7 +151,8 @@ pub fn timers(client: &mut Remoting, topic: &str, size: Size) -> Result<Outcome>
         }
         client.put_pull(topic, queue, next, 5_000);
     }
-    let (seconds, end_to_end) = (begin.elapsed().as_secs_f64(), Some(Times::from(&distance_us)));
+    let seconds = begin.elapsed().as_secs_f64();
+    let end_to_end = Some(Times::from(&distance_us));
     let client = ClientOutcome { records: count, seconds, end_to_end, ..ClientOutcome::default() };
     Ok(Outcome { client, figures: vec![figure("early messages", early_count.into(), 0.0, "")], ..Outcome::default() })
 }
@@ -167,7 +180,9 @@ fn pipeline(
     mut numbers: impl Iterator<Item = u64>,
     put: impl Fn(&mut Remoting, u64),
 ) -> Result<LoadOutcome> {
-    let (begin, mut open, mut answer_us) = (Instant::now(), HashMap::new(), outcome::histogram());
+    let begin = Instant::now();
+    let mut open = HashMap::new();
+    let mut answer_us = outcome::histogram();
     loop {
         for number in numbers.by_ref().take(REMOTING_IN_FLIGHT - open.len()) {
             put(client, number);
@@ -177,7 +192,8 @@ fn pipeline(
             return Ok(LoadOutcome { records: answer_us.len(), seconds: begin.elapsed().as_secs_f64(), answer_us });
         }
         let frame = client.frame()?;
-        let (number, took) = (frame.opaque, open.get(&frame.opaque).ok_or_else(unasked)?.elapsed());
+        let number = frame.opaque;
+        let took = open.get(&frame.opaque).ok_or_else(unasked)?.elapsed();
         match frame.successful() {
             Err(Fault::Busy) if took < TIMEOUT => put(client, number),
             Err(fault) => return Err(fault),
@@ -221,7 +237,9 @@ pub fn send_when_due<'a>(
 fn keep_pace(client: &mut Remoting, topic: &str, pace: Pace) -> Result<(ClientOutcome, f64)> {
     let slice_count = (pace.slice.as_secs_f64() * pace.rate as f64) as u64;
     let due = |number: u64| Duration::from_secs(number) / pace.rate as u32 + pace.slice * (number / slice_count) as u32;
-    let (body, mut waits, mut total) = (value::payload(0, BODY_BYTES), LatencyRecorder::default(), Duration::ZERO);
+    let body = value::payload(0, BODY_BYTES);
+    let mut waits = LatencyRecorder::default();
+    let mut total = Duration::ZERO;
     let note = |number, took| {
         waits.add((number / slice_count) as usize, due(number), took);
         total += took;

@@ -48,7 +48,8 @@ impl Clients {
 
     pub fn measure(&mut self, load: Load, peer: Peer, time: Duration) -> Result<(RunFigures, Vec<BoundFigure>)> {
         self.run_count += 1;
-        let (row, name) = (load.row(), format!("run-{}", self.run_count));
+        let row = load.row();
+        let name = format!("run-{}", self.run_count);
         let topic = if row.shows == Shows::Reading { self.backlog(peer)? } else { peer.create_topic(&name)? };
         let group = json!({"groupName": name}).to_string();
         peer.connect()?.call(remoting::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &json!({}), group.as_bytes())?;
@@ -77,7 +78,8 @@ impl Clients {
     }
 
     fn run(&mut self, load: Load, peer: Peer, topic: &str, group: &str, time: Duration) -> Result<Outcome> {
-        let (size, grpc) = (self.size, || Grpc::open(peer.grpc, topic, group));
+        let size = self.size;
+        let grpc = || Grpc::open(peer.grpc, topic, group);
         let request = |verb, amount| format!("{verb} {} {topic} {group} {amount}", peer.names);
         match load {
             Load::Topics => loads::topics(&mut peer.connect()?, size.topic_count).map(Outcome::from),
@@ -126,7 +128,8 @@ impl Peer {
 
     /// Apache's name server learns of a topic after the broker has answered.
     fn create_topic<'a>(&self, topic: &'a str) -> Result<&'a str> {
-        let (mut broker, mut names) = (self.connect()?, Remoting::open(self.names)?);
+        let mut broker = self.connect()?;
+        let mut names = Remoting::open(self.names)?;
         broker.put_topic(0, topic, QUEUES);
         broker.success()?;
         until(TIMEOUT, || names.call(remoting::GET_ROUTEINFO_BY_TOPIC, &json!({"topic": topic}), &[])).map(|_| topic)

@@ -132,7 +132,9 @@ impl Bench {
 
     /// Pair 0 is the unrecorded warm-up. The brokers swap places after each pair.
     fn pairs(&mut self, load: Load, mut peers: Vec<Peer>) -> Result<(), String> {
-        let (row, size, mut figures) = (load.row(), self.size, Vec::new());
+        let row = load.row();
+        let size = self.size;
+        let mut figures = Vec::new();
         let first = u32::from(matches!(load, Load::Paced | Load::Timers) || size.warm_up.is_zero());
         let last = if matches!(load, Load::Timers | Load::FirstMessage) { 1 } else { size.pairs };
         for pair in first..=last {

@@ -87,13 +87,16 @@ fn measure(run: &mut Run, broker: &Broker, time: Duration) -> Outcome<()> {
     let metrics = || -> Outcome<String> { Ok(http::page(broker.http.ok_or("no HTTP listener")?, "/metrics")?) };
     let file = BareFile::create(&run.folder)?;
     rustix::fs::sync();
-    let (before, holds_before) = (metrics()?, scrape::look(broker)?);
+    let before = metrics()?;
+    let holds_before = scrape::look(broker)?;
     let begin = Instant::now() + LEAD;
     let (sends, bare) = std::thread::scope(|scope| {
         let bare = scope.spawn(|| write_bare(&file, begin, time));
         (send(&mut client, begin, time), bare.join().expect("the bare loop does not panic"))
     });
-    let (sends, bare, after) = (sends?, bare?, metrics()?);
+    let sends = sends?;
+    let bare = bare?;
+    let after = metrics()?;
 
     run.row("messages", sends.took.len() as f64, "", None);
     for (what, series, unit, size) in BACKGROUND {
@@ -146,14 +149,17 @@ fn send(client: &mut Remoting, begin: Instant, time: Duration) -> Outcome<Series
         let body = &bodies[(number % BODY_COUNT) as usize];
         Message { topic: TOPIC, queue: number % QUEUE_COUNT, number, timing: Timing::Now, body }
     };
-    let (count, due) = (series.took.len() as u64, |number| begin + SEND_GAP * number as u32);
+    let count = series.took.len() as u64;
+    let due = |number| begin + SEND_GAP * number as u32;
     loads::send_when_due(client, count, due, message, |number, took| series.took[number as usize] = took)?;
     Ok(series)
 }
 
 /// One write serves all moments that are due, as one sync of the broker serves all waiting sends.
 fn write_bare(file: &BareFile, begin: Instant, time: Duration) -> Outcome<Series> {
-    let (mut series, mut started, mut ended) = (Series::new(BARE_GAP, time), None, begin);
+    let mut series = Series::new(BARE_GAP, time);
+    let mut started = None;
+    let mut ended = begin;
     for (index, took) in (0..).zip(&mut series.took) {
         let due = begin + BARE_GAP * index;
         if started.is_none_or(|started| started < due) {
@@ -186,7 +192,8 @@ impl Series {
     fn stalls(&self) -> Vec<Range<Duration>> {
         let mut stalls: Vec<Range<Duration>> = Vec::new();
         for (index, took) in (0..).zip(&self.took).filter(|(_, took)| **took > STALL) {
-            let (due, end) = (self.gap * index, self.gap * index + *took);
+            let due = self.gap * index;
+            let end = self.gap * index + *took;
             match stalls.last_mut() {
                 Some(stall) if due <= stall.end => stall.end = stall.end.max(end),
                 _ => stalls.push(due..end),

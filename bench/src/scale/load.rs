@@ -70,7 +70,8 @@ pub struct LatencyProbe {
 impl LatencyProbe {
     pub fn start(address: SocketAddr, topic: &str) -> LatencyProbe {
         let ended = Arc::new(AtomicBool::new(false));
-        let (until, topic) = (ended.clone(), topic.to_owned());
+        let until = ended.clone();
+        let topic = topic.to_owned();
         let thread = thread::spawn(move || {
             let mut times = histogram();
             let mut connection = Connection::open(address, TIMEOUT)?;
@@ -107,7 +108,8 @@ impl Writers {
         let bytes = Arc::new(AtomicU64::new(0));
         let threads = (0..CONNECTIONS)
             .map(|index| {
-                let (bytes, topics) = (bytes.clone(), topics.to_vec());
+                let bytes = bytes.clone();
+                let topics = topics.to_vec();
                 thread::spawn(move || write(address, index, &topics, partitions, &bytes))
             })
             .collect();

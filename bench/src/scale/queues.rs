@@ -215,7 +215,9 @@ fn take_delayed(address: SocketAddr, count: u64) -> Result<Arrivals, LinkError> 
     let consume = Arguments::default().u16(0).short(SLOW).short("").u8(2).table(&[]);
     consumer.call(frames::BASIC_CONSUME, &consume, frames::BASIC_CONSUME_OK)?;
     let mut sockets = Sockets::new(vec![consumer])?;
-    let (mut came, mut seen, mut there) = (Arrivals::default(), vec![false; count as usize], 0);
+    let mut came = Arrivals::default();
+    let mut seen = vec![false; count as usize];
+    let mut there = 0;
     let mut late_ms = crate::outcome::histogram();
     let mut last_came = Instant::now();
     while there < count && last_came.elapsed() < SILENCE_MAX {

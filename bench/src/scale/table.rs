@@ -77,7 +77,9 @@ mod tests {
     #[test]
     fn a_missed_limit_is_marked() {
         let figure = |what: &str, value, max| {
-            let (group, what, unit) = ("starts".to_owned(), what.to_owned(), "s".to_owned());
+            let group = "starts".to_owned();
+            let what = what.to_owned();
+            let unit = "s".to_owned();
             Line::Bound(BoundFigure { group, what, value, unit, max })
         };
         let table =

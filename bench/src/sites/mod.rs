@@ -73,9 +73,12 @@ fn lag(Sites { home, mirror, proxy }: &Sites, duration: Duration, table: &mut Go
     let mut producer = Connection::open(home.address, TIMEOUT)?;
     producer.create_topic("load", LOAD_PARTITIONS, &[])?;
     until("the mirror has the topic", || Ok(get(mirror, "topics/load").is_ok()))?;
-    let (batch, acknowledged, idle_bytes) = (batch(BATCH_RECORDS), Mutex::new(Vec::new()), proxy.carried_bytes());
+    let batch = batch(BATCH_RECORDS);
+    let acknowledged = Mutex::new(Vec::new());
+    let idle_bytes = proxy.carried_bytes();
     let request_records = BATCH_RECORDS as u64 * LOAD_PARTITIONS as u64;
-    let (began, mut lag_max) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut lag_max = Duration::ZERO;
     let took = std::thread::scope(|scope| -> Outcome<Duration> {
         let load = scope.spawn(|| produce(&mut producer, batch.bytes(), duration, &acknowledged));
         loop {
@@ -108,7 +111,9 @@ fn lag(Sites { home, mirror, proxy }: &Sites, duration: Duration, table: &mut Go
 fn produce(to: &mut Connection, batch: &[u8], duration: Duration, times: &Mutex<Vec<Instant>>) -> Outcome<Duration> {
     let batches: Vec<_> = (0..LOAD_PARTITIONS).map(|partition| (partition, batch)).collect();
     let interval = Duration::from_secs_f64((batch.len() * batches.len()) as f64 / BYTES_PER_S);
-    let (began, count, mut sent) = (Instant::now(), duration.div_duration_f64(interval) as u32, 0);
+    let began = Instant::now();
+    let count = duration.div_duration_f64(interval) as u32;
+    let mut sent = 0;
     while sent < count || to.in_flight() > 0 {
         let due = began + interval * sent;
         if to.in_flight() == 0 || (sent < count && to.in_flight() < IN_FLIGHT_MAX && due <= Instant::now()) {
@@ -125,7 +130,8 @@ fn produce(to: &mut Connection, batch: &[u8], duration: Duration, times: &Mutex<
 
 fn switch(Sites { home, mirror, .. }: &Sites, table: &mut GoalTable) -> Outcome<()> {
     let names: Vec<String> = (0..SWITCH_TOPICS).map(|number| format!("t{number}")).collect();
-    let (mut producer, batch) = (Connection::open(home.address, TIMEOUT)?, batch(1));
+    let mut producer = Connection::open(home.address, TIMEOUT)?;
+    let batch = batch(1);
     producer.create_topics(&names.iter().map(|name| (name.as_str(), TOPIC_PARTITIONS)).collect::<Vec<_>>())?;
     let batches: Vec<_> = (0..TOPIC_PARTITIONS).map(|partition| (partition, &batch.bytes()[..])).collect();
     let write = |producer: &mut Connection, name: &str| -> Outcome<()> {

@@ -26,7 +26,8 @@ impl Proxy {
         let proxy = Proxy { address: listener.local_addr()?, carried_bytes: Arc::default() };
         let carried_bytes = proxy.carried_bytes.clone();
         let serve = move |near: io::Result<TcpStream>| {
-            let (near, far) = (near?, TcpStream::connect(target)?);
+            let near = near?;
+            let far = TcpStream::connect(target)?;
             carry(near.try_clone()?, far.try_clone()?, round_trip / 2, carried_bytes.clone())?;
             carry(far, near, round_trip / 2, carried_bytes.clone())
         };

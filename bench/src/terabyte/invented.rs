@@ -47,7 +47,8 @@ impl History {
         let built = batch::build(&(0..BLOCK_RECORDS).map(record).collect::<Vec<_>>(), Numbering::NONE);
         let mut batch = built.bytes().to_vec();
         batch::patch(&mut batch, Offset(0), LeaderEpoch(0));
-        let (crc, row_bytes) = (crc32c(&batch), partition_count * batch.len() as u64);
+        let crc = crc32c(&batch);
+        let row_bytes = partition_count * batch.len() as u64;
         let flips = std::array::from_fn(|bit| crc ^ crc32c_of([&(1_u64 << bit).to_be_bytes()[..], &batch[8..]]));
         let run_blocks = segment_bytes / row_bytes;
         let segment_count = bytes.div_ceil(run_blocks * row_bytes);
@@ -81,7 +82,8 @@ impl History {
             out.extend_from_slice(&bytes[within(range.start)..within(range.end)]);
         };
         copy(0, &self.head(segment));
-        let (first_at, bytes) = (EDGE_BYTES as u64, self.batch.len() as u64);
+        let first_at = EDGE_BYTES as u64;
+        let bytes = self.batch.len() as u64;
         let blocks = range.start.saturating_sub(first_at) / bytes..range.end.div_ceil(bytes).min(self.segment_blocks());
         for block in blocks {
             copy(first_at + block * bytes, &self.offset(segment, block % self.run_blocks).to_be_bytes());
@@ -109,7 +111,8 @@ impl History {
                 }
                 varint::write_u64(&mut rows, self.batch.len() as u64);
                 varint::write_i64(&mut rows, if block == 0 { first_ms } else { 0 });
-                let (mut bits, mut crc) = (self.offset(segment, block), self.crc);
+                let mut bits = self.offset(segment, block);
+                let mut crc = self.crc;
                 while bits != 0 {
                     crc ^= self.flips[bits.trailing_zeros() as usize];
                     bits &= bits - 1;
@@ -119,21 +122,25 @@ impl History {
             rows
         };
         let blocks = [rows(self.timestamp_ms), rows(0).repeat(self.partitions.len() - 1)].concat();
-        let (mut runs, mut before) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut before = 0;
         for &partition in &self.partitions {
             for field in [partition - before, self.offset(segment, 0), self.offset(1, 0) - 1, self.run_blocks] {
                 varint::write_u64(&mut runs, field);
             }
             before = partition;
         }
-        let (mut footer, mut table) = (Vec::new(), Vec::new());
+        let mut footer = Vec::new();
+        let mut table = Vec::new();
         for (tag, section) in [(1, runs), (2, blocks)] {
             let at = self.data_end() + footer.len() as u64;
             table.extend(words(&[pair(tag, 1), at, section.len() as u64, crc32c(&section).into()]));
             footer.extend(section);
         }
-        let (table_at, counts) = (footer.len() as u64, pair(self.partitions.len() as u64, self.segment_blocks()));
-        let (sections_at, table_crc) = (self.data_end(), crc32c(&table).into());
+        let table_at = footer.len() as u64;
+        let counts = pair(self.partitions.len() as u64, self.segment_blocks());
+        let sections_at = self.data_end();
+        let table_crc = crc32c(&table).into();
         // Version 1 with two sections.
         let kind = pair(2 << 16 | 1, self.shard);
         let fields = [kind, 0, NUMBER_FIRST + segment, sections_at, sections_at + table_at, counts, table_crc];

@@ -106,8 +106,10 @@ impl<'a> Node<'a> {
     }
 
     fn measure(mut self, run: &mut Run, bytes: u64) -> Outcome<()> {
-        let (mode, topic) = (self.mode.name(), self.found()?);
-        let (mut segment_count, mut block_count) = (0, 0);
+        let mode = self.mode.name();
+        let topic = self.found()?;
+        let mut segment_count = 0;
+        let mut block_count = 0;
         for shard in 0..self.mode.shard_count() {
             let history = self.invent(&topic, shard, bytes)?;
             segment_count += history.segment_count;
@@ -161,20 +163,23 @@ impl<'a> Node<'a> {
 
     /// Adds a shard's part of the history while the broker is stopped.
     fn invent(&self, topic: &[u8; 16], shard: u64, bytes: u64) -> Outcome<Arc<History>> {
-        let (prefix, mut objects) = (format!("{}/{shard:04x}", self.mode.name()), self.store.objects());
+        let prefix = format!("{}/{shard:04x}", self.mode.name());
+        let mut objects = self.store.objects();
         let checkpoints = format!("{prefix}/ckpt/");
         let newest = objects.iter_mut().rfind(|(key, _)| key.starts_with(&checkpoints));
         let (key, checkpoint) = newest.ok_or("the bucket has no checkpoint")?;
         let shard_count = self.mode.shard_count();
         let mut history = History::new(shard, bytes / shard_count, SEGMENT_BYTES, PARTITION_COUNT as u64 / shard_count);
         *checkpoint = Arc::new(Object { invented: None, bytes: history.enter(&checkpoint.bytes, topic)? });
-        let (history, stubs) = (Arc::new(history), self.plan.data_dir.join("seg/00"));
+        let history = Arc::new(history);
+        let stubs = self.plan.data_dir.join("seg/00");
         if self.mode == Mode::Tiered {
             fs::write(self.plan.data_dir.join("ckpt/00").join(&key[checkpoints.len()..]), &checkpoint.bytes)?;
             fs::create_dir_all(&stubs)?;
         }
         for segment in 0..history.segment_count {
-            let (name, bytes) = (History::name(segment), history.footer(segment));
+            let name = History::name(segment);
+            let bytes = history.footer(segment);
             if self.mode == Mode::Tiered {
                 fs::write(stubs.join(&name).with_extension("stub"), history.stub(segment, &bytes))?;
             }
@@ -189,7 +194,8 @@ impl<'a> Node<'a> {
         let record = NewRecord { value: Some("new".into()), timestamp_ms: rig::now_ms(), ..NewRecord::default() };
         let batch = batch::build(&[record], Numbering::NONE);
         let offset = eventually(|| {
-            let (mut client, mut produced) = (Connection::open(broker.address, TIMEOUT)?, Vec::new());
+            let mut client = Connection::open(broker.address, TIMEOUT)?;
+            let mut produced = Vec::new();
             client.send_produce(TOPIC, -1, &[(0, batch.bytes())])?;
             client.receive_produce(&mut produced)?;
             let answer = produced.first().ok_or("the answer lacks the partition")?;

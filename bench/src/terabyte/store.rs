@@ -109,7 +109,8 @@ impl Store {
                 success(String::new())
             }
             "POST" if has("delete") => {
-                let (text, mut deleted) = (String::from_utf8_lossy(&request.body), String::new());
+                let text = String::from_utf8_lossy(&request.body);
+                let mut deleted = String::new();
                 for (key, _) in text.split("<Key>").filter_map(|rest| rest.split_once("</Key>")) {
                     self.objects().remove(key);
                     deleted += &format!("<Deleted><Key>{key}</Key></Deleted>");
@@ -122,12 +123,14 @@ impl Store {
 
     fn list(&self, request: &Request) -> Response {
         let field = |name: &str| request.fields.get(name).map_or("", String::as_str);
-        let (prefix, objects) = (field("prefix"), self.objects());
+        let prefix = field("prefix");
+        let objects = self.objects();
         let after = prefix.max(field("start-after")).max(field("continuation-token"));
         let later = objects.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
         let mut page = "<ListBucketResult>".to_owned();
         for (index, (key, object)) in later.take_while(|(key, _)| key.starts_with(prefix)).take(PAGE_KEYS).enumerate() {
-            let (size, time) = (object.length(), "<LastModified>2026-01-01T00:00:00Z</LastModified>");
+            let size = object.length();
+            let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
             write!(page, "<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>").expect("a string grows");
             if index + 1 == PAGE_KEYS {
                 page += &format!("<NextContinuationToken>{key}</NextContinuationToken>");

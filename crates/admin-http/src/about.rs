@@ -74,9 +74,10 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
 fn load(pages: &Pages) -> LoadShape {
     let rates = pages.host.get().map(|host| host.history().lock().node_rates(host.now().wall_ms));
     let [in_rate, out_rate, bytes_in_rate, bytes_out_rate] = rates.unwrap_or_default();
-    let (busy_percent, MachineLevels { open_files, open_files_max, .. }) =
-        (pages.metrics.busy_percent.get(), machine(pages));
-    let (processors, process_id) = (machine::processors() as u64, std::process::id());
+    let busy_percent = pages.metrics.busy_percent.get();
+    let MachineLevels { open_files, open_files_max, .. } = machine(pages);
+    let processors = machine::processors() as u64;
+    let process_id = std::process::id();
     LoadShape {
         in_rate,
         out_rate,
@@ -115,7 +116,8 @@ pub fn figures(node: &Arc<Node>) -> BTreeMap<u32, ShardFigures> {
 
 /// The bytes on this node's shards and the quota, for each namespace with a quota of stored bytes.
 pub fn stored(node: &Arc<Node>) -> BTreeMap<String, (u64, u64)> {
-    let (access, mut stored) = (node.catalog.load().access.clone(), BTreeMap::new());
+    let access = node.catalog.load().access.clone();
+    let mut stored = BTreeMap::new();
     for (namespace, bytes) in node.shards.iter().filter_map(|cell| cell.with(node, Shard::stored_bytes)).flatten() {
         let Some(name) = access.namespace_name(namespace) else { continue };
         let Some(max) = access.quotas.limit(Party::Namespace, name, Measure::StoredBytes) else { continue };

@@ -62,7 +62,8 @@ impl AsRef<[u8]> for PaidText {
 
 async fn collect(memory: &ClientMemory, mut body: Body) -> Result<PaidText, AdminError> {
     let mut paid = Some(PaidText { text: Vec::new(), charge: memory.charge() });
-    let (mut place, mut received_bytes) = (Place::Outside, 0);
+    let mut place = Place::Outside;
+    let mut received_bytes = 0;
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let Ok(piece) = frame.map_err(|_| incomplete())?.into_data() else { continue };
         received_bytes += piece.len();

@@ -127,7 +127,8 @@ pub mod tests {
             failure_streak in_flight_max timeout_ms age_ms_max queue_bytes_max created_at_ms changed_at_ms";
         counts.split_whitespace().for_each(|field| both[field] = 0.into());
         let triggers = vec![serde_json::from_value(both.clone()).unwrap()];
-        let (mut figures, webhooks) = (Figures::default(), vec![serde_json::from_value(both).unwrap()]);
+        let mut figures = Figures::default();
+        let webhooks = vec![serde_json::from_value(both).unwrap()];
         figures.add(Census { namespace: "/".into(), triggers, webhooks }, 1);
         text(Arc::new(figures))
     }

@@ -36,7 +36,8 @@ impl Exporter for LinkExporter {
 
 /// Objects in trouble come first, so that the bound on series hides healthy objects.
 async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Figures> {
-    let (mut links, mut sites) = (all_links(host).await.ok()?, all_sites(host).await);
+    let mut links = all_links(host).await.ok()?;
+    let mut sites = all_sites(host).await;
     links.sort_by_key(|link| (link.state, link.missed_records == 0));
     sites.sort_by_key(|site| site.orphan_records == Some(0));
     links.truncate(series_max);

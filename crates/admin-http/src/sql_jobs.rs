@@ -23,7 +23,8 @@ impl Exporter for JobExporter {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(None, 0) };
             let count = async {
-                let (cells, mut jobs) = (Cells::of(host), Vec::new());
+                let cells = Cells::of(host);
+                let mut jobs = Vec::new();
                 for shard in cells.shards() {
                     jobs.extend(cells.jobs(shard).await.ok()?);
                 }

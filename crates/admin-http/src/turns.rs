@@ -54,17 +54,20 @@ pub async fn aside<T>(operation: impl Future<Output = T>) -> T {
 
 impl Turns {
     pub fn new() -> Turns {
-        let (user_turns_max, user_requests_max) = (USER_TURNS_MAX, USER_REQUESTS_MAX);
+        let user_turns_max = USER_TURNS_MAX;
+        let user_requests_max = USER_REQUESTS_MAX;
         Turns { node: Semaphore::new(TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
     }
 
     pub fn for_scans() -> Turns {
-        let (user_turns_max, user_requests_max) = (SCAN_TURNS_MAX - 1, USER_SCAN_REQUESTS_MAX);
+        let user_turns_max = SCAN_TURNS_MAX - 1;
+        let user_requests_max = USER_SCAN_REQUESTS_MAX;
         Turns { node: Semaphore::new(SCAN_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
     }
 
     pub fn for_waits() -> Turns {
-        let (user_turns_max, user_requests_max) = (USER_WAITING_TURNS_MAX, 4 * USER_WAITING_TURNS_MAX);
+        let user_turns_max = USER_WAITING_TURNS_MAX;
+        let user_requests_max = 4 * USER_WAITING_TURNS_MAX;
         Turns { node: Semaphore::new(WAITING_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
     }
 
@@ -98,7 +101,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn an_operation_that_computes_leaves_the_runtime_to_other_tasks() {
         let operation = tokio::spawn(async {
-            let (turns, (sender, receiver)) = (Turns::new(), std::sync::mpsc::channel());
+            let turns = Turns::new();
+            let (sender, receiver) = std::sync::mpsc::channel();
             let turn = turns.take(&Arc::from("eve")).await.unwrap();
             tokio::spawn(async move { sender.send(()) });
             turn.run(async move { receiver.recv_timeout(WAIT_MAX) }).await
@@ -108,7 +112,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_user_with_a_full_line_delays_no_other_user() {
-        let (turns, eve, ann) = (Turns::new(), Arc::from("eve"), Arc::from("ann"));
+        let turns = Turns::new();
+        let eve = Arc::from("eve");
+        let ann = Arc::from("ann");
         let mut requests: Vec<_> = (0..USER_REQUESTS_MAX).map(|_| Box::pin(turns.take(&eve))).collect();
         let mut running = Vec::new();
         for request in &mut requests {

@@ -331,7 +331,8 @@ fn parse_line(line: &str) -> Option<Entry> {
             sequence: parts.next()?.parse().ok()?,
         })
     };
-    let (start, high) = (number("start"), number("high"));
+    let start = number("start");
+    let high = number("high");
     let (verb, op) = match phase {
         "saw" => ("", rest.first()?.parse().ok()?),
         "expires" | "unsynced" | "lapses" | "restart" | "damage" | "drain" => (rest.first().copied().unwrap_or(""), 0),

@@ -452,7 +452,9 @@ impl Checker {
         let Some(index) = self.by_op.get(&op).copied() else { return };
         let sent = &mut self.sent[index];
         sent.outcome = Outcome::Ok;
-        let (partition, first, count) = (sent.partition, sent.first, sent.count);
+        let partition = sent.partition;
+        let first = sent.first;
+        let count = sent.count;
         self.report.acked += u64::from(count);
         for step in 0..u64::from(count) {
             if !self.stands(index, partition, offset + step, first + step, "acknowledged") {
@@ -500,7 +502,9 @@ impl Checker {
 
     fn saw(&mut self, op: Op, offset: u64, first: u64, count: u32) {
         let Some(open) = self.open.get_mut(&op) else { return };
-        let (partition, expected, draining) = (open.partition, open.next, open.draining);
+        let partition = open.partition;
+        let expected = open.next;
+        let draining = open.draining;
         open.next = offset.saturating_add(u64::from(count));
         open.seen_high = open.seen_high.max(open.next);
         if std::mem::take(&mut open.after_drop) {
@@ -513,7 +517,8 @@ impl Checker {
             });
         }
         for step in 0..u64::from(count) {
-            let (offset, value) = (offset.saturating_add(step), first.saturating_add(step));
+            let offset = offset.saturating_add(step);
+            let value = first.saturating_add(step);
             let index = if value == NOT_A_VALUE { None } else { self.sent_with(value) };
             let Some(index) = index else {
                 self.report.add(Rule::NothingInvented, || {
@@ -611,7 +616,8 @@ impl Checker {
             for (number, page) in &state.pages {
                 for slot in 0..PAGE {
                     let offset = number * PAGE as u64 + slot as u64;
-                    let (word, bit) = (slot / 64, slot % 64);
+                    let word = slot / 64;
+                    let bit = slot % 64;
                     let seen = page.seen[word] >> bit & 1 == 1 && page.drained[word] >> bit & 1 == 0;
                     if offset >= start && seen && !state.corrupt.contains(&offset) {
                         let value = page.values[slot];

@@ -250,7 +250,8 @@ impl<'a> Search<'a> {
     fn run(mut self) -> Result<bool, Op> {
         let mut levels: Vec<Level> = Vec::new();
         let mut candidates = self.candidates();
-        let (mut fewest_left, mut stuck_at) = (usize::MAX, self.first_to_end());
+        let mut fewest_left = usize::MAX;
+        let mut stuck_at = self.first_to_end();
         while self.left > 0 {
             if self.left < fewest_left {
                 (fewest_left, stuck_at) = (self.left, self.first_to_end());
@@ -347,7 +348,8 @@ impl<'a> Search<'a> {
             OperationKind::Read { seen, start, high } => {
                 let told = start.is_none_or(|start| start == self.start) && high.is_none_or(|high| high == next);
                 let stand = |(offset, first, count): &(u64, u64, u32)| {
-                    let (from, count) = (*offset as usize, *count as usize);
+                    let from = *offset as usize;
+                    let count = *count as usize;
                     let stood = self.records.get(from..from.saturating_add(count));
                     stood.is_some_and(|stood| stood.iter().zip(*first..).all(|((value, _), seen)| *value == seen))
                 };

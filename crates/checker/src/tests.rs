@@ -51,7 +51,8 @@ fn a_written_topic_may_lose_only_unread_records_and_only_in_a_power_cut() {
     broken(Rule::AckedIsReadable, &[GOOD, &sent, &["15 restart kill"], &cut, FINAL]);
     let missed = ["12 invoke look 5 client=2 partition=5", "13 ok look 5 high=3"];
     broken(Rule::WatermarksNeverBack, &[GOOD, &sent, &missed, &cut, FINAL]);
-    let (read, seen) = (["9 invoke read 5 client=2 partition=5 from=3"], ["12 saw 5 offset=3 values=13+1"]);
+    let read = ["9 invoke read 5 client=2 partition=5 from=3"];
+    let seen = ["12 saw 5 offset=3 values=13+1"];
     broken(Rule::SeenDoesNotVanish, &[GOOD, &read, &sent, &seen, &cut, FINAL]);
 }
 

@@ -31,7 +31,8 @@ fn acks_in_doubt(history: &History) -> BTreeSet<Op> {
     let mut began: BTreeMap<Op, (u64, usize)> = BTreeMap::new();
     // By partition: the acknowledgements that no read has followed, with their positions.
     let mut unread: BTreeMap<u64, Vec<(Op, usize)>> = BTreeMap::new();
-    let (mut of_last_life, mut in_doubt) = (BTreeMap::new(), BTreeSet::new());
+    let mut of_last_life = BTreeMap::new();
+    let mut in_doubt = BTreeSet::new();
     for (at, entry) in history.entries().iter().enumerate() {
         match entry.event {
             Event::Send { op, partition, .. }

@@ -118,7 +118,8 @@ impl Change {
             return Err(ChangeError::Damaged(number));
         }
         let next = Layout { number, ..(self.edit)(&self.newest).map_err(ChangeError::Refused)? };
-        let (before, after) = (self.newest.shard_count(), next.shard_count());
+        let before = self.newest.shard_count();
+        let after = next.shard_count();
         if !(before..=SHARDS_MAX).contains(&after) {
             let why = format!("the cluster has {before} shards, and can only grow, to at most {SHARDS_MAX} shards");
             return Err(ChangeError::Refused(why));

@@ -38,7 +38,8 @@ pub struct Pool {
 pub fn share(others: &[Demand]) -> f64 {
     let mut modest: Vec<f64> = others.iter().filter(|other| !other.is_throttled).map(|other| other.rate).collect();
     modest.sort_by(f64::total_cmp);
-    let (mut left, mut claimants) = (1.0, others.len() as f64 + 1.0);
+    let mut left = 1.0;
+    let mut claimants = others.len() as f64 + 1.0;
     for rate in modest {
         if rate >= left / claimants {
             break;
@@ -101,7 +102,8 @@ mod tests {
         for tick in 0..seconds * TICKS_PER_S {
             let now_s = tick as f64 * TICK_S;
             for at in 0..count {
-                let (node, rate) = (&mut nodes[at], wish(at, tick / TICKS_PER_S));
+                let node = &mut nodes[at];
+                let rate = wish(at, tick / TICKS_PER_S);
                 node.wish_s = (node.wish_s + rate * TICK_S).min(rate + batch_s);
                 while rate > 0.0 && node.wish_s >= batch_s && node.paid_at_s <= now_s {
                     node.charge(now_s, batch_s);
@@ -110,8 +112,8 @@ mod tests {
                     node.round.is_throttled |= node.paid_at_s > now_s;
                 }
                 if tick % TICKS_PER_S == TICKS_PER_S - 1 - 7 * at {
-                    let (round, debt_s) =
-                        (std::mem::take(&mut node.round), (node.paid_at_s - now_s).max(0.0) * node.share);
+                    let round = std::mem::take(&mut node.round);
+                    let debt_s = (node.paid_at_s - now_s).max(0.0) * node.share;
                     let is_throttled = round.is_throttled || debt_s > 0.0;
                     let own = Demand { rate: round.charged_s, debt_s, is_throttled, ..round };
                     let mut others = node.heard.clone();
@@ -166,7 +168,8 @@ mod tests {
     #[test]
     fn a_silent_node_keeps_its_share_and_costs_no_repayment() {
         let silent = Demand { rate: 0.5, is_throttled: true, ..Demand::default() };
-        let (mut pool, own) = (Pool::default(), Demand { charged_s: 0.5, ..silent });
+        let mut pool = Pool::default();
+        let own = Demand { charged_s: 0.5, ..silent };
         assert_eq!(share(&[silent]), 0.5);
         assert!((0..100).all(|_| pool.end_round(1.0, own, &[silent]) == 0.0));
     }

@@ -170,7 +170,8 @@ impl<'a> View<'a> {
         let is_given = fields.iter().any(|(name, _)| *name == "ns");
         let all = fields.iter().chain(if is_implied || is_given { &[][..] } else { &namespace[..] });
         let pairs: Vec<_> = all.map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
-        let (slash, mark) = (if page.is_empty() { "" } else { "/" }, if pairs.is_empty() { "" } else { "?" });
+        let slash = if page.is_empty() { "" } else { "/" };
+        let mark = if pairs.is_empty() { "" } else { "?" };
         format!("{ROOT}{slash}{page}{mark}{}", pairs.join("&"))
     }
 

@@ -66,7 +66,9 @@ pub fn is_structured(body: &[u8]) -> bool {
 /// # Errors
 /// The text is malformed or too deep, or the event fails [`CloudEvent::check`].
 pub fn read(json: &[u8]) -> Result<CloudEvent<'_>, EventError> {
-    let (mut attributes, mut data, mut encoded) = (Vec::new(), None, None);
+    let mut attributes = Vec::new();
+    let mut data = None;
+    let mut encoded = None;
     for (name, value) in parts(json, Shape::Object)? {
         match (&*name, value.get()) {
             ("data", text) => data = Some(text),
@@ -122,7 +124,8 @@ pub fn write(event: &CloudEvent<'_>, out: &mut Vec<u8>) {
         }
         out.push(b',');
     }
-    let (data, content_type) = (&*event.data, event.content_type());
+    let data = &*event.data;
+    let content_type = event.content_type();
     if data.is_empty() {
         out.pop_if(|last| *last == b',');
     } else if is_json(content_type) && serde_json::from_slice::<&RawValue>(data).is_ok() && !is_too_deep(data) {
@@ -177,7 +180,9 @@ fn attribute<'a>(name: Cow<'a, str>, json: &'a str) -> Result<Attribute<'a>, Eve
 
 /// Measures valid JSON. The parser skips a raw value without recursion, and so without a bound.
 fn is_too_deep(json: &[u8]) -> bool {
-    let (mut depth, mut is_in_string, mut bytes) = (0usize, false, json.iter());
+    let mut depth = 0usize;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match (byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,

@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn the_first_command_that_may_wait_announces_the_pipeline() {
         let batch = build(&[NewRecord::default()], Numbering::NONE);
-        let (partition, origin) = (PartitionId(0), Origin(0));
+        let partition = PartitionId(0);
+        let origin = Origin(0);
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -135,7 +136,8 @@ mod tests {
             (Command::PublishVia { which: 1, input: Default::default() }, true),
             (Command::Gone, false),
         ] {
-            let (mut flow, submission) = (Flow::default(), unanswered(ShardId::META, &ctx, command));
+            let mut flow = Flow::default();
+            let submission = unanswered(ShardId::META, &ctx, command);
             let announced = [(); 2].map(|()| flow.before(&submission).map(|first| first.command));
             assert_eq!(announced, [may_wait.then_some(Command::Pipeline), None], "{:?}", submission.command);
         }

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_message_appears_with_its_last_byte() {
-        let (mut sent, mut received) = (Framed::default(), Framed::default());
+        let mut sent = Framed::default();
+        let mut received = Framed::default();
         sent.push(2, |out| out.put_slice(b"hi"));
         for byte in sent.0 {
             assert_eq!(received.pop(), Ok(None));

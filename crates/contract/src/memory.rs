@@ -506,12 +506,14 @@ mod tests {
             sum(&|other| other == owner) <= size as usize * free_bytes
                 && sum(&|other| other.parties()[1] == owner.parties()[1]) <= GROUP_FACTOR * free_bytes
         };
-        let (budget, mut random) = (Budget::new("test", MIB), Random::new(1));
+        let budget = Budget::new("test", MIB);
+        let mut random = Random::new(1);
         let mut below = |bound: usize| (random.u64() % bound as u64) as usize;
         let mut model = vec![(address(1), 0); 24];
         let mut charges: Vec<Charge> = model.iter().map(|_| client(&budget, address(1)).charge()).collect();
         for _ in 0..5_000 {
-            let (at, mut next) = (below(model.len()), model.clone());
+            let at = below(model.len());
+            let mut next = model.clone();
             let (outcome, is_allowed) = if below(4) == 0 {
                 next[at].0 = owners[below(owners.len())].clone();
                 (charges[at].memory().try_assign(next[at].0.clone()), allows(&next, &next[at].0, Size::Small))

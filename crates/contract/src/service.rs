@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn greedy_and_failing_endpoints_leave_a_slot_for_a_working_endpoint() {
-        let (slots, mut held) = (Slots::default(), Vec::new());
+        let slots = Slots::default();
+        let mut held = Vec::new();
         for _ in 0..150 {
             held.extend((0..16).map_while(|open_count| slots.try_take(Standing::Working { open_count })));
         }

@@ -57,7 +57,8 @@ pub fn status(error: &EventError) -> u16 {
 
 /// A stored record of any origin and mode, as one line of JSON in structured mode. `None` if the record is no event.
 pub fn structured(record: &Record<'_>) -> Option<Vec<u8>> {
-    let (event, mut json) = (format::of_record(record)?, Vec::new());
+    let event = format::of_record(record)?;
+    let mut json = Vec::new();
     format::write(&event, &mut json);
     Some(json)
 }
@@ -69,7 +70,9 @@ fn incoming(event: CloudEvent<'_>, request_body: &Bytes) -> Result<Incoming, Eve
         return invalid("time", "a time such as 2026-01-31T08:00:00Z");
     }
     let owned = |name: &str| event.attribute(name).map(|text| Bytes::copy_from_slice(text.as_bytes()));
-    let (key, subject, headers) = (owned(PARTITION_KEY), owned("type").unwrap_or_default(), event.stored_headers());
+    let key = owned(PARTITION_KEY);
+    let subject = owned("type").unwrap_or_default();
+    let headers = event.stored_headers();
     if subject.len() > TYPE_BYTES_MAX {
         return invalid("type", "at most 255 bytes long");
     }

@@ -50,7 +50,8 @@ impl Credentials {
             },
         };
         let proof = proof.ok_or(Flaw::Malformed)?;
-        let (vhost, is_direct) = (request.parameter(VHOST).map(Arc::from), origins::is_direct(request, &call.settings));
+        let vhost = request.parameter(VHOST).map(Arc::from);
+        let is_direct = origins::is_direct(request, &call.settings);
         Ok(Credentials { proof, vhost, is_direct })
     }
 
@@ -59,7 +60,8 @@ impl Credentials {
     /// # Errors
     /// The driver refuses the proof, or the request may come from a foreign page.
     pub async fn check(&self, call: &Call) -> Result<Arc<Ctx>, Refusal> {
-        let (proof, namespace) = (self.proof.clone(), self.vhost.clone());
+        let proof = self.proof.clone();
+        let namespace = self.vhost.clone();
         let verdict = if login::is_nobody(&call.ctx) {
             match call.question(Question::Login(proof)).await {
                 Verdict::LoggedIn { .. } => call.question(Question::Enter { namespace }).await,

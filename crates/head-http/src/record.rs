@@ -46,7 +46,8 @@ impl Message {
 
 /// Builds one batch of at least one message.
 pub fn batch_of(messages: &[Message], timestamp_ms: i64) -> Batch {
-    let (mut builder, mut headers) = (Builder::default(), Vec::new());
+    let mut builder = Builder::default();
+    let mut headers = Vec::new();
     for message in messages {
         headers.clear();
         batch::write_header(&mut headers, RESERVED, Some(&b""[..]));

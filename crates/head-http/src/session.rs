@@ -137,7 +137,8 @@ impl Session {
             (self.software, self.mechanism) = (contract::view::software(name, version), login::mechanism(&request));
         }
         let task = self.spawn(self.ctx.clone(), async |call| Some(serve::serve(call, request).await));
-        let (began_us, phase) = (now.mono_us, Phase::Working);
+        let began_us = now.mono_us;
+        let phase = Phase::Working;
         let exchange =
             Exchange { task, manner, origin, began_us, large_body_bytes, ctx: None, is_asking: false, phase };
         self.exchange = Some(Box::new(exchange));
@@ -157,7 +158,9 @@ impl Session {
     where
         F: Future<Output = Option<Answer>> + Send + 'static,
     {
-        let (settings, node, output) = (self.settings.clone(), self.node.clone(), self.output.clone());
+        let settings = self.settings.clone();
+        let node = self.node.clone();
+        let output = self.output.clone();
         let memory = self.charge.memory().clone();
         self.tasks
             .spawn(ctx, |task| start(Call { task, settings, node, is_encrypted: self.is_encrypted, memory, output }))
@@ -169,7 +172,8 @@ impl Session {
             self.charge.resize(0);
             match outcome {
                 Some(Answer::Whole(response)) => {
-                    let (unsent, has_failed) = (self.tasks.take_unsent(), response.status >= 400);
+                    let unsent = self.tasks.take_unsent();
+                    let has_failed = response.status >= 400;
                     self.respond(now, exchange.began_us, exchange.manner, origins::share(response, exchange.origin));
                     if has_failed { self.tasks.give_back(unsent) } else { self.output.lock().keep_leases(unsent) }
                 }
@@ -302,7 +306,8 @@ impl Stream for Session {
 
     fn poll_output(&mut self, now: Now) -> Option<Bytes> {
         let mut output = self.output.lock();
-        let (piece, is_drained) = (output.pop()?, output.bytes() == 0);
+        let piece = output.pop()?;
+        let is_drained = output.bytes() == 0;
         drop(output);
         self.heard_us = self.heard_us.max(now.mono_us);
         if is_drained && self.exchange.is_some() {
@@ -452,7 +457,9 @@ mod tests {
     /// Sends one piece each second. Returns the second at which the session closes, and its output.
     fn drip(pieces: &[&str]) -> (u64, String) {
         let mut session = Session::new(Arc::default(), Arc::default(), &Peer::local(HolderId(1), 1, Now::default()));
-        let (catalog, mut input, mut output) = (Catalog::default(), BytesMut::new(), Vec::new());
+        let catalog = Catalog::default();
+        let mut input = BytesMut::new();
+        let mut output = Vec::new();
         for second in 0.. {
             let now = Now { mono_us: second * 1_000_000, wall_ms: 0 };
             if let Some(piece) = pieces.get(second as usize) {

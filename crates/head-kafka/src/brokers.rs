@@ -59,7 +59,8 @@ impl<'a> Brokers<'a> {
     }
 
     pub fn local(self) -> Broker<'a> {
-        let (settings, node) = (self.settings, self.table.node(self.table.local));
+        let settings = self.settings;
+        let node = self.table.node(self.table.local);
         // Several nodes must agree on each other's addresses. A lone node can name the address that the client dialled.
         node.filter(|_| self.table.nodes.len() > 1).and_then(|node| self.broker(node)).unwrap_or(Broker {
             id: settings.node_id,

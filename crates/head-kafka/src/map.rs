@@ -175,7 +175,8 @@ pub fn publish(
     let mut batch = Batch::check(records.clone(), bytes_max).map_err(refused)?;
     let rules = BatchRules::stored(&topic.settings.stored);
     let mut log_append_time_ms = -1;
-    let (mut condition, mut refusal) = (None, None);
+    let mut condition = None;
+    let mut refusal = None;
     if rules.has_log_append_time {
         log_append_time_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
         batch = stamped(&batch, log_append_time_ms, bytes_max).map_err(refused)?;
@@ -719,7 +720,9 @@ pub fn ask_in(
     producer: Identity,
     ask: &Ask,
 ) -> (ShardId, Command) {
-    let (transaction, which, input) = (Box::new(writer), CoordinatorNumber::KafkaGroups as u8, ask.encode());
+    let transaction = Box::new(writer);
+    let which = CoordinatorNumber::KafkaGroups as u8;
+    let input = ask.encode();
     (catalog.cell(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
 }
 

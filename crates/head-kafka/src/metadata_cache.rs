@@ -43,7 +43,8 @@ impl CacheKey {
         operations: [bool; 2],
         zones: ListedZones,
     ) -> CacheKey {
-        let (principal, namespace) = (who.principal.clone(), who.namespace);
+        let principal = who.principal.clone();
+        let namespace = who.namespace;
         CacheKey { principal, namespace, format, host: host.clone(), port, operations, zones }
     }
 }
@@ -90,7 +91,8 @@ mod tests {
         let key = |version, port| {
             CacheKey::new(&who, Format { version, flexible: false }, (&host, port), [false, false], ListedZones::None)
         };
-        let (catalog, cache) = (Catalog::new(Arc::from([])), MetadataCache::default());
+        let catalog = Catalog::new(Arc::from([]));
+        let cache = MetadataCache::default();
         let answer = Bytes::from(vec![7; ENTRY_BYTES_MIN]);
         cache.keep(&catalog, key(5, 9092), &answer);
         cache.keep(&catalog, key(6, 9092), &answer.slice(1..));

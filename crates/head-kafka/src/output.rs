@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn small_responses_join_and_every_byte_keeps_its_place() {
-        let (whole, large) = (|text: &str| Encoded::Whole(text.into()), "L".repeat(JOINED_BYTES_MAX));
+        let whole = |text: &str| Encoded::Whole(text.into());
+        let large = "L".repeat(JOINED_BYTES_MAX);
         let spliced = Encoded::Pieces(vec!["c".into(), "d".into()]);
         let mut output = Output::default();
         for frame in [whole("a"), whole("b"), spliced, whole("e"), whole(&large), whole("f"), whole("g")] {

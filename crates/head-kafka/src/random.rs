@@ -30,7 +30,8 @@ mod tests {
     #[test]
     fn a_uuid_says_that_it_is_random() {
         let mut random = Random::new(7);
-        let (one, other) = (uuid(&mut random), uuid(&mut random));
+        let one = uuid(&mut random);
+        let other = uuid(&mut random);
         assert_ne!(one, other);
         let lengths: Vec<usize> = one.split('-').map(str::len).collect();
         assert_eq!(lengths, [8, 4, 4, 4, 12]);

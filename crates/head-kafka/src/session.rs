@@ -258,7 +258,8 @@ impl contract::Session for Session {
     }
 
     fn view(&self) -> ClientView {
-        let (name, software) = (self.client_id.clone(), self.software.clone());
+        let name = self.client_id.clone();
+        let software = self.software.clone();
         ClientView { name, software, habits: self.habits, ..ClientView::default() }
     }
 
@@ -326,7 +327,8 @@ impl Session {
 
     /// Handles a shard's reply to a command.
     pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        let (sequence, part) = ((ticket.0 >> 32) as u32, ticket.0 as u32);
+        let sequence = (ticket.0 >> 32) as u32;
+        let part = ticket.0 as u32;
         let at = sequence.wrapping_sub(self.front) as usize;
         if matches!(reply, Reply::Published(Err(_))) && contract::is_outage(catalog, &reply) {
             // Pipelined batches would reach the next owner ahead of this batch's retry. Sequence numbers do not prevent
@@ -424,7 +426,8 @@ impl Session {
         match &request {
             Request::Produce(produce) => self.habits.acks = Some(produce.acks),
             Request::ApiVersions(Some(hello)) if version >= 3 => {
-                let (name, version) = (&hello.client_software_name, &hello.client_software_version);
+                let name = &hello.client_software_name;
+                let version = &hello.client_software_version;
                 self.software = view::software(name.as_str(), version.as_str());
                 self.fetches.zone.note_software(name.as_str());
             }

@@ -133,7 +133,8 @@ impl ShareSession {
         let new = || Held { shard: place.shard, partition: place.partition, ranges: BTreeMap::new() };
         let held = self.held.entry(key).or_insert_with(new);
         for range in &leased.ranges {
-            let (first, end) = (range.first.0, range.first.0 + u64::from(range.count));
+            let first = range.first.0;
+            let end = range.first.0 + u64::from(range.count);
             held.cut(first..end);
             held.ranges.insert(first, HeldRange { end, stamp: leased.stamp, deliveries: range.deliveries, until_us });
         }
@@ -149,7 +150,8 @@ impl ShareSession {
         batches: &[AcknowledgementBatch],
         may_renew: bool,
     ) -> Result<Vec<Acknowledged>, Refusal> {
-        let (mut found, mut last_end) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut last_end = 0;
         for (verdict, Range { start: mut first, end }) in verdicts(batches, may_renew)? {
             while first < end {
                 let range = self.held.get(&key).and_then(|held| held.ranges.range(..=first).next_back());
@@ -203,13 +205,15 @@ impl Held {
 /// Checks the form of one partition's batches, and returns the runs of equal verdicts.
 fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<(Verdict, Range<u64>)>, Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
-    let (mut runs, mut previous_last) = (Vec::new(), 0);
+    let mut runs = Vec::new();
+    let mut previous_last = 0;
     for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types } in batches {
         if *first_offset < previous_last || first_offset > last_offset {
             return invalid("The acknowledged offsets must ascend from 0.");
         }
         previous_last = *last_offset;
-        let (mut first, end) = (*first_offset as u64, *last_offset as u64 + 1);
+        let mut first = *first_offset as u64;
+        let end = *last_offset as u64 + 1;
         if types.len() != 1 && types.len() as u64 != end - first {
             return invalid("A batch needs one acknowledge type, or one for each offset.");
         }

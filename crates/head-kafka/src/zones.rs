@@ -126,7 +126,8 @@ impl ClientZone {
 impl ZoneReads {
     /// Notes that `reader` gets these offsets in the zone of `gateway`. Returns true if that zone shares the partition.
     pub fn note(&self, now: Now, partition: PartitionId, gateway: i32, reader: HolderId, offsets: Range<u64>) -> bool {
-        let (mut reads, key) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), (partition, gateway));
+        let mut reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (partition, gateway);
         if now.mono_us >= reads.sweep_us {
             reads.sweep_us = now.mono_us_after_ms(RECENT_MS);
             reads.last.retain(|_, last| now.mono_us < last.recent_until_us.max(last.shared_until_us));

@@ -146,8 +146,11 @@ impl Session for Client {
 
 impl Client {
     pub(crate) fn new(peer: &Peer, calls_max: usize) -> Client {
-        let (ctx, random, state) = (Arc::new(peer.anonymous()), Random::new(peer.seed), State::default());
-        let (is_logged_in, is_established) = (false, false);
+        let ctx = Arc::new(peer.anonymous());
+        let random = Random::new(peer.seed);
+        let state = State::default();
+        let is_logged_in = false;
+        let is_established = false;
         Client { ctx, random, calls_max, is_logged_in, is_established, last_call: CallId(0), close: None, state }
     }
 
@@ -200,15 +203,18 @@ impl Client {
                 return Ok(Some("OK".to_owned()));
             }
             Verb::New { topic: name } => {
-                let (topic, settings) = (TopicId::from_random(self.random.bytes()), TopicSettings::default());
+                let topic = TopicId::from_random(self.random.bytes());
+                let settings = TopicSettings::default();
                 let new = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
                 (catalog.cell(ctx.namespace), Command::DeclareTopic(new))
             }
             Verb::Pub { topic, text } => {
                 let Placement { shard, partition, .. } = find(&topic).ok_or("NotFound")?;
-                let (origin, value) = (Line::PROTOCOL.origin, Some(text.into()));
+                let origin = Line::PROTOCOL.origin;
+                let value = Some(text.into());
                 let record = NewRecord { timestamp_ms: now.wall_ms as i64, key: None, value, headers: Vec::new() };
-                let (batch, leader_epoch) = (batch::build(&[record], origin.numbering()), None);
+                let batch = batch::build(&[record], origin.numbering());
+                let leader_epoch = None;
                 let publish = Publish {
                     partition,
                     leader_epoch,
@@ -238,7 +244,8 @@ impl Client {
         let (call, due) =
             self.state.subscriptions.iter_mut().find(|(_, one)| is_idle && one.is_due && !one.is_reading)?;
         (due.is_due, due.is_reading) = (false, true);
-        let (Placement { shard, partition, .. }, isolation) = (due.at, Isolation::Committed);
+        let Placement { shard, partition, .. } = due.at;
+        let isolation = Isolation::Committed;
         let read = Read { partition, from: due.from, bytes_max: 16_384, isolation, leader_epoch: None, watch: Some(0) };
         Some(Submission { shard, ctx: due.ctx.clone(), ticket: Ticket(call.0), command: Command::Read(read) })
     }
@@ -273,7 +280,8 @@ impl Client {
         let Some(last) = outcome.transpose() else { return };
         let Some((api, began_us)) = self.state.calls.remove(&call) else { return };
         self.state.subscriptions.remove(&call);
-        let (error_code, took_us) = (last.is_err().into(), now.mono_us.saturating_sub(began_us));
+        let error_code = last.is_err().into();
+        let took_us = now.mono_us.saturating_sub(began_us);
         self.state.served.push_back(Served { api, error_code, count: 1, took_us });
         let answer = last.unwrap_or_else(|why| format!("ERR {why}"));
         self.state.answers.push_back(Part { call, answer, is_last: true });

@@ -48,7 +48,8 @@ fn is_structured(payload: &[u8]) -> bool {
 /// The payload for MQTT 3, if the record is an event in binary mode.
 #[inline]
 pub fn structured_payload(record: &Record<'_>) -> Option<Bytes> {
-    let (event, mut json) = (CloudEvent::of_binary(record)?, Vec::new());
+    let event = CloudEvent::of_binary(record)?;
+    let mut json = Vec::new();
     contract::cloud_event::write(&event, &mut json);
     Some(json.into())
 }

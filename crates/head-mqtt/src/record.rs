@@ -76,8 +76,10 @@ impl Marks {
             | bit(EXPIRES, self.expires_ms.is_some())
             | bit(ADDRESSED, self.addressed.is_some())
             | bit(IS_EVENT, self.is_event);
-        let (expires, addressed) = (self.expires_ms.map(u64::to_be_bytes), self.addressed.map(u32::to_be_bytes));
-        let (expires, addressed) = (expires.as_slice().as_flattened(), addressed.as_slice().as_flattened());
+        let expires = self.expires_ms.map(u64::to_be_bytes);
+        let addressed = self.addressed.map(u32::to_be_bytes);
+        let expires = expires.as_slice().as_flattened();
+        let addressed = addressed.as_slice().as_flattened();
         let pieces = [&[flags, self.named_count][..], &self.publisher.to_be_bytes(), expires, addressed];
         batch::write_header_of(headers, MQTT, &pieces);
     }
@@ -189,7 +191,8 @@ impl Timing {
 
 /// Routes a single message.
 pub fn route(now_ms: u64, message: &Message<'_>, delay_s: u32) -> Route {
-    let (mut writer, key) = (Writer::default(), topic::key(message.topic));
+    let mut writer = Writer::default();
+    let key = topic::key(message.topic);
     writer.push(now_ms, &key, message, None);
     writer.publish(key.into(), Timing::of(message, delay_s))
 }
@@ -254,7 +257,8 @@ impl<'a> Delivered<'a> {
             let left_s = expires_ms.saturating_sub(now_ms).div_ceil(1000);
             properties::put(out, MESSAGE_EXPIRY, Value::Number(u32::try_from(left_s).unwrap_or(u32::MAX)));
         }
-        let (mut unused, mut has_seen_key) = (NAMED.map(Some), false);
+        let mut unused = NAMED.map(Some);
+        let mut has_seen_key = false;
         for (index, (name, value)) in self.record.headers().skip(self.has_reserved_header.into()).enumerate() {
             let may_be_named = !self.is_own || index < self.marks.named_count.into();
             let named = unused.iter_mut().find_map(|slot| slot.take_if(|(_, known)| may_be_named && *known == name));

@@ -160,7 +160,8 @@ fn search<'a>(rows: &'a [Subscription], at: usize, levels: Option<&[u8]>, runs: 
     let level = topic::levels(levels).next().unwrap_or_default();
     let rest = levels.get(level.len() + 1..);
     for wanted in [&b"+"[..], level] {
-        let (rows, end) = (narrow(rows, at, wanted), at + wanted.len());
+        let rows = narrow(rows, at, wanted);
+        let end = at + wanted.len();
         if rest.is_none() {
             runs.push(&rows[..rows.partition_point(|row| row.pattern().len() == end)]);
         }

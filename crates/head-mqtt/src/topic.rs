@@ -171,7 +171,8 @@ pub(crate) fn allows(ctx: &Ctx, name: &str, action: Action) -> bool {
 
 /// Whether the user may write at least one topic of a filter.
 pub fn may_write_some(ctx: &Ctx, filter: &str) -> bool {
-    let (topic, filter) = (exchange(filter.as_bytes()), &key(filter));
+    let topic = exchange(filter.as_bytes());
+    let filter = &key(filter);
     ctx.may_as(Resource::SomeKey { namespace: ctx.namespace, topic, filter }, Action::Write, Shown(filter))
 }
 

@@ -88,7 +88,8 @@ impl Topic {
     /// True if the caller may write this message with its labels.
     pub(crate) fn takes(&self, message: &Message, ask: Ask) -> bool {
         let Some(asker) = &self.asker else { return true };
-        let (namespace, name) = (asker.namespace, self.name());
+        let namespace = asker.namespace;
+        let name = self.name();
         // Clients disagree about which of two equal properties counts.
         let mut labels = message.properties.iter().filter(|(property, _)| label_properties(name).contains(property));
         match label(name, &message.view(0)) {
@@ -116,7 +117,8 @@ impl Broker {
 
     /// Labels a stored message for the retry topic of `group`. The producer's own `RETRY_TOPIC` counts for nothing.
     pub(crate) fn labelled(&self, group: &str, Stored { topic, mut message, .. }: Stored) -> Message {
-        let (namespace, name) = (self.ctx.namespace, &format!("{RETRY_PREFIX}{group}"));
+        let namespace = self.ctx.namespace;
+        let name = &format!("{RETRY_PREFIX}{group}");
         let earlier = label(topic.name(), &message.view(0)).or(resent_of(topic.name()).map(|(_, topic)| topic));
         // A reader of dead letters may lack the right on their topic, and must still get its own retries.
         let comes_back = |original: &&str| self.ctx.allows(Resource::Copy { namespace, name, original }, Action::Read);

@@ -104,8 +104,10 @@ impl Broker {
     pub async fn read_letters(&self, group: &str, offset: u64, count_max: u32) -> Result<(Vec<Letter>, Pulled), Error> {
         let mut topic = self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
         // The offset moves past every letter, so a hidden letter must refuse the call.
-        let (asker, topic) = (topic.asker.take(), &topic);
-        let (filter, mut letters) = (&Filter::default(), Vec::new());
+        let asker = topic.asker.take();
+        let topic = &topic;
+        let filter = &Filter::default();
+        let mut letters = Vec::new();
         let pull = Pull { topic, queue: 0, offset, count_max, bytes_max: BYTES_MAX, filter, until_us: 0 };
         let keep = |offset, view: &View<'_>| {
             letters.push(Letter { offset, store_ms: view.store_ms, message: view.to_message() });

@@ -161,7 +161,8 @@ impl Broker {
 
     /// Lists committed offsets. `None` selects every group that the caller may describe, or every topic.
     pub async fn offsets(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Vec<Committed>, Error> {
-        let (group, topic_id) = (group.map(str::to_owned), topic.map(|topic| topic.stored.id.0));
+        let group = group.map(str::to_owned);
+        let topic_id = topic.map(|topic| topic.stored.id.0);
         self.coordinate(Verb::Offsets { group, topic_id }).await
     }
 

@@ -117,7 +117,8 @@ impl Message {
     /// Shows the message as if it were stored.
     pub fn view(&self, store_ms: i64) -> View<'_> {
         let Message { flag, born_ms, born_host, reconsume_times, codec, .. } = *self;
-        let (body, own) = (&self.body[..], Some(self.properties.text()));
+        let body = &self.body[..];
+        let own = Some(self.properties.text());
         let record = Record {
             offset_delta: 0,
             timestamp_ms: store_ms,
@@ -157,7 +158,8 @@ impl Writer {
             buffer.reserve(FIXED_BYTES + message.properties.text().len());
         }
         write_fixed_fields(own, message);
-        let (mut count, mut key) = (1, None);
+        let mut count = 1;
+        let mut key = None;
         if let Some(codec) = message.codec {
             batch::write_header(shared, ENCODING_HEADER.as_bytes(), Some(codec.name().as_bytes()));
             count += 1;
@@ -201,7 +203,8 @@ impl<'a> View<'a> {
     pub fn properties(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         let headers = self.record.headers().skip(self.private_count).filter_map(property_of);
         // Other protocols write numbers in binary, and some of those numbers are valid UTF-8 by chance.
-        let (is_own, mut has_tag) = (self.own.is_some(), false);
+        let is_own = self.own.is_some();
+        let mut has_tag = false;
         let headers = headers.filter(move |(_, value)| is_own || !value.contains('\0'));
         // Only the first `subject` routes. A later one belongs to the application.
         let headers = headers.map(move |(name, value)| {
@@ -227,7 +230,8 @@ impl<'a> View<'a> {
 
     pub fn to_message(&self) -> Message {
         let View { flag, born_ms, born_host, reconsume_times, codec, .. } = *self;
-        let (properties, body) = (self.properties().collect(), Bytes::copy_from_slice(self.body));
+        let properties = self.properties().collect();
+        let body = Bytes::copy_from_slice(self.body);
         Message { flag, born_ms, born_host, reconsume_times, properties, body, codec }
     }
 
@@ -244,7 +248,8 @@ impl<'a> View<'a> {
             Err(_) => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
         };
         let born_host = SocketAddr::new(address, u16::from_be_bytes(*port));
-        let (own, private_count) = (Some(str::from_utf8(rest).ok()?), 1 + usize::from(codec.is_some()));
+        let own = Some(str::from_utf8(rest).ok()?);
+        let private_count = 1 + usize::from(codec.is_some());
         Some(View { flag, born_ms, born_host, reconsume_times, codec, own, private_count, ..self })
     }
 }

@@ -74,7 +74,8 @@ impl Meter {
             self.first_ms = now_ms.saturating_sub(span_ms);
         }
         for ring in RINGS {
-            let (last, present) = (self.last_ms / ring.step_ms, now_ms / ring.step_ms);
+            let last = self.last_ms / ring.step_ms;
+            let present = now_ms / ring.step_ms;
             for step in (last + 1..=present).take(ring.count as usize) {
                 self.slots[ring.index(step)] = 0;
             }
@@ -84,7 +85,8 @@ impl Meter {
     }
 
     pub fn rates(&self, now_ms: u64) -> Rates {
-        let (now_ms, [seconds, minutes, hours, days]) = (now_ms.max(self.last_ms), RINGS);
+        let now_ms = now_ms.max(self.last_ms);
+        let [seconds, minutes, hours, days] = RINGS;
         let period = |ring, period_ms: u64| {
             let sum = self.sum_since(ring, now_ms.saturating_sub(period_ms));
             let span_ms = (now_ms - self.first_ms).clamp(1_000, period_ms);
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_steady_flow_has_its_rate_in_every_period_and_fades_after_its_end() {
-        let (mut meter, start_ms) = (Meter::default(), 1000 * DAY + 7_321);
+        let mut meter = Meter::default();
+        let start_ms = 1000 * DAY + 7_321;
         let periods = |at: Rates| [at.ten_seconds, at.minute, at.ten_minutes, at.hour, at.day];
         for second in 1..=3 * 86_400 {
             let now_ms = start_ms + second * 1000;

@@ -62,7 +62,8 @@ impl Broker {
 
     /// `None` selects every group or topic that the caller may describe.
     pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
-        let (offsets, mut positions) = (self.offsets(group, topic).await?, Positions::new());
+        let offsets = self.offsets(group, topic).await?;
+        let mut positions = Positions::new();
         let mut note = |group: &str, name: &str, queue, at: Position| {
             if topic.is_none_or(|topic| topic.name() == name) && self.topic(name, Action::Describe).is_ok() {
                 let old = positions.entry((group.to_owned(), name.to_owned())).or_default().entry(queue).or_default();
@@ -72,7 +73,8 @@ impl Broker {
             }
         };
         // Unchecked: the lookup only finds names, and `note` asks about each name.
-        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        let catalog = self.catalog();
+        let system = self.ctx.as_system();
         for one in offsets {
             if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
                 note(&one.group, &stored.name, one.queue, Position { consumed: one.offset, ..Position::default() });
@@ -121,7 +123,8 @@ impl Broker {
 
     /// The offset at which a pulling consumer of the group continues.
     pub async fn resume_offset(&self, group: &str, topic: &Topic, queue: u32) -> Result<Option<u64>, Error> {
-        let (at, committed) = (topic.queue(queue)?, self.committed(group, topic, queue).await?);
+        let at = topic.queue(queue)?;
+        let committed = self.committed(group, topic, queue).await?;
         // Unchecked: `committed` has asked about the group, and the caller about the topic.
         let ledgers = self.as_system().manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?;
         Ok(committed.max(ledgers.first().map(|ledger| ledger.floor.0)))
@@ -130,7 +133,8 @@ impl Broker {
     /// Moves the group to these (queue, offset) pairs. Leases end, and connected consumers follow.
     pub async fn reset(&self, group: &str, topic: &Topic, offsets: &[(u32, u64)]) -> Result<(), Error> {
         let places = offsets.iter().map(|(queue, _)| topic.queue(*queue)).collect::<Result<Vec<_>, _>>()?;
-        let (name, topic_id) = (topic.name().to_owned(), topic.stored.id.0);
+        let name = topic.name().to_owned();
+        let topic_id = topic.stored.id.0;
         let reset = Verb::Reset { group: group.to_owned(), topic: name, topic_id, offsets: offsets.to_vec() };
         self.coordinate::<()>(reset).await?;
         let reader = self.acting_as(topic.ctx.clone());

@@ -84,15 +84,18 @@ impl Broker {
     /// Calls `deliver` with the offset of each matching message.
     pub async fn pull(&self, pull: Pull<'_>, mut deliver: impl FnMut(u64, &View<'_>) + Send) -> Result<Pulled, Error> {
         let at = pull.topic.queue(pull.queue)?;
-        let (mut reader, mut asker) = (self.acting_as(pull.topic.ctx.clone()), pull.topic.asker.clone());
+        let mut reader = self.acting_as(pull.topic.ctx.clone());
+        let mut asker = pull.topic.asker.clone();
         let mut pulled = Pulled { next: pull.offset, ..Pulled::default() };
-        let (mut filtered_reads, mut has_waited) = (0, false);
+        let mut filtered_reads = 0;
+        let mut has_waited = false;
         loop {
             // All pulls of a session share one watch for each partition, which bounds the kernel's watches.
             let watch = (self.now().mono_us < pull.until_us).then_some(at.partition.0);
             let woken = watch.map(|number| self.watch(number));
             let bytes_max = if filtered_reads == 0 { pull.bytes_max } else { SCAN_BYTES };
-            let (partition, from) = (at.partition, Offset(pulled.next));
+            let partition = at.partition;
+            let from = Offset(pulled.next);
             let read = Read { partition, from, bytes_max, isolation: Isolation::Committed, leader_epoch: None, watch };
             let read = match reader.ask(at.shard, Command::Read(read)).await {
                 Reply::Read(Err(ReadError::OutOfRange { start, high })) => {
@@ -159,7 +162,9 @@ impl Broker {
     pub async fn sampled_bytes(&self, topic: &Topic, spans: &[Range<u64>]) -> Result<f64, Error> {
         // Unchecked: only a size leaves this function.
         let topic = &Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() };
-        let (count, filter, mut bytes) = (message_count(spans), &Filter::default(), 0.0);
+        let count = message_count(spans);
+        let filter = &Filter::default();
+        let mut bytes = 0.0;
         let parts = (0..SAMPLE_COUNT).map(|part| count * part / SAMPLE_COUNT..count * (part + 1) / SAMPLE_COUNT);
         for part in parts.filter(|part| !part.is_empty()) {
             let Some((queue, offset)) = nth_message(spans, part.start) else { break };
@@ -175,7 +180,8 @@ impl Broker {
     /// The store time of the first message at or after `offset`. The right to describe the topic suffices.
     pub async fn store_ms(&self, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Error> {
         // Unchecked: only a time leaves this function.
-        let (topic, mut store_ms) = (Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() }, None);
+        let topic = Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() };
+        let mut store_ms = None;
         self.first_message(&topic, queue, offset, |_, view| store_ms = Some(view.store_ms)).await?;
         Ok(store_ms)
     }
@@ -196,12 +202,14 @@ impl Broker {
     /// Finds messages by key or id, queue by queue and newest first.
     pub async fn search(&self, topic: &Topic, search: Search) -> Result<Vec<Stored>, Error> {
         let reader = self.acting_as(topic.ctx.clone());
-        let (mut matches, mut bytes) = (Vec::new(), 0);
+        let mut matches = Vec::new();
+        let mut bytes = 0;
         for (queue, at) in (0..).zip(topic.stored.partitions.iter()) {
             let mut before = None;
             while matches.len() < search.count_max && bytes < FOUND_BYTES_MAX {
                 let Search { kind, term, times_ms, count_max } = search.clone();
-                let (records_max, bytes_max) = ((count_max - matches.len()) as u32, (FOUND_BYTES_MAX - bytes) as u32);
+                let records_max = (count_max - matches.len()) as u32;
+                let bytes_max = (FOUND_BYTES_MAX - bytes) as u32;
                 let find = Find { partition: at.partition, kind, term, times_ms, before, records_max, bytes_max };
                 let Reply::Found(found) = reader.ask(at.shard, Command::Find(Box::new(find))).await else {
                     return Err(Error::unexpected());
@@ -213,7 +221,8 @@ impl Broker {
                     if !copies::is_visible(topic.asker.as_ref(), topic.name(), &view) {
                         continue;
                     }
-                    let (message, store_ms) = (view.to_message(), one.timestamp_ms);
+                    let message = view.to_message();
+                    let store_ms = one.timestamp_ms;
                     matches.push(Stored { topic: topic.clone(), queue, offset: one.offset.0, store_ms, message });
                     bytes += one.record.len();
                 }
@@ -246,7 +255,8 @@ impl Broker {
 
     fn owner_of(&self, partition: u64, likely: &[&str]) -> Result<(Topic, u32), Error> {
         // Unchecked: the lookup only finds a name, and `topic` then asks about that name.
-        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        let catalog = self.catalog();
+        let system = self.ctx.as_system();
         let queue_in = |topic: &catalog::Topic| {
             topic.partitions.iter().position(|at| ids::partition_number(at.partition) == partition)
         };

@@ -32,7 +32,8 @@ struct Unanswered {
 impl Resends {
     pub fn submitted(&mut self, now: Now, submission: &Submission) {
         if submission.command.is_answered() {
-            let (submission, until_us) = (submission.clone(), now.mono_us_after_ms(AGE_MS_MAX));
+            let submission = submission.clone();
+            let until_us = now.mono_us_after_ms(AGE_MS_MAX);
             self.unanswered.insert(submission.ticket, Unanswered { submission, until_us, resend_count: 0 });
         }
     }

@@ -52,7 +52,8 @@ impl Timing {
         if message.properties.text().len() > properties::BYTES_MAX {
             return Err(Error::IllegalMessage(format!("the properties exceed {} bytes", properties::BYTES_MAX)));
         }
-        let (mut is_half, mut can_delay) = (false, false);
+        let mut is_half = false;
+        let mut can_delay = false;
         for (name, value) in message.properties.iter() {
             is_half |= name == properties::TRANSACTION_PREPARED && value == "true";
             can_delay |= delays::can_delay(name);
@@ -77,7 +78,8 @@ impl Timing {
 
 /// Appends the builder's records.
 pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Publish {
-    let (batch, origin) = (builder.finish(ORIGIN.numbering()), ORIGIN);
+    let batch = builder.finish(ORIGIN.numbering());
+    let origin = ORIGIN;
     Publish {
         partition,
         leader_epoch: None,
@@ -156,8 +158,11 @@ impl Broker {
         if messages.is_empty() {
             return Err(Error::IllegalMessage("the batch is empty".to_owned()));
         }
-        let (at, store_ms) = (topic.queue(queue)?, self.now().wall_ms);
-        let (mut writer, mut builder, mut has_keys) = (Writer::default(), Builder::default(), true);
+        let at = topic.queue(queue)?;
+        let store_ms = self.now().wall_ms;
+        let mut writer = Writer::default();
+        let mut builder = Builder::default();
+        let mut has_keys = true;
         for message in messages {
             check_labels(topic, message)?;
             has_keys &= writer.push(&mut builder, message, store_ms);
@@ -239,7 +244,8 @@ impl Broker {
         mut message: Message,
         delay: Option<Delay>,
     ) -> Result<Sent, Error> {
-        let (due_ms, began_us) = (self.now().wall_ms + delay.map_or(0, |delay| delay.ms), self.now().mono_us);
+        let due_ms = self.now().wall_ms + delay.map_or(0, |delay| delay.ms);
+        let began_us = self.now().mono_us;
         let id = message.properties.get(properties::UNIQUE_KEY).filter(|id| id.len() <= ID_BYTES_MAX);
         let handle = id.map(|id| RecallHandle { topic: topic.name().to_owned(), due_ms, message_id: id.to_owned() });
         let id = id.map(|id| Bytes::copy_from_slice(id.as_bytes()));

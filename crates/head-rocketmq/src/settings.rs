@@ -120,7 +120,8 @@ impl Settings {
     pub fn new(declared: Declared, node: NodeInfo) -> Settings {
         let bound = declared.bind.filter(|bind| !bind.ip().is_unspecified());
         let store_host = bound.unwrap_or((Ipv4Addr::LOCALHOST, 9876).into());
-        let (cluster_name, broker_name) = ("DefaultCluster", "broker-a");
+        let cluster_name = "DefaultCluster";
+        let broker_name = "broker-a";
         Settings {
             declared,
             node,

@@ -49,8 +49,10 @@ impl<T> Tasks<T> {
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let (settings, memory) = (self.settings.clone(), self.memory.clone());
-        let (registrations, tally) = (self.registrations.clone(), self.tally.clone());
+        let settings = self.settings.clone();
+        let memory = self.memory.clone();
+        let registrations = self.registrations.clone();
+        let tally = self.tally.clone();
         self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, registrations, tally }))
     }
 
@@ -76,7 +78,8 @@ impl<T> Tasks<T> {
     }
 
     fn take_reports(&self) -> Vec<Submission> {
-        let (catalog, mut submissions) = (self.runner.catalog(), Vec::new());
+        let catalog = self.runner.catalog();
+        let mut submissions = Vec::new();
         for (ctx, report) in self.tally.take() {
             let command = Command::Coordinator { which: NUMBER, input: Verb::Report(Box::new(report)).encode(&[]) };
             submissions.push(Submission { shard: catalog.cell(ctx.namespace), ctx, ticket: Ticket(0), command });

@@ -88,7 +88,8 @@ impl Shards {
 
     /// Runs until every shard is idle, and returns the events for sessions.
     pub fn run(&mut self) -> Vec<(HolderId, Event)> {
-        let (mut events, mut has_moved) = (Vec::new(), true);
+        let mut events = Vec::new();
+        let mut has_moved = true;
         while std::mem::take(&mut has_moved) {
             for index in 0..SHARD_COUNT {
                 self.shards[index].finish(self.now);
@@ -108,7 +109,8 @@ impl Shards {
     fn open(&mut self, index: usize) -> Shard {
         let config =
             ShardConfig { shard: ShardId(index as u32), shard_count: SHARD_COUNT as u32, ..Default::default() };
-        let (loaded, log) = (Loaded::load(&config, &mut self.files).unwrap(), &self.logs[index]);
+        let loaded = Loaded::load(&config, &mut self.files).unwrap();
+        let log = &self.logs[index];
         let frames = log.iter().filter(|(lsn, _)| *lsn >= loaded.wal_from()).cloned().collect();
         let next = log.last().map_or(Lsn(1), |(lsn, _)| lsn.next());
         let opened = WalOpened { epoch: ShardEpoch(self.epoch), frames, next, copied_forward: 0, torn_at: None };
@@ -116,7 +118,8 @@ impl Shards {
     }
 
     fn carry_out(&mut self, index: usize, effect: Effect) -> Option<(HolderId, Event)> {
-        let (shard, now) = (&mut self.shards[index], self.now);
+        let shard = &mut self.shards[index];
+        let now = self.now;
         match effect {
             Effect::Reply { holder, ticket, reply } => {
                 self.in_doubt.remove(&(holder, ticket));

@@ -195,7 +195,8 @@ impl Broker {
     /// The topics that the caller may describe and that RocketMQ can spell.
     pub fn topics(&self) -> Vec<Topic> {
         // Unchecked: `is_open` filters the list.
-        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        let catalog = self.catalog();
+        let system = self.ctx.as_system();
         let spelled = catalog.topics(&system).filter(|topic| is_spelled_right(&topic.name));
         let visible = spelled.filter(|topic| copies::is_open(&self.ctx, &topic.name, Action::Describe, Ctx::allows));
         visible.map(|topic| Topic::of(topic.clone(), &self.ctx, Action::Describe)).collect()
@@ -257,7 +258,8 @@ impl Broker {
         let seen_partition_count = old.partitions.len() as u32;
         let partition_count = count.max(seen_partition_count);
         let settings = changed(&self.settings, old.settings.clone(), shape, partition_count, attributes)?;
-        let (topic, seen) = (old.id, old.settings.clone());
+        let topic = old.id;
+        let seen = old.settings.clone();
         let alter = AlterTopic { topic, seen, seen_partition_count, settings, partition_count, validate_only: false };
         match self.ask(self.cell(), Command::AlterTopic(alter)).await {
             Reply::Altered(altered) => Ok(altered.map(drop)?),

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn a_queue_that_is_never_empty_has_the_lag_of_its_oldest_open_measurement() {
-        let (mut backlog, start) = (Backlog::default(), Instant::now());
+        let mut backlog = Backlog::default();
+        let start = Instant::now();
         let at = |s| start + Duration::from_secs(s);
         backlog.measured(at(0), 100);
         backlog.moved(60);

@@ -31,7 +31,9 @@ pub struct Socket {
 
 impl Socket {
     pub fn new(stream: Dialled) -> Socket {
-        let (input, output, now) = (BytesMut::new(), BytesMut::new(), Instant::now());
+        let input = BytesMut::new();
+        let output = BytesMut::new();
+        let now = Instant::now();
         Socket { stream, input, output, needs_flush: false, heard: now, spoke: now }
     }
 

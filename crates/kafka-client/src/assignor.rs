@@ -27,7 +27,8 @@ pub fn assign_ranges(subscribers: &[Subscriber], partitions: &BTreeMap<String, u
                 None => (true, subscriber.member_id.as_str(), subscriber.member_id.as_str()),
             })
             .collect();
-        let (each, more) = (partition_count / wanted.len().max(1), partition_count % wanted.len().max(1));
+        let each = partition_count / wanted.len().max(1);
+        let more = partition_count % wanted.len().max(1);
         let mut next = 0;
         for (place, (_, _, member_id)) in wanted.into_iter().enumerate() {
             let end = next + each + usize::from(place < more);

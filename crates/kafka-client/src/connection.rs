@@ -229,7 +229,8 @@ impl Connection {
     /// Reads exactly `count` bytes of the response to `key`, whose wait started at `began`.
     fn take(&mut self, count: usize, key: ApiKey, began: Instant, wait: Wait<'_>) -> Result<Vec<u8>, ClientError> {
         let timeout = self.timeout + wait.longer;
-        let (mut buffer, mut filled) = (Vec::new(), 0);
+        let mut buffer = Vec::new();
+        let mut filled = 0;
         while filled < count {
             let left = timeout.saturating_sub(began.elapsed());
             if left.is_zero() {

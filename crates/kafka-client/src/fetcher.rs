@@ -142,7 +142,8 @@ impl Fetcher {
                 answer => answer?,
             };
             for data in answer {
-                let (partition, error_code) = (data.partition_index, data.error_code);
+                let partition = data.partition_index;
+                let error_code = data.error_code;
                 if is_ok(error_code) {
                     let end = End { stable_offset: data.last_stable_offset, high_watermark: data.high_watermark };
                     self.ends.insert(partition, end);

@@ -124,7 +124,8 @@ impl Client {
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: millis(self.timeout()), validate_only: false };
         for result in self.look_up(&request)?.topics {
-            let (error_code, message) = (result.error_code, result.error_message.map(|text| text.to_string()));
+            let error_code = result.error_code;
+            let message = result.error_message.map(|text| text.to_string());
             if !is_ok(error_code) && error_code != ErrorCode::TopicAlreadyExists.number() {
                 return Err(ClientError::Refused { what: format!("creating topic {name:?}"), error_code, message });
             }
@@ -147,7 +148,8 @@ impl Client {
             timeout_ms: millis(self.timeout()),
         };
         for result in self.look_up(&request)?.responses {
-            let (error_code, message) = (result.error_code, result.error_message.map(|text| text.to_string()));
+            let error_code = result.error_code;
+            let message = result.error_message.map(|text| text.to_string());
             if !is_ok(error_code) && error_code != ErrorCode::UnknownTopicOrPartition.number() {
                 return Err(ClientError::Refused { what: format!("deleting topic {name:?}"), error_code, message });
             }

@@ -81,7 +81,8 @@ impl TransactionalProducer {
             producer_epoch: -1,
         };
         let answer = ask(client, (TRANSACTION, id), &request, |answer| answer.error_code)?;
-        let (producer_id, epoch) = (answer.producer_id, answer.producer_epoch);
+        let producer_id = answer.producer_id;
+        let epoch = answer.producer_epoch;
         Ok(TransactionalProducer { id: id.to_owned(), producer_id, epoch, outputs: Vec::new(), gathered_bytes: 0 })
     }
 
@@ -179,7 +180,8 @@ impl TransactionalProducer {
     /// Closes all open batches, and waits until the brokers have stored them.
     fn send(&mut self, client: &mut Client) -> Result<(), ClientError> {
         self.gathered_bytes = 0;
-        let (producer_id, producer_epoch) = (ProducerId(self.producer_id), ProducerEpoch(self.epoch));
+        let producer_id = ProducerId(self.producer_id);
+        let producer_epoch = ProducerEpoch(self.epoch);
         let mut unsent = BTreeMap::new();
         for (at, Output { topic, partitions }) in self.outputs.iter_mut().enumerate() {
             for (partition, (open, sequence)) in topic.partitions.iter().zip(partitions) {
@@ -231,11 +233,13 @@ impl TransactionalProducer {
                 });
             }
         }
-        let (transactional_id, timeout_ms) = (Some(self.id.as_str().into()), millis(client.timeout()));
+        let transactional_id = Some(self.id.as_str().into());
+        let timeout_ms = millis(client.timeout());
         let request = ProduceRequest { transactional_id, acks: -1, timeout_ms, topic_data };
         let broker = client.broker(leader)?;
         let answer = broker.call(&request)?;
-        let (count_before, mut outcome) = (unsent.len(), Ok(()));
+        let count_before = unsent.len();
+        let mut outcome = Ok(());
         for response in answer.responses {
             let is_named = |topic: &Topic| topic.id == response.topic_id || topic.name == response.name.as_str();
             let Some(at) = self.outputs.iter().position(|output| is_named(&output.topic)) else { continue };

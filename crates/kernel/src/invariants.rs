@@ -56,7 +56,9 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
 /// Checks the invariants of a shard (`shard/mod.rs`) and of all its partitions.
 pub fn shard(shard: &Shard) -> Result<(), String> {
     let journal = shard.journal();
-    let (state, tail, segments) = (journal.state(), journal.tail(), journal.segments());
+    let state = journal.state();
+    let tail = journal.tail();
+    let segments = journal.segments();
     if journal.durable_lsn() >= tail.next() {
         return Err("an open frame is marked durable".into());
     }

@@ -250,7 +250,9 @@ impl<'a> CloudEvent<'a> {
         headers: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         body: &'a [u8],
     ) -> Result<Option<CloudEvent<'a>>, EventError> {
-        let (mut attributes, mut content_type, prefix) = (Vec::new(), None, Spelling::Dashed.prefix().as_bytes());
+        let mut attributes = Vec::new();
+        let mut content_type = None;
+        let prefix = Spelling::Dashed.prefix().as_bytes();
         for (header, value) in headers {
             if header.eq_ignore_ascii_case(CONTENT_TYPE.as_bytes()) {
                 content_type = Some(value).filter(|value| !value.is_empty());
@@ -446,7 +448,8 @@ fn percent_decoded(value: &[u8]) -> Option<Cow<'_, str>> {
     if quoted.is_none() && !value.contains(&b'%') {
         return str::from_utf8(value).ok().map(Cow::from);
     }
-    let (mut rest, mut out) = (quoted.unwrap_or(value), Vec::with_capacity(value.len()));
+    let mut rest = quoted.unwrap_or(value);
+    let mut out = Vec::with_capacity(value.len());
     loop {
         let (byte, taken) = match *rest {
             [] => return String::from_utf8(out).ok().map(Cow::from),

@@ -26,7 +26,8 @@ pub fn first_escape(text: &[u8]) -> Option<u8> {
 
 /// Resolves all escapes. `None` if an escape is malformed, or the result is no UTF-8.
 pub fn decoded(text: &str) -> Option<String> {
-    let (mut rest, mut out) = (text.as_bytes(), Vec::with_capacity(text.len()));
+    let mut rest = text.as_bytes();
+    let mut out = Vec::with_capacity(text.len());
     while let Some(first) = rest.first() {
         let (byte, taken) = if *first == b'%' { (first_escape(rest)?, 3) } else { (*first, 1) };
         out.push(byte);

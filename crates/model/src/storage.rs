@@ -173,8 +173,10 @@ pub const fn blob_number(epoch: ShardEpoch, count: u32) -> u64 {
 
 impl fmt::Display for BlobName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (shard, number) = (self.shard.0, self.number);
-        let (epoch, count) = (number >> 32, number as u32);
+        let shard = self.shard.0;
+        let number = self.number;
+        let epoch = number >> 32;
+        let count = number as u32;
         match self.kind {
             BlobKind::Segment => write!(f, "seg/{shard:02}/{epoch:08x}-{count:08x}"),
             BlobKind::Checkpoint => write!(f, "ckpt/{shard:02}/{epoch:08x}-{count:08x}"),

@@ -132,7 +132,8 @@ impl Encryption {
         let outer = keys.first().filter(|outer| outer.fingerprint().to_string() == fingerprint);
         let (ring, outer) = self.cipher.ring().zip(outer).ok_or("the keys have changed meanwhile")?;
         let next = ring.rotated(outer, wall_ms(), random::bytes).ok_or("the key ring is full")?;
-        let (head, wrapped) = (next.head, next.wrapped.clone());
+        let head = next.head;
+        let wrapped = next.wrapped.clone();
         match &self.home {
             Home::Nowhere => return Err("this node stores nothing".to_owned()),
             Home::Directory(dir) => key_ring::keep(dir, &wrapped).and_then(|_| self.follow(next))?,

@@ -57,12 +57,16 @@ struct Running {
 /// # Errors
 /// A thread cannot start.
 pub fn start(shared: &Arc<Shared>, values: &Values) -> Result<(), String> {
-    let (node, values, slots) = (&shared.node, Arc::new(values.clone()), Slots::default());
+    let node = &shared.node;
+    let values = Arc::new(values.clone());
+    let slots = Slots::default();
     let thread_count = node.shards.len().min(machine::processors());
     for &open in node.heads.1.iter().flat_map(|service| service.sessions) {
         for first in 0..thread_count {
             let numbers = (first..cluster::layout::SHARDS_MAX as usize).step_by(thread_count);
-            let (shared, values, slots) = (shared.clone(), values.clone(), slots.clone());
+            let shared = shared.clone();
+            let values = values.clone();
+            let slots = slots.clone();
             let posts = numbers.map(move |number| Post {
                 shared: shared.clone(),
                 open,
@@ -121,7 +125,8 @@ impl Post {
             slots: self.slots,
             unseal: Arc::new(move |purpose, sealed| keeper.logins.keyring.unseal(purpose, sealed)),
         });
-        let (fetches, requests) = (Fetches::default(), JoinSet::new());
+        let fetches = Fetches::default();
+        let requests = JoinSet::new();
         let mut running = Running { node, shard: self.shard, session, mailbox, fetches, requests, is_stopping: false };
         tokio::select! {
             close = running.work() => close,
@@ -156,7 +161,8 @@ impl Running {
         let mut arrived = Vec::new();
         let pending = self.mailbox.take(&mut arrived);
         // The catalog is at least as new as the mail.
-        let (now, catalog) = (self.node.clock.now(), self.node.catalog.load_full());
+        let now = self.node.clock.now();
+        let catalog = self.node.catalog.load_full();
         let is_lost = arrived.iter().any(|mail| matches!(mail, ConnectionMail::Lost(shard) if *shard == self.shard));
         arrived.into_iter().for_each(|mail| self.deliver(now, &catalog, mail));
         while let Some(request) = ended.take().or_else(|| self.requests.try_join_next()) {
@@ -210,7 +216,8 @@ impl Running {
 
     fn submit(&mut self) {
         let mut wave: Vec<_> = std::iter::from_fn(|| self.session.poll_command()).collect();
-        let (ctx, owner) = (self.session.ctx(), &|| Owner::Administrator(OWNER.into()));
+        let ctx = self.session.ctx();
+        let owner = &|| Owner::Administrator(OWNER.into());
         // A reservation that has just arrived goes out first, and may make room for the next reservation.
         wave.extend(self.fetches.poll_command(ctx));
         let holder = Holder { memory: &self.node.fetch_memory, owner, ctx, mailbox: &self.mailbox };

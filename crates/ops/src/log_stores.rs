@@ -156,10 +156,12 @@ impl LogStores {
             all.note(LogStoresWord::Failing, format!("too few log stores answer {ids}, so the bucket takes the log"));
         }
         let in_use = nodes.iter().filter(|(_, node)| node.obstacle.is_none()).flat_map(|(_, node)| &node.stores);
-        let (mut failing, mut urls) = (in_use.filter(|store| !store.state.is_usable()), BTreeSet::new());
+        let mut failing = in_use.filter(|store| !store.state.is_usable());
+        let mut urls = BTreeSet::new();
         while let Some(NodeLogStore { url, trouble, .. }) = failing.find(|store| urls.insert(&store.url)) {
             let fails = |node: &NodeLogStores| node.stores.iter().any(|it| it.url == *url && !it.state.is_usable());
-            let (ids, why) = (ids(&fails).unwrap_or_default(), trouble.as_deref().unwrap_or_default());
+            let ids = ids(&fails).unwrap_or_default();
+            let why = trouble.as_deref().unwrap_or_default();
             all.note(LogStoresWord::Degraded, format!("the log store {url} fails for {ids}: {why}"));
         }
         if let Some(why) = nodes.iter().find_map(|(_, node)| node.obstacle.clone()) {

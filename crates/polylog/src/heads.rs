@@ -40,7 +40,8 @@ const fn row<H: Head>(plug: Plug) -> Row {
 /// The table's column for `node`, which knows no HTTP.
 pub const HEADS: Heads = Heads(
     &const {
-        let (mut heads, mut at) = ([TABLE[0].head; TABLE.len()], 0);
+        let mut heads = [TABLE[0].head; TABLE.len()];
+        let mut at = 0;
         while at < TABLE.len() {
             heads[at] = TABLE[at].head;
             at += 1;
@@ -55,7 +56,8 @@ pub const SQL_LINK: &str = "kafka";
 
 /// The way of the node's own SQL worker to its private listeners. The node forwards to the owners of partitions.
 pub fn private_addresses(link: SocketAddr, http: SocketAddr) -> Addresses {
-    let (kafka, api_url) = (link.to_string(), format!("http://{http}"));
+    let kafka = link.to_string();
+    let api_url = format!("http://{http}");
     Addresses { api_url, kafka, kafka_uses_tls: false, kafka_ignores_leaders: true, ca_file: None }
 }
 

@@ -51,7 +51,9 @@ pub struct Expected {
 /// The numbered blocks that hold a run's records. A reference to a shared run yields that run's blocks.
 pub fn blocks<'a>(index: &'a SegmentIndex, run: &Run) -> impl Iterator<Item = (u32, &'a Block, Expected)> + use<'a> {
     let home = run.repeats().and_then(|home| index.runs.get(home as usize)).unwrap_or(run);
-    let (begins, ends, last) = (run.block_first, run.block_first + run.block_count, home.last_offset);
+    let begins = run.block_first;
+    let ends = run.block_first + run.block_count;
+    let last = home.last_offset;
     let home_ends = home.block_first + home.block_count;
     (begins..ends).filter_map(move |number| {
         let block = index.blocks.get(number as usize)?;
@@ -95,7 +97,8 @@ pub fn walk(bytes: &Bytes, expected: Expected) -> Walk {
 /// Walks a block with a valid checksum. Any fault here existed when the block was written.
 fn walk_good(bytes: &Bytes, expected: Expected) -> Walk {
     let mut walk = Walk::default();
-    let (mut pos, mut next) = (0, expected.first);
+    let mut pos = 0;
+    let mut next = expected.first;
     while pos < bytes.len() {
         let Some(header) = whole_batch(&bytes[pos..]) else {
             walk.faults.push((pos, "incomplete batch".to_owned()));
@@ -122,7 +125,8 @@ fn walk_good(bytes: &Bytes, expected: Expected) -> Walk {
 }
 
 fn kept(pos: usize, bytes: Bytes, header: &Header) -> IntactBatch {
-    let (base, end) = (header.base_offset, header.next_offset());
+    let base = header.base_offset;
+    let end = header.next_offset();
     IntactBatch { pos, bytes, base, end, max_timestamp_ms: header.max_timestamp_ms }
 }
 
@@ -235,7 +239,8 @@ fn read_unbounded(batch: &[u8]) -> Option<Header> {
 
 /// Confirms offsets from both ends of the block inwards.
 fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
-    let (mut pos, mut next) = (0, expected.first.0);
+    let mut pos = 0;
+    let mut next = expected.first.0;
     let mut front = 0;
     for candidate in candidates.iter_mut() {
         if candidate.pos != pos || candidate.header.base_offset.0 != next {
@@ -245,7 +250,8 @@ fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
         (pos, next) = (candidate.end, next.saturating_add(candidate.count()));
         front += 1;
     }
-    let (mut end_pos, mut end) = (block_bytes, expected.end.0);
+    let mut end_pos = block_bytes;
+    let mut end = expected.end.0;
     let mut back = candidates.len();
     while back > front {
         let candidate = &mut candidates[back - 1];
@@ -260,7 +266,8 @@ fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
     // Accept the middle batches if they exactly fill both the byte gap and the offset gap.
     let between = &mut candidates[front..back];
     let mut joined = !between.is_empty();
-    let (mut at, mut offset) = (pos, next);
+    let mut at = pos;
+    let mut offset = next;
     for candidate in between.iter() {
         joined &= candidate.pos == at;
         (at, offset) = (candidate.end, offset.saturating_add(candidate.count()));
@@ -297,7 +304,8 @@ fn mend_epochs(bytes: &mut [u8], candidates: &[Candidate], expected: Expected) -
         put(bytes, at, epochs[at]);
     }
     for at in 1..epochs.len().saturating_sub(1) {
-        let (before, after) = (epochs[at - 1], epochs[at + 1]);
+        let before = epochs[at - 1];
+        let after = epochs[at + 1];
         if before <= after && !(before..=after).contains(&epochs[at]) {
             put(bytes, at, before);
         }

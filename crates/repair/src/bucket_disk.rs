@@ -40,7 +40,8 @@ pub struct BucketDisk {
 
 impl BucketDisk {
     pub fn new(blobs: impl Blobs + 'static, cipher: &Cipher) -> BucketDisk {
-        let (blobs, cipher) = (Box::new(blobs), cipher.clone());
+        let blobs = Box::new(blobs);
+        let cipher = cipher.clone();
         let (lengths, window, last_read, pinned, previewed, vanished, failure, done) = Default::default();
         BucketDisk { blobs, cipher, lengths, window, last_read, pinned, previewed, vanished, failure, done }
     }

@@ -37,7 +37,8 @@ pub fn run(
     let mut report = FsckReport { directory: store.to_string(), findings, ..FsckReport::default() };
     for shard in (0..identity.shard_count).map(ShardId) {
         let mut disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
-        let (damage_before, checkpoints) = (report.damage_count(), blobs_of(&mut disk, shard, BlobKind::Checkpoint)?);
+        let damage_before = report.damage_count();
+        let checkpoints = blobs_of(&mut disk, shard, BlobKind::Checkpoint)?;
         check_shard(store, (identity, &cipher), &mut disk, shard, coordinators, &mut report)?;
         disk.check()?;
         // An owner deletes a needed object only after a new checkpoint.
@@ -84,7 +85,8 @@ pub(super) fn rehearse(
     resume: (ShardEpoch, Lsn),
 ) -> Result<Result<WalOpened, String>, CannotRun> {
     let known_end = objects::known_end(store, shard, identity.shard_count)?;
-    let (cluster_id, mut after) = (identity.cluster_id, ShardEpoch(0));
+    let cluster_id = identity.cluster_id;
+    let mut after = ShardEpoch(0);
     loop {
         let config = OwnerConfig {
             shard,

@@ -202,7 +202,8 @@ fn stub(start: &[u8]) -> Inspected {
 fn claim(start: Vec<u8>) -> Inspected {
     const KIND: &str = "claim on a bucket";
     let Some(claim) = Claim::decode(start.into()) else { return damaged(KIND, "the checksum is wrong".to_owned()) };
-    let (cluster_id, number) = (base64::write_id(&claim.cluster_id), claim.number);
+    let cluster_id = base64::write_id(&claim.cluster_id);
+    let number = claim.number;
     let time = claim.backup.and_then(|backup| ops::text::moment::write_rfc3339(backup.taken_ms as i64));
     let text = format!("cluster {cluster_id}\nclaim {number}\nbackup: {}\n", time.as_deref().unwrap_or("none"));
     let json = json!({ "cluster_id": cluster_id, "number": number, "backup": time });
@@ -366,7 +367,8 @@ fn log_slot(source: &mut Source<'_>) -> std::io::Result<Inspected> {
         return Ok(damaged("log slot", format!("larger than {}, not read", bytes(SLOT_BYTES_MAX))));
     }
     let slot = inspect_slot(&source.read(0, source.length)?, None);
-    let (mut text, mut json) = (String::new(), json!({}));
+    let mut text = String::new();
+    let mut json = json!({});
     let mut is_damaged = true;
     match &slot.page {
         SlotPage::Header(header, _) => {

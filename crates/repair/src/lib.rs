@@ -60,7 +60,8 @@ impl Finding {
         what: impl Into<String>,
         consequence: impl Into<String>,
     ) -> Finding {
-        let (what, consequence) = (what.into(), consequence.into());
+        let what = what.into();
+        let consequence = consequence.into();
         Finding { file: file.to_string(), at: at.into(), what, consequence, is_damage: true }
     }
 

@@ -67,9 +67,11 @@ pub fn run(
     if let Some(ring) = values.cipher.ring() {
         key_ring::keep(target, &ring.wrapped).map_err(CannotRun)?;
     }
-    let (mut salvaged, mut backup) = (None, None);
+    let mut salvaged = None;
+    let mut backup = None;
     if accepts_loss {
-        let (source, findings) = (store.to_string(), values.findings);
+        let source = store.to_string();
+        let findings = values.findings;
         let report = SalvageReport { source, target: target.display().to_string(), findings, ..Default::default() };
         let rest = salvage::backup::run(
             store,
@@ -118,8 +120,10 @@ impl RestoreReport {
 
     pub fn to_text(&self) -> String {
         let Restored { complete_ms, shard_count, segment_count, segment_bytes } = self.restored;
-        let (bucket, directory) = (&self.bucket, &self.check.directory);
-        let (shards, segments) = (count(shard_count.into(), "shard"), count(segment_count, "segment"));
+        let bucket = &self.bucket;
+        let directory = &self.check.directory;
+        let shards = count(shard_count.into(), "shard");
+        let segments = count(segment_count, "segment");
         let losses = self.salvaged.as_ref().map(SalvageReport::to_text).unwrap_or_default();
         let contents = match complete_ms {
             Some(ms) => {

@@ -98,11 +98,14 @@ impl SharedValues {
     }
 
     fn check_key(&mut self, store: &Store, place: KeyPlace) -> Result<(), CannotRun> {
-        let (print, stored) = (read::<KeyPrint>(store)?, read::<[u8; 32]>(store)?);
+        let print = read::<KeyPrint>(store)?;
+        let stored = read::<[u8; 32]>(store)?;
         if let Stored::Damaged = print {
             self.add_optional(names::KEY_PRINT, print.fault());
         }
-        let (print, fault, is_damaged) = (print.intact(), stored.fault(), matches!(stored, Stored::Damaged));
+        let print = print.intact();
+        let fault = stored.fault();
+        let is_damaged = matches!(stored, Stored::Damaged);
         self.master_key = stored.intact();
         let is_key_in_bucket = matches!(place, KeyPlace::Bucket);
         let reprint =
@@ -158,7 +161,8 @@ fn infer_identity(store: &Store) -> Result<Identity, CannotRun> {
     let stored = store.newest_key_ring().map_err(CannotRun)?;
     let head = stored.map(|stored| RingHead::read(&stored)).transpose();
     let unreadable = |_| CannotRun(format!("{store} has no intact identity and no readable key ring. Restore both"));
-    let (mut identity, key_ring) = (None, head.map_err(unreadable)?.map(|head| head.id));
+    let mut identity = None;
+    let key_ring = head.map_err(unreadable)?.map(|head| head.id);
     for shard in 0..SHARDS_MAX {
         let Some(claim) = objects::newest_claim(store, ShardId(shard))? else { continue };
         // Nothing tells the allowed format any more, and the newest format keeps older versions out.

@@ -84,7 +84,8 @@ pub fn open_files_excluding(pid: u32, part: &str) -> io::Result<u64> {
 /// folio when one page is written.
 pub fn device_written_bytes(folder: &Path) -> io::Result<u64> {
     let device = rustix::fs::stat(folder)?.st_dev;
-    let (major, minor) = (rustix::fs::major(device).to_string(), rustix::fs::minor(device).to_string());
+    let major = rustix::fs::major(device).to_string();
+    let minor = rustix::fs::minor(device).to_string();
     let stats = fs::read_to_string("/proc/diskstats")?;
     // major minor name, then reads (4 fields), writes: completed, merged, sectors of 512 bytes.
     let line = stats.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());

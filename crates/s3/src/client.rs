@@ -90,7 +90,8 @@ impl Account {
 
     pub fn client(&self, transport: Transport) -> Result<Client, String> {
         let s3 = build(self.builder.clone().with_http_connector(transport.clone()), 0)?;
-        let (prefix, is_directory_bucket) = (self.location.prefix.clone(), self.location.is_directory_bucket());
+        let prefix = self.location.prefix.clone();
+        let is_directory_bucket = self.location.is_directory_bucket();
         Ok(Client { s3, transport, prefix, is_directory_bucket })
     }
 }
@@ -121,7 +122,8 @@ impl Client {
 
     /// The ids of the lifecycle rules that endanger the node's objects. `None` if the store shows no rules.
     pub async fn harmful_rules(&self) -> Option<Vec<String>> {
-        let (root, options) = (Path::default(), SignedUrlOptions::new().with_query([("lifecycle", "")]));
+        let root = Path::default();
+        let options = SignedUrlOptions::new().with_query([("lifecycle", "")]);
         let url = self.s3.signed_url_opts(http::Method::GET, &root, Duration::from_secs(900), &options).await.ok()?;
         let request = http::Request::get(url.as_str()).body(HttpRequestBody::empty()).ok()?;
         let response = self.transport.exchange(request).await.ok()?;

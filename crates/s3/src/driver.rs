@@ -82,7 +82,8 @@ impl Driver {
     }
 
     fn execute(&self, store: &Store, lane: Lane, request: Request) -> impl Future<Output = Outcome> + use<> {
-        let (store, started_us) = (store.clone(), now_us());
+        let store = store.clone();
+        let started_us = now_us();
         let metrics = self.log_metrics.clone().filter(|_| lane == Lane::Log);
         async move {
             let outcome = store.execute(lane, request).await;
@@ -125,7 +126,8 @@ impl Store {
 
     /// Sends one request until the store gives a definite answer, for at most `patience_us`.
     pub async fn ask(&self, request: Request, patience_us: u64) -> Outcome {
-        let (mut calls, mut driver) = (Calls::new(random::seed(), patience_us, vec![request]), Driver::new(self));
+        let mut calls = Calls::new(random::seed(), patience_us, vec![request]);
+        let mut driver = Driver::new(self);
         loop {
             driver.turn(&mut calls).await;
             if let Some(outcome) = calls.poll_done() {

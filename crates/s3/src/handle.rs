@@ -89,7 +89,8 @@ impl Store {
     /// variables, so that no session token of the cluster meets the target's key.
     pub fn open_for_backups(options: &Options) -> Result<Store, String> {
         let own = client::environment("BACKUP_AWS_");
-        let (value, inherited) = (|key| own.get_config_value(&key), client::environment("AWS_"));
+        let value = |key| own.get_config_value(&key);
+        let inherited = client::environment("AWS_");
         let setting = |text: &String, keys: [Key; 2]| {
             let given = Some(text.clone()).filter(|text| !text.is_empty());
             let inherit = || keys.iter().find_map(|key| inherited.get_config_value(key));
@@ -146,7 +147,8 @@ impl Store {
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
         let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
-        let (prices, cluster_name) = (options.prices, options.cluster_name.clone());
+        let prices = options.prices;
+        let cluster_name = options.cluster_name.clone();
         Ok(Store(Arc::new(Shared {
             logs: OnceLock::new(),
             has_backup_key: AtomicBool::new(false),
@@ -169,7 +171,8 @@ impl Store {
 
     /// True if the other store's objects lie below this store's prefix.
     pub fn contains(&self, other: &Store) -> bool {
-        let (outer, inner) = (&self.0.account.location, &other.0.account.location);
+        let outer = &self.0.account.location;
+        let inner = &other.0.account.location;
         (&outer.endpoint, &outer.bucket) == (&inner.endpoint, &inner.bucket) && inner.prefix.starts_with(&outer.prefix)
     }
 
@@ -249,7 +252,8 @@ impl Store {
             Request::Delete { .. } | Request::Upload { step: UploadStep::Abort { .. }, .. } => RequestKind::Delete,
             Request::Create { .. } | Request::Overwrite { .. } | Request::Upload { .. } => RequestKind::Put,
         };
-        let (metrics, kind) = (self.0.metrics.of(kind), kind.word());
+        let metrics = self.0.metrics.of(kind);
+        let kind = kind.word();
         let Err(why) = outcome else {
             if metrics.succeeded() {
                 tracing::info!(bucket = %self, kind, "requests to the bucket succeed again");

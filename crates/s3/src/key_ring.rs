@@ -36,7 +36,8 @@ impl Store {
 
     /// Returns the stored versions in ascending order, and [`Store::newest_key_ring`].
     pub fn key_rings(&self) -> Result<(Vec<u16>, Option<Bytes>), String> {
-        let (mut versions, mut damaged) = (Vec::new(), None);
+        let mut versions = Vec::new();
+        let mut damaged = None;
         for _ in 0..READS_MAX {
             versions = self.key_ring_versions()?;
             let Some(&version) = versions.last() else { return Ok((versions, None)) };
@@ -54,13 +55,15 @@ impl Store {
 
     /// Stores the ring, unless its version exists. Read [`Store::newest_key_ring`] for the outcome.
     pub fn propose_key_ring(&self, ring: &KeyRing) -> Result<(), String> {
-        let (key, parts) = (names::key_ring(ring.head.version), vec![ring.wrapped.clone()]);
+        let key = names::key_ring(ring.head.version);
+        let parts = vec![ring.wrapped.clone()];
         self.ask_for_keys(Request::Create { key, parts }).map(drop)
     }
 
     /// Puts back a ring that was the newest, over a missing or damaged object.
     pub fn mend_key_ring(&self, ring: &KeyRing) -> Result<(), String> {
-        let (key, parts) = (names::key_ring(ring.head.version), vec![ring.wrapped.clone()]);
+        let key = names::key_ring(ring.head.version);
+        let parts = vec![ring.wrapped.clone()];
         self.ask_for_keys(Request::Overwrite { key, parts }).map(drop)
     }
 

@@ -76,7 +76,8 @@ pub fn is_url(url: &str) -> bool {
 
 fn host(endpoint: &str) -> Option<String> {
     // The S3 client parses the address with both libraries, and panics if one library objects.
-    let (url, _) = (reqwest::Url::parse(endpoint).ok()?, endpoint.parse::<http::Uri>().ok()?);
+    let url = reqwest::Url::parse(endpoint).ok()?;
+    let _ = endpoint.parse::<http::Uri>().ok()?;
     let is_web = ["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme));
     url.host_str().filter(|_| is_web && !endpoint.contains(['@', '?', '#'])).map(str::to_owned)
 }

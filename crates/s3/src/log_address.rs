@@ -43,7 +43,8 @@ impl LogAddress {
 
     /// Whether the two prefixes share keys, as far as their spelling shows.
     pub fn overlaps(&self, url: &str, endpoint: &str) -> bool {
-        let (own, other) = (format!("{}/", self.url), format!("{}/", url.trim_end_matches('/')));
+        let own = format!("{}/", self.url);
+        let other = format!("{}/", url.trim_end_matches('/'));
         self.endpoint == endpoint.trim_end_matches('/') && (own.starts_with(&other) || other.starts_with(&own))
     }
 

@@ -54,7 +54,8 @@ fn list(prefix: &str, after: Option<&str>) -> Request {
 
 #[test]
 fn each_status_has_its_own_outcome_and_nothing_is_repeated() {
-    let (put, look) = (create("k", "x"), get("k", Span::Whole));
+    let put = create("k", "x");
+    let look = get("k", Span::Whole);
     let upload = |step| Request::Upload { key: "k".into(), step };
     let finish = upload(UploadStep::Finish { upload: "u".into(), receipts: vec!["r".into()] });
     for (request, status, code, expected) in [
@@ -111,7 +112,8 @@ fn a_directory_bucket_gets_no_start_after_and_its_list_is_sorted() {
 
 #[test]
 fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
-    let ((arrived, arrivals), gate) = (mpsc::channel(), Arc::new(OnceLock::new()));
+    let (arrived, arrivals) = mpsc::channel();
+    let gate = Arc::new(OnceLock::new());
     let closed = gate.clone();
     let store = scripted(move |request| {
         if request.head.contains("/seg/") {
@@ -125,7 +127,8 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
     let segment = Request::Create { key: names::blob(SEGMENT), parts: vec![vec![0; 4 << 20].into()] };
     let stalled: Vec<_> = (0..slots + 1).map(|_| start(&store, segment.clone())).collect();
     (0..slots).for_each(|_| arrivals.recv_timeout(Duration::from_secs(60)).unwrap());
-    let (shard, epoch) = (ShardId(0), ShardEpoch(1));
+    let shard = ShardId(0);
+    let epoch = ShardEpoch(1);
     once(&store, create(&names::wal(shard, epoch, 1), "x")).unwrap();
     once(&store, get(&names::claim(shard, epoch), Span::Whole)).unwrap();
     once(&store, Request::Overwrite { key: names::node(1), parts: Vec::new() }).unwrap();
@@ -139,7 +142,8 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
 #[test]
 fn a_real_store_answers_like_the_store_of_the_simulator() {
     let Some(bucket) = Bucket::new() else { return };
-    let (store, mut model) = (open(bucket.url(), bucket.endpoint()), MemoryStore::new());
+    let store = open(bucket.url(), bucket.endpoint());
+    let mut model = MemoryStore::new();
     let mut requests = vec![create("a/1", "hello"), create("a/2/x", ""), create("ab", "x"), create("a/1", "again")];
     requests.push(Request::Overwrite { key: "ab".into(), parts: vec!["ne".into(), "".into(), "w".into()] });
     let ranges = [(0, 0), (1, 3), (3, 9), (5, 0), (9, 1)].map(|(at, len)| Span::Range { at, len });
@@ -168,7 +172,8 @@ fn a_real_store_answers_like_the_store_of_the_simulator() {
 fn a_log_store_keeps_its_id_until_a_wipe_and_a_foreign_prefix_gets_no_write() {
     const PATIENCE_US: u64 = 60_000_000;
     let (Some(bucket), Some(log)) = (Bucket::new(), Bucket::new()) else { return };
-    let (main, address) = (open(bucket.url(), bucket.endpoint()), log.url().parse().unwrap());
+    let main = open(bucket.url(), bucket.endpoint());
+    let address = log.url().parse().unwrap();
     let store = main.open_log(&address).unwrap();
     assert_eq!(store.log_id([1; 16], PATIENCE_US), Ok(None));
     let id = store.adopt_log([1; 16], PATIENCE_US).unwrap();
@@ -194,9 +199,11 @@ fn a_real_store_passes_the_probe_and_takes_a_blob_in_parts() {
         .unwrap();
     assert_eq!(store.connect(Purpose::Read), Ok(founded));
 
-    let (mut blobs, piece) = (store.blobs(60_000_000), Bytes::from(b"012".repeat(1 << 20)));
+    let mut blobs = store.blobs(60_000_000);
+    let piece = Bytes::from(b"012".repeat(1 << 20));
     for index in 0..4 {
-        let (at, parts) = (index * piece.len() as u64, vec![piece.clone()]);
+        let at = index * piece.len() as u64;
+        let parts = vec![piece.clone()];
         blobs.submit(BlobTag(1), BlobOp::PutPiece { name: SEGMENT, at, parts, is_last: index == 3 });
         assert_eq!(blobs.wait_done().1, BlobDone::PutPiece(Ok(())));
     }

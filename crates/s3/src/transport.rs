@@ -47,7 +47,9 @@ impl Transport {
 
     /// Sends a signed request, and reads the whole response.
     pub async fn exchange(&self, request: HttpRequest) -> Result<http::Response<Bytes>, HttpError> {
-        let (kind, sent_bytes, began) = (kind(&request), request.body().content_length() as u64, Instant::now());
+        let kind = kind(&request);
+        let sent_bytes = request.body().content_length() as u64;
+        let began = Instant::now();
         if !self.added_latency.is_zero() {
             tokio::time::sleep(self.added_latency).await;
         }
@@ -72,7 +74,8 @@ impl Transport {
 
     /// Memory follows the bytes that arrive, never the announced length.
     async fn read(&self, body: HttpResponseBody) -> Result<Bytes, HttpError> {
-        let (mut stream, mut chunks) = (body.bytes_stream(), Vec::new());
+        let mut stream = body.bytes_stream();
+        let mut chunks = Vec::new();
         while let Some(chunk) = within(SILENCE_MAX, stream.next()).await?.transpose()? {
             self.metrics.received.add(chunk.len() as u64);
             chunks.push(chunk);

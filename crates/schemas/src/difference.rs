@@ -26,15 +26,18 @@ pub struct Line<'a> {
 
 /// Every line of both texts, in order. Removed lines precede the lines that replace them.
 pub fn line_difference<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
     let head = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(old, new)| old == new).count();
-    let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let removed = &old[head..old.len() - tail];
+    let added = &new[head..new.len() - tail];
 
     let mut lines = Vec::new();
     let mut push = |change, texts: &[&'a str]| lines.extend(texts.iter().map(|text| Line { change, text }));
     push(Change::Same, &old[..head]);
-    let (mut old_at, mut new_at) = (0, 0);
+    let mut old_at = 0;
+    let mut new_at = 0;
     for (old_index, new_index) in common_lines(removed, added) {
         push(Change::Removed, &removed[old_at..old_index]);
         push(Change::Added, &added[new_at..new_index]);
@@ -67,7 +70,9 @@ fn common_lines(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
             };
         }
     }
-    let (mut common, mut row, mut column) = (Vec::new(), 0, 0);
+    let mut common = Vec::new();
+    let mut row = 0;
+    let mut column = 0;
     while row < old.len() && column < new.len() {
         let at = row * width + column;
         if old[row] == new[column] {

@@ -272,7 +272,10 @@ pub(crate) fn restyle(canonical: &str, style: Style) -> String {
 /// Spreads a text without white space over many lines.
 pub(crate) fn indent(compact: &str) -> String {
     let mut out = String::new();
-    let (mut level, mut in_text, mut is_escaped, mut previous) = (0_usize, false, false, ' ');
+    let mut level = 0_usize;
+    let mut in_text = false;
+    let mut is_escaped = false;
+    let mut previous = ' ';
     for letter in compact.chars() {
         if in_text {
             in_text = is_escaped || letter != '"';
@@ -280,7 +283,8 @@ pub(crate) fn indent(compact: &str) -> String {
             out.push(letter);
             continue;
         }
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
+        let has_opened = matches!(previous, '{' | '[');
+        let closes = matches!(letter, '}' | ']');
         level = (level + usize::from(has_opened)).saturating_sub(usize::from(closes));
         if has_opened != closes || previous == ',' {
             out.push('\n');
@@ -350,7 +354,8 @@ impl<'a> de::Visitor<'a> for Appender<'_, 'a> {
     }
 
     fn visit_seq<A: SeqAccess<'a>>(mut self, mut items: A) -> Result<(), A::Error> {
-        let (start, mut count) = (self.0.len(), 0);
+        let start = self.0.len();
+        let mut count = 0;
         self.push::<A::Error>(Token::Null)?;
         while items.next_element_seed(Appender(self.0))?.is_some() {
             count += 1;
@@ -360,7 +365,8 @@ impl<'a> de::Visitor<'a> for Appender<'_, 'a> {
     }
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut entries: A) -> Result<(), A::Error> {
-        let (start, mut count) = (self.0.len(), 0);
+        let start = self.0.len();
+        let mut count = 0;
         self.push::<A::Error>(Token::Null)?;
         while entries.next_key_seed(Appender(self.0))?.is_some() {
             entries.next_value_seed(Appender(self.0))?;

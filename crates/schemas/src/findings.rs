@@ -115,7 +115,8 @@ impl Findings {
             Some(verdict) if in_trial || *verdict == Verdict::Reported => return self.fault_count += 1,
             Some(_) | None => {}
         }
-        let (faults_before, assumed_before) = (self.fault_count, self.assumed.len());
+        let faults_before = self.fault_count;
+        let assumed_before = self.assumed.len();
         self.verdicts.insert(key.clone(), Verdict::Compatible);
         self.assumed.push(key.clone());
         self.depth += 1;

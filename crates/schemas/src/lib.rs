@@ -162,7 +162,8 @@ impl Schema {
             }
             (Compiled::Json(reader), Compiled::Json(writer)) => json::compare(reader, writer, &mut findings),
             _ => {
-                let (reader, writer) = (self.format().name(), writer.format().name());
+                let reader = self.format().name();
+                let writer = writer.format().name();
                 return vec![format!("the reader's format is {reader}, but the writer's format is {writer}")];
             }
         }

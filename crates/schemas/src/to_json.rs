@@ -125,7 +125,8 @@ impl Scalar<'_> {
 }
 
 fn time_of_day(micros: i64) -> Option<NaiveTime> {
-    let (seconds, micros) = (u32::try_from(micros / 1_000_000).ok()?, u32::try_from(micros % 1_000_000).ok()?);
+    let seconds = u32::try_from(micros / 1_000_000).ok()?;
+    let micros = u32::try_from(micros % 1_000_000).ok()?;
     NaiveTime::from_num_seconds_from_midnight_opt(seconds, micros * 1000)
 }
 

@@ -54,7 +54,8 @@ pub fn differing(dir: &Path, wrapped: &[u8]) -> Vec<&'static str> {
 
 /// Returns a damaged ring only if no file is intact.
 fn read(dir: &Path) -> Result<Option<Bytes>, String> {
-    let (mut found, mut failure) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut failure = None;
     for path in FILES.map(|name| dir.join(name)) {
         match std::fs::read(&path) {
             Ok(bytes) => found.push(Bytes::from(bytes)),

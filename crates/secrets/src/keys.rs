@@ -168,7 +168,8 @@ impl Keyring {
     }
 
     fn encrypt(&self, owner: &str, secret: &[u8]) -> Option<String> {
-        let (nonce, mut sealed) = (random::bytes(), secret.to_vec());
+        let nonce = random::bytes();
+        let mut sealed = secret.to_vec();
         let unique = Nonce::assume_unique_for_key(nonce);
         self.encryption.seal_in_place_append_tag(unique, Aad::from(owner), &mut sealed).ok()?;
         Some(base64::write(&[&nonce[..], &sealed].concat()))

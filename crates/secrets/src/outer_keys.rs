@@ -124,7 +124,8 @@ fn ring_fault(place: &dyn Display, fault: &str) -> String {
 }
 
 fn parse(text: &[u8]) -> Result<Vec<OuterKey>, String> {
-    let (text, mut keys) = (String::from_utf8_lossy(text), Vec::new());
+    let text = String::from_utf8_lossy(text);
+    let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -154,7 +155,8 @@ fn read_bounded(source: impl Read) -> std::io::Result<Vec<u8>> {
 fn run(line: &str) -> Result<Vec<u8>, String> {
     let started = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut child = started.map_err(|error| format!("cannot start `sh`: {error}"))?;
-    let (output, (sender, receiver)) = (child.stdout.take().expect("the output is piped"), mpsc::channel());
+    let output = child.stdout.take().expect("the output is piped");
+    let (sender, receiver) = mpsc::channel();
     let deadline = Instant::now() + COMMAND_TIME_MAX;
     let late = || format!("the command took more than {} s", COMMAND_TIME_MAX.as_secs());
     let wait = || -> Result<Vec<u8>, String> {

@@ -244,7 +244,8 @@ impl Destination {
 
     /// The topic of a queue's name also gets the queue's records, and only a topic's right heeds limits on keys.
     fn is_writable(&self, ctx: &Ctx) -> bool {
-        let (namespace, queue) = (ctx.namespace, self.queue());
+        let namespace = ctx.namespace;
+        let queue = self.queue();
         let resource = match (self, queue.as_deref()) {
             (_, Some(name)) => Resource::Queue { namespace, name },
             (Destination::Exchange { name, key: Some(key) }, _) => {

@@ -68,7 +68,9 @@ impl<'a> Event<'a> {
 
     /// The event of a record with this body and without headers: a CloudEvent in structured mode, or plain data.
     pub fn sample(body: &'a str) -> Event<'a> {
-        let (value, headers, fields) = (Some(body.as_bytes()), &[][..], &[][..]);
+        let value = Some(body.as_bytes());
+        let headers = &[][..];
+        let fields = &[][..];
         let record = Record { offset_delta: 0, timestamp_ms: 0, key: None, value, headers, header_count: 0, fields };
         Event::read(&record, Position { topic: "sample", partition: 0, offset: 0, timestamp_ms: 0 })
     }
@@ -106,7 +108,8 @@ impl<'a> Event<'a> {
     /// The event in structured mode, as transforms read it. An object or array counts as JSON under any content type.
     pub fn json(&self) -> &str {
         self.json.get_or_init(|| {
-            let (mut event, mut json) = (Cow::Borrowed(&self.event), Vec::new());
+            let mut event = Cow::Borrowed(&self.event);
+            let mut json = Vec::new();
             if !is_json(event.content_type()) && self.may_be_json() && is_valid_json(self.data()) {
                 event.to_mut().set(Attribute::text(DATA_CONTENT_TYPE, JSON));
             }
@@ -162,7 +165,8 @@ fn headers_of<'a>(record: &Record<'a>) -> Field<'a> {
 }
 
 fn plain<'a>(record: &Record<'a>, at: Position<'_>) -> CloudEvent<'a> {
-    let (Position { topic, partition, offset, timestamp_ms }, data) = (at, record.value.unwrap_or_default());
+    let Position { topic, partition, offset, timestamp_ms } = at;
+    let data = record.value.unwrap_or_default();
     let text = |bytes: Option<&'a [u8]>| {
         let bytes = bytes.filter(|bytes| (1..=ATTRIBUTE_BYTES_MAX).contains(&bytes.len()))?;
         str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control))
@@ -229,8 +233,8 @@ mod tests {
         let binary =
             [("ce_specversion", "1.0"), ("ce_id", "1"), ("ce_source", "/s"), ("ce_type", "t"), ("ce_hops", "3")];
         let start = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","hops":3"#;
-        let (structured, encoded) =
-            (format!(r#"{start},"data":{{"n":1}}}}"#), format!(r#"{start},"data_base64":"eyJuIjoxfQ=="}}"#));
+        let structured = format!(r#"{start},"data":{{"n":1}}}}"#);
+        let encoded = format!(r#"{start},"data_base64":"eyJuIjoxfQ=="}}"#);
         let declared = [("content-type", "application/cloudevents+json")];
         for (body, headers) in
             [(r#"{"n":1}"#, &binary[..]), (&structured, &declared), (&structured, &[]), (&encoded, &[])]

@@ -53,7 +53,8 @@ impl<'a> Field<'a> {
     }
 
     fn parse_strictly(json: &'a [u8]) -> Result<Field<'a>, Unreadable> {
-        let (values_left, mut parser) = (Cell::new(Some(VALUES_MAX)), serde_json::Deserializer::from_slice(json));
+        let values_left = Cell::new(Some(VALUES_MAX));
+        let mut parser = serde_json::Deserializer::from_slice(json);
         let parsed = Reader { values_left: &values_left, nesting: 0, depth: 1 }.deserialize(&mut parser);
         let fault = |_| if values_left.get().is_none() { Unreadable::TooComplex } else { Unreadable::NotJson };
         parsed.and_then(|field| parser.end().map(|()| field)).map_err(fault)
@@ -149,7 +150,8 @@ fn without_lone_surrogates(json: &[u8]) -> Option<Vec<u8>> {
         let digits = json.get(at..at + ESCAPE_BYTES)?.strip_prefix(br"\u")?;
         u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
     };
-    let (mut mended, mut at) = (None, 0);
+    let mut mended = None;
+    let mut at = 0;
     while let Some(distance) = json.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\\')) {
         at += distance;
         at += match (unit_at(at), unit_at(at + ESCAPE_BYTES)) {

@@ -44,10 +44,12 @@ pub(crate) struct Change<'a> {
 
 impl Change<'_> {
     pub fn register(&mut self, request: Register) -> Result<Version, RegistryError> {
-        let (space, name) = (self.space, request.subject.as_str());
+        let space = self.space;
+        let name = request.subject.as_str();
         check_name(name)?;
         rights::check(space, self.ctx, name, Action::Write)?;
-        let (subject, digest) = (space.subject(name), request.definition.digest());
+        let subject = space.subject(name);
+        let digest = request.definition.digest();
         let is_same = |there: &&Version| {
             there.digest == digest
                 && request.id.is_none_or(|id| id == there.id)
@@ -69,13 +71,15 @@ impl Change<'_> {
             return Err(InvalidSchema(format!("A schema may have at most {SCHEMA_BYTES_MAX} bytes.")));
         }
         space.checked_sources(self.ctx, &request.definition.references)?;
-        let (version, id) = (self.choose_version(&request)?, self.choose_id(&request, digest)?);
+        let version = self.choose_version(&request)?;
+        let id = self.choose_id(&request, digest)?;
         let user = self.ctx.user().map(|user| user.to_string());
         let entry = Entry { id, is_deleted: false, at_ms: self.now_ms, user };
         let registered = match space.version(version, &entry) {
             Some(registered) => registered,
             None => {
-                let (guid, definition) = (self.choose_guid(&request, digest)?, request.definition);
+                let guid = self.choose_guid(&request, digest)?;
+                let definition = request.definition;
                 let heading = Heading {
                     guid,
                     digest,
@@ -136,7 +140,8 @@ impl Change<'_> {
     }
 
     pub fn delete(&mut self, request: &Delete) -> Result<Vec<u32>, RegistryError> {
-        let (space, name) = (self.space, request.subject.as_str());
+        let space = self.space;
+        let name = request.subject.as_str();
         check_name(name)?;
         rights::check(space, self.ctx, name, Action::Delete)?;
         let doomed = self.doomed(request)?;
@@ -188,7 +193,8 @@ impl Change<'_> {
 
     /// The versions that a delete concerns.
     fn doomed(&self, request: &Delete) -> Result<BTreeSet<u32>, RegistryError> {
-        let (name, is_permanent) = (&request.subject, request.is_permanent);
+        let name = &request.subject;
+        let is_permanent = request.is_permanent;
         if let Some(pick) = request.pick {
             let (version, entry) = self.space.pick(name, pick, is_permanent || pick != Pick::Latest)?;
             return match (entry.is_deleted, is_permanent) {
@@ -287,7 +293,9 @@ impl Change<'_> {
 
     /// Checks the notes so far. The registry checks by itself, so that a refused change leaves no audit line.
     fn check_room(&self, subject: &str) -> Result<(), RegistryError> {
-        let (mut before_bytes, mut after_bytes, mut has_new_key) = (0, 0u64, false);
+        let mut before_bytes = 0;
+        let mut after_bytes = 0u64;
+        let mut has_new_key = false;
         for Note { key, value } in &self.decision.notes {
             let before = self.space.notes.get(key);
             before_bytes += before.map_or(0, |value| state::note_bytes(key, value));

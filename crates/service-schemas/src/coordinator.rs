@@ -48,7 +48,8 @@ fn serve<R: Request>(body: &[u8], answer: impl FnOnce(R) -> Result<R::Answer, Re
 type Answered = Result<Vec<u8>, RegistryError>;
 
 fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
-    let (space, ctx) = (change.space, change.ctx);
+    let space = change.space;
+    let ctx = change.ctx;
     let (number, body) = input.split_first().ok_or(RegistryError::Malformed)?;
     match *number {
         GetSummary::NUMBER => serve(body, |GetSummary| Ok(space.summary())),

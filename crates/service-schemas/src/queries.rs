@@ -68,7 +68,9 @@ impl Space {
 
     /// Walks the references depth first. The first reference with some name wins.
     fn sources(&self, references: &[Reference]) -> Result<Vec<Source>, RegistryError> {
-        let (mut sources, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut sources = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
         let mut path = vec![(None, references.iter())];
         while let Some((source, rest)) = path.last_mut() {
             let Some(reference) = rest.find(|reference| !names.contains(&reference.name)) else {

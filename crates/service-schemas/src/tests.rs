@@ -49,7 +49,8 @@ impl Cell {
         let mut decision = self.registry.handle(Now::default(), &self.ctx, Ticket(1), &input);
         assert!(decision.notes.is_empty() || !self.registry.only_reads(&input));
         decision.notes.iter().for_each(|note| self.registry.apply(note));
-        let (mut notes, mut copy) = (Vec::new(), Registry::default());
+        let mut notes = Vec::new();
+        let mut copy = Registry::default();
         self.registry.snapshot(&mut |note| notes.push(note));
         for note in notes.iter().rev() {
             assert!(copy.knows(&note.key, note.value.as_deref()) && self.registry.note(&note.key) == note.value);

@@ -143,7 +143,8 @@ impl SqlJobs {
             let Entry { fixed, steering, run, .. } = entry;
             let Definition { kind, statement, topic, inputs, plan } = &fixed.definition;
             let text = |text: &String, from: Detail| if detail >= from { text.clone() } else { String::new() };
-            let (statement, plan) = (text(statement, Detail::Statement), text(plan, Detail::Plan));
+            let statement = text(statement, Detail::Statement);
+            let plan = text(plan, Detail::Plan);
             let (state, reason) = entry.is_job().then(|| self.state(now_us, key, entry)).unzip();
             let holder = steering.holder.as_ref().filter(|_| matches!(state, Some(State::Starting | State::Running)));
             let object = Object {

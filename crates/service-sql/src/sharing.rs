@@ -63,8 +63,10 @@ impl Round<'_> {
                 notes.push(key.steer(&steering));
             }
             if self.is_held_here(&steering) && self.may_run(key, entry, &steering) {
-                let (kind, owner) = (entry.fixed.definition.kind, entry.fixed.owner.name.clone());
-                let (name, address) = (key.name.text.clone(), entry.fixed.address);
+                let kind = entry.fixed.definition.kind;
+                let owner = entry.fixed.owner.name.clone();
+                let name = key.name.text.clone();
+                let address = entry.fixed.address;
                 assigned.push(Assigned { namespace: key.namespace.0, name, id: steering.id, kind, owner, address });
             }
         }
@@ -82,7 +84,8 @@ impl Round<'_> {
     }
 
     fn take_report<'a>(&self, key: &'a Key, entry: &'a mut Entry, report: Option<&Reported>) -> Draft<'a> {
-        let (mut steering, run) = (entry.steering.clone(), &mut entry.run);
+        let mut steering = entry.steering.clone();
+        let run = &mut entry.run;
         let is_reported = report.is_some_and(|report| report.end.is_none());
         if let Some(holder) = steering.holder.as_mut().filter(|holder| holder.worker == self.beat.worker) {
             if std::mem::replace(&mut holder.instance, self.beat.instance) != self.beat.instance {

@@ -45,7 +45,8 @@ fn worker(name: &str) -> Worker {
 }
 
 fn fixed(kind: Kind, topic: &str, user: &str) -> Fixed {
-    let (statement, plan) = ("CREATE".to_owned(), "plan".to_owned());
+    let statement = "CREATE".to_owned();
+    let plan = "plan".to_owned();
     let definition = Definition { kind, statement, topic: topic.to_owned(), inputs: vec!["in".to_owned()], plan };
     Fixed {
         owner: owner(user),
@@ -144,7 +145,9 @@ impl Cell {
 
 /// Two workers with two jobs each.
 fn busy_cell() -> (Cell, Worker, Worker) {
-    let (mut cell, mut a, mut b) = (Cell::new(), worker("a"), worker("b"));
+    let mut cell = Cell::new();
+    let mut a = worker("a");
+    let mut b = worker("b");
     cell.pass(1, &mut [&mut a, &mut b]);
     cell.sinks(&["p", "q", "r", "s"]);
     cell.pass(3, &mut [&mut a, &mut b]);
@@ -201,7 +204,8 @@ fn a_new_instance_gets_the_jobs_at_once_and_the_old_instance_is_refused() {
 
 #[test]
 fn each_crash_doubles_the_pause_until_the_job_has_run_well() {
-    let (mut cell, mut a) = (Cell::new(), worker("a"));
+    let mut cell = Cell::new();
+    let mut a = worker("a");
     cell.sinks(&["p"]);
     cell.beat(&mut a, None);
     let pause_us = |cell: &mut Cell, a: &mut Worker| {
@@ -253,7 +257,8 @@ fn a_new_user_of_the_same_name_inherits_no_job() {
 
 #[test]
 fn a_table_needs_a_worker_that_reaches_its_folder_and_ends_with_its_topic() {
-    let (mut cell, mut a) = (Cell::new(), worker("a"));
+    let mut cell = Cell::new();
+    let mut a = worker("a");
     cell.create("t", fixed(Kind::Table, "t", "ann"));
     assert_eq!(cell.job("t").reason.unwrap(), NO_WORKER);
     a.beat.keeps_tables = false;

@@ -64,7 +64,8 @@ impl<H: MachineHead<Machine: Service>> Head for BothLayers<H> {
     }
 
     fn open(&self, peer: &Peer) -> Self::Stream {
-        let (stream, machine) = (self.0.open(peer), self.0.open_machine(peer));
+        let stream = self.0.open(peer);
+        let machine = self.0.open_machine(peer);
         Connection { stream, machine, has_calls: None, frames: Framed::default() }
     }
 }
@@ -111,7 +112,8 @@ impl<S: Stream, M: Service> Stream for Connection<S, M> {
         if self.has_calls != Some(true) {
             return self.stream.poll_output(now);
         }
-        let (Part { call, answer, is_last }, mut out) = (self.machine.poll_answer()?, Framed::default());
+        let Part { call, answer, is_last } = self.machine.poll_answer()?;
+        let mut out = Framed::default();
         match answer {
             Ok(messages) => write(&mut out, call.0, if is_last { LAST } else { DATA }, &messages.0),
             Err(status) => write(&mut out, call.0, FAILED, status.message.as_bytes()),

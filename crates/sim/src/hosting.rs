@@ -99,7 +99,8 @@ impl Hosting {
 
     /// Passes a shard's output to its session, if that session still runs.
     pub fn deliver(&mut self, world: &mut World, output: Output) {
-        let (now, (holder, event)) = (world.clock.now(), event(output));
+        let now = world.clock.now();
+        let (holder, event) = event(output);
         let Some(hosted) = self.sessions.get_mut(&holder).filter(|hosted| !hosted.has_lost_its_shard) else { return };
         let Some(broker) = world.broker(hosted.post.seat) else { return };
         if let Event::ShardLost(shard) = event {
@@ -186,7 +187,8 @@ impl Hosting {
         world.clock.note(45, [holder.0, 0, 0], format_args!("service session {} opens: {post:?} {twin:?}", holder.0));
         let slots = self.slots.entry(post.seat.node).or_default().clone();
         let opening = Opening { slots, ..Opening::plain(post.shard, holder, self.rng.bits(), world.clock.now()) };
-        let (session, commands) = (self.services[post.service](&opening), VecDeque::new());
+        let session = self.services[post.service](&opening);
+        let commands = VecDeque::new();
         self.sessions.insert(
             holder,
             Hosted { post, twin, session, access: None, commands, has_lost_its_shard: false, turn_count: 0 },
@@ -205,7 +207,8 @@ impl Hosted {
             self.access = Some(broker.catalog().access.clone());
             self.session.handle_timeout(now, broker.catalog());
         }
-        let (due_us, mut busy) = (now.mono_us + self.twin.map_or(0, |twin| twin.lag_us), has_timeout);
+        let due_us = now.mono_us + self.twin.map_or(0, |twin| twin.lag_us);
+        let mut busy = has_timeout;
         self.commands.extend(std::iter::from_fn(|| self.session.poll_command()).map(|command| (due_us, command)));
         while let Some((_, submission)) = self.commands.pop_front_if(|(due_us, _)| *due_us <= now.mono_us) {
             broker.submit(submission.shard, &submission.ctx, submission.ticket, submission.command);

@@ -13,7 +13,8 @@ const OUTER_KEY: OuterKey = OuterKey([1; 32]);
 const STEPS_A_ROTATION: usize = 7;
 
 pub fn cipher(seed: u64) -> Cipher {
-    let (mut random, drawn) = (Random::new(seed), AtomicU64::new(0));
+    let mut random = Random::new(seed);
+    let drawn = AtomicU64::new(0);
     let nonce = move || *Random::new(drawn.fetch_add(1, Relaxed)).bytes().first_chunk().expect("16 bytes");
     Cipher::new(KeyRing::first(&OUTER_KEY, 0, || key(&mut random)), nonce)
 }

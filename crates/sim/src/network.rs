@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn a_slow_link_queues_later_bytes() {
         let profile = LinkProfile { bytes_per_ms: 1, ..PROMPT };
-        let (mut pipe, mut rng) = (Pipe::default(), Rng::new(1));
+        let mut pipe = Pipe::default();
+        let mut rng = Rng::new(1);
         pipe.send(0, profile, &mut rng, Bytes::from(vec![7; 40]));
         pipe.send(0, profile, &mut rng, Bytes::from_static(b"x"));
         let mut arrived = 0;
@@ -127,12 +128,14 @@ mod tests {
     #[test]
     fn bytes_arrive_in_order_in_pieces_and_late() {
         let profile = LinkProfile { latency_us: 10, jitter_bits: 6, piece_bytes_max: 3, ..PROMPT };
-        let (mut pipe, mut rng) = (Pipe::default(), Rng::new(1));
+        let mut pipe = Pipe::default();
+        let mut rng = Rng::new(1);
         pipe.send(0, profile, &mut rng, Bytes::from_static(b"hello, "));
         pipe.send(0, profile, &mut rng, Bytes::from_static(b"world"));
         pipe.end(0, profile, &mut rng);
         assert_eq!(pipe.arrived(9), None);
-        let (mut text, mut pieces) = (Vec::new(), 0);
+        let mut text = Vec::new();
+        let mut pieces = 0;
         while let Some(arrival) = pipe.arrived(1000) {
             match arrival {
                 Arrival::Bytes(bytes) => text.extend_from_slice(&bytes),
@@ -146,7 +149,9 @@ mod tests {
 
     #[test]
     fn a_dead_pipe_delivers_nothing() {
-        let (profile, mut pipe, mut rng) = (PROMPT, Pipe::default(), Rng::new(1));
+        let profile = PROMPT;
+        let mut pipe = Pipe::default();
+        let mut rng = Rng::new(1);
         pipe.send(0, profile, &mut rng, Bytes::from_static(b"a"));
         pipe.die();
         pipe.end(0, profile, &mut rng);

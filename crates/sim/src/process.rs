@@ -151,7 +151,8 @@ impl DrivenShard {
         let config = settings.shard_config(ShardId(shard));
         let mut blobs = LocalBlobs::new(disk.handle());
         blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Storage(error)))?;
-        let (cipher, id) = (&settings.cipher, config.shard);
+        let cipher = &settings.cipher;
+        let id = config.shard;
         let mut blobs = EncryptedBlobs::new(blobs, cipher);
         let loaded = match config.is_tiered {
             true => Loaded::load(&config, &mut LocalBlobs::new(WithStubs::new(Decrypted::new(disk.handle(), cipher)))),
@@ -170,7 +171,8 @@ impl DrivenShard {
         let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
         let frames =
             cipher.open_frames(id, opened.frames).map_err(|error| StartError::Open(OpenError::Storage(error)))?;
-        let (wal, opened) = (EncryptedWal::new(wal, cipher, id), WalOpened { frames, ..opened });
+        let wal = EncryptedWal::new(wal, cipher, id);
+        let opened = WalOpened { frames, ..opened };
         let WalOpened { copied_forward, next, .. } = opened;
         let torn = opened.torn_at.is_some();
         let coordinators = settings.all_coordinators();
@@ -357,7 +359,8 @@ impl Process {
     }
 
     fn pump_tier(&mut self, disk: &SimDisk) -> bool {
-        let (now, mut busy) = (self.clock.now(), false);
+        let now = self.clock.now();
+        let mut busy = false;
         let Some(mut tier) = self.tier.take() else { return false };
         while let Some(event) = tier.poll_event(now.mono_us).filter(|_| !disk.dead()) {
             busy = true;
@@ -469,7 +472,8 @@ impl Process {
         if !std::mem::take(&mut unit.touched) {
             return false;
         }
-        let (before, had_open_frame) = (unit.shard.figures().applied, unit.shard.has_open_frame());
+        let before = unit.shard.figures().applied;
+        let had_open_frame = unit.shard.has_open_frame();
         unit.shard.finish(now);
         unit.shard.set_spare_bytes(self.settings.spare_bytes);
         if let Some(hashes) = hashes {

@@ -132,10 +132,12 @@ impl<H: Head> Service<H> {
         self.next_link += 1;
         let profile = self.net.pick(&self.profiles);
         let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
-        let (flow, input) = (Flow::default(), BytesMut::new());
+        let flow = Flow::default();
+        let input = BytesMut::new();
         let server =
             seat.map(|seat| Server { seat, session, flow, input, input_bytes_max: 0, fresh: true, blocked: false });
-        let (up, down) = (Pipe::default(), Pipe::default());
+        let up = Pipe::default();
+        let down = Pipe::default();
         let mut link = Link { profile, up, down, server, half_open: false, is_forgotten: false };
         if seat.is_none() {
             link.down.end(world.clock.us() + REFUSAL_US, profile, &mut self.net);
@@ -295,7 +297,8 @@ impl<H: Head> Service<H> {
     }
 
     fn serve_one(&mut self, world: &mut World, id: u64) -> Result<bool, String> {
-        let (now, clients_alone) = (world.clock.now(), world.clients_alone);
+        let now = world.clock.now();
+        let clients_alone = world.clients_alone;
         let Some(link) = self.links.get_mut(&id) else { return Ok(false) };
         let Some(broker) = link.server.as_ref().and_then(|server| world.broker(server.seat)) else {
             link.up.lose();
@@ -316,7 +319,8 @@ impl<H: Head> Service<H> {
                         server.session.handle_input(now, catalog, &mut server.input);
                     }
                     server.blocked = !server.wants_input();
-                    let (room, came) = (server.input.capacity(), server.input_bytes_max);
+                    let room = server.input.capacity();
+                    let came = server.input_bytes_max;
                     if !clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
                         return Err(format!(
                             "an announced length was allocated: {room} bytes are held for {came} received"

@@ -338,7 +338,8 @@ impl World {
         if self.clients_alone {
             return Ok(());
         }
-        let (mut segments_max, mut others_max) = (0, 0);
+        let mut segments_max = 0;
+        let mut others_max = 0;
         for (file, bytes) in self.disk.list() {
             match file {
                 FileName::Blob(name) if name.kind == BlobKind::Segment => {

@@ -91,7 +91,8 @@ impl Missing {
 
 /// One shell line that applies all remedies. The line is empty without a remedy.
 pub fn install_line<'a>(remedies: impl Iterator<Item = &'a Remedy>) -> String {
-    let (mut packages, mut commands) = (BTreeSet::new(), Vec::new());
+    let mut packages = BTreeSet::new();
+    let mut commands = Vec::new();
     for remedy in remedies.collect::<BTreeSet<_>>() {
         match remedy {
             Remedy::Package(names) => packages.extend(names.split(' ')),

@@ -44,7 +44,9 @@ const RUNS: &[i32] = &[0, 2, 3];
 /// `cargo xtask mutants [--count N] [--seed N] [--minutes N] [--fresh]`. Survivors are printed but do not fail the run,
 /// since many have no observable effect.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    let (mut count, mut seed, mut minutes) = (COUNT_DEFAULT as u64, 0, u64::MAX);
+    let mut count = COUNT_DEFAULT as u64;
+    let mut seed = 0;
+    let mut minutes = u64::MAX;
     let folder = workspace.target.join("mutants");
     let results = folder.join("results.txt");
     let mut words = arguments.iter();

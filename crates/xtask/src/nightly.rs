@@ -130,7 +130,9 @@ impl StepResult {
 
 /// `cargo xtask nightly [--fresh] [--part N] [--list]`.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    let (mut fresh, mut is_listed, mut part) = (false, false, 1);
+    let mut fresh = false;
+    let mut is_listed = false;
+    let mut part = 1;
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         match word.as_str() {

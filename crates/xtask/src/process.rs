@@ -58,7 +58,8 @@ fn copy(
     activity: &Activity,
     mut status_of: impl FnMut(&str) -> Option<String>,
 ) -> String {
-    let (mut output, mut line) = (String::new(), Vec::new());
+    let mut output = String::new();
+    let mut line = Vec::new();
     let mut bytes = pipe.bytes().map_while(Result::ok).peekable();
     while let Some(byte) = bytes.next() {
         line.push(byte);

@@ -363,7 +363,8 @@ fn run_in_namespaces(
         line.starts_with("passed: ").then(|| line.to_owned())
     });
     let named = |outcome| kept.output.lines().filter_map(move |line| line.strip_prefix(outcome));
-    let (passed, failed) = (named("passed: ").count(), named("failed: ").count());
+    let passed = named("passed: ").count();
+    let failed = named("failed: ").count();
     report.pass(passed);
     named("failed: ").for_each(|name| report.fail(name, &kept.output));
     if failed == 0 && (!kept.ok || passed == 0) { Err(kept.output.clone()) } else { Ok(()) }

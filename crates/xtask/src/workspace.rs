@@ -81,7 +81,8 @@ impl Workspace {
     }
 
     fn walk(&self, gitignore: &str) -> std::io::Result<Vec<String>> {
-        let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+        let mut files = Vec::new();
+        let mut folders = vec![String::new()];
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(self.root.join(&folder))? {
                 let entry = entry?;

@@ -101,7 +101,8 @@ impl Checkpoint {
         let joined = |parts: BTreeMap<usize, Vec<u8>>| parts.into_values().collect::<Vec<_>>().concat();
         let head = read_head(&joined(values.remove(HEAD).unwrap_or_default()))?;
         if head.layouts != layouts {
-            let (stored, needed) = (head.layouts.join("; "), layouts.join("; "));
+            let stored = head.layouts.join("; ");
+            let needed = layouts.join("; ");
             return Err(Stop::Mismatch(format!("the checkpoint holds [{stored}], but the query needs [{needed}]")));
         }
         let mut operators = vec![Chunks::new(); layouts.len()];

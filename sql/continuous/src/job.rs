@@ -205,7 +205,8 @@ impl Job {
         if !self.reads.iter().any(is_read) || offsets.len() != batch.num_rows() {
             return Err(Stop::Failed(format!("A batch does not fit the job's input {input}.")));
         }
-        let (watermark, time) = (NONE, self.context.now);
+        let watermark = NONE;
+        let time = self.context.now;
         let tag = |&offset| Tag { origin: Origin::Record { input: input as u16, partition, offset }, watermark, time };
         let flow = self.stamp(input, partition, Flow { batch, tags: offsets.iter().map(tag).collect() })?;
         let at = self.entries[&input].node;

@@ -89,7 +89,9 @@ fn json_field_text(json: &str, key: &str) -> Option<String> {
 
 /// The same pattern with the backslash as its escape character, which is the only one that DataFusion knows.
 fn like_escape(pattern: &str, escape: &str) -> String {
-    let (escape, mut converted, mut is_escaped) = (escape.chars().next(), String::new(), false);
+    let escape = escape.chars().next();
+    let mut converted = String::new();
+    let mut is_escaped = false;
     for letter in pattern.chars() {
         if !is_escaped && Some(letter) == escape {
             is_escaped = true;

@@ -43,7 +43,8 @@ fn serve() -> io::Result<()> {
     });
     let front = Front { tell, cancellation: watch::Sender::new(None) };
 
-    let (renewed, cancellation) = (broker.clone(), front.cancellation.clone());
+    let renewed = broker.clone();
+    let cancellation = front.cancellation.clone();
     std::thread::Builder::new().spawn(move || {
         for order in orders.map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
             match order {
@@ -77,7 +78,9 @@ fn limit_this_process(memory_bytes_max: u64) -> io::Result<()> {
 
 fn act(start: Start, broker: Broker, front: Front, client: UnixStream) -> io::Result<()> {
     let open = || {
-        let (broker_again, front_again, grant) = (broker.clone(), front.clone(), start.grant.clone());
+        let broker_again = broker.clone();
+        let front_again = front.clone();
+        let grant = start.grant.clone();
         std::thread::Builder::new().spawn(move || renew_until_refused(&broker_again, &front_again, grant))?;
         Session::open(&start, broker.clone(), front.clone()).map_err(io::Error::other)
     };

@@ -33,7 +33,8 @@ pub fn serve(session: &mut Session, text: &str, client: UnixStream) -> io::Resul
     session.begin();
     let outcome = std::thread::scope(|threads| {
         let (_is_running, ended) = mpsc::channel::<()>();
-        let (send, progress) = (&send, &progress);
+        let send = &send;
+        let progress = &progress;
         threads.spawn(move || {
             while ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout) && send(&progress()).is_ok() {}
         });

@@ -111,7 +111,9 @@ impl Archives {
                 free.insert(Layout::numbered(&table, file.part.layout)?.columns);
             }
         }
-        let (broker, store, id) = (self.broker.clone(), folder.store()?, table.metadata.uuid());
+        let broker = self.broker.clone();
+        let store = folder.store()?;
+        let id = table.metadata.uuid();
         let archived = Archived { broker, store, id, schema: columns.schema(), columns, layouts, files };
         let mut known = lock();
         if known.len() >= TABLES_MAX {
@@ -125,7 +127,9 @@ impl Archives {
 #[async_trait]
 impl History for Archives {
     async fn of(&self, topic: &str, columns: &Columns) -> datafusion::common::Result<Option<Archive>> {
-        let (archives, topic, columns) = (self.clone(), topic.to_owned(), columns.clone());
+        let archives = self.clone();
+        let topic = topic.to_owned();
+        let columns = columns.clone();
         let found = tokio::task::spawn_blocking(move || archives.find(&topic, columns)).await;
         let found = found.map_err(|why| DataFusionError::External(Box::new(why)))?;
         found.map_err(|failure| DataFusionError::External(Box::new(failure)))

@@ -59,7 +59,8 @@ impl<'a> Draft<'a> {
         manifests.retain(|manifest| manifest.has_added_files() || manifest.has_existing_files());
         let (high, low) = Uuid::new_v4().as_u64_pair();
         let snapshot_id = ((high ^ low) >> 1) as i64;
-        let (added, removed) = (Sum::default(), Sum::default());
+        let added = Sum::default();
+        let removed = Sum::default();
         Ok(Draft { base, layout, position: base.position()?, manifests, snapshot_id, added, removed })
     }
 
@@ -69,12 +70,15 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let name = format!("metadata/{}-m0.avro", Uuid::new_v4());
-        let (memory, url) = (FileIO::new_with_memory(), self.base.folder.url_of(&name));
+        let memory = FileIO::new_with_memory();
+        let url = self.base.folder.url_of(&name);
         let spec = self.base.metadata.default_partition_spec().as_ref().clone();
-        let (output, schema) = (memory.new_output(&url)?, self.layout.schema.clone());
+        let output = memory.new_output(&url)?;
+        let schema = self.layout.schema.clone();
         let mut writer = ManifestWriterBuilder::new(output, Some(self.snapshot_id), schema, spec).build_v2_data();
         for entry in change.kept {
-            let (snapshot_id, number) = (entry.snapshot_id.unwrap_or(0), entry.sequence_number.unwrap_or(0));
+            let snapshot_id = entry.snapshot_id.unwrap_or(0);
+            let number = entry.sequence_number.unwrap_or(0);
             writer.add_existing_file(entry.data_file, snapshot_id, number, entry.file_sequence_number)?;
         }
         for entry in change.removed {
@@ -92,10 +96,13 @@ impl<'a> Draft<'a> {
     /// # Errors
     /// `Overtaken` unless the base is still the newest version.
     pub fn commit(mut self, operation: Operation) -> Result<Table> {
-        let (metadata, folder) = (&self.base.metadata, &self.base.folder);
-        let (parent, sequence_number) = (metadata.current_snapshot_id(), metadata.next_sequence_number());
+        let metadata = &self.base.metadata;
+        let folder = &self.base.folder;
+        let parent = metadata.current_snapshot_id();
+        let sequence_number = metadata.next_sequence_number();
         let name = format!("metadata/snap-{}-{}.avro", self.snapshot_id, Uuid::new_v4());
-        let (memory, url) = (FileIO::new_with_memory(), folder.url_of(&name));
+        let memory = FileIO::new_with_memory();
+        let url = folder.url_of(&name);
         let output = block_on(memory.new_output(&url)?.writer())?;
         let mut list = ManifestListWriter::v2(output, self.snapshot_id, parent, sequence_number);
         list.add_manifests(std::mem::take(&mut self.manifests).into_iter())?;
@@ -131,7 +138,8 @@ impl<'a> Draft<'a> {
     }
 
     fn summary(&self) -> Result<HashMap<String, String>> {
-        let (added, removed) = (&self.added, &self.removed);
+        let added = &self.added;
+        let removed = &self.removed;
         let total = |key, added: u64, removed| (key, (self.base.total(key) + added).saturating_sub(removed));
         let changes = [
             ("added-data-files", added.files),

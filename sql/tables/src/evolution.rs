@@ -83,7 +83,8 @@ impl Joining {
     fn fields(&mut self, old: &[Field], new: &[Field], taken: &[&str], parent: &str) -> Result<Vec<Field>, String> {
         let mut joined = old.to_vec();
         for field in new {
-            let (path, at) = (format!("{parent}{}", field.name), predecessor(old, new, field));
+            let path = format!("{parent}{}", field.name);
+            let at = predecessor(old, new, field);
             let others = joined.iter().enumerate().filter(|(index, _)| Some(*index) != at);
             let mut names = others.map(|(_, other)| other.name.as_str()).chain(taken.iter().copied());
             if field.name.is_empty() || names.any(|name| clash(name, &field.name)) {

@@ -57,7 +57,9 @@ fn run(broker: &Broker, name: &str, id: u64, bytes_max: u64, report: &mut dyn Fn
     let started = Instant::now();
     let mut pace = Pace { saved: SAVED_TIME_MAX, committed: None, waiting_since: None };
     // A job that restarts often still gets its maintenance.
-    let (mut look_at, mut check_at, mut upkeep_at) = (started, started + CHECK_INTERVAL, started + CHECK_INTERVAL);
+    let mut look_at = started;
+    let mut check_at = started + CHECK_INTERVAL;
+    let mut upkeep_at = started + CHECK_INTERVAL;
     loop {
         keeper.read(FETCH_WAIT)?;
         let now = Instant::now();

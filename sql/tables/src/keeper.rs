@@ -89,7 +89,8 @@ impl Keeper {
     /// Learns the topic's new partitions, and the ends of all partitions.
     pub fn look(&mut self) -> Result<()> {
         self.topic = find(&mut self.client, &self.topic.name, self.table.folder.url())?;
-        let (mut positions, indexes) = (self.fetcher.positions(), self.topic.indexes());
+        let mut positions = self.fetcher.positions();
+        let indexes = self.topic.indexes();
         if indexes.len() > positions.len() {
             for index in &indexes {
                 positions.entry(*index).or_insert(0);
@@ -116,7 +117,8 @@ impl Keeper {
             self.check_resets(&resets)?;
         }
         for piece in &fetched {
-            let (records, bytes_max) = (&mut self.records, self.buffer_bytes_max);
+            let records = &mut self.records;
+            let bytes_max = self.buffer_bytes_max;
             self.fetcher.walk::<Trouble>(piece, |offset, record| {
                 if is_full(records, bytes_max) {
                     return Ok(Visit::NotTaken);
@@ -190,7 +192,8 @@ impl Keeper {
     }
 
     pub fn status(&self) -> Status {
-        let (rows, missed) = (self.table.total(TOTAL_RECORDS), self.position.missed_offsets);
+        let rows = self.table.total(TOTAL_RECORDS);
+        let missed = self.position.missed_offsets;
         let note = (missed > 0).then(|| format!("the table lacks {missed} offsets, which the topic no longer had"));
         Status {
             lag: self.behind(&self.position.next_offsets),
@@ -252,7 +255,8 @@ impl Keeper {
         if !self.may_tell_group {
             return;
         }
-        let (name, offsets) = (&self.topic.name, &self.position.next_offsets);
+        let name = &self.topic.name;
+        let offsets = &self.position.next_offsets;
         let offsets = offsets.iter().map(|(partition, offset)| ((name.clone(), *partition), *offset)).collect();
         let outcome = self.client.commit(&format!("{name}.table"), &Committer::default(), &offsets);
         if outcome != Ok(0) {

@@ -52,7 +52,8 @@ impl Layout {
             PartitionSpec::builder(schema.clone()).add_partition_field("_timestamp", DAY, Transform::Day)?.build()?;
         let properties = [("write.metadata.previous-versions-max", "5"), ("write.parquet.compression-codec", "zstd")];
         let properties = properties.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let (order, url) = (SortOrder::unsorted_order(), folder.url().to_owned());
+        let order = SortOrder::unsorted_order();
+        let url = folder.url().to_owned();
         let metadata =
             TableMetadataBuilder::new(schema, days, order, url, FormatVersion::V2, properties)?.build()?.metadata;
         let columns = Columns::of(Origin::Sample, Type::Struct(Vec::new()));

@@ -63,7 +63,8 @@ pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64) -> Result<Optio
     }
 
     let mut change = Change::default();
-    let (mut merged, mut touched) = (HashSet::new(), BTreeSet::new());
+    let mut merged = HashSet::new();
+    let mut touched = BTreeSet::new();
     for group in groups {
         let (parts, manifests): (Vec<Part>, Vec<usize>) = group.into_iter().unzip();
         change.added.push(parts::join(
@@ -124,7 +125,8 @@ pub fn relocate(table: &Table) -> Result<Table> {
 /// A later version names only files of that version, and files written after that version. A writer with an earlier
 /// base cannot commit any more. So the sweep needs no lock.
 pub fn sweep(table: &Table, now: SystemTime) -> Result<()> {
-    let (folder, day_ago) = (&table.folder, now - READER_TIME_MAX);
+    let folder = &table.folder;
+    let day_ago = now - READER_TIME_MAX;
     let mut versions = BTreeMap::new();
     folder
         .list("metadata", &mut |name, written| versions.extend(version_of(&name).map(|version| (version, written))))?;
@@ -172,7 +174,8 @@ fn groups(candidates: Vec<(Part, usize)>, reach: Reach, buffer_bytes_max: u64) -
         let size_class = (!is_past).then(|| (part.record_bytes >> 14).max(1).ilog(FAN_IN as u64));
         classes.entry((part.day, part.layout, size_class)).or_default().push((part, manifest));
     }
-    let (mut groups, mut total_bytes) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut total_bytes = 0;
     for ((_, _, size_class), files) in classes {
         let files_min = if size_class.is_some() { FAN_IN } else { 2 };
         let mut files = files.into_iter().peekable();
@@ -180,7 +183,8 @@ fn groups(candidates: Vec<(Part, usize)>, reach: Reach, buffer_bytes_max: u64) -
             && groups.len() < MANIFEST_FILES_MAX
             && total_bytes < BUFFERS_MAX * buffer_bytes_max
         {
-            let (mut group, mut bytes) = (Vec::new(), 0);
+            let mut group = Vec::new();
+            let mut bytes = 0;
             while let Some(file) = files.next_if(|(part, _)| bytes + part.record_bytes <= buffer_bytes_max) {
                 bytes += file.0.record_bytes;
                 group.push(file);

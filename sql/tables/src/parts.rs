@@ -71,7 +71,8 @@ pub fn write(broker: &Broker, folder: &Folder, layout: &Layout, records: Records
     let mut files = Vec::new();
     for (day, held) in records.days {
         let mut file = Writer::new(layout, day, held.iter().map(Held::memory_bytes).sum())?;
-        let (mut envelopes, mut held) = (LargeBinaryBuilder::new(), held.into_iter());
+        let mut envelopes = LargeBinaryBuilder::new();
+        let mut held = held.into_iter();
         while let Some(one) = held.next() {
             decoder.push(one.partition, one.offset, &one.record())?;
             envelopes.append_option(records::envelope(&one.record()));
@@ -179,8 +180,10 @@ impl<'a> Writer<'a> {
     /// Parquet and Iceberg write the bounds of these types as the same bytes. A shortened text is still a bound.
     fn add_bounds(&self, footer: &ParquetMetaData, file: &mut DataFileBuilder) -> Result<()> {
         use PrimitiveType::{Date, Int, Long, String, Timestamptz};
-        let (mut values, mut nulls) = (HashMap::new(), HashMap::new());
-        let (mut lower, mut upper) = (HashMap::<i32, Datum>::new(), HashMap::<i32, Datum>::new());
+        let mut values = HashMap::new();
+        let mut nulls = HashMap::new();
+        let mut lower = HashMap::<i32, Datum>::new();
+        let mut upper = HashMap::<i32, Datum>::new();
         let (fields, system) = self.layout.schema.as_struct().fields().split_at(self.layout.columns.fields.len());
         let bounded: Vec<_> = fields.iter().take(BOUNDED_FIELDS_MAX).chain(system).collect();
         for chunk in footer.row_groups().iter().flat_map(|group| group.columns()) {
@@ -191,7 +194,8 @@ impl<'a> Writer<'a> {
             if let Some(kind @ (Int | Long | Date | Timestamptz | String)) = field.field_type.as_primitive_type()
                 && let Some((min, max)) = statistics.min_bytes_opt().zip(statistics.max_bytes_opt())
             {
-                let (min, max) = (Datum::try_from_bytes(min, kind.clone())?, Datum::try_from_bytes(max, kind.clone())?);
+                let min = Datum::try_from_bytes(min, kind.clone())?;
+                let max = Datum::try_from_bytes(max, kind.clone())?;
                 if lower.get(&field.id).is_none_or(|known| min < *known) {
                     lower.insert(field.id, min);
                 }

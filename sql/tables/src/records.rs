@@ -86,7 +86,8 @@ impl Held {
     pub fn record(&self) -> Record<'_> {
         let (key, rest) = self.bytes.split_at(self.key_bytes.max(0) as usize);
         let (value, headers) = rest.split_at(self.value_bytes.max(0) as usize);
-        let (key, value) = ((self.key_bytes >= 0).then_some(key), (self.value_bytes >= 0).then_some(value));
+        let key = (self.key_bytes >= 0).then_some(key);
+        let value = (self.value_bytes >= 0).then_some(value);
         let Held { timestamp_ms, header_count, .. } = *self;
         // A decoder takes only the size from `fields`.
         Record { offset_delta: 0, timestamp_ms, key, value, headers, header_count, fields: &self.bytes }
@@ -115,7 +116,8 @@ pub fn restore(batch: &RecordBatch, visit: &mut dyn FnMut(i32, i64, &Record<'_>)
     let offsets = offsets?.as_primitive_opt::<Int64Type>().ok_or_else(damaged)?;
     let times = times?.as_primitive_opt::<TimestampMicrosecondType>().ok_or_else(damaged)?;
     let binary = |column: Result<&_>| -> Result<_> { Ok(cast(column?, &DataType::Binary)?.as_binary::<i32>().clone()) };
-    let (keys, values) = (binary(keys.map(|it| &**it))?, binary(values.map(|it| &**it))?);
+    let keys = binary(keys.map(|it| &**it))?;
+    let values = binary(values.map(|it| &**it))?;
     let envelopes = binary(envelopes.map(|it| &**it))?;
     for (row, ((key, value), envelope)) in keys.iter().zip(&values).zip(&envelopes).enumerate() {
         let (&[flags, count @ ..], headers) =

@@ -93,7 +93,8 @@ impl Archived {
         let chosen = chosen.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
         let mut verdicts = BTreeMap::new();
         let (exact, other): (Vec<&Listed>, Vec<&Listed>) = self.files.iter().map(|file| &**file).partition(|file| {
-            let (layout, has_errors) = (file.part.layout, file.part.bad_rows > 0);
+            let layout = file.part.layout;
+            let has_errors = file.part.bad_rows > 0;
             *verdicts
                 .entry((layout, has_errors))
                 .or_insert_with(|| self.holds(&self.layouts[&layout], has_errors, &chosen))
@@ -165,7 +166,9 @@ impl Archived {
         let schema = Arc::new(self.schema.project(&chosen)?);
         let mut streams = Vec::<Arc<dyn PartitionStream>>::new();
         for share in files.chunks(files.len().div_ceil(state.config().target_partitions())) {
-            let (broker, columns, chosen) = (self.broker.clone(), self.columns.clone(), chosen.clone());
+            let broker = self.broker.clone();
+            let columns = self.columns.clone();
+            let chosen = chosen.clone();
             let records = self.parquet(state, source.clone(), &fields, share)?;
             streams.push(Arc::new(Decoding { broker, columns, chosen, schema: schema.clone(), records }));
         }
@@ -224,7 +227,8 @@ impl PartitionStream for Decoding {
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let mut output = RecordBatchReceiverStream::builder(self.schema.clone(), 1);
-        let (own, sender) = (self.clone(), output.tx());
+        let own = self.clone();
+        let sender = output.tx();
         // A decoder may ask the registry, and blocks then.
         output.spawn_blocking(move || {
             // A scan keeps the files that are left, and a recursive query runs a scan more than once.

@@ -134,7 +134,8 @@ impl Table {
     /// # Errors
     /// `Overtaken` unless this version is the newest.
     pub(crate) fn commit(&self, metadata: TableMetadata) -> Result<Table> {
-        let (version, text) = (self.version + 1, Bytes::from(serde_json::to_vec(&metadata)?));
+        let version = self.version + 1;
+        let text = Bytes::from(serde_json::to_vec(&metadata)?);
         let name = version_name(version);
         self.check_kept()?;
         // A repeated request can meet its own first attempt.

@@ -69,7 +69,8 @@ impl Broker {
                 kafka_tls = Some(Tls::new(roots, None).map_err(unusable)?);
             }
         }
-        let (addresses, credentials) = (addresses.clone(), Mutex::new(credentials));
+        let addresses = addresses.clone();
+        let credentials = Mutex::new(credentials);
         Ok(Broker(Arc::new(Shared { addresses, credentials, kafka_tls, agent: config.build().into() })))
     }
 

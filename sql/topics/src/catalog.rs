@@ -98,7 +98,8 @@ impl Catalog {
             objects: Vec<Object>,
             next_after: Option<String>,
         }
-        let (mut objects, mut after) = (Vec::new(), String::new());
+        let mut objects = Vec::new();
+        let mut after = String::new();
         loop {
             let Some(page) = broker.find::<Page>(&format!("/v1/sql/objects?limit=500{after}"))? else {
                 return Ok(objects);

@@ -167,7 +167,8 @@ impl Spellings<'_> {
             let name = field.value.to_lowercase();
             let is_free = !self.columns.contains(&name) && names.iter().filter(|other| **other == name).count() == 1;
             if is_free && self.columns.contains(&column.value.to_lowercase()) {
-                let (expr, alias) = (Expr::CompoundIdentifier(parts.clone()), field.clone());
+                let expr = Expr::CompoundIdentifier(parts.clone());
+                let alias = field.clone();
                 *item = SelectItem::ExprWithAlias { expr, alias };
             }
         }

@@ -100,7 +100,8 @@ fn literal(expr: &Expr) -> Option<(i64, i64)> {
 }
 
 fn both(a: Option<Window>, b: Option<Window>) -> Option<Window> {
-    let (a, b) = (a?, b?);
+    let a = a?;
+    let b = b?;
     let common = |a: Span, b: Span| Some((a.0.max(b.0), a.1.min(b.1))).filter(|(first, last)| first <= last);
     Some(Window { offsets: common(a.offsets, b.offsets)?, times_ms: common(a.times_ms, b.times_ms)? })
 }

@@ -93,7 +93,8 @@ impl Schemas {
             Some("JSON") => Format::Json,
             Some(other) => return Ok(Err(format!("the schema has the unknown type {other:?}"))),
         };
-        let (mut texts, mut fetches_left) = (Vec::new(), REFERENCES_MAX);
+        let mut texts = Vec::new();
+        let mut fetches_left = REFERENCES_MAX;
         if let Err(why) = self.gather(&stored.references, &mut texts, &mut fetches_left)? {
             return Ok(Err(why));
         }

@@ -132,7 +132,9 @@ fn sampled(schemas: &Schemas, client: &mut Client, topic: &Topic) -> Result<Colu
     let share = (SAMPLE_RECORDS / bounds.len().max(1) as i64).max(8);
     let range = |(partition, (start, end)): (i32, (i64, i64))| Range { partition, start: start.max(end - share), end };
     let ranges: Vec<Range> = bounds.into_iter().map(range).collect();
-    let (mut sample, mut bytes, mut newest_id) = (Sample::default(), 0, None::<(i64, SchemaId)>);
+    let mut sample = Sample::default();
+    let mut bytes = 0;
+    let mut newest_id = None::<(i64, SchemaId)>;
     read(client, topic, &ranges, &mut |step| {
         let Some((_, _, record)) = step.record() else { return Ok(ControlFlow::Continue(())) };
         let Some(value) = record.value else { return Ok(ControlFlow::Continue(())) };

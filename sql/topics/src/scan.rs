@@ -117,7 +117,8 @@ fn read_all(
 
 /// The latest committed value of each key of a topic. Keys with a tombstone are left out.
 pub fn latest_values(client: &mut Client, topic: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Failure> {
-    let (topic, mut latest) = (client.topic(topic).map_err(failure_of)?, BTreeMap::new());
+    let topic = client.topic(topic).map_err(failure_of)?;
+    let mut latest = BTreeMap::new();
     read_all(client, &topic, |record| {
         match (record.key, record.value) {
             (Some(key), Some(value)) => _ = latest.insert(key.to_vec(), value.to_vec()),
@@ -295,7 +296,8 @@ impl ExecutionPlan for TopicScan {
         let lane_count = self.properties.partitioning.partition_count();
         let ranges: Vec<Range> = order.ranges.iter().skip(lane).step_by(lane_count).copied().collect();
         let mut stream = RecordBatchReceiverStreamBuilder::new(self.schema(), 2);
-        let (decoder, batches) = (Decoder::new(&order.broker, &order.columns, &order.projection), stream.tx());
+        let decoder = Decoder::new(&order.broker, &order.columns, &order.projection);
+        let batches = stream.tx();
         let lane = Lane {
             decoder,
             batches,

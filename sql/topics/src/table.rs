@@ -116,7 +116,8 @@ impl TopicTable {
         if !self.relation.is_compacted() {
             archive = self.shared.history.of(&topic.name, &declared.columns).await?;
         }
-        let (relation, conditions) = (self.relation.clone(), filters.to_vec());
+        let relation = self.relation.clone();
+        let conditions = filters.to_vec();
         let asked = self.shared.ask(move |shared, client| ranges(shared, client, &relation, &conditions));
         let (topic, mut ranges) = asked.await.map_err(external)?;
         let mut plans = Vec::new();
@@ -127,8 +128,9 @@ impl TopicTable {
             ranges.retain(|range| range.start < range.end);
             plans.push(table.scan(state, Some(&projection), filters, limit).await?);
         }
-        let (broker, columns, meter) =
-            (self.shared.broker.clone(), declared.columns.clone(), lock(&self.shared.query).meter.clone());
+        let broker = self.shared.broker.clone();
+        let columns = declared.columns.clone();
+        let meter = lock(&self.shared.query).meter.clone();
         let order = Order { broker, topic, columns, projection, ranges, is_view: *is_view, limit, meter };
         plans.push(Arc::new(TopicScan::new(order, schema, state.config().target_partitions())));
         UnionExec::try_new(plans)

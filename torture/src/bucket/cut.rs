@@ -44,7 +44,8 @@ fn cut_owner(trial: &mut Trial, loses_store: bool) -> Outcome {
     trial.table(format!("cluster: the owner of shard 0 loses {lost}, and keeps its clients"));
     let nodes = &Nodes::begin(trial, if loses_store { "cut-all" } else { "cut-links" }, 0, &[("SHARDS", "1")])?;
     let inner = TcpListener::bind((trial.store.address().ip(), 0))?.local_addr()?;
-    let (links, store) = (Relay::to(inner)?, Relay::to(trial.store.address())?);
+    let links = Relay::to(inner)?;
+    let store = Relay::to(trial.store.address())?;
     nodes.set(&[("CLUSTER_BIND", &inner.to_string()), ("CLUSTER_ADVERTISE", &links.address.to_string())]);
     nodes.set(&[("BUCKET_ENDPOINT", &format!("http://{}", store.address))]);
     nodes.start(VICTIM)?;
@@ -164,7 +165,8 @@ impl Relay {
         thread::spawn(move || {
             for near in listener.incoming().flatten() {
                 let Ok(far) = TcpStream::connect(target) else { continue };
-                let (near, far) = (Arc::new(near), Arc::new(far));
+                let near = Arc::new(near);
+                let far = Arc::new(far);
                 for (from, to) in [(near.clone(), far.clone()), (far, near)] {
                     let is_held = is_held.clone();
                     thread::spawn(move || pass_on(&from, &to, &is_held).and_then(|()| to.shutdown(Shutdown::Both)));

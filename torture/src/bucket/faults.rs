@@ -67,12 +67,15 @@ pub fn cluster(trial: &mut Trial) -> Outcome {
     let nodes = &Nodes::begin(trial, "cluster", 3, &[("SHARDS", &SHARDS.to_string()), SMALL_TAIL, CLOUD_LATENCY])?;
     nodes.wait_balanced()?;
     let mut partitions = partition::create(nodes, "cluster", SHARDS)?;
-    let (mut amqp, mut mqtt, mut rocketmq) = (Amqp::default(), Mqtt::default(), Rocketmq::new(nodes, SHARDS)?);
+    let mut amqp = Amqp::default();
+    let mut mqtt = Mqtt::default();
+    let mut rocketmq = Rocketmq::new(nodes, SHARDS)?;
     let sessions: [&mut dyn Session; 3] = [&mut amqp, &mut mqtt, &mut rocketmq];
     let mut sessions = sessions.map(|session| (session, Interruptions::default()));
 
     trial.table(format!("cluster: rolling restarts of 3 nodes with {SHARDS} shards, 50 ms on every request"));
-    let (mut gaps, mut ends) = (Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut ends = Vec::new();
     for node in (0..trial.scaled(6)).map(|round| round % 3) {
         let restart = || {
             lasting(Duration::from_millis(500))()?;

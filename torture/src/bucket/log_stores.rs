@@ -124,7 +124,8 @@ fn strike(
 pub fn one(trial: &mut Trial) -> Outcome {
     let (mut stores, log_url) = trial.log_stores("one", 1)?;
     let settings = [("SHARDS", "1"), ("BUCKET_LOG_URL", &log_url), ("BUCKET_LOG_AGE_MAX_MS", "1s"), CLOUD_LATENCY];
-    let (nodes, store) = (&Nodes::begin(trial, "one", 1, &settings)?, &mut stores[0]);
+    let nodes = &Nodes::begin(trial, "one", 1, &settings)?;
+    let store = &mut stores[0];
     let mut partitions = partition::create(nodes, "one", 2)?;
     trial.table("one log store: a producer's longest wait while the store fails for 2 s");
     for (fault, words) in Fault::ALL {

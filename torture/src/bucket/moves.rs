@@ -34,7 +34,8 @@ struct Calls {
 
 pub fn rpc(trial: &mut Trial) -> Outcome {
     allow_many()?;
-    let (client_count, move_count) = (trial.scaled(3_000) as usize, 6);
+    let client_count = trial.scaled(3_000) as usize;
+    let move_count = 6;
     let nodes = &Nodes::begin(trial, "moves", NODE_COUNT, &[("SHARDS", "3")])?;
     let first = nodes.wait_balanced()?[0];
     trial.table(format!("moves: {client_count} AMQP clients call a server while their shard moves {move_count} times"));
@@ -96,7 +97,8 @@ impl Calls {
         connections.push(consumer(nodes, REQUESTS, AUTO_DELETE)?);
         let now = Instant::now();
         let due = (0..client_count).map(|client| (now + THINK * client as u32 / client_count as u32, client)).collect();
-        let (sockets, open) = (Sockets::new(connections)?, vec![None; client_count]);
+        let sockets = Sockets::new(connections)?;
+        let open = vec![None; client_count];
         Ok(Calls { sockets, open, due, longest: Duration::ZERO, count: 0 })
     }
 
@@ -113,7 +115,8 @@ impl Calls {
     fn turn(&mut self, begins_calls: bool) -> Outcome {
         let now = Instant::now();
         while let Some((_, client)) = self.due.pop_front_if(|(due, _)| begins_calls && *due <= now) {
-            let (connection, body) = (self.sockets.connection(client), reply_queue(client));
+            let connection = self.sockets.connection(client);
+            let body = reply_queue(client);
             frames::put_message(&mut connection.out, b"", REQUESTS.as_bytes(), Default::default(), body.as_bytes());
             connection.flush()?;
             self.open[client] = Some(now);

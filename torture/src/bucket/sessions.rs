@@ -159,7 +159,8 @@ impl Rocketmq {
 
     fn send(&mut self, nodes: &Nodes) -> Option<()> {
         let mut remoting = self.remoting.take().or_else(|| Remoting::open(nodes.address("rocketmq").ok()?).ok())?;
-        let (queue, number) = (self.sent % self.queues, self.sent);
+        let queue = self.sent % self.queues;
+        let number = self.sent;
         remoting.put_send(&Message { topic: ROCKETMQ_TOPIC, queue, number, timing: Timing::Now, body: b"x" });
         remoting.success().ok()?;
         self.remoting = Some(remoting);

@@ -32,7 +32,9 @@ pub fn roll(trial: &mut Trial) -> Outcome {
     (0..node_count).try_for_each(|id| start(nodes, id, Version::Previous))?;
     nodes.wait_balanced()?;
     let mut partitions = partition::create(nodes, "upgrade", SHARDS)?;
-    let (mut amqp, mut mqtt, mut rocketmq) = (Amqp::default(), Mqtt::default(), Rocketmq::new(nodes, SHARDS)?);
+    let mut amqp = Amqp::default();
+    let mut mqtt = Mqtt::default();
+    let mut rocketmq = Rocketmq::new(nodes, SHARDS)?;
     let sessions: [&mut dyn Session; 3] = [&mut amqp, &mut mqtt, &mut rocketmq];
     let mut sessions = sessions.map(|session| (session, Interruptions::default()));
 

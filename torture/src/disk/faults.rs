@@ -265,7 +265,9 @@ impl FaultRun {
                 accepted(&broker)?;
             }
             FaultCase::ReadsFail => {
-                let (call, place, fault) = (Call::Read, FileRole::Segments, Fault::Fails(Errno::IO));
+                let call = Call::Read;
+                let place = FileRole::Segments;
+                let fault = Fault::Fails(Errno::IO);
                 mounted.plant(Rule { call, place, after: 0, times: u64::MAX, fault });
                 let refused = read_while_failing(&broker)?;
                 if refused == 0 && mounted.hits() > before {
@@ -330,7 +332,8 @@ impl FaultRun {
         let shared = Shared::new(History::default(), self.begin);
         let seed = self.rng.bits();
         let (mounted, mut broker) = self.start(&shared)?;
-        let (call, place) = (Call::Sync, FileRole::Log);
+        let call = Call::Sync;
+        let place = FileRole::Log;
         mounted.plant(Rule { call, place, after: 0, times: u64::MAX, fault: Fault::Forgotten });
         std::thread::scope(|scope| {
             load::start(scope, &shared, seed, 1);
@@ -373,7 +376,9 @@ impl FaultRun {
 /// Ignores WAL fsyncs, then cuts the power. Acknowledged records must be missing, or the rig is blind.
 pub fn control(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
     let mut rng = Rng::of(plan.seed, 2);
-    let (mut lost, mut refused, mut records) = (0, 0, 0);
+    let mut lost = 0;
+    let mut refused = 0;
+    let mut records = 0;
     for number in 0..CONTROLS {
         let folder = folder.join(format!("control-{number}"));
         let run = match FaultRun::new(&plan.program, &folder, rng.bits()) {

@@ -42,7 +42,8 @@ pub(super) fn words(error: impl std::fmt::Display) -> String {
 /// Creates and mounts the file system. Returns the mount point.
 fn mount(folder: &Path) -> Result<PathBuf, String> {
     fs::create_dir_all(folder).map_err(words)?;
-    let (image, at) = (folder.join("image"), folder.join("disk"));
+    let image = folder.join("image");
+    let at = folder.join("disk");
     fs::create_dir_all(&at).map_err(words)?;
     fs::File::create(&image).and_then(|file| file.set_len(DISK_BYTES)).map_err(words)?;
     tool(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
@@ -259,7 +260,8 @@ fn story(plan: &BrokerPlan, at: &Path, shared: &Shared) -> Result<(Broker, Vec<S
             break;
         }
     }
-    let (megabytes, seconds) = (short.acked_bytes / 1_000_000, begin.elapsed().as_secs_f64());
+    let megabytes = short.acked_bytes / 1_000_000;
+    let seconds = begin.elapsed().as_secs_f64();
     println!("  retention made room for {megabytes} MB more in {seconds:.1} s");
     // Free space, so the senders can finish even after a failure.
     fs::remove_file(&last_of_others).map_err(words)?;

@@ -45,7 +45,9 @@ fn open(field: &WaveContext) -> Result<Connection, LinkError> {
 /// Sends large unfinished messages that together exceed the memory cap.
 pub fn half_sent(field: &WaveContext) -> Result<String, String> {
     let piece = vec![7; PIECE_BYTES];
-    let (mut connections, mut taken, mut closed): (Vec<(Connection, u64)>, u64, u64) = (Vec::new(), 0, 0);
+    let mut connections: Vec<(Connection, u64)> = Vec::new();
+    let mut taken: u64 = 0;
+    let mut closed: u64 = 0;
     while !field.over() {
         if connections.len() < HALF_SENT_CONNECTIONS
             && let Ok(mut connection) = open(field)
@@ -76,10 +78,12 @@ pub fn half_sent(field: &WaveContext) -> Result<String, String> {
 
 /// Publishes to many consumers that each have a queue and never read.
 pub fn slow_consumers(field: &WaveContext) -> Result<String, String> {
-    let (mut consumers, mut failed) = (Vec::new(), 0u64);
+    let mut consumers = Vec::new();
+    let mut failed = 0u64;
     let mut sender = open(field).map_err(words)?;
     let body = vec![7; PIECE_BYTES];
-    let (mut sent, mut senders) = (0u64, 1u64);
+    let mut sent = 0u64;
+    let mut senders = 1u64;
     while !field.over() {
         if consumers.len() < CONSUMERS {
             match consumer(field) {
@@ -124,7 +128,8 @@ pub fn lies(field: &WaveContext) -> Result<String, String> {
         ..Properties::default()
     };
     frames::put_message(&mut whole, b"", b"flood-lies", properties, b"text");
-    let (mut said, mut rounds) = (0u64, 0u64);
+    let mut said = 0u64;
+    let mut rounds = 0u64;
     while !field.over() {
         for lie in LIES {
             for place in 0..whole.len() - lie.len() {

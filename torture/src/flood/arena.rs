@@ -42,7 +42,8 @@ impl<'a> Arena<'a> {
         }
         // Without this setting, a stranger on a loopback address would act as guest.
         let broker_plan = broker_plan(plan, cap, folder, &[("POLYLOG_AUTH_REQUIRE_LOGIN", "true")]);
-        let (kills_before, broker) = (cap.killed()?, Broker::start(&broker_plan, TIMEOUT).map_err(words)?);
+        let kills_before = cap.killed()?;
+        let broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
         let listeners = listeners_of(&broker)?;
         listeners.add_user(OWNER).and_then(|()| Bystanders::prepare(&listeners)).map_err(words)?;
         let objects = Objects::create(&listeners, given, Size::Largest).map_err(words)?;
@@ -86,9 +87,12 @@ impl<'a> Arena<'a> {
 
     /// Lets the mob go on for at most `time_max`, and then through a roll call.
     pub fn hold(&mut self, mob: &mut Mob, time_max: Duration) -> Result<(), String> {
-        let (pid, began) = (self.broker.pid(), Instant::now());
+        let pid = self.broker.pid();
+        let began = Instant::now();
         let mut gathered_at = began;
-        let (mut peak_bytes, mut called_at, mut asleep_count) = (0, None, 0);
+        let mut peak_bytes = 0;
+        let mut called_at = None;
+        let mut asleep_count = 0;
         while !called_at.is_some_and(|at| self.bystanders.board.roll_call(at)) {
             let has_moved = mob.pass();
             self.check_life()?;
@@ -107,7 +111,8 @@ impl<'a> Arena<'a> {
             let is_asleep = called_at.is_none() && process::is_asleep(pid).unwrap_or(false);
             asleep_count = if has_moved { 0 } else { asleep_count + usize::from(is_asleep) };
         }
-        let (observed, tally) = (self.bystanders.board.take(), mob.tally);
+        let observed = self.bystanders.board.take();
+        let tally = mob.tally;
         self.summary = format!(
             "{:>4} MiB, bystanders waited {:>5} ms; {} connections, {} closed, {} served, {} refused",
             peak_bytes >> 20,

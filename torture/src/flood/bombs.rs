@@ -57,7 +57,8 @@ pub fn run(field: &WaveContext) -> Result<String, String> {
     let counts: Vec<(u64, u64)> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|_| {
-                let (part, bombs) = (field.part(), &bombs);
+                let part = field.part();
+                let bombs = &bombs;
                 scope.spawn(move || throw(&part, bombs))
             })
             .collect();
@@ -73,7 +74,8 @@ pub fn run(field: &WaveContext) -> Result<String, String> {
 }
 
 fn throw(field: &WaveContext, bombs: &[Bytes]) -> (u64, u64) {
-    let (mut sent, mut answered) = (0, 0);
+    let mut sent = 0;
+    let mut answered = 0;
     while !field.over() {
         let Ok(mut stream) = field.connect(8) else { continue };
         if stream.set_read_timeout(Some(ANSWER_TIME_MAX)).is_err() {

@@ -199,7 +199,8 @@ impl Drop for Bystanders {
 
 /// Logs in as the bystander of a protocol, and sends requests that must succeed.
 pub fn ask(listeners: &Listeners, wire: Wire, texts: &[&str], time_max: Duration) -> io::Result<Client> {
-    let (user, until) = (user_of(wire), Instant::now() + time_max);
+    let user = user_of(wire);
+    let until = Instant::now() + time_max;
     let mut client = Client::log_in(listeners, wire, Ipv4Addr::LOCALHOST, &user, until)?;
     for text in texts {
         client.call(&Template::new(wire, text).request(Some(&user), Size::Largest, 0), until)?.served()?;
@@ -242,7 +243,8 @@ impl Bystander {
 
     /// Repeats an attempt until it succeeds or the patience ends.
     fn persist(&mut self, failure: &'static str, attempt: fn(&mut Bystander, Instant) -> io::Result<()>) {
-        let (until, mut first_error) = (Instant::now() + self.patience, None);
+        let until = Instant::now() + self.patience;
+        let mut first_error = None;
         while let Err(error) = attempt(self, until) {
             let error = first_error.get_or_insert(error);
             if Instant::now() + RETRY_PAUSE >= until || self.board.notes().is_ending {

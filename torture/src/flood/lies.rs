@@ -52,7 +52,8 @@ pub fn run(field: &WaveContext) -> Result<String, String> {
     let liars: Vec<Liar> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|number| {
-                let (versions, batches) = (&versions, &batches);
+                let versions = &versions;
+                let batches = &batches;
                 let mut liar = Liar::new(field.part(), number);
                 scope.spawn(move || {
                     while !liar.field.over() {

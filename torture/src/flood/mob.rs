@@ -60,7 +60,9 @@ pub struct Attack {
 impl Attack {
     /// The user sends the largest form once on each connection, and reads nothing.
     pub fn new(template: Template, connection_count: usize) -> Attack {
-        let (size, identity, pace) = (Size::Largest, Identity::User, Pace::Whole);
+        let size = Size::Largest;
+        let identity = Identity::User;
+        let pace = Pace::Whole;
         Attack {
             template,
             size,
@@ -143,7 +145,8 @@ impl Mob {
 
     /// Gives every attacker one turn. Returns whether the attack has advanced by more than a trickle.
     pub fn pass(&mut self) -> bool {
-        let (tally, mut has_moved) = (&mut self.tally, false);
+        let tally = &mut self.tally;
+        let mut has_moved = false;
         let share = OPENED_MAX.div_ceil(self.squads.len().max(1));
         for Squad { attack, common, opened, attackers } in &mut self.squads {
             for _ in 0..(attack.connection_count - *opened).min(share) {
@@ -179,7 +182,8 @@ impl Attacker {
 
     fn turn(&mut self, attack: &mut Attack, common: Option<&Request>, tally: &mut Tally) -> io::Result<bool> {
         let client = &mut self.client;
-        let (sent_bytes, received_bytes) = (client.sent_bytes, client.received_bytes);
+        let sent_bytes = client.sent_bytes;
+        let received_bytes = client.received_bytes;
         while self.awaited > 0 {
             client.write(usize::MAX)?;
             let Some(answer) = client.read()? else { return Ok(client.sent_bytes > sent_bytes) };

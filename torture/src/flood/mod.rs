@@ -171,7 +171,9 @@ fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, 
 
 fn listeners_of(broker: &Broker) -> Result<Listeners, String> {
     let listeners = || {
-        let (rocketmq, mqtt, web) = (broker.listener("rocketmq")?, broker.listener("mqtt")?, broker.listener("web")?);
+        let rocketmq = broker.listener("rocketmq")?;
+        let mqtt = broker.listener("mqtt")?;
+        let web = broker.listener("web")?;
         Some(Listeners { kafka: broker.address, amqp: broker.amqp?, rocketmq, mqtt, web, http: broker.http? })
     };
     listeners().ok_or_else(|| "the broker lacks a listener".to_owned())
@@ -292,7 +294,8 @@ fn all_waves(
         "wave", "answers", "p50 ms", "p99 ms", "later", "CPU s", "MiB", "files", "thr."
     );
     for (number, wave) in (0..).zip(waves::WAVES).filter(|(_, wave)| wave.name == "idle" || plan.wants(wave.name)) {
-        let (lasts, rng) = (Duration::from_secs(plan.seconds), Rng::of(plan.seed, 100 + number));
+        let lasts = Duration::from_secs(plan.seconds);
+        let rng = Rng::of(plan.seed, 100 + number);
         let field = WaveContext::new((&*broker).into(), lasts, rng, Some(board.clone()));
         pace.take();
         let done = AtomicBool::new(false);

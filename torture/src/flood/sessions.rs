@@ -41,7 +41,8 @@ pub fn wrong_logins(field: &WaveContext) -> Result<String, String> {
         Connection::log_in(stream.map_err(words)?, &user(number), &user(number)).map(drop).map_err(words)
     };
     probed(&field.anew(), "first logins", log_in, |field| {
-        let (mut open, mut sent) = (VecDeque::new(), 0u64);
+        let mut open = VecDeque::new();
+        let mut sent = 0u64;
         while !field.over() {
             let mut bytes = b"AMQP\0\0\x09\x01".to_vec();
             let response = format!("\0guest\0{sent:0PASSWORD_BYTES$}");
@@ -63,7 +64,8 @@ pub fn wrong_logins(field: &WaveContext) -> Result<String, String> {
 /// Sends unfinished heads, unfinished bodies and whole JSON bombs, while a health check polls.
 pub fn http_half_sent(field: &WaveContext) -> Result<String, String> {
     let body = format!(r#"{{"padding":[{}0]}}"#, r#"{"":0},"#.repeat(BODY_OBJECTS));
-    let (login, body_bytes) = (http::GUEST, body.len());
+    let login = http::GUEST;
+    let body_bytes = body.len();
     let bomb = format!(
         "POST /api/definitions HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: {login}\r\n\
          Content-Type: application/json\r\nContent-Length: {body_bytes}\r\n\r\n{body}"
@@ -77,7 +79,8 @@ pub fn http_half_sent(field: &WaveContext) -> Result<String, String> {
     };
     let check_health = |_| http::call(field.endpoints.http, "GET /readyz", "").map_err(words);
     probed(field, "health checks", check_health, |field| {
-        let (mut streams, mut opened): (Vec<(TcpStream, &[u8])>, _) = (Vec::new(), 0);
+        let mut streams: Vec<(TcpStream, &[u8])> = Vec::new();
+        let mut opened = 0;
         while !field.over() {
             while streams.len() < HTTP_CONNECTIONS
                 && let Ok(stream) = field.connect_http(15)
@@ -106,7 +109,8 @@ pub fn fetch_sessions(field: &WaveContext) -> Result<String, String> {
         }
         raw::request(1, 11, &body.count(0).string("").bytes)
     });
-    let (mut sessions, mut refused) = (Vec::new(), 0);
+    let mut sessions = Vec::new();
+    let mut refused = 0;
     for request in requests.iter().cycle().take(FETCH_CONNECTIONS).take_while(|_| !field.over()) {
         match open_session(field, request).map_err(words)? {
             Some(stream) => sessions.push(stream),

@@ -59,7 +59,8 @@ fn unfinished_frames(arena: &mut Arena<'_>) -> Result<(), String> {
         pace: Pace::Slow { first_percent, bytes_per_s },
         ..arena.attack(Wire::Remoting, "10 topic=t body=<16700000:x>", count)
     };
-    let (large, small) = (slow(5, 82, 20_000), slow(1100, 0, 40_000));
+    let large = slow(5, 82, 20_000);
+    let small = slow(1100, 0, 40_000);
     let mut mob = arena.endure([large])?;
     mob.add(small);
     // The pause lets the small frames grow.
@@ -147,7 +148,8 @@ fn returning_fleet(arena: &mut Arena<'_>) -> Result<(), String> {
         first_number: Some(0),
         ..arena.attack(Wire::Mqtt, text, 4000)
     };
-    let (subscribing, returning) = (fleet(&format!("{CONNECT} & 82 1i16 ( ) 'own/config 1i8")), fleet(CONNECT));
+    let subscribing = fleet(&format!("{CONNECT} & 82 1i16 ( ) 'own/config 1i8"));
+    let returning = fleet(CONNECT);
     drop(arena.complete(Attack { reads: true, answer_count: 2, ..subscribing })?);
     let publisher = arena.attack(Wire::Mqtt, "32 'own/config 1i16 ( ) =<100000:x>", 1);
     arena.complete(publisher.answered(10))?;

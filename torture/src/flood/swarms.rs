@@ -62,7 +62,10 @@ fn delete_request(names: &[String]) -> Vec<u8> {
 pub fn topics(field: &WaveContext) -> Result<String, String> {
     let mut stream = field.connect(10).map_err(words)?;
     stream.set_read_timeout(Some(TIMEOUT)).map_err(words)?;
-    let (mut names, mut deleted, mut partitions, mut unanswered) = (0, 0, 0, 0u64);
+    let mut names = 0;
+    let mut deleted = 0;
+    let mut partitions = 0;
+    let mut unanswered = 0u64;
     while !field.over() && names < NAMES_MAX {
         let batch: Vec<String> = (names..names + NAMES_A_REQUEST).map(spam).collect();
         let mut body = Encoder::default();
@@ -113,7 +116,10 @@ pub fn delete_all(connection: &mut Connection) -> Result<(), WireError> {
 pub fn producers(field: &WaveContext) -> Result<String, String> {
     let mut connection = field.connect_client(17)?;
     let mut produced = Vec::new();
-    let (mut pairs, mut put_off, mut refused, mut ids) = (0, 0u64, 0u64, 0u64);
+    let mut pairs = 0;
+    let mut put_off = 0u64;
+    let mut refused = 0u64;
+    let mut ids = 0u64;
     let mut id = FIRST_ID;
     while !field.over() && pairs < PAIRS_MAX {
         let numbering = Numbering { producer_id: ProducerId(id), producer_epoch: ProducerEpoch(0), base_sequence: 0 };

@@ -97,7 +97,8 @@ pub fn run(plan: &FloodPlan, is_short: bool, cap: &MemoryCap, folder: &Path) -> 
 impl Table<'_> {
     /// Sends the samples together, in each manner. After a failure, the broker's log stays and a new broker starts.
     fn cross(&mut self, section: &Section, samples: &[Sample]) -> Result<(), String> {
-        let (folder, mut survivor) = (self.folder.join("cell"), None);
+        let folder = self.folder.join("cell");
+        let mut survivor = None;
         for manner in Manner::ALL {
             let mut samples = samples.to_vec();
             samples.retain(|sample| is_selected(self.plan.only.as_deref(), section, sample, manner));

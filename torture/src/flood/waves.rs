@@ -140,7 +140,10 @@ fn connections(field: &WaveContext) -> Result<String, String> {
 fn crowd(field: &WaveContext, host: u8, most: usize) -> (usize, u64, u64) {
     let asks = raw::request(18, 0, &[]);
     let half = raw::beginning(3, 5, &[0; 4], 1_000);
-    let (mut open, mut reached, mut opened, mut failed) = (Vec::new(), 0, 0u64, 0);
+    let mut open = Vec::new();
+    let mut reached = 0;
+    let mut opened = 0u64;
+    let mut failed = 0;
     while !field.over() {
         if open.len() == most {
             for _ in 0..CHURN {
@@ -178,7 +181,8 @@ pub fn half_sent(field: &WaveContext) -> Result<String, String> {
     body.i32(HALF_SENT_ANNOUNCED - 100).bytes.resize(HALF_SENT_BYTES, 0);
     let bytes = raw::beginning(0, 7, &body.bytes, HALF_SENT_ANNOUNCED);
     let mut streams: Vec<(TcpStream, &[u8])> = Vec::new();
-    let (mut sent_bytes, mut closed) = (0, 0u64);
+    let mut sent_bytes = 0;
+    let mut closed = 0u64;
     while !field.over() {
         if streams.len() < HALF_SENT_CONNECTIONS
             && let Ok(stream) = field.connect(4)
@@ -213,7 +217,8 @@ fn byte_by_byte(field: &WaveContext) -> Result<String, String> {
     body.nullable_string(None).i16(-1).i32(30_000).count(1).string(BULK).count(1).i32(0).byte_string(&[0; 4_000]);
     let bytes = raw::request(0, 7, &body.bytes);
     let mut streams: Vec<(TcpStream, &[u8])> = Vec::new();
-    let (mut sent, mut closed) = (0u64, 0u64);
+    let mut sent = 0u64;
+    let mut closed = 0u64;
     while !field.over() {
         while streams.len() < DRIPS && !field.over() {
             match field.connect_as_stranger(5) {
@@ -241,7 +246,8 @@ fn slow_consumers(field: &WaveContext) -> Result<String, String> {
     body.i32(0).i32(-1).i64(0).i64(-1).i32(i32::MAX).count(0).string("");
     let fetches = raw::request(1, 11, &body.bytes).repeat(SLOW_FETCHES);
     let mut streams: Vec<TcpStream> = Vec::new();
-    let (mut taken, mut opened) = (0u64, 0u64);
+    let mut taken = 0u64;
+    let mut opened = 0u64;
     while !field.over() {
         while streams.len() < SLOW_CONSUMERS && !field.over() {
             let Ok(mut stream) = field.connect(6) else { break };

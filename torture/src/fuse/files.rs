@@ -127,7 +127,8 @@ impl Content {
     /// Saves the durable contents of the clean pages in a range.
     fn remember(&mut self, from: usize, to: usize) {
         for page in from / PAGE..to.div_ceil(PAGE) {
-            let (bytes, durable_len) = (&self.bytes, self.durable_len);
+            let bytes = &self.bytes;
+            let durable_len = self.durable_len;
             let before = self.unsynced.entry(page).or_insert_with(|| {
                 let mut before = Box::new([0; PAGE]);
                 let begin = (page * PAGE).min(bytes.len()).min(durable_len);

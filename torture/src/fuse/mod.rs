@@ -110,7 +110,8 @@ impl Disk {
         rustix::mount::mount("polylog-torture", at, "fuse", flags, options.as_c_str())?;
         let threads = (0..THREADS)
             .map(|_| {
-                let (device, shared) = (device.clone(), self.shared.clone());
+                let device = device.clone();
+                let shared = self.shared.clone();
                 std::thread::spawn(move || serve(&device, &shared))
             })
             .collect();

@@ -247,7 +247,8 @@ fn body(request: &Request<'_>, files: &mut Files, fault: Option<Fault>) -> Resul
             out.0.extend_from_slice(files.read(node, request.u64(8)?, request.u32(16)? as usize)?);
         }
         WRITE => {
-            let (at, bytes) = (request.u64(8)?, request.body.get(HEAD_BYTES..).ok_or(Errno::INVAL)?);
+            let at = request.u64(8)?;
+            let bytes = request.body.get(HEAD_BYTES..).ok_or(Errno::INVAL)?;
             let bytes = bytes.get(..request.u32(16)? as usize).ok_or(Errno::INVAL)?;
             let part = match fault {
                 Some(Fault::Short | Fault::Torn) => &bytes[..bytes.len().div_ceil(2)],
@@ -275,7 +276,8 @@ fn body(request: &Request<'_>, files: &mut Files, fault: Option<Fault>) -> Resul
             out.zeros(24);
         }
         READDIR => {
-            let (from, room) = (request.u64(8)?, request.u32(16)? as usize);
+            let from = request.u64(8)?;
+            let room = request.u32(16)? as usize;
             for (number, (name, facts)) in (1..).zip(files.list(node)?).skip(from as usize) {
                 let padded = name.len().next_multiple_of(8);
                 if out.0.len() + 24 + padded > room {

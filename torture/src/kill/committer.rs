@@ -160,7 +160,8 @@ impl Committer<'_> {
         let last = self.owned.len().min(first + self.rng.within(1..4) as usize);
         let parts: Vec<(i32, Op)> =
             self.owned[first..last].iter().map(|partition| (*partition, self.shared.next_op())).collect();
-        let (client, group) = (self.plan.client, self.plan.group);
+        let client = self.plan.client;
+        let group = self.plan.group;
         self.shared.record(|push| {
             for (partition, op) in &parts {
                 push(Event::Commit { op: *op, client, group, partition: *partition as u64, offset: *op });

@@ -44,7 +44,8 @@ pub fn run(plan: &KillPlan, bug: &str) -> Result<bool, String> {
 
 /// Describes the detection, if any. Tries the most write-heavy settings first.
 fn seen(plan: &KillPlan, bug: &str) -> Result<Option<String>, String> {
-    let (program, folder) = (plan.program.clone(), plan.folder.join(format!("planted-{bug}")));
+    let program = plan.program.clone();
+    let folder = plan.folder.join(format!("planted-{bug}"));
     let plan = KillPlan { planted: Some(bug.to_owned()), program, folder, ..*plan };
     knows(&plan, bug)?;
     let mut verdict = Verdict::default();

@@ -320,7 +320,8 @@ impl GroupRun {
         let topic = ExtraTopic { name: format!("made-in-round-{round}"), first: round * 1_000, partitions };
         connection.create_topic(&topic.name, partitions, &[])?;
         for partition in 0..partitions {
-            let (first, count) = (*number, self.rng.within(1..5) as u32);
+            let first = *number;
+            let count = self.rng.within(1..5) as u32;
             *number += u64::from(count);
             let timestamp_ms = now_ms();
             let records: Vec<NewRecord> = (first..*number)

@@ -30,7 +30,8 @@ pub struct ReaderPlan {
 /// Reads until the run ends, and occasionally rewinds.
 pub fn run(plan: ReaderPlan, shared: &Shared, mut rng: Rng) {
     let mut positions: Vec<(i32, i64)> = (0..PARTITIONS as i32).map(|partition| (partition, 0)).collect();
-    let (mut life, mut session) = (0, FetchSession::NEW);
+    let mut life = 0;
+    let mut session = FetchSession::NEW;
     while let Some((mut connection, now)) = shared.connect(life, false) {
         life = now;
         for (_, next) in &mut positions {
@@ -174,7 +175,8 @@ fn read(
 
 /// Converts one partition's response into events.
 fn saw(events: &mut Vec<Event>, op: Op, part: &Fetched<'_>, next: &mut i64) -> u64 {
-    let (start, high) = (known(part.log_start), known(part.high_watermark));
+    let start = known(part.log_start);
+    let high = known(part.high_watermark);
     match part.error {
         Code::NONE => {}
         Code::OFFSET_OUT_OF_RANGE => {
@@ -197,7 +199,8 @@ fn saw(events: &mut Vec<Event>, op: Op, part: &Fetched<'_>, next: &mut i64) -> u
     let mut run: Option<(u64, u64, u32)> = None;
     let mut records = 0;
     let walked = kafka::records(part.records, *next, |offset, bytes| {
-        let (offset, number) = (offset as u64, bytes.and_then(value::number_of).unwrap_or(NOT_A_VALUE));
+        let offset = offset as u64;
+        let number = bytes.and_then(value::number_of).unwrap_or(NOT_A_VALUE);
         records += 1;
         match &mut run {
             Some((base, first, count))

@@ -189,7 +189,8 @@ impl Drive {
     pub fn open(image: &Path) -> io::Result<Drive> {
         let platter = OpenOptions::new().read(true).write(true).open(image)?;
         let bytes = platter.metadata()?.len();
-        let (unflushed, cached) = (VecDeque::new(), BTreeMap::new());
+        let unflushed = VecDeque::new();
+        let cached = BTreeMap::new();
         Ok(Drive {
             platter,
             bytes,
@@ -482,7 +483,8 @@ mod tests {
 
     #[test]
     fn flushed_sectors_survive_and_others_are_old_or_new() {
-        let (mut lost, mut kept) = (0, 0);
+        let mut lost = 0;
+        let mut kept = 0;
         for seed in 0..60 {
             let mut drive = drive("flush");
             drive.write(0, &[1; SECTOR_BYTES * 8]).unwrap();

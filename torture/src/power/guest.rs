@@ -76,7 +76,8 @@ impl Guest {
             }
         };
         let (sender, lines) = sync_channel(LINES_MAX);
-        let (orders, output) = (qemu.stdin.take(), qemu.stdout.take());
+        let orders = qemu.stdin.take();
+        let output = qemu.stdout.take();
         std::thread::spawn(move || {
             for line in output.into_iter().flat_map(|output| BufReader::new(output).lines().map_while(Result::ok)) {
                 if sender.send(line.trim().to_owned()).is_err() {
@@ -84,7 +85,8 @@ impl Guest {
                 }
             }
         });
-        let (log, socket) = (plan.log.clone(), plan.socket.clone());
+        let log = plan.log.clone();
+        let socket = plan.socket.clone();
         let endpoints = Endpoints { kafka, amqp: Some(amqp), http: None };
         let mut guest = Guest { qemu, drive: Some(drive), lines, orders, log, socket, trigger, endpoints, started };
         guest.wait_ready(time_limit)?;

@@ -157,7 +157,8 @@ struct Archive {
 impl Archive {
     fn add(&mut self, name: &str, mode: u32, content: &[u8]) {
         self.files += 1;
-        let (len, name_len) = (content.len() as u32, name.len() as u32 + 1);
+        let len = content.len() as u32;
+        let name_len = name.len() as u32 + 1;
         // Inode, mode, user, group, links, time, size, device (2), special device (2), length of the name, check.
         let fields = [self.files, mode, 0, 0, 1, 0, len, 0, 0, 0, 0, name_len, 0];
         self.bytes.extend(b"070701");

@@ -177,7 +177,8 @@ impl Soak {
     fn stretch(&mut self, broker: &mut Broker, end: Instant) -> Result<(), String> {
         let begin = Instant::now();
         let shared = Shared::new(History::default(), begin);
-        let (first_client, seed) = (self.next_client, self.rng.bits());
+        let first_client = self.next_client;
+        let seed = self.rng.bits();
         self.next_client += load::CLIENTS;
         load::first_answer(broker, TIMEOUT).map_err(words)?;
         shared.serve_at(self.endpoints(broker));

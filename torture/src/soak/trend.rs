@@ -117,7 +117,8 @@ impl Trend {
 fn slope(points: &[(f64, f64)]) -> Option<f64> {
     let count = points.len() as f64;
     let (mean_x, mean_y) = points.iter().fold((0.0, 0.0), |(x, y), point| (x + point.0 / count, y + point.1 / count));
-    let (mut both, mut square) = (0.0, 0.0);
+    let mut both = 0.0;
+    let mut square = 0.0;
     for (x, y) in points {
         both += (x - mean_x) * (y - mean_y);
         square += (x - mean_x) * (x - mean_x);

@@ -92,7 +92,8 @@ impl Program {
                 self.channels.clear();
                 let connection = Connection::connect(&uri, properties).await?;
                 self.closings = Queue::default();
-                let (closings, mut events) = (self.closings.sender.clone(), Box::pin(connection.events_listener()));
+                let closings = self.closings.sender.clone();
+                let mut events = Box::pin(connection.events_listener());
                 tokio::spawn(async move {
                     while let Some(event) = events.next().await {
                         if let lapin::Event::Error(error) = event {
@@ -146,13 +147,21 @@ impl Program {
 impl Mine {
     async fn answer(&mut self, asked: &Value) -> lapin::Result<Value> {
         let channel = &self.inner;
-        let (queue, exchange, key) = (text(asked, "queue"), text(asked, "exchange"), text(asked, "key"));
-        let (source, destination) = (text(asked, "source"), text(asked, "destination"));
-        let (durable, exclusive, auto_delete) =
-            (flag(asked, "durable"), flag(asked, "exclusive"), flag(asked, "auto_delete"));
-        let (passive, multiple, requeue) = (flag(asked, "passive"), flag(asked, "multiple"), flag(asked, "requeue"));
-        let (if_unused, if_empty) = (flag(asked, "if_unused"), flag(asked, "if_empty"));
-        let (tag, count) = (asked["tag"].as_u64().unwrap_or(0), asked["count"].as_u64().unwrap_or(0));
+        let queue = text(asked, "queue");
+        let exchange = text(asked, "exchange");
+        let key = text(asked, "key");
+        let source = text(asked, "source");
+        let destination = text(asked, "destination");
+        let durable = flag(asked, "durable");
+        let exclusive = flag(asked, "exclusive");
+        let auto_delete = flag(asked, "auto_delete");
+        let passive = flag(asked, "passive");
+        let multiple = flag(asked, "multiple");
+        let requeue = flag(asked, "requeue");
+        let if_unused = flag(asked, "if_unused");
+        let if_empty = flag(asked, "if_empty");
+        let tag = asked["tag"].as_u64().unwrap_or(0);
+        let count = asked["count"].as_u64().unwrap_or(0);
         let arguments: FieldTable = values::table(&asked["arguments"]);
         match asked["do"].as_str().unwrap_or_default() {
             "close_channel" => channel.close(200, "".into()).await?,
@@ -203,8 +212,10 @@ impl Mine {
             "publish" => {
                 for message in asked["messages"].as_array().into_iter().flatten() {
                     let options = BasicPublishOptions { mandatory: flag(message, "mandatory"), immediate: false };
-                    let (exchange, key) = (text(message, "exchange").into(), text(message, "key").into());
-                    let (body, properties) = (values::body(message), values::properties(&message["properties"]));
+                    let exchange = text(message, "exchange").into();
+                    let key = text(message, "key").into();
+                    let body = values::body(message);
+                    let properties = values::properties(&message["properties"]);
                     self.confirms.push(channel.basic_publish(exchange, key, options, &body, properties).await?);
                 }
             }
@@ -230,7 +241,8 @@ impl Mine {
                 let mut consumer =
                     channel.basic_consume(queue.into(), text(asked, "consumer").into(), options, arguments).await?;
                 let tag = consumer.tag().to_string();
-                let (deliveries, cancelled) = (self.deliveries.sender.clone(), self.cancelled.sender.clone());
+                let deliveries = self.deliveries.sender.clone();
+                let cancelled = self.cancelled.sender.clone();
                 let consumer_tag = tag.clone();
                 tokio::spawn(async move {
                     while let Some(next) = consumer.next().await {

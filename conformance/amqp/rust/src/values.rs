@@ -72,7 +72,8 @@ fn encoded(value: &AMQPValue) -> Value {
 pub fn properties(given: &Value) -> BasicProperties {
     let mut all = BasicProperties::default();
     for (name, value) in given.as_object().into_iter().flatten() {
-        let (text, number) = (value.as_str().unwrap_or_default(), value.as_u64().unwrap_or(0));
+        let text = value.as_str().unwrap_or_default();
+        let number = value.as_u64().unwrap_or(0);
         all = match name.as_str() {
             "content_type" => all.with_content_type(text.into()),
             "content_encoding" => all.with_content_encoding(text.into()),

@@ -30,7 +30,8 @@ impl Driver {
             options.set_credentials("guest", text(request, "password"));
         }
         let (client, mut connection) = Client::new(options, 10);
-        let ((event_sender, events), (message_sender, messages)) = (channel(), channel());
+        let (event_sender, events) = channel();
+        let (message_sender, messages) = channel();
         // The iterator would reconnect after an error.
         std::thread::spawn(move || {
             connection.iter().all(|event| match event {
@@ -56,7 +57,8 @@ impl Driver {
     }
 
     fn handle(&self, request: &Value) -> Outcome<Value> {
-        let (topic, qos) = (text(request, "topic"), rumqttc::qos(request["qos"].as_u64().unwrap_or(0) as u8)?);
+        let topic = text(request, "topic");
+        let qos = rumqttc::qos(request["qos"].as_u64().unwrap_or(0) as u8)?;
         match text(request, "do") {
             "connect" => {}
             "subscribe" => self.client.subscribe(topic, qos)?,

@@ -26,7 +26,8 @@ fn main() -> Outcome<()> {
     for line in std::io::stdin().lines() {
         let request: Value = serde_json::from_str(&line?)?;
         let thread = threads.entry(request["name"].to_string()).or_insert_with(|| {
-            let ((sender, requests), runtime) = (mpsc::channel(), runtime.handle().clone());
+            let (sender, requests) = mpsc::channel();
+            let runtime = runtime.handle().clone();
             std::thread::spawn(move || runtime.block_on(serve(requests)));
             sender
         });
@@ -56,7 +57,8 @@ async fn run(client: &mut Option<Client>, request: &Value) -> Outcome {
             return Ok(json!({ "message_id": send(producer, request).await? }));
         }
         ("receive", Some(Client::Consumer(consumer, filter, received))) => {
-            let (known, invisible) = (received.len(), Duration::from_millis(number("invisible_ms")));
+            let known = received.len();
+            let invisible = Duration::from_millis(number("invisible_ms"));
             received.extend(
                 consumer.receive_with(text(request, "topic"), filter, number("count") as i32, invisible).await?,
             );

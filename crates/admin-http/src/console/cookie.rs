@@ -49,7 +49,8 @@ pub struct Login {
 impl Login {
     /// Returns the cookie or the code of a new login.
     pub fn issue(node: &Node, proof: Proof, user: &str, account: &Account, expires_at_ms: u64) -> String {
-        let (user, id) = (base64::write_id(user.as_bytes()), base64::write_id(&random::bytes::<16>()));
+        let user = base64::write_id(user.as_bytes());
+        let id = base64::write_id(&random::bytes::<16>());
         let claim = format!("{user}.{id}.{expires_at_ms}");
         format!("{claim}.{}", signature(node, proof, &claim, account))
     }

@@ -96,7 +96,8 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     async fn answer(&self, body: Body) -> Result<Response> {
         let Exchange { pages, table, head, look } = *self;
-        let (path, is_post) = (head.uri.path(), head.method == Method::POST);
+        let path = head.uri.path();
+        let is_post = head.method == Method::POST;
         if !is_post && !matches!(head.method, Method::GET | Method::HEAD) {
             return Ok((StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, POST")]).into_response());
         }
@@ -133,7 +134,8 @@ impl Exchange<'_> {
             return Ok(Redirect::to(&format!("{LOGIN}?next={}{after}", query::encoded(here))).into_response());
         };
         let backend = Endpoints { pages, table, host, head, user: &login.user };
-        let (admin, token) = (backend.admin(), login.form_token(node));
+        let admin = backend.admin();
+        let token = login.form_token(node);
         // The bytes keep their charge until the answer is ready.
         let sent = if is_post { Some(crate::body::read(&pages.memory_of(&admin, head), body).await?) } else { None };
         let form = sent.as_ref().map(|sent| Fields::read(&String::from_utf8_lossy(sent))).transpose()?;
@@ -170,7 +172,9 @@ impl Exchange<'_> {
     }
 
     async fn log_in(&self, node: &Arc<Node>, host: &Arc<dyn Host>, form: &Fields) -> Result<Response> {
-        let (user, password, peer) = (form.get("user"), form.get("password"), login::peer(self.head));
+        let user = form.get("user");
+        let password = form.get("password");
+        let peer = login::peer(self.head);
         node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
         let account = || node.catalog.load().access.user(user).cloned();
         // A cookie would outlive the revocation of an access key, so only the password counts here.
@@ -193,7 +197,8 @@ impl Exchange<'_> {
 
     /// A GET shows the button that sends `code`, and a POST spends `code`.
     async fn enter(&self, node: &Arc<Node>, host: &Arc<dyn Host>, code: &str) -> Result<Response> {
-        let (peer, nothing) = (login::peer(self.head), Fields::default());
+        let peer = login::peer(self.head);
+        let nothing = Fields::default();
         node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
         let Some(login) = Login::verify(node, Proof::Code, code).filter(|it| self.may_enter(node, host, &it.user))
         else {

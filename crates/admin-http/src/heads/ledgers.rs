@@ -58,8 +58,8 @@ pub fn unfinished(ledgers: &[LedgerFigures]) -> Unfinished {
 }
 
 pub async fn commits(scope: &Scope, group: &Arc<str>) -> Result<Commits> {
-    let (ledgers, catalog) =
-        (on_all_shards(scope, group, LedgerAction::Describe { leases_max: 0 }).await?, scope.catalog());
+    let ledgers = on_all_shards(scope, group, LedgerAction::Describe { leases_max: 0 }).await?;
+    let catalog = scope.catalog();
     let commits = ledgers.into_iter().filter_map(|ledger| {
         let finished_count = (ledger.end.0 - ledger.floor.0).saturating_sub(ledger.backlog + ledger.leased);
         let topic = catalog.by_name(&scope.ctx, &ledger.source)?.id;

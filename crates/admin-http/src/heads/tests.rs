@@ -107,7 +107,8 @@ fn every_figure_is_documented() {
         assert!(told.has_samples, "the test's page has no sample of {name}");
         assert!(!told.help.is_empty() && !told.kind.is_empty(), "{name}: {told:?}");
         let labels: Vec<String> = told.labels.iter().map(|label| format!("`{label}`")).collect();
-        let (name, help) = (sample_name(&name, &told.kind), told.help.trim_end_matches('.'));
+        let name = sample_name(&name, &told.kind);
+        let help = told.help.trim_end_matches('.');
         table.push_str(&format!("| `{name}` | {} | {} | {help} |\n", told.kind, labels.join(", ")));
     }
     let file = repository("docs/user/metrics.md");
@@ -133,7 +134,8 @@ const SCRAPED: [&str; 3] = ["instance", "job", "le"];
 fn names_in(expression: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut name = String::new();
-    let (mut quoted, mut in_brackets) = (false, false);
+    let mut quoted = false;
+    let mut in_brackets = false;
     for letter in expression.chars().chain([' ']) {
         match letter {
             '"' => quoted = !quoted,
@@ -207,11 +209,13 @@ fn the_dashboard_queries_exactly_the_exported_metrics() {
 
 #[test]
 fn the_rules_for_prometheus_are_the_built_in_rules_and_query_exported_metrics() {
-    let (page, file) = (full(), std::fs::read_to_string(repository("deploy/prometheus/alerts.yaml")).unwrap());
+    let page = full();
+    let file = std::fs::read_to_string(repository("deploy/prometheus/alerts.yaml")).unwrap();
     let mut known: BTreeSet<String> = ["and", "deriv", "offset"].iter().chain(&WORDS).map(|it| (*it).into()).collect();
     known.extend(page.lines().filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned));
     known.extend(families(&page).into_values().flat_map(|family| family.labels).chain(SCRAPED.map(str::to_owned)));
-    let (shipped, built_in): (Vec<_>, _) = (file.split("- alert: ").skip(1).collect(), ops::alerts::built_in_rules());
+    let shipped: Vec<_> = file.split("- alert: ").skip(1).collect();
+    let built_in = ops::alerts::built_in_rules();
     assert_eq!(shipped.len(), built_in.len());
     for (text, rule) in shipped.into_iter().zip(built_in) {
         let field = |name: &str| text.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
@@ -248,7 +252,8 @@ fn default(setting: &Declaration) -> (&'static str, Value) {
 
 #[tokio::test]
 async fn families_do_not_depend_on_what_has_happened() {
-    let (metrics, levels) = (Arc::new(Metrics::default()), Levels::default());
+    let metrics = Arc::new(Metrics::default());
+    let levels = Levels::default();
     let mut fresh = metrics.text(levels.clone()).unwrap();
     let scrape = Scrape { metrics: &metrics, levels: &levels, host: None, series_max: 1 };
     let values = Values(head_rocketmq::RocketMq::PROTOCOL.settings.iter().map(default).collect());

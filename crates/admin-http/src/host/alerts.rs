@@ -135,7 +135,9 @@ fn ticks(period: Duration) -> Interval {
 }
 
 async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, interval: Duration) {
-    let (mut looks, mut rounds, mut tenure) = (ticks(LOOK_INTERVAL), ticks(interval), None);
+    let mut looks = ticks(LOOK_INTERVAL);
+    let mut rounds = ticks(interval);
+    let mut tenure = None;
     loop {
         let is_round = tokio::select! {
             _ = rounds.tick() => true,
@@ -182,7 +184,8 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
 impl Throttled {
     /// Asks the connections only while the node throttles somebody.
     async fn look(&mut self, node: &Arc<Node>) {
-        let (began, count) = (Instant::now(), node.metrics.throttles.get());
+        let began = Instant::now();
+        let count = node.metrics.throttles.get();
         if began < self.next_look || (count == self.throttle_count && self.users.is_empty()) {
             return;
         }

@@ -34,7 +34,10 @@ impl Dialects {
     /// # Errors
     /// The dialect of queues or of logs is missing or occurs twice.
     pub fn sort(dialects: impl Iterator<Item = Dialect>) -> Result<Dialects, String> {
-        let (mut queues, mut logs, mut groups, mut keys) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut queues = Vec::new();
+        let mut logs = Vec::new();
+        let mut groups = Vec::new();
+        let mut keys = Vec::new();
         let mut messages = Vec::new();
         for dialect in dialects {
             match dialect {

@@ -27,7 +27,8 @@ impl NodeHost {
 
 impl Keys for NodeHost {
     fn own(&self) -> Option<NodeKeys> {
-        let (node, head) = (&self.node, self.node.encryption.cipher.ring()?.head);
+        let node = &self.node;
+        let head = self.node.encryption.cipher.ring()?.head;
         Some(NodeKeys {
             id: node.peers.get().map_or(0, |peers| peers.node_id().0),
             key_version: head.version,

@@ -43,7 +43,9 @@ pub struct Keeper {
 impl Keeper {
     /// Loads the saved history, and starts the tasks, which end with the runtime.
     pub fn start(host: Arc<dyn Host>, node: &Node, cluster_id: &str, data_dir: Option<&Path>) -> Arc<Keeper> {
-        let (runtime, metrics, encryption) = (&node.runtime, node.metrics.clone(), node.encryption.clone());
+        let runtime = &node.runtime;
+        let metrics = node.metrics.clone();
+        let encryption = node.encryption.clone();
         let path = Mutex::new(data_dir.map(|dir| dir.join(FILE)));
         let keeper = Arc::new(Keeper { host, cluster_id: cluster_id.to_owned(), encryption, path });
         keeper.load();
@@ -83,7 +85,8 @@ impl Keeper {
     }
 
     async fn sample(self: Arc<Keeper>, metrics: Arc<Metrics>, lag_is_due: Arc<Notify>) {
-        let (mut sampler, mut lag_steps_left) = (Sampler::default(), 1);
+        let mut sampler = Sampler::default();
+        let mut lag_steps_left = 1;
         loop {
             let late_ms = self.host.now().wall_ms.saturating_sub(SAMPLE_DELAY_MS) % STEP_MS;
             sleep(Duration::from_millis(STEP_MS - late_ms)).await;

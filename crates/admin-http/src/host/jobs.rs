@@ -25,7 +25,8 @@ pub async fn keep_running(node: Arc<Node>, host: Arc<dyn Host>, is_due: Arc<Noti
         let (due, is_complete) = runner.due().await;
         tasks.retain(|_, task| !task.is_finished());
         for job in due {
-            let (runner, (namespace, id)) = (runner.clone(), job.clone());
+            let runner = runner.clone();
+            let (namespace, id) = job.clone();
             tasks.entry(job).or_insert_with(|| tokio::spawn(async move { runner.run(&namespace, id).await }));
         }
         let is_calm = is_complete && tasks.is_empty() && node.forwarding.get().is_none();

@@ -74,7 +74,8 @@ impl NodeHost {
     pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize, pages: &Arc<Pages>) -> NodeHost {
         let outlet = NodeOutlet::new(&node, pages);
         let queries = OpenQueries::new(node.clone(), pages.about.memory.clone());
-        let (history, pages) = (Recorder::new(history_bytes_max).into(), Arc::downgrade(pages));
+        let history = Recorder::new(history_bytes_max).into();
+        let pages = Arc::downgrade(pages);
         NodeHost {
             node,
             pages,

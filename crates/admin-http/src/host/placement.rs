@@ -24,7 +24,8 @@ pub async fn describe(node: &Node) -> Result<Placement> {
         at_ms: None,
     });
     let moves = peers.moves().into_iter().rev().map(|(at_ms, Move { shard, from, to, reason, traffic, .. })| {
-        let (load, reason) = (load(traffic), reason_word(reason));
+        let load = load(traffic);
+        let reason = reason_word(reason);
         PlacementMove { shard: shard.0, from: from.0, to: to.0, load, reason, waits_for: None, at_ms: Some(at_ms) }
     });
     Ok(Placement { nodes: shares(&view), planned: planned.collect(), moves: moves.collect() })

@@ -76,7 +76,8 @@ pub fn candidate(body: &[u8], normalize: Option<bool>) -> Result<Candidate, Fail
 }
 
 pub fn schema(Schema { id, guid, definition }: Schema) -> Value {
-    let (guid, format) = (write_guid(guid), definition.format.name());
+    let guid = write_guid(guid);
+    let format = definition.format.name();
     let mut document = json!({ "id": id, "guid": guid, "schemaType": format, "schema": definition.text });
     if !definition.references.is_empty() {
         document["references"] = json!(definition.references);

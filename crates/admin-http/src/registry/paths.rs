@@ -163,7 +163,8 @@ impl Call<'_> {
     }
 
     async fn subjects(&self) -> Result<Value> {
-        let ((offset, limit), mut names) = (self.window()?, Vec::new());
+        let (offset, limit) = self.window()?;
+        let mut names = Vec::new();
         let walk = self.registry.walk(self.prefix(), |row| {
             if self.selects(row.live_count == 0) {
                 names.push(row.name);
@@ -231,13 +232,15 @@ impl Call<'_> {
     }
 
     async fn schemas(&self) -> Result<Value> {
-        let ((mut offset, limit), mut subjects) = (self.window()?, Vec::new());
+        let (mut offset, limit) = self.window()?;
+        let mut subjects = Vec::new();
         let walk = self.registry.walk(self.prefix(), |row| {
             subjects.push(row.name);
             true
         });
         walk.await?;
-        let (mut documents, mut bytes) = (Vec::new(), 0);
+        let mut documents = Vec::new();
+        let mut bytes = 0;
         for subject in &subjects {
             let mut versions = self.selected_versions(subject).await?;
             if self.flag("latestOnly") {

@@ -32,13 +32,16 @@ impl Call<'_> {
     pub fn audit(&self) -> Result<AuditQuery<'_>> {
         let [kind, user, namespace, protocol, contains] = ["kind", "user", "namespace", "protocol", "contains"]
             .map(|name| self.text(name).filter(|text| !text.is_empty()));
-        let (since_ms, until_ms) = (self.parsed("since_ms")?, self.parsed("until_ms")?);
-        let (after, limit) = (self.parsed("after")?, self.limit()?);
+        let since_ms = self.parsed("since_ms")?;
+        let until_ms = self.parsed("until_ms")?;
+        let after = self.parsed("after")?;
+        let limit = self.limit()?;
         Ok(AuditQuery { kind, user, namespace, protocol, contains, since_ms, until_ms, after, limit })
     }
 
     pub fn traced(&self) -> Result<Traced<'_>> {
-        let (namespace, partition) = (self.namespace(), self.parsed("partition")?.unwrap_or(0));
+        let namespace = self.namespace();
+        let partition = self.parsed("partition")?.unwrap_or(0);
         match (self.text("topic"), self.text("queue"), self.parsed("connection")?) {
             (Some(topic), None, None) => Ok(Traced::Partition { namespace, topic, partition }),
             (None, Some(name), None) => Ok(Traced::Queue { namespace, name }),

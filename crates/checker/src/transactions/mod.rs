@@ -259,7 +259,8 @@ impl Facts {
 
     fn place(&mut self, value: Value, offset: u64) {
         let Some(record) = self.records.get_mut(&value) else { return };
-        let (partition, first) = (record.write.partition, *record.offset.get_or_insert(offset));
+        let partition = record.write.partition;
+        let first = *record.offset.get_or_insert(offset);
         if first != offset {
             self.report(Rule::Duplicate, format!("record {value} has the offsets {first} and {offset}"));
         }

@@ -174,7 +174,8 @@ impl RuleCommand {
                 ];
                 list(api, "alert-rules", &columns, |row| {
                     let series = row["series"].as_str().unwrap_or_default();
-                    let (sign, limit) = (if row["below"] == true { '<' } else { '>' }, row["threshold"].as_f64());
+                    let sign = if row["below"] == true { '<' } else { '>' };
+                    let limit = row["threshold"].as_f64();
                     let growing = if row["growing"] == true { ", growing" } else { "" };
                     row["condition"] = format!("{series} {sign} {}{growing}", limit.unwrap_or(0.0)).into();
                     row["for"] = row["duration_ms"].as_u64().map(age).into();

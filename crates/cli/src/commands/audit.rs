@@ -64,7 +64,9 @@ impl Audit {
             ("since_ms", &self.since),
             ("until_ms", &self.until),
         ];
-        let (mut entries, mut after, mut waiting) = (Vec::new(), None, 0);
+        let mut entries = Vec::new();
+        let mut after = None;
+        let mut waiting = 0;
         while entries.len() < self.limit {
             let mut path = format!("audit?limit={}", PAGE_ROWS_MAX.min(self.limit - entries.len()));
             for (name, value) in filters.into_iter().chain([("after", &after)]) {

@@ -82,7 +82,8 @@ impl List {
 
 fn table_row(connection: &Value) -> Value {
     let mut row = connection.clone();
-    let (host, port) = (cell(&connection["peer"]["host"]), &connection["peer"]["port"]);
+    let host = cell(&connection["peer"]["host"]);
+    let port = &connection["peer"]["port"];
     row["peer"] = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }.into();
     let since_ms = connection["connected_at_ms"].as_u64().unwrap_or(0);
     row["age"] = age(now_ms().unsigned_abs().saturating_sub(since_ms)).into();

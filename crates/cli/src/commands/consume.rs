@@ -86,7 +86,8 @@ impl Printer<'_> {
     fn write(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), CommandError> {
         let decoded = self.decoder.as_mut().map(|decoder| decoder.decode(record, offset)).transpose()?;
         let [key, value] = decoded.unwrap_or_default();
-        let (key, value) = (key.as_deref().map(str::as_bytes), value.as_deref().map(str::as_bytes));
+        let key = key.as_deref().map(str::as_bytes);
+        let value = value.as_deref().map(str::as_bytes);
         let record = &Record { key: key.or(record.key), value: value.or(record.value), ..*record };
         self.left -= 1;
         self.written += 1;
@@ -108,7 +109,8 @@ impl Consume {
             None => Ok(otherwise),
             Some(text) => read_position(text, now_ms).map_err(CommandError::usage),
         };
-        let (from, until) = (place(&self.from, PositionArg::Earliest)?, place(&self.until, PositionArg::Latest)?);
+        let from = place(&self.from, PositionArg::Earliest)?;
+        let until = place(&self.until, PositionArg::Latest)?;
         let api = self.decode.then(|| Api::beside(&self.broker, self.api.clone())).transpose()?;
         let mut printer = Printer {
             decoder: api.map(RecordDecoder::new),

@@ -219,7 +219,8 @@ impl List {
         for (name, value) in [("queue", queue), ("topic", topic), ("reason", reason)] {
             path.extend(value.iter().map(|value| format!("&{name}={}", encoded(value))));
         }
-        let (mut letters, mut after) = (Vec::new(), Some("0:0".to_owned()));
+        let mut letters = Vec::new();
+        let mut after = Some("0:0".to_owned());
         while let Some(cursor) = after.filter(|_| letters.len() < *count) {
             let path = format!("{path}&after={}&limit={}", encoded(&cursor), (count - letters.len()).min(1_000));
             let page: DeadLetters = parse(place.api.call("dead letters", "GET", &path, None)?)?;

@@ -44,7 +44,9 @@ impl Doctor {
         if contexts.is_empty() {
             return Err(CommandError::usage("there is no context; add one with `polylog context add`"));
         }
-        let (mut rows, mut paragraphs, mut exits) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut paragraphs = Vec::new();
+        let mut exits = Vec::new();
         for (name, context) in contexts {
             let advice = self.ask(&self.place.api.of_context(context));
             paragraphs.push(format!("== context {} ==\n", plain(&name)));
@@ -80,8 +82,8 @@ fn is_serious(advice: &Advice) -> bool {
 /// One paragraph for each finding, and the summary last, where a terminal leaves the reader.
 fn texts(advice: &Advice, context: Option<&str>) -> Vec<String> {
     let count = |severity| advice.findings.iter().filter(|finding| finding.severity == severity).count() as u64;
-    let (warnings, notices) =
-        (counted(count(Severity::Warning), "warning"), counted(count(Severity::Notice), "notice"));
+    let warnings = counted(count(Severity::Warning), "warning");
+    let notices = counted(count(Severity::Notice), "notice");
     let mut summary = match advice.findings.is_empty() {
         true => "No findings.\n".to_owned(),
         false => format!("{} serious, {warnings}, {notices}.\n", count(Severity::Serious)),

@@ -44,10 +44,13 @@ fn describe(Encryption { state, nodes, missing_nodes, .. }: &Encryption) -> Stri
     ]);
     for node in nodes {
         let since = write_rfc3339(node.rotated_at_ms as i64).unwrap_or_default();
-        let (id, version, failed) = (node.id.to_string(), node.key_version.to_string(), node.failed_reads.to_string());
+        let id = node.id.to_string();
+        let version = node.key_version.to_string();
+        let failed = node.failed_reads.to_string();
         table.row([id, version, since, node.fingerprint.clone(), failed]);
     }
-    let (version, fingerprint) = (newest.key_version, &newest.fingerprint);
+    let version = newest.key_version;
+    let fingerprint = &newest.fingerprint;
     let next = match state {
         EncryptionWord::Rotating => "A node or the bucket lacks that data key so far: keep the previous outer key.",
         _ if !missing_nodes.is_empty() => "Each node that did not answer needs that outer key too.",

@@ -58,7 +58,9 @@ impl InVhost {
         if let Some(name) = names.iter().find(|name| name.contains(['\r', '\n'])) {
             return Err(CommandError::usage(format!("the name {name:?} contains a line break")));
         }
-        let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut lines = Vec::new();
+        let mut errors = Vec::new();
         for name in names {
             match self.api.call(&format!("{noun} {name:?}"), "PUT", &self.path(noun, name, ""), Some(body)) {
                 Ok(saved) => {

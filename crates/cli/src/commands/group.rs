@@ -162,7 +162,8 @@ impl List {
 impl Describe {
     fn run(&self) -> Result<(), CommandError> {
         let (api, node_id) = self.node.connect()?;
-        let (mut rows, mut texts) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut texts = Vec::new();
         for name in &self.names {
             let mut group = self.protocol.fetch(&api, name)?;
             group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
@@ -179,7 +180,8 @@ impl Describe {
 
 impl Reset {
     fn run(&self) -> Result<(), CommandError> {
-        let (to, name) = (self.target.position()?, &self.name);
+        let to = self.target.position()?;
+        let name = &self.name;
         let mut topics: BTreeMap<String, Vec<u32>> = BTreeMap::new();
         for text in &self.topics {
             let (topic, partitions) = read_partitions(text)?;
@@ -235,15 +237,19 @@ impl Target {
 
 impl Resend {
     fn run(&self) -> Result<(), CommandError> {
-        let ((api, _), name) = (self.node.connect()?, &self.name);
-        let (subject, path) = (format!("group {name:?}"), self.protocol.path(name, "/resend"));
+        let (api, _) = self.node.connect()?;
+        let name = &self.name;
+        let subject = format!("group {name:?}");
+        let path = self.protocol.path(name, "/resend");
         let Some(Unfinished { dead_letters, dead_letter_topic, .. }) = self.protocol.fetch(&api, name)?.unfinished
         else {
             return Err(CommandError::failed(format!("{subject}: the group's protocol has no dead letters")));
         };
         // A message that fails again returns as a new dead letter, so the count is fixed at the start.
         let wanted = dead_letters.min(self.count.unwrap_or(u64::MAX));
-        let (mut resent, mut skipped, mut remaining) = (0, 0, dead_letters);
+        let mut resent = 0;
+        let mut skipped = 0;
+        let mut remaining = dead_letters;
         while resent + skipped < wanted && remaining > 0 {
             let body = json!({ "count_max": u64::from(RESEND_COUNT_MAX).min(wanted - resent - skipped) });
             let step: Resent = parse(api.call(&subject, "POST", &path, Some(&body))?)?;

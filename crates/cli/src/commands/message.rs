@@ -131,8 +131,10 @@ impl Find {
         let mut request = self.source.request(&self.place);
         request["terms"] = json!(self.terms);
         (request["since_ms"], request["until_ms"]) = (self.since.into(), self.until.into());
-        let (mut output, mut progress) = (Output::new(self.place.api.json), Progress::new(true));
-        let (count_max, mut count) = (self.count.unwrap_or(u64::MAX), 0);
+        let mut output = Output::new(self.place.api.json);
+        let mut progress = Progress::new(true);
+        let count_max = self.count.unwrap_or(u64::MAX);
+        let mut count = 0;
         loop {
             request["limit"] = (count_max - count).min(1_000).into();
             let found: Matches = step(&self.place, "search", &request)?;
@@ -167,7 +169,8 @@ impl Tail {
         let mut request = self.source.request(&self.place);
         (request["exchange"], request["key"]) = (json!(self.exchange), json!(self.key));
         (request["filter"], request["last"]) = (json!(self.filter), self.last.into());
-        let (mut output, mut left) = (Output::new(self.place.api.json), self.count.unwrap_or(u64::MAX));
+        let mut output = Output::new(self.place.api.json);
+        let mut left = self.count.unwrap_or(u64::MAX);
         while !interrupt::happened() {
             let mut polled: Tailed = step(&self.place, "tail", &request)?;
             if polled.skipped > 0 {
@@ -188,8 +191,8 @@ impl Tail {
 
 impl Show {
     fn run(&self) -> Result<(), CommandError> {
-        let (Show { offset, source, place, .. }, whole) =
-            (self, if self.raw { "&value_bytes_max=4294967295" } else { "" });
+        let Show { offset, source, place, .. } = self;
+        let whole = if self.raw { "&value_bytes_max=4294967295" } else { "" };
         let path = match (&source.topic, &source.queue) {
             (Some(topic), _) => {
                 let path = place.path("topic", topic, &format!("/records/{offset}"));
@@ -215,7 +218,8 @@ impl Show {
             Ok(trace) => super::trace::timeline(trace),
             Err(error) => format!("the trace is missing: {}\n", plain(&error.text)),
         };
-        let ([position, event, properties, headers, groups, body], mut document) = (describe(&answer), json!(answer));
+        let [position, event, properties, headers, groups, body] = describe(&answer);
+        let mut document = json!(answer);
         document["trace"] = json!(trace.ok());
         let parts = [position, event, properties, headers, groups, steps, body];
         output.document_or_texts(&document, parts.into_iter().filter(|part| !part.is_empty()))
@@ -228,7 +232,8 @@ fn read_moment(text: &str) -> Result<i64, String> {
 
 /// A refused step keeps its cursor, so a repetition loses nothing.
 fn step<T: DeserializeOwned>(place: &InVhost, verb: &str, request: &Value) -> Result<T, CommandError> {
-    let (path, mut retries) = (format!("{verb}?{}", place.parameter()), 0);
+    let path = format!("{verb}?{}", place.parameter());
+    let mut retries = 0;
     loop {
         match place.api.call(&format!("the {verb}"), "POST", &path, Some(request)) {
             Err(error) if error.text.contains("; try again") && retries < RETRIES_MAX && !interrupt::happened() => {
@@ -248,7 +253,8 @@ fn print(output: &mut Output, place: &InVhost, messages: &[StoredMessage]) -> Re
             continue;
         }
         let partition = message.partition.map(|partition| format!("{partition}:")).unwrap_or_default();
-        let (key, value) = (plain(&shown(message.key.as_ref())), plain(&shown(message.value.as_ref())));
+        let key = plain(&shown(message.key.as_ref()));
+        let value = plain(&shown(message.value.as_ref()));
         output.text(&format!("{partition}{}\t{}\t{key}\t{value}\n", message.offset, time(message.timestamp_ms)))?;
     }
     output.flush()
@@ -288,7 +294,8 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
         ("due", message.due_at_ms.map(|ms| time(ms as i64)).unwrap_or_default()),
     ]);
     let pairs = |title, pairs: Vec<[String; 2]>| {
-        let (mut table, is_empty) = (Table::new(&[Column::Text(title), Column::Text("VALUE")]), pairs.is_empty());
+        let mut table = Table::new(&[Column::Text(title), Column::Text("VALUE")]);
+        let is_empty = pairs.is_empty();
         pairs.into_iter().for_each(|pair| table.row(pair));
         if is_empty { String::new() } else { table.to_text() }
     };

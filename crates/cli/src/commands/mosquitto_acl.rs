@@ -16,7 +16,8 @@ const VARIABLES: [(&str, &str); 2] = [("%u", "{username}"), ("%c", "{client_id}"
 /// # Errors
 /// The number of the first bad line, and the reason.
 pub fn rules(text: &str) -> Result<Vec<(usize, Value)>, (usize, &'static str)> {
-    let (mut user, mut rules) = (ANONYMOUS, Vec::new());
+    let mut user = ANONYMOUS;
+    let mut rules = Vec::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         let rule = match first_word(line) {
             _ if line.is_empty() || line.starts_with('#') => continue,

@@ -184,7 +184,8 @@ fn to_text(queue: &Value) -> String {
     if let Some(owner) = queue["owner"].as_u64() {
         kind.push(format!("exclusive to connection {owner}"));
     }
-    let (ready, unacknowledged) = (field("messages_ready"), field("messages_unacknowledged"));
+    let ready = field("messages_ready");
+    let unacknowledged = field("messages_unacknowledged");
     let size = bytes(queue["bytes"].as_u64().unwrap_or(0));
     let policies = ["regular", "operator"].into_iter().filter_map(|kind| queue["policies"][kind].as_str());
     let dropped = queue["dropped"].as_object().into_iter().flatten();

@@ -211,7 +211,8 @@ fn describe(subject: &SubjectAnswer, shown: &SchemaVersion) -> Vec<String> {
     ];
     let mut table = Table::new(&columns);
     for it in &subject.versions {
-        let (time, user) = (write_rfc3339(it.registered_at_ms as i64), it.registered_by.clone());
+        let time = write_rfc3339(it.registered_at_ms as i64);
+        let user = it.registered_by.clone();
         let state = if it.deleted { "deleted" } else { "live" };
         table.row([
             it.version.to_string(),

@@ -110,7 +110,8 @@ impl SettingsCommand {
 
 impl Change {
     fn send(&self, path: &str, mut body: Value) -> Result<(), CommandError> {
-        let (api, before) = (&self.api, fetch(&self.api, None)?);
+        let api = &self.api;
+        let before = fetch(&self.api, None)?;
         body["revision"] = self.revision.unwrap_or(before.revision).into();
         body["comment"] = self.comment.as_deref().unwrap_or_default().into();
         let answer = api.call(SUBJECT, "POST", path, Some(&body))?;

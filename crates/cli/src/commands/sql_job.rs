@@ -195,7 +195,8 @@ fn row(job: &Object) -> Value {
 }
 
 fn show(api: &Api, job: &Object) -> Result<(), CommandError> {
-    let (definition, kind) = (&job.definition, job.definition.kind);
+    let definition = &job.definition;
+    let kind = job.definition.kind;
     let figure = |show: fn(&Status) -> Option<String>| job.status.as_ref().and_then(show).unwrap_or_default();
     let mut lines = vec![
         (noun(kind), job.name.clone()),

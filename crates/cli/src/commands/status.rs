@@ -106,7 +106,8 @@ impl Report {
                 NodeWord::Active | NodeWord::Draining | NodeWord::Drained | NodeWord::Left => {}
             }
         }
-        let (nodes, shards) = (self.nodes.as_deref().unwrap_or_default(), self.shards.as_deref().unwrap_or_default());
+        let nodes = self.nodes.as_deref().unwrap_or_default();
+        let shards = self.shards.as_deref().unwrap_or_default();
         for pool in ops::admin::cluster::pools_without_nodes(nodes, shards) {
             let advice = "start a node with that node.pool; other nodes serve its shards meanwhile";
             self.warnings.push(format!("the pool {pool} has no active node: {advice}"));
@@ -132,7 +133,8 @@ impl Report {
         if let Some((nodes, shards)) = self.nodes.as_ref().zip(self.shards.as_ref()) {
             let running = nodes.iter().filter(|node| node.is_running()).count();
             let serving = shards.iter().filter(|shard| shard.state == ShardWord::Serving).count();
-            let (nodes, shards) = (counted(nodes.len() as u64, "node"), counted(shards.len() as u64, "shard"));
+            let nodes = counted(nodes.len() as u64, "node");
+            let shards = counted(shards.len() as u64, "shard");
             lines.push(("cluster", format!("{running} of {nodes} running, {serving} of {shards} serving")));
         }
         for node in self.cluster.iter().map(|cluster| &cluster.nodes).filter(|nodes| nodes.len() > 1).flatten() {
@@ -144,7 +146,8 @@ impl Report {
         }
         if let Some(Totals { topics, queues, consumers, ready, unacknowledged, .. }) = &self.totals {
             lines.push(("topics", topics.to_string()));
-            let (ready, consumers) = (counted(*ready, "message"), counted(*consumers, "consumer"));
+            let ready = counted(*ready, "message");
+            let consumers = counted(*consumers, "consumer");
             lines.push((
                 "queues",
                 format!("{queues}, with {ready} ready, {unacknowledged} unacknowledged, {consumers}"),

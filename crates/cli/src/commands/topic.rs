@@ -160,7 +160,9 @@ impl Create {
         let mut settings = with_ack(&self.config, self.ack.as_deref())?;
         settings.extend(self.pool.iter().map(|pool| (kernel::catalog::pools::POOL.to_owned(), pool.clone())));
         let (api, _) = self.node.connect()?;
-        let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut lines = Vec::new();
+        let mut errors = Vec::new();
         for name in &self.names {
             match self.create(&api, name, &settings) {
                 Ok((TopicAnswer { topic_id, partition_count: count, .. }, created)) => {
@@ -256,7 +258,8 @@ impl Trim {
             PositionArg::BeforeEnd(count) => (Anchor::End, -count),
             PositionArg::Time(time_ms) => (Anchor::Time, time_ms),
         };
-        let ((api, _), name) = (self.node.connect()?, &self.name);
+        let (api, _) = self.node.connect()?;
+        let name = &self.name;
         fetch(&api, name)?;
         let trim = |anchor, value, partitions: &[u32], dry_run: bool| {
             let before = Position { anchor, value: Some(value) };

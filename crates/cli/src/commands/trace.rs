@@ -109,7 +109,8 @@ impl TraceCommand {
                 output.flush()
             }
             TraceCommand::Start { duration_ms, subject } => {
-                let ((name, query), body) = (subject.named(), json!({ "duration_ms": duration_ms }));
+                let (name, query) = subject.named();
+                let body = json!({ "duration_ms": duration_ms });
                 let started = subject.place.api.call(&name, "POST", &format!("traces?{query}"), Some(&body))?;
                 let line = format!("tracing {name} until {}", time(started["until_ms"].as_u64().unwrap_or(0)));
                 subject.place.api.report(&with_printed_names(started), [line].into_iter())
@@ -147,7 +148,9 @@ pub(super) fn timeline(trace: &Trace) -> String {
 }
 
 fn table_row(step: &TraceStep) -> Value {
-    let (mut row, first, last) = (json!(step), step.offset, step.offset + step.count.saturating_sub(1));
+    let mut row = json!(step);
+    let first = step.offset;
+    let last = step.offset + step.count.saturating_sub(1);
     row["time"] = time(step.at_ms).into();
     row["offsets"] = if first == last { first.to_string() } else { format!("{first}-{last}") }.into();
     row

@@ -130,7 +130,8 @@ impl Publisher {
 
     /// Adds a persistent message to the batch, and flushes a full batch.
     pub fn add(&mut self, exchange: &ShortString, message: Message) -> Result<(), PublishError> {
-        let (exchange, routing_key) = (exchange.clone(), message.routing_key.clone());
+        let exchange = exchange.clone();
+        let routing_key = message.routing_key.clone();
         let publish = BasicPublish { exchange, routing_key, mandatory: true, immediate: false };
         frame::put_method(&mut self.output, CHANNEL, &publish.into());
         let properties =
@@ -279,7 +280,8 @@ impl Publisher {
     }
 
     fn silent(&self) -> CommandError {
-        let (server, seconds) = (self.socket.server(), self.timeout.as_secs_f64());
+        let server = self.socket.server();
+        let seconds = self.timeout.as_secs_f64();
         match &self.blocked {
             Some(reason) => CommandError::failed(format!("the broker at {server} blocks publishers: {reason}")),
             None => CommandError::new(UNREACHABLE, format!("the broker at {server} did not answer within {seconds} s")),

@@ -109,7 +109,8 @@ impl NodeFlags {
     ///
     /// A script that names only `--server` must never change the topics of another node that answers on the HTTP port.
     pub fn connect(&self) -> Result<(Api, i32), CommandError> {
-        let (mut api, mut expected) = (Api { guards_login: self.listener.guards_login(), ..self.api.clone() }, None);
+        let mut api = Api { guards_login: self.listener.guards_login(), ..self.api.clone() };
+        let mut expected = None;
         if let Some(server) = &self.server {
             let (host, _) = split_server(server, kafka::DEFAULT_PORT)?;
             let metadata = self.listener.connect(server, &api.security, api.timeout)?.metadata(Some(&[]))?;
@@ -128,8 +129,11 @@ impl NodeFlags {
 
     /// Returns the way to the `listeners` of the node behind `api`.
     pub fn clients(&self, api: &Api, listeners: Vec<ListenerShape>) -> Result<Clients<'_>, CommandError> {
-        let (flags, security, timeout) = (&self.listener, &self.api.security, self.api.timeout);
-        let (host, tls) = (api.address()?.host.clone(), flags.tls(security)?);
+        let flags = &self.listener;
+        let security = &self.api.security;
+        let timeout = self.api.timeout;
+        let host = api.address()?.host.clone();
+        let tls = flags.tls(security)?;
         Ok(Clients { host, listeners, kafka_server: self.server.clone(), flags, security, tls, timeout })
     }
 }
@@ -230,7 +234,8 @@ impl Api {
     /// Gets all pages of a list, whose rows bear the last name of `path`. The query string `parameters` may be empty.
     pub fn rows<T: DeserializeOwned>(&self, path: &str, parameters: &str) -> Result<Vec<T>, CommandError> {
         let plural = plural_of(path);
-        let (mut rows, mut after) = (Vec::new(), String::new());
+        let mut rows = Vec::new();
+        let mut after = String::new();
         loop {
             let mut page: serde_json::Map<_, _> =
                 parse(self.call(plural, "GET", &format!("{path}?limit=1000&{parameters}{after}"), None)?)?;
@@ -299,7 +304,8 @@ impl Api {
         names: &[N],
         path: impl Fn(&N) -> String,
     ) -> Result<(), CommandError> {
-        let (mut succeeded, mut errors) = (Vec::new(), Vec::new());
+        let mut succeeded = Vec::new();
+        let mut errors = Vec::new();
         for name in names {
             match self.call(&format!("{noun} {}", json!(name)), "DELETE", &path(name), None) {
                 Ok(_) => succeeded.push(name),

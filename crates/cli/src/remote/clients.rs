@@ -36,7 +36,8 @@ impl Clients<'_> {
     pub fn amqp(&self) -> Result<Option<amqp::Publisher>, CommandError> {
         let Some(server) = &self.server("amqp") else { return Ok(None) };
         let guest = || self.security.identity_files().is_none().then(Credentials::guest);
-        let (tls, credentials) = (self.tls.clone(), self.plain_credentials()?.or_else(guest));
+        let tls = self.tls.clone();
+        let credentials = self.plain_credentials()?.or_else(guest);
         let login = amqp::Login { server, tls, credentials, vhost: DEFAULT_NAMESPACE, timeout: self.timeout };
         amqp::Publisher::connect(&login).map(Some)
     }

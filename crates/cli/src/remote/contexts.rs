@@ -101,7 +101,9 @@ impl Context {
 /// The context does not exist or contradicts a flag, or the file is unusable.
 pub fn parse_arguments(command: fn() -> Command) -> Result<ArgMatches, CommandError> {
     let matches = command().get_matches();
-    let (mut verb, mut declared, mut names) = (&matches, command(), Vec::new());
+    let mut verb = &matches;
+    let mut declared = command();
+    let mut names = Vec::new();
     while let Some((name, inner)) = verb.subcommand() {
         declared = declared.find_subcommand(name).cloned().unwrap_or_default();
         verb = inner;

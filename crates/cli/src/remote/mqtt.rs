@@ -39,7 +39,9 @@ impl Publisher {
         let client_id = string(&format!("{CLIENT_ID}-{}", std::process::id()))?;
         let mut publisher = Publisher(Socket::connect(server, tls, timeout).map_err(of_socket)?);
         publisher.send(CONNECT, &[&string("MQTT")?, &[LEVEL, flags, 0, 0], &client_id, &login])?;
-        let (mut answer, mut length, deadline) = ([0; 4], 0, Instant::now() + timeout);
+        let mut answer = [0; 4];
+        let mut length = 0;
+        let deadline = Instant::now() + timeout;
         while length < answer.len() && Instant::now() < deadline {
             let left = deadline.saturating_duration_since(Instant::now());
             length += publisher.0.receive(&mut answer[length..], left).map_err(of_socket)?;
@@ -61,7 +63,8 @@ impl Publisher {
     }
 
     fn send(&mut self, kind: u8, parts: &[&[u8]]) -> Result<(), CommandError> {
-        let (body, mut head) = (parts.concat(), vec![kind]);
+        let body = parts.concat();
+        let mut head = vec![kind];
         let mut length = body.len();
         while length >= 0x80 {
             head.push(length as u8 | 0x80);

@@ -87,8 +87,11 @@ impl Agent {
     /// Each process needs another `seed`.
     pub fn new(seed: u64) -> Agent {
         let (order, running_until_us, hold, pins, pinned, uploads, leader) = Default::default();
-        let (requests, random, read_due_us) = (Retrier::new(seed, ORDER_LIFE_US), Random::new(!seed), Some(0));
-        let (is_leader, cipher) = (false, Cipher::default());
+        let requests = Retrier::new(seed, ORDER_LIFE_US);
+        let random = Random::new(!seed);
+        let read_due_us = Some(0);
+        let is_leader = false;
+        let cipher = Cipher::default();
         Agent {
             is_leader,
             requests,

@@ -117,7 +117,8 @@ impl Leader {
     fn look(&mut self) {
         let Some(Attempt { order, cut, looks_sent, looks_clear, .. }) = &mut self.attempt else { return };
         while *looks_sent < cut.epochs.len().min(*looks_clear + LOOKS_MAX) {
-            let (shard, next) = (ShardId(*looks_sent as u32), ShardEpoch(cut.epochs[*looks_sent].saturating_add(1)));
+            let shard = ShardId(*looks_sent as u32);
+            let next = ShardEpoch(cut.epochs[*looks_sent].saturating_add(1));
             self.requests.push((Job::Look(cut.attempt, shard), probe(names::claim(shard, next))));
             *looks_sent += 1;
         }
@@ -146,7 +147,9 @@ fn probe(key: String) -> Request {
 
 /// The highest reported epoch of every shard, or the likeliest reason why a shard is absent.
 fn cover(answers: &[(NodeId, Option<Bytes>)]) -> Result<Vec<u32>, String> {
-    let (mut epochs, mut shard_count, mut suspect) = (BTreeMap::new(), 1, None);
+    let mut epochs = BTreeMap::new();
+    let mut shard_count = 1;
+    let mut suspect = None;
     for (node, answer) in answers {
         match answer.as_deref().map(objects::decode::<Report>) {
             Some(Some(report)) => {

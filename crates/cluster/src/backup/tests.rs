@@ -160,9 +160,11 @@ fn neither_a_reopened_shard_nor_a_deposed_owner_yields_a_cut() {
 #[test]
 fn a_pinned_blob_stays_while_the_order_is_renewed_and_goes_after_its_end() {
     for is_killed in [false, true] {
-        let (mut rig, mut withheld) = (Rig::ordered(), Withheld::default());
+        let mut rig = Rig::ordered();
+        let mut withheld = Withheld::default();
         rig.ask(3);
-        let (name, restraint) = (segment(ShardId(1)), rig.nodes[1].0.restraint());
+        let name = segment(ShardId(1));
+        let restraint = rig.nodes[1].0.restraint();
         assert!(withheld.takes(&restraint, &BlobOp::Delete { name }));
         assert!(!withheld.takes(&restraint, &BlobOp::Delete { name: BlobName { number: 10, ..name } }));
         (0..ORDER_LIFE_US / 1_000_000).for_each(|_| rig.renew());
@@ -181,7 +183,8 @@ fn a_pinned_blob_stays_while_the_order_is_renewed_and_goes_after_its_end() {
 
 #[test]
 fn a_hold_keeps_only_the_news_of_durable_frames_from_a_shard() {
-    let (mut withheld, held) = (Withheld::default(), Restraint { is_holding: true, ..Restraint::default() });
+    let mut withheld = Withheld::default();
+    let held = Restraint { is_holding: true, ..Restraint::default() };
     assert!(withheld.pass_wal(&held, WalDone::Durable { through: Lsn(4) }).is_none());
     assert!(withheld.pass_wal(&held, WalDone::Durable { through: Lsn(6) }).is_none());
     assert!(matches!(withheld.pass_wal(&held, WalDone::Free), Some(WalDone::Free)));

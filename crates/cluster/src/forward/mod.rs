@@ -404,7 +404,8 @@ impl Router {
     }
 
     fn mail_access(&mut self, shard: ShardId) {
-        let (access, epoch) = (self.replicas.access(), self.replicas.version(ShardId::META).epoch);
+        let access = self.replicas.access();
+        let epoch = self.replicas.version(ShardId::META).epoch;
         if shard != ShardId::META {
             let message = ShardMessage::Cells { epoch, cells: access.cells().clone() };
             self.port.mail(shard, Input::Message { from: ShardId::META, message });

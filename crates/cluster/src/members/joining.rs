@@ -124,7 +124,8 @@ impl Joining {
             let started_ms = &mut self.profile.incarnation.started_ms;
             *started_ms = earlier.profile.incarnation.started_ms.saturating_add(1).max(*started_ms);
         }
-        let (key, parts) = (names::node(id.0), NodeObject::new(self.profile.clone(), self.config.shard_count).encode());
+        let key = names::node(id.0);
+        let parts = NodeObject::new(self.profile.clone(), self.config.shard_count).encode();
         let request = match self.found.contains_key(&id) {
             true => Request::Overwrite { key, parts },
             false => Request::Create { key, parts },

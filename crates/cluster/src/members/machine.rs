@@ -153,7 +153,8 @@ impl Members {
         config: Config,
         found: impl Iterator<Item = (NodeId, NodeObject)>,
     ) -> Members {
-        let (mut own, mut roster) = (NodeObject::new(profile, config.shard_count), Roster::new(config));
+        let mut own = NodeObject::new(profile, config.shard_count);
+        let mut roster = Roster::new(config);
         for (node, object) in found {
             if node == id {
                 own.status.layout = object.status.layout;
@@ -326,7 +327,8 @@ impl Members {
 
     pub fn handle_closed(&mut self, now_us: u64, shard: ShardId, closed: Closed) {
         self.has_news = true;
-        let (own, notes) = (self.own.status.shard_mut(shard), &mut self.shards[shard.0 as usize]);
+        let own = self.own.status.shard_mut(shard);
+        let notes = &mut self.shards[shard.0 as usize];
         match (std::mem::take(&mut own.hold), closed) {
             (Hold::Releasing(to), Closed::Released) => own.hold = Hold::Offered(to),
             (_, Closed::Failed) => {
@@ -533,7 +535,8 @@ impl Members {
     }
 
     fn may_take(&self, shard: ShardId) -> bool {
-        let (survey, own) = (self.survey(), self.own.status.shard(shard));
+        let survey = self.survey();
+        let own = self.own.status.shard(shard);
         // A status that lacks the claim may be older than the claim, so such a status does not give up the shard.
         let has_spoken = |claimant: &&NodeObject| claimant.status.shard(shard).claim.epoch >= own.claim.epoch;
         let is_free = own.claim.epoch == ShardEpoch(0)

@@ -289,7 +289,9 @@ pub static ACTIONS: &[Action] = &[
         operation: "set_policy",
         parameters: &["operator"],
         body: |it| {
-            let (pattern, target, priority) = (it.get("pattern"), it.get("target"), it.number("priority")?);
+            let pattern = it.get("pattern");
+            let target = it.get("target");
+            let priority = it.number("priority")?;
             let definition = it.pairs("settings", typed)?;
             Ok(json!({ "pattern": pattern, "apply_to": target, "priority": priority, "definition": definition }))
         },

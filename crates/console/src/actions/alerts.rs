@@ -96,7 +96,9 @@ pub static ACTIONS: &[Action] = &[
         ],
         operation: "save_alert_channel",
         body: |it| {
-            let (kind, url, secret) = (it.get("kind"), it.get("url").trim(), it.optional("secret"));
+            let kind = it.get("kind");
+            let url = it.get("url").trim();
+            let secret = it.optional("secret");
             Ok(json!({ "kind": kind, "url": url, "secret": secret, "severity_min": it.get("severity") }))
         },
         command: |it| it.line("alert channel set {name} --kind={kind} --severity={severity}"),

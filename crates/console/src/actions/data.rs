@@ -319,7 +319,9 @@ pub static ACTIONS: &[Action] = &[
         ],
         operation: "bind",
         body: |it| {
-            let (to, kind, arguments) = (it.get("destination"), it.get("kind"), it.pairs("arguments", typed)?);
+            let to = it.get("destination");
+            let kind = it.get("kind");
+            let arguments = it.pairs("arguments", typed)?;
             Ok(json!({ "destination": to, "destination_type": kind, "key": it.get("key"), "arguments": arguments }))
         },
         command: |it| binding_line(it, "create", "--routing-key={key} --argument={arguments}"),

@@ -239,8 +239,10 @@ fn section_of(page: &str) -> &str {
 }
 
 fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Markup {
-    let (id, note) = (format!("field-{}", field.name), format!("note-{}", field.name));
-    let (invalid, example) = (error.as_ref().map(|_| "true"), Some(field.example).filter(|text| !text.is_empty()));
+    let id = format!("field-{}", field.name);
+    let note = format!("note-{}", field.name);
+    let invalid = error.as_ref().map(|_| "true");
+    let example = Some(field.example).filter(|text| !text.is_empty());
     html! { div.field {
         label for=(id) { (view.t(field.label)) }
         @match field.control {

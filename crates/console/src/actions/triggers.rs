@@ -132,7 +132,8 @@ fn object(input: &Input, name: &'static str) -> std::result::Result<Option<Field
 /// Adds the form's field of JSON to a command. That field spans lines, but is one argument.
 fn with_json(input: &Input, template: &str) -> Option<String> {
     let name = if input.action.only_previews { "event" } else { "pattern" };
-    let (line, given) = (input.line(template)?, object(input, name).ok()?);
+    let line = input.line(template)?;
+    let given = object(input, name).ok()?;
     Some(match given.or_else(|| (input.action.id == "change-trigger").then(Fields::new)) {
         Some(fields) => format!("{line} --{name} {}", quoted(&json!(fields).to_string())),
         None => line,

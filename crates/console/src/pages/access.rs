@@ -93,7 +93,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 }
 
 pub async fn user(view: &View<'_>) -> Result<Screen> {
-    let (name, this) = (view.name(), ("name", view.name()));
+    let name = view.name();
+    let this = ("name", view.name());
     let user: User = view.ask("user").name(name).get().await?;
     let own: Vec<Rule> = view.ask("rules").with("user", name).with("limit", 1_000).rows().await?;
     let keys = Table::new(view, &user.keys)

@@ -55,7 +55,8 @@ fn look(severity: Severity) -> (Tone, Words) {
 /// The findings of one code, of which there is at least one.
 fn check(view: &View, findings: &[Finding], omitted: Option<u64>) -> Markup {
     let Finding { code, severity, remedy, .. } = &findings[0];
-    let ((title, chinese_remedy), (tone, urgency)) = (words(*code), look(*severity));
+    let (title, chinese_remedy) = words(*code);
+    let (tone, urgency) = look(*severity);
     let aside = html! { span.pairs { code.muted { (word(code)) } (parts::state(tone, view.t(urgency))) } };
     let body = html! {
         p.remedy { @if view.look.is_chinese { (chinese_remedy) } @else { (remedy) } }
@@ -78,7 +79,8 @@ fn check(view: &View, findings: &[Finding], omitted: Option<u64>) -> Markup {
 }
 
 fn subject(view: &View, object: &Object) -> Markup {
-    let (name, id) = (("name", object.name.as_str()), object.connection_id.map(|id| id.to_string()));
+    let name = ("name", object.name.as_str());
+    let id = object.connection_id.map(|id| id.to_string());
     let address = match (object.kind, &id) {
         (ObjectKind::Node | ObjectKind::Listener | ObjectKind::Storage, _) => view.link("nodes", &[]),
         (ObjectKind::User, _) => view.link("user", &[name]),
@@ -117,7 +119,8 @@ fn subject(view: &View, object: &Object) -> Markup {
 /// The form that does the same as the finding's command, if the console has one.
 fn action(view: &View, finding: &Finding) -> Markup {
     let Finding { object, figures, .. } = finding;
-    let (this, topic) = (("name", object.name.as_str()), ("name", object.topic.as_deref().unwrap_or(&object.name)));
+    let this = ("name", object.name.as_str());
+    let topic = ("name", object.topic.as_deref().unwrap_or(&object.name));
     match finding.code {
         Code::UnusedTopic => button(view, "delete-topic", &[this]),
         Code::UnusedQueue => button(view, "delete-queue", &[this]),
@@ -217,8 +220,10 @@ fn words(code: Code) -> (Words, &'static str) {
 
 fn chinese_evidence(view: &View, finding: &Finding) -> String {
     let figure = |name: &str| finding.figures.get(name).copied().unwrap_or(0);
-    let (n, size) = (|name: &str| text::grouped(figure(name)), |name: &str| ops::text::bytes(figure(name)));
-    let (partition, time) = (figure("partition"), |name: &str| text::duration(view, figure(name)));
+    let n = |name: &str| text::grouped(figure(name));
+    let size = |name: &str| ops::text::bytes(figure(name));
+    let partition = figure("partition");
+    let time = |name: &str| text::duration(view, figure(name));
     match finding.code {
         Code::LagNearRetention if figure("old_records") > 0 => {
             format!(
@@ -248,7 +253,9 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
             format!("该节点承载 {}/s，所有节点的平均值为 {}/s。", size("bytes_per_s"), size("mean_bytes_per_s"))
         }
         Code::PartitionSkew => {
-            let (count, share, rate) = (n("partitions"), n("share_percent"), size("bytes_per_s"));
+            let count = n("partitions");
+            let share = n("share_percent");
+            let rate = size("bytes_per_s");
             format!("{count} 个分区中，分区 {partition} 收到了 {share}% 的消息，约 {rate}/s。")
         }
         Code::OversizePartition => format!("分区 {partition} 存有 {}，只能由一个消费者读取。", size("stored_bytes")),

@@ -154,7 +154,8 @@ fn object(view: &View, alert: &Alert) -> Markup {
 }
 
 fn fact(view: &View, alert: &Alert) -> String {
-    let (value, age) = (text::rounded(alert.value), text::duration(view, (alert.value * 1e3) as u64));
+    let value = text::rounded(alert.value);
+    let age = text::duration(view, (alert.value * 1e3) as u64);
     let node = alert.node.unwrap_or(0);
     match alert.series {
         AlertSeries::Lag => say!(view, "Lag of {value}", "堆积 {value} 条"),
@@ -211,7 +212,8 @@ fn rules<'a>(view: &'a View, rules: &'a [AlertRule]) -> Table<'a, AlertRule> {
         let is_whole =
             |unit: &(u64, &str)| it.duration_ms.is_multiple_of(unit.0) && unit.0 <= it.duration_ms.max(1_000);
         let (unit_ms, unit) = units.into_iter().find(is_whole).unwrap_or((1, "ms"));
-        let (duration, threshold) = (format!("{}{unit}", it.duration_ms / unit_ms), it.threshold.to_string());
+        let duration = format!("{}{unit}", it.duration_ms / unit_ms);
+        let threshold = it.threshold.to_string();
         let [enabled, growing] = [it.enabled, it.growing].map(|switch| switch.to_string());
         let fields = [
             ("name", it.name.as_str()),

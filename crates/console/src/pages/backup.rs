@@ -10,7 +10,8 @@ use ops::api::shapes::NodeAnswer;
 /// Empty outside a cluster.
 pub fn card(view: &View, own: &NodeAnswer) -> Markup {
     let Some((backup, bucket)) = own.storage.backup.as_ref().zip(own.storage.bucket.as_ref()) else { return html! {} };
-    let (title, mut facts) = (("Backup", "备份"), Vec::new());
+    let title = ("Backup", "备份");
+    let mut facts = Vec::new();
     if let Some(last) = &backup.last {
         facts.push((("Last backup", "最近一次备份"), text::moment(view, last.taken_at_ms)));
         facts.push((("Target", "备份目标"), text::code(&last.target)));

@@ -151,7 +151,8 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
         .number(("QoS", "QoS"), |it| it.qos)
         .card(SUBSCRIPTIONS, ("The session has no subscription.", "该会话没有订阅。"));
     let body = html! { (tiles) div.columns { (parts::facts(view, ("Session", "会话"), facts)) (filters) } };
-    let (state, end) = (presence(view, &it), button(view, "end-session", &[("name", view.name())]));
+    let state = presence(view, &it);
+    let end = button(view, "end-session", &[("name", view.name())]);
     Ok(Screen::new("clients", &it.client_id, body).state(html! { (parts::protocol("mqtt")) (state) }).buttons(end))
 }
 

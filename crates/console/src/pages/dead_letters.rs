@@ -75,7 +75,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 
 pub async fn letters(view: &View<'_>) -> Result<Screen> {
     let kind = if view.query.get("kind") == "topic" { SourceKind::Topic } else { SourceKind::Queue };
-    let (name, reason) = (view.name(), view.query.get("reason"));
+    let name = view.name();
+    let reason = view.query.get("reason");
     let ask = view.ask("dead_letters").with(word(kind), name).with("limit", PAGE_LETTERS);
     let DeadLetters { letters, next_after } = ask.passing("reason", "reason").passing("after", "after").get().await?;
     let source = summary(view, kind, name).await?;
@@ -121,7 +122,8 @@ pub async fn letters(view: &View<'_>) -> Result<Screen> {
 pub async fn job(view: &View<'_>) -> Result<Screen> {
     let job: Job = view.ask("job").name(view.name()).get().await?;
     let of = |outcome: JobOutcome| job.outcomes.get(outcome.word()).copied().unwrap_or(0);
-    let (taken, is_running) = (of(JobOutcome::Sent) + of(JobOutcome::Discarded), job.state == JobState::Running);
+    let taken = of(JobOutcome::Sent) + of(JobOutcome::Discarded);
+    let is_running = job.state == JobState::Running;
     let taken_label = if job.kind == JobKind::Discard { ("Discarded", "已丢弃") } else { ("Sent", "已发送") };
     let remaining = if job.state == JobState::Done { 0 } else { job.expected_count.saturating_sub(job.finished_count) };
     let tiles = chart::tiles([
@@ -166,7 +168,8 @@ pub async fn job(view: &View<'_>) -> Result<Screen> {
         }
         (parts::facts(view, ("Job", "任务"), facts))
     };
-    let (id, kind) = (job.id, view.t(kind_words(job.kind)));
+    let id = job.id;
+    let kind = view.t(kind_words(job.kind));
     let buttons = html! { @if is_running { (button(view, "cancel-job", &[("name", view.name())])) } };
     let state = html! { (job_state(view, &job)) (job_source(view, &job)) };
     let title = say!(view, "{kind} job {id}", "{kind}任务 {id}");
@@ -254,7 +257,8 @@ type Place<'a> = &'a [(&'a str, &'a str)];
 
 fn letter_table(view: &View, kind: SourceKind, name: &str, letters: &[DeadLetter]) -> Markup {
     let place = |letter: &DeadLetter, show: &dyn Fn(Place) -> Markup| {
-        let (partition, offset) = (letter.partition.to_string(), letter.offset.to_string());
+        let partition = letter.partition.to_string();
+        let offset = letter.offset.to_string();
         let place = [("offset", offset.as_str()), ("partition", partition.as_str())];
         show(if kind == SourceKind::Topic { &place[..] } else { &place[..1] })
     };

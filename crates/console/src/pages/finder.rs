@@ -141,7 +141,9 @@ async fn search(view: &View<'_>, kind: &'static str) -> Result<Markup> {
         "" | "now" => Ok(None),
         given => read_time(given, view.now_ms as i64).map(Some).map_err(AdminError::invalid),
     };
-    let (since_ms, until_ms, terms) = (time("since")?, time("until")?, split_terms(view.query.get("terms")));
+    let since_ms = time("since")?;
+    let until_ms = time("until")?;
+    let terms = split_terms(view.query.get("terms"));
     let earlier = view.query.get("count").parse::<u64>().unwrap_or(0);
     let limit = MATCHES_MAX - earlier % MATCHES_MAX;
     let body = json!({
@@ -150,7 +152,9 @@ async fn search(view: &View<'_>, kind: &'static str) -> Result<Markup> {
     });
     let found: Matches = view.ask("search").body(body).get().await?;
     let count = earlier.saturating_add(found.messages.len() as u64);
-    let (searched, total, matches) = (text::grouped(found.searched), text::grouped(found.total), text::grouped(count));
+    let searched = text::grouped(found.searched);
+    let total = text::grouped(found.total);
+    let matches = text::grouped(count);
     let sentence = say!(
         view,
         "Matches: {matches}. Searched {searched} of {total}.",
@@ -202,9 +206,11 @@ async fn tail(view: &View<'_>, kind: &'static str) -> Result<Markup> {
     let mut polled: Tailed = view.ask("tail").body(body).get().await?;
     polled.messages.reverse();
     let sum = |name, more: u64| view.query.get(name).parse::<u64>().unwrap_or(0).saturating_add(more);
-    let (count, skipped) = (sum("count", polled.messages.len() as u64), sum("skipped", polled.skipped));
+    let count = sum("count", polled.messages.len() as u64);
+    let skipped = sum("skipped", polled.skipped);
     let next = [("cursor", polled.cursor.as_str()), ("count", &count.to_string()), ("skipped", &skipped.to_string())];
-    let (shown, missed) = (text::grouped(count), text::grouped(skipped));
+    let shown = text::grouped(count);
+    let missed = text::grouped(skipped);
     let progress = html! {
         span { (say!(view, "Shown: {shown}. Newest first.", "已显示 {shown} 条，最新的在前。")) }
         @if skipped > 0 { (parts::state(Tone::Warn, &say!(view, "{missed} skipped", "已跳过 {missed} 条"))) }
@@ -251,7 +257,8 @@ fn feed(view: &View, kind: &str, progress: Markup, rows: &[StoredMessage], is_ta
 }
 
 fn hit(view: &View, found: &StoredMessage) -> Markup {
-    let (offset, name) = (found.offset.to_string(), view.name());
+    let offset = found.offset.to_string();
+    let name = view.name();
     let (address, position) = match found.partition.map(|partition| partition.to_string()) {
         Some(partition) => {
             let address = view.link("message", &[("topic", name), ("partition", &partition), ("offset", &offset)]);

@@ -118,11 +118,13 @@ fn diagnosis(view: &View, group: &GroupAnswer) -> String {
     let Some(cause) = &group.lag_cause else {
         return view.t(("The group has no lag.", "该消费组没有堆积。")).to_owned();
     };
-    let (topic, number) = (text::short(&cause.topic), cause.partition);
+    let topic = text::short(&cause.topic);
+    let number = cause.partition;
     if !view.look.is_chinese {
         return LagCause { topic, ..cause.clone() }.sentence();
     }
-    let (time, rate) = (text::duration(view, cause.stuck_ms), text::rounded(cause.growth_per_s.abs()));
+    let time = text::duration(view, cause.stuck_ms);
+    let rate = text::rounded(cause.growth_per_s.abs());
     match cause.reason {
         LagReason::NoMembers => "有消息在等待，但没有消费者加入。".to_owned(),
         LagReason::Rebalancing => "成员正在重新分配分区，消费暂时停顿。".to_owned(),
@@ -145,7 +147,8 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
     let largest = shown.first().and_then(|it| it.lag).unwrap_or(0);
     let reader = |it: &CommittedShape| readers.get(&(it.topic.as_str(), it.partition.into())).map(|id| text::name(id));
     let next = |it: &CommittedShape| {
-        let (partition, offset) = (it.partition.to_string(), it.committed_offset.to_string());
+        let partition = it.partition.to_string();
+        let offset = it.committed_offset.to_string();
         let fields = [("name", &*it.topic), ("tab", "records"), ("partition", &partition), ("offset", &offset)];
         html! { a href=(view.link("topic", &fields)) { (text::offset(it.committed_offset)) } }
     };
@@ -166,7 +169,8 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
 
 fn members(view: &View, group: &GroupAnswer) -> Markup {
     let numbers = |partitions: &[i32]| partitions.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let (is_assigned, is_shared) = (group.members.iter().any(|it| !it.assigned.is_empty()), group.unfinished.is_some());
+    let is_assigned = group.members.iter().any(|it| !it.assigned.is_empty());
+    let is_shared = group.unfinished.is_some();
     let partitions = |it: &MemberShape| match (it.assigned.values().all(Vec::is_empty), is_assigned) {
         (false, _) => parts::pairs(it.assigned.iter().map(|(topic, all)| (topic, numbers(all)))),
         (true, true) => parts::state(Tone::Idle, view.t(("Idle", "空闲"))),

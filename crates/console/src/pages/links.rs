@@ -22,7 +22,8 @@ const OTHER_SIDE: Words = ("Other side", "对端");
 const THIS_SITE: Words = ("This site", "本站点");
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
-    let (list, site) = (view.ask("links").page::<Link>().await?, view.ask("site").get::<Site>().await);
+    let list = view.ask("links").page::<Link>().await?;
+    let site = view.ask("site").get::<Site>().await;
     let create = primary(view, "create-mirror", &[]);
     let sentence = (
         "A link mirrors this namespace to a standby, copies topics between sites, or imports from another broker.",
@@ -199,10 +200,8 @@ fn diagram(view: &View, it: &Link) -> Markup {
 
 fn settings(view: &View, it: &Link) -> Markup {
     let given = &it.definition;
-    let (names, name) = (
-        |all: &Option<Vec<String>>| all.as_ref().map(text::names),
-        |one: &Option<String>| one.as_deref().map(text::name),
-    );
+    let names = |all: &Option<Vec<String>>| all.as_ref().map(text::names);
+    let name = |one: &Option<String>| one.as_deref().map(text::name);
     let last_error = it.last_error.as_ref().zip(it.last_error_ms).filter(|_| it.error.is_none());
     let facts = [
         (OTHER_SIDE, Some(other_side(view, it))),

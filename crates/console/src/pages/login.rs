@@ -19,7 +19,8 @@ pub enum LoginTrouble {
 
 /// The login form. `given` holds the fields `user` and `next` of the previous attempt or of the address.
 pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option<LoginTrouble>) -> String {
-    let (title, next) = (look.t(("Log in", "登录")), given.get("next"));
+    let title = look.t(("Log in", "登录"));
+    let next = given.get("next");
     let error = trouble.map(|trouble| match trouble {
         LoginTrouble::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
         LoginTrouble::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),

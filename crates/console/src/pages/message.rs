@@ -20,13 +20,15 @@ use ops::text::moment::write_rfc3339;
 pub async fn show(view: &View<'_>) -> Result<Screen> {
     let answer: MessageAnswer = ask(view).get().await?;
     let timeline = super::trace::timeline(view).await;
-    let (message, (kind, name)) = (&answer.message, source(view));
-    let (offset, partition) = (message.offset.to_string(), message.partition.map(|number| number.to_string()));
+    let message = &answer.message;
+    let (kind, name) = source(view);
+    let offset = message.offset.to_string();
+    let partition = message.partition.map(|number| number.to_string());
     let properties = message.properties.iter().map(|(name, value)| (name.as_str(), text::plain(value)));
     let headers = message.headers.iter();
     let headers = headers.map(|it| (it.name.as_str(), it.value.as_ref().map_or("null", |it| &it.data).to_owned()));
-    let (headers, has_properties) =
-        (fields(view, ("Headers", "消息头"), headers.collect()), !message.properties.is_empty());
+    let headers = fields(view, ("Headers", "消息头"), headers.collect());
+    let has_properties = !message.properties.is_empty();
     let content = html! {
         @if let Some(attributes) = &message.event { (event(view, attributes)) }
         (payload(view, message.value.as_ref()))
@@ -119,7 +121,8 @@ fn payload(view: &View, payload: Option<&Payload>) -> Markup {
         }
     } };
     let lines = decoded.map_or_else(|| body::show(&bytes, chosen), |(json, _)| body::show(json.as_bytes(), Form::Json));
-    let (size, part) = (ops::text::bytes(payload.bytes), ops::text::bytes(bytes.len() as u64));
+    let size = ops::text::bytes(payload.bytes);
+    let part = ops::text::bytes(bytes.len() as u64);
     let shown = html! { div.inside {
         pre.payload tabindex="0" {
             @for line in lines.split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" }
@@ -138,7 +141,8 @@ fn payload(view: &View, payload: Option<&Payload>) -> Markup {
 }
 
 fn position(view: &View, answer: &MessageAnswer) -> Markup {
-    let (message, (kind, name)) = (&answer.message, source(view));
+    let message = &answer.message;
+    let (kind, name) = source(view);
     let long = |value: &str| html! { code { bdi { (text::long(value)) } } };
     let mut facts =
         vec![(if kind == "queue" { ("Queue", "队列") } else { ("Topic", "主题") }, parts::object(view, kind, name))];

@@ -80,7 +80,8 @@ impl Facts {
 }
 
 fn troubles(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
-    let (mut found, storage) = (Vec::new(), &node.storage);
+    let mut found = Vec::new();
+    let storage = &node.storage;
     if !matches!(node.phase, PhaseWord::Ready) {
         found.push((Tone::Bad, node.phase_text.clone()));
     }
@@ -113,7 +114,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let facts = Facts::ask(view).await?;
     let local = facts.nodes.iter().find(|node| node.is_local).and_then(|node| facts.figures_of(node.id));
     let chosen = view.query.get("node").parse().ok().and_then(|id| facts.figures_of(id));
-    let (own, is_cluster) = (chosen.or(local).ok_or_else(AdminError::wrong_reply)?, facts.nodes.len() > 1);
+    let own = chosen.or(local).ok_or_else(AdminError::wrong_reply)?;
+    let is_cluster = facts.nodes.len() > 1;
     let history: History = view.ask("history").with("node", own.node_id).get().await?;
     let balance = if is_cluster {
         parts::or_failure(view, super::placement::cards(view).await)

@@ -87,7 +87,8 @@ async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
 
 /// The figures of all nodes, over all namespaces.
 async fn traffic(view: &View<'_>) -> Result<Markup> {
-    let (now, past): (History, History) = (view.ask("history").get().await?, chart::history(view).get().await?);
+    let now: History = view.ask("history").get().await?;
+    let past: History = chart::history(view).get().await?;
     let mut protocols = Vec::new();
     for (name, title) in PROTOCOLS {
         if let Ok(history) = chart::history(view).with("protocol", name).get::<History>().await {

@@ -49,7 +49,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 }
 
 pub async fn one(view: &View<'_>) -> Result<Screen> {
-    let (name, this) = (view.name(), [("name", view.name())]);
+    let name = view.name();
+    let this = [("name", view.name())];
     let queue: Queue = view.ask("queue").name(name).get().await?;
     let history: History = chart::history(view).with("queue", name).get().await?;
     let tiles = chart::tiles([

@@ -34,7 +34,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 }
 
 pub async fn one(view: &View<'_>) -> Result<Screen> {
-    let (name, this) = (view.name(), [("name", view.name())]);
+    let name = view.name();
+    let this = [("name", view.name())];
     let exchange: Exchange = view.ask("exchange").name(name).get().await?;
     let ask = view.ask("bindings").with("source", name).passing("after", "after");
     let bindings = ask.list::<Binding>().await?;
@@ -45,7 +46,8 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         tile(view, ("Copies routed", "已路由的副本"), text::count(exchange.routed), &[]),
     ]);
     let centre = parts::node(lu::LuRoute, html! { b { (text::name(title(view, name))) } }, &exchange.r#type);
-    let (direct, unbound) = (("Publishers name the exchange", "生产者直接发送"), ("No binding", "没有绑定"));
+    let direct = ("Publishers name the exchange", "生产者直接发送");
+    let unbound = ("No binding", "没有绑定");
     let flow = parts::flow(view, (from, direct), centre, (destinations(view, &bindings.rows), unbound));
     let table = Table::new(view, &bindings.rows)
         .text(("Destination", "目标"), |it| destination(view, it))
@@ -98,7 +100,8 @@ async fn reached(view: &View<'_>, key: &str) -> Result<Markup> {
     let headers: Fields = headers.collect::<Option<_>>().ok_or_else(why)?;
     let ask = view.ask("test_routing").name(view.name()).body(json!({ "key": key, "headers": headers }));
     let Destinations { queues, topics } = ask.get().await?;
-    let (queue, topic) = (view.t(("Queue", "队列")), view.t(("Topic", "主题")));
+    let queue = view.t(("Queue", "队列"));
+    let topic = view.t(("Topic", "主题"));
     Ok(html! {
         @for name in &queues { (parts::node(lu::LuInbox, parts::object(view, "queue", name), queue)) }
         @for name in &topics { (parts::node(lu::LuLayers, parts::object(view, "destination", name), topic)) }

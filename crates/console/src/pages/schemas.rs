@@ -55,7 +55,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 /// The address has `name`, and may have `version`, and `from` for the differences.
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let subject: SubjectAnswer = view.ask("subject").name(view.name()).get().await?;
-    let (name, latest) = (subject.name.as_str(), subject.versions.iter().rfind(|it| !it.deleted));
+    let name = subject.name.as_str();
+    let latest = subject.versions.iter().rfind(|it| !it.deleted);
     let chosen = view.query.get("version").parse().ok();
     let chosen = chosen.or(latest.or(subject.versions.last()).map(|it| it.version)).unwrap_or(1);
     let (tabs, tab) = parts::tabs(
@@ -184,7 +185,8 @@ fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Mark
 }
 
 fn version(view: &View, shown: &SchemaVersion) -> Markup {
-    let (number, mut facts) = (shown.version.version, details(view, &shown.schema));
+    let number = shown.version.version;
+    let mut facts = details(view, &shown.schema);
     facts.push((("Registered", "注册时间"), text::moment(view, shown.version.registered_at_ms)));
     facts.push((("By", "注册者"), text::maybe(shown.version.registered_by.as_deref(), text::name)));
     if !shown.referenced_by.is_empty() {
@@ -199,7 +201,8 @@ fn version(view: &View, shown: &SchemaVersion) -> Markup {
 }
 
 fn versions(view: &View, subject: &SubjectAnswer) -> Markup {
-    let (name, rows) = (subject.name.as_str(), subject.versions.iter().rev().collect::<Vec<_>>());
+    let name = subject.name.as_str();
+    let rows = subject.versions.iter().rev().collect::<Vec<_>>();
     let first = subject.versions.first().map(|it| it.version);
     Table::new(view, &rows)
         .text(("Version", "版本"), |it| {

@@ -28,7 +28,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "history" => history(view, &view.ask("settings_revisions").rows().await?),
         tab => html! { (super::nodes::choice(view, &running, chosen)) (values(view, &node, tab == "local")) },
     };
-    let (revision, count) = (node.revision, node.settings.iter().filter(|it| it.central.is_some()).count());
+    let revision = node.revision;
+    let count = node.settings.iter().filter(|it| it.central.is_some()).count();
     let pending = node.settings.iter().filter(|it| it.pending.is_some()).count();
     let state = html! {
         @if revision == 0 {
@@ -78,7 +79,8 @@ pub async fn revision(view: &View<'_>) -> Result<Screen> {
 
 /// A search covers the settings of both tabs.
 fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
-    let (filter, revision) = (view.query.get("q").to_lowercase(), node.revision.to_string());
+    let filter = view.query.get("q").to_lowercase();
+    let revision = node.revision.to_string();
     let is_shown = |it: &&Setting| match filter.as_str() {
         "" => (it.scope == "local") == is_local,
         part => it.name.contains(part) || it.meaning.to_lowercase().contains(part),

@@ -113,7 +113,8 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
                 "A table keeps every record of the topic in Parquet files, which DuckDB, PyIceberg and Spark read.",
                 "表把主题的每条消息保存为 Parquet 文件，供 DuckDB、PyIceberg 和 Spark 读取。",
             );
-            let (title, offer) = (("This topic has no table", "该主题还没有表"), primary(view, "enable-table", &this));
+            let title = ("This topic has no table", "该主题还没有表");
+            let offer = primary(view, "enable-table", &this);
             return Ok(html! { section.card { (parts::nothing(view, lu::LuTable, title, sentence, offer)) } });
         }
         found => found?,

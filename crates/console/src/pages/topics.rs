@@ -42,7 +42,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 }
 
 pub async fn one(view: &View<'_>) -> Result<Screen> {
-    let (name, this) = (view.name(), [("name", view.name())]);
+    let name = view.name();
+    let this = [("name", view.name())];
     let ask = view.ask("topic").name(name).with("limit", PARTITIONS_MAX).passing("after", "after");
     let topic: TopicAnswer = ask.get().await?;
     let summary = view.ask("topics").with("matches", exactly(name)).rows::<TopicSummary>().await?.pop();
@@ -75,7 +76,8 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         "settings" => settings(view, &topic),
         _ => html! { (chart::traffic(view, &history)) (parts::or_failure(view, flow(view, &topic).await)) },
     };
-    let (count, kept) = (topic.partition_count, topic.settings.retention_ms.map(|ms| text::duration(view, ms)));
+    let count = topic.partition_count;
+    let kept = topic.settings.retention_ms.map(|ms| text::duration(view, ms));
     let state = match kept {
         Some(kept) => say!(view, "Partitions: {count}. Records stay for {kept}.", "{count} 个分区，消息保留 {kept}。"),
         None => say!(view, "Partitions: {count}. Records do not expire.", "{count} 个分区，消息不会过期。"),
@@ -130,8 +132,8 @@ async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
         readers.push(parts::node(lu::LuUsers, more, view.t(("may read this topic too", "也可能读取该主题"))));
     }
     let centre = parts::node(lu::LuLayers, html! { b { (text::name(&topic.name)) } }, view.t(("Topic", "主题")));
-    let (direct, unread) =
-        (("Producers write directly", "生产者直接写入"), ("No group reads this topic", "没有消费组读取"));
+    let direct = ("Producers write directly", "生产者直接写入");
+    let unread = ("No group reads this topic", "没有消费组读取");
     Ok(parts::flow(view, (writers, direct), centre, (readers, unread)))
 }
 
@@ -152,7 +154,8 @@ fn partitions(view: &View, topic: &TopicAnswer) -> Markup {
         .number(("End offset", "末尾位点"), |it| text::offset(it.end_offset))
         .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
         .text(("Against the largest", "相对最大分区"), |it| parts::bar(it.stored_bytes, largest));
-    let (this, count) = (("name", topic.name.as_str()), topic.partition_count.to_string());
+    let this = ("name", topic.name.as_str());
+    let count = topic.partition_count.to_string();
     let buttons = html! { div.buttons {
         (button(view, "trim-topic", &[this])) (button(view, "grow-topic", &[this, ("partitions", &count)]))
     } };
@@ -164,7 +167,8 @@ fn partitions(view: &View, topic: &TopicAnswer) -> Markup {
 
 /// The topic's name in each protocol, and the way in which the protocol's clients write and read.
 fn names(view: &View, topic: &TopicAnswer) -> Markup {
-    let (name, count) = (topic.name.as_str(), topic.partition_count);
+    let name = topic.name.as_str();
+    let count = topic.partition_count;
     let is_spelled_with = |marks: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it));
     let writable = topic.settings.set.get(WRITE_QUEUES).and_then(|text| text.parse().ok()).unwrap_or(count);
     let kafka = match is_spelled_with("._-") {
@@ -209,7 +213,8 @@ fn names(view: &View, topic: &TopicAnswer) -> Markup {
 }
 
 fn settings(view: &View, topic: &TopicAnswer) -> Markup {
-    let (settings, unlimited) = (&topic.settings, html! { (view.t(("No limit", "不限"))) });
+    let settings = &topic.settings;
+    let unlimited = html! { (view.t(("No limit", "不限"))) };
     let age = settings.retention_ms.map_or(unlimited.clone(), |ms| html! { (text::duration(view, ms)) });
     let facts = vec![
         (("Retention by age", "保留时长"), age),
@@ -236,7 +241,8 @@ const UNCHECKED: Words =
     ("Any record passes. A schema can keep invalid records out.", "当前接受任何消息。可用 Schema 拒绝无效消息。");
 
 fn validation(view: &View, topic: &TopicAnswer) -> Markup {
-    let (depth, subject) = (topic.settings.validation.as_deref(), topic.settings.subject.as_deref());
+    let depth = topic.settings.validation.as_deref();
+    let subject = topic.settings.subject.as_deref();
     let own_subject = topic.settings.set.get("schema.subject").map_or("", String::as_str);
     let fields = [("name", topic.name.as_str()), ("validation", depth.unwrap_or("full")), ("subject", own_subject)];
     let demand = match depth {

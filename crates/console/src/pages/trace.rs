@@ -161,7 +161,8 @@ fn clock(at_ms: u64) -> Markup {
 }
 
 fn offsets(view: &View, step: &TraceStep) -> Markup {
-    let (offset, partition) = (step.offset.to_string(), step.partition.unwrap_or(0).to_string());
+    let offset = step.offset.to_string();
+    let partition = step.partition.unwrap_or(0).to_string();
     let address = match step.partition {
         Some(_) => view.link("trace", &[("topic", &step.name), ("partition", &partition), ("offset", &offset)]),
         None => view.link("trace", &[("queue", &step.name), ("offset", &offset)]),

@@ -44,7 +44,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let it: Trigger = view.ask("trigger").name(view.name()).get().await?;
-    let (this, dead_queue) = ([("name", it.name.as_str())], Kind::Trigger.dead_queue(&it.name));
+    let this = [("name", it.name.as_str())];
+    let dead_queue = Kind::Trigger.dead_queue(&it.name);
     let letters = [("name", dead_queue.as_str()), ("kind", "queue")];
     let figures = tiles([
         tile(view, BACKLOG, text::maybe(it.backlog, text::count), &[]),
@@ -62,8 +63,8 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         (parts::card(view.t(("Pattern", "模式")), html! {}, lines))
         (transforms(view, &it)) (details(view, &it))
     };
-    let (pattern, targets) =
-        (pattern.to_string(), Vec::from_iter(it.targets.iter().map(ToString::to_string)).join("\n"));
+    let pattern = pattern.to_string();
+    let targets = Vec::from_iter(it.targets.iter().map(ToString::to_string)).join("\n");
     let is_running = it.state == DeliveryState::Running;
     let buttons = html! {
         (button(view, "delete-trigger", &this))
@@ -82,7 +83,8 @@ fn link(view: &View, target: &TriggerTarget) -> Markup {
 }
 
 fn notices(view: &View, it: &Trigger) -> Markup {
-    let (lost, left) = (text::grouped(it.lost), text::grouped(it.replaying));
+    let lost = text::grouped(it.lost);
+    let left = text::grouped(it.replaying);
     let loss = say!(
         view,
         "Retention removed records before the trigger had read them: {lost}.",

@@ -49,8 +49,10 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let it: Webhook = view.ask("webhook").name(view.name()).get().await?;
-    let (queue, dead_queue) = (Kind::Webhook.queue(&it.name), Kind::Webhook.dead_queue(&it.name));
-    let (this, letters) = ([("name", it.name.as_str())], [("name", dead_queue.as_str()), ("kind", "queue")]);
+    let queue = Kind::Webhook.queue(&it.name);
+    let dead_queue = Kind::Webhook.dead_queue(&it.name);
+    let this = [("name", it.name.as_str())];
+    let letters = [("name", dead_queue.as_str()), ("kind", "queue")];
     let waiting = view.link("queue", &[("name", &queue), ("tab", "messages")]);
     let figures = tiles([
         tile_to(view, &waiting, BACKLOG, text::count(it.backlog), &[]),
@@ -78,8 +80,10 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 
 /// The form starts from the present values. The address stays empty, because answers hide parts of the address.
 fn change(view: &View, it: &Webhook) -> Markup {
-    let (ordered, rate) = (it.ordered.to_string(), it.rate_max.unwrap_or(0).to_string());
-    let (mode, reply_topic) = (mode(it), it.reply_topic.as_deref().unwrap_or_default());
+    let ordered = it.ordered.to_string();
+    let rate = it.rate_max.unwrap_or(0).to_string();
+    let mode = mode(it);
+    let reply_topic = it.reply_topic.as_deref().unwrap_or_default();
     let fields = [("name", &*it.name), ("mode", mode), ("ordered", &ordered), ("rate", &rate), ("reply", reply_topic)];
     button(view, "change-webhook", &fields)
 }

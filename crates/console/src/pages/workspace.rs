@@ -61,7 +61,8 @@ pub async fn show(view: &View<'_>) -> Screen {
 /// The statement fails, or its result is too large.
 pub async fn download(view: &View<'_>) -> Result<Outcome> {
     let form = view.form.as_ref().ok_or_else(|| AdminError::invalid("a download needs the workspace's button"))?;
-    let (mut page, mut lines) = (start(view, form.get("statement"), WAIT_MS).await?, String::new());
+    let mut page = start(view, form.get("statement"), WAIT_MS).await?;
+    let mut lines = String::new();
     loop {
         if let Some(failure) = page.failure {
             return Err(AdminError::invalid(failure.message));
@@ -201,7 +202,8 @@ fn examples(view: &View, table: Option<&String>) -> Markup {
 /// Takes one step of a query: `run`, `fetch` or `cancel`.
 async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
     let number = |name| form.get(name).parse::<u64>().unwrap_or(0);
-    let (id, earlier_count) = (form.get("id"), (number("shown") as usize).min(ROWS_MAX));
+    let id = form.get("id");
+    let earlier_count = (number("shown") as usize).min(ROWS_MAX);
     let page = match form.get("step") {
         "fetch" => fetch(view, id, number("page"), wait_ms).await,
         "cancel" => {
@@ -248,8 +250,10 @@ async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
 }
 
 fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
-    let (count, progress) = (text::grouped(count as u64), page.progress);
-    let (read, total) = (text::grouped(progress.offsets_read), text::grouped(progress.offsets_total));
+    let count = text::grouped(count as u64);
+    let progress = page.progress;
+    let read = text::grouped(progress.offsets_read);
+    let total = text::grouped(progress.offsets_total);
     let size = ops::text::bytes(progress.bytes_read);
     let (tone, word) = match (&page.failure, &page.tag, page.next_page) {
         (Some(_), ..) => (Tone::Bad, view.t(("Failed", "失败")).to_owned()),

@@ -161,7 +161,8 @@ fn curve(points: &[Option<f64>], top: f64, is_filled: bool) -> Markup {
     let step = WIDTH / (points.len().max(2) - 1) as f64;
     let placed = points.iter().zip(0u32..);
     let placed: Vec<_> = placed.map(|(y, x)| y.map(|y| (f64::from(x) * step, HEIGHT - y / top * HEIGHT))).collect();
-    let (mut line, mut area) = (String::new(), String::new());
+    let mut line = String::new();
+    let mut area = String::new();
     for run in placed.split(Option::is_none) {
         let Some((Some((left, _)), Some((right, _)))) = run.first().zip(run.last()) else { continue };
         let path: Vec<_> = run.iter().flatten().map(|(x, y)| format!("{x:.0} {y:.1}")).collect();

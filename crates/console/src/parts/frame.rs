@@ -121,7 +121,8 @@ pub fn look_buttons(look: Look, next: &str) -> Markup {
 pub fn page(view: &View, screen: Screen) -> String {
     let section = SECTIONS.iter().flat_map(|group| group.1).find(|section| section.0 == screen.section);
     let parent = section.filter(|section| section.0 != view.page());
-    let (jump, leave) = (view.t(("Jump to…", "跳转到…")), view.t(("Log out", "退出登录")));
+    let jump = view.t(("Jump to…", "跳转到…"));
+    let leave = view.t(("Log out", "退出登录"));
     let live = screen.is_live && view.form.is_none();
     let body = html! {
         a.skip href="#main" { (view.t(("Skip to the content", "跳到正文"))) }

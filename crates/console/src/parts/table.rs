@@ -61,7 +61,8 @@ impl<'a, T> Table<'a, T> {
     /// The card of a page's main list. `nothing` appears when no object exists.
     pub fn listing(self, list: &List<T>, nothing: Markup) -> Markup {
         let view = self.view;
-        let (filter, is_later) = (view.query.get("q"), view.query.find("after").is_some());
+        let filter = view.query.get("q");
+        let is_later = view.query.find("after").is_some();
         let label = view.t(("Filter by name", "按名称筛选"));
         if list.rows.is_empty() && filter.is_empty() && !is_later && list.next_after.is_none() {
             return html! { section.card { (nothing) } };

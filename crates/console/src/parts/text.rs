@@ -17,7 +17,8 @@ pub const BODY_CHARS_MAX: usize = 16 * 1024;
 
 /// Spells out hidden characters, and cuts the middle out of a text of more than `chars_max` characters.
 pub fn visible(text: &str, chars_max: usize) -> String {
-    let (count, mut shown) = (text.chars().count(), String::new());
+    let count = text.chars().count();
+    let mut shown = String::new();
     let cut = if count > chars_max { chars_max / 2..count - chars_max / 2 } else { 0..0 };
     for (index, letter) in text.chars().enumerate() {
         if cut.contains(&index) {
@@ -106,7 +107,8 @@ pub fn duration(view: &View, ms: u64) -> String {
 
 /// A moment as its distance from now.
 pub fn moment(view: &View, at_ms: u64) -> Markup {
-    let (span, exact) = (duration(view, view.now_ms.abs_diff(at_ms)), write_rfc3339(at_ms as i64));
+    let span = duration(view, view.now_ms.abs_diff(at_ms));
+    let exact = write_rfc3339(at_ms as i64);
     let text = match at_ms > view.now_ms {
         true => say!(view, "in {span}", "{span}后"),
         false => say!(view, "{span} ago", "{span}前"),

@@ -49,7 +49,9 @@ impl Unsent {
 impl Leases {
     /// The poll leaves for its shard.
     pub fn note_poll(&mut self, ticket: Ticket, shard: ShardId, ctx: &Arc<Ctx>, acquire: &Acquire) {
-        let (ctx, group, has_attempt) = (ctx.clone(), acquire.group.clone(), acquire.attempt.is_some());
+        let ctx = ctx.clone();
+        let group = acquire.group.clone();
+        let has_attempt = acquire.attempt.is_some();
         self.polls.insert(ticket, Taken { shard, ctx, group, has_attempt, receipts: Vec::new() });
     }
 
@@ -73,7 +75,8 @@ impl Leases {
         for Taken { shard, ctx, group, receipts, .. } in unsent.0.into_iter().filter(|taken| !taken.has_attempt) {
             let resolve = Resolve::each(group, receipts, Resolution::Release { delay_ms: 0, counts: false });
             // No task has this ticket, so the runner discards the reply.
-            let (ticket, command) = (Ticket(super::TICKET_MIN), Command::Resolve(Box::new(resolve)));
+            let ticket = Ticket(super::TICKET_MIN);
+            let command = Command::Resolve(Box::new(resolve));
             self.releases.push_back(Submission { shard, ctx, ticket, command });
         }
     }

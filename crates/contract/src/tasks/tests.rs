@@ -26,12 +26,16 @@ fn numbered(number: u64) -> Command {
 }
 
 fn read() -> Command {
-    let (partition, from, isolation) = (PartitionId(1), Offset(0), Isolation::High);
+    let partition = PartitionId(1);
+    let from = Offset(0);
+    let isolation = Isolation::High;
     Command::Read(Read { partition, from, bytes_max: 100, isolation, leader_epoch: None, watch: None })
 }
 
 fn records(bytes: usize) -> Reply {
-    let (start, stable, high) = (Offset(0), Offset(0), Offset(0));
+    let start = Offset(0);
+    let stable = Offset(0);
+    let high = Offset(0);
     Reply::Read(Ok(ReadReply { pieces: Vec::new(), bytes, next: start, start, stable, high, aborted: Vec::new() }))
 }
 

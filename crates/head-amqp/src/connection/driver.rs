@@ -158,7 +158,8 @@ impl contract::Session for Connection {
     fn view(&self) -> ClientView {
         let consumers = self.consumers.iter().filter_map(|(id, channel, number)| {
             let (tag, arguments) = self.session.consumer(channel, number)?;
-            let (tag, arguments) = (tag.to_string(), arguments.clone().into_bytes());
+            let tag = tag.to_string();
+            let arguments = arguments.clone().into_bytes();
             Some(ConsumerView { id, channel: channel.number, tag, arguments, reader: self.reader_view(id) })
         });
         let mut view = ClientView { consumers: consumers.collect(), ..self.session.view() };

@@ -140,7 +140,8 @@ impl Connection {
         self.logs.partitions.extend(reader.places.iter().map(|place| place.partition));
         self.logs.readers.insert(consumer, reader);
         for (at, placement) in topic.partitions.iter().enumerate() {
-            let (by, isolation) = (from.by, Isolation::Committed);
+            let by = from.by;
+            let isolation = Isolation::Committed;
             let locate = Locate { partition: placement.partition, by, isolation, leader_epoch: None };
             self.ask_of(placement.shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
         }
@@ -166,7 +167,8 @@ impl Connection {
         let found = located.offset.unwrap_or(place.next);
         if let Some(since_ms) = from.since_ms {
             place.next = found;
-            let (shard, by) = (place.shard, LocateBy::Timestamp(since_ms));
+            let shard = place.shard;
+            let by = LocateBy::Timestamp(since_ms);
             let locate = Locate { partition: place.partition, by, isolation: Isolation::Committed, leader_epoch: None };
             let from = StartPosition { by, since_ms: None, ..from };
             return self.ask_of(shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
@@ -277,7 +279,8 @@ impl Connection {
             let Some(buffered) = (if has_room { reader.waiting.pop_front() } else { None }) else { break };
             reader.out += 1;
             reader.waiting_bytes -= buffered.fields.len();
-            let (channel, number) = (reader.channel, reader.number);
+            let channel = reader.channel;
+            let number = reader.number;
             let BufferedRecord { partition, offset, timestamp_ms, fields, origin } = buffered;
             let handle = Handle { lane: 0, key: offset.0, number: consumer.0 };
             let delivery = queue::Delivery {
@@ -295,7 +298,8 @@ impl Connection {
             };
             let Some(message) = map::record::of_log(&delivery, offset, &mut self.properties) else { continue };
             let map::record::Message { exchange, routing_key, content } = message;
-            let (lease, redelivered) = (delivery.lease, false);
+            let lease = delivery.lease;
+            let redelivered = false;
             let delivery = Delivery { lease, redelivered, exchange, routing_key, content };
             self.session.handle_delivery(channel, number, delivery);
         }
@@ -304,7 +308,8 @@ impl Connection {
         };
         let mut reads = Vec::new();
         let in_flight = reader.places.iter().filter(|place| place.state == State::Reading).count();
-        let (turn, count) = (reader.turn, reader.places.len());
+        let turn = reader.turn;
+        let count = reader.places.len();
         for at in (turn..count).chain(0..turn) {
             let place = &mut reader.places[at];
             if in_flight + reads.len() >= READS_MAX {

@@ -315,7 +315,8 @@ impl Connection {
     }
 
     fn start(&mut self, now: Now, channel: ChannelKey, method: Method) {
-        let (id, is_nowait) = (method.id(), verbs::is_nowait(&method));
+        let id = method.id();
+        let is_nowait = verbs::is_nowait(&method);
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         match verbs::start(&mut cx, self.names.entry(channel).or_default(), method) {
             Ok(Started::Asked(command, running)) => {
@@ -365,7 +366,8 @@ impl Connection {
                     self.ask(declare, PendingReply::Nothing);
                 }
                 self.consumers.set_queue(consumer, &method.queue);
-                let (method, prefetch) = (Box::new(method), limits.prefetch);
+                let method = Box::new(method);
+                let prefetch = limits.prefetch;
                 self.ask(consume, PendingReply::Consume { channel, consumer, number, method, prefetch });
             }
             Err(refusal) => {
@@ -465,7 +467,9 @@ impl Connection {
             return self.published(now, ticket, Outcome::Accepted);
         };
         // Every record has a key: the topic's name or the `x-key` header.
-        let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
+        let partition = placement.partition;
+        let has_keys = true;
+        let origin = crate::ORIGIN;
         let publish = command::Publish {
             partition,
             leader_epoch: None,
@@ -736,7 +740,8 @@ impl Connection {
 
     fn message(&mut self, delivery: &queue::Delivery) -> Option<Delivery> {
         let message = map::record::message(delivery, &mut self.properties)?;
-        let (lease, redelivered) = (delivery.lease, delivery.redelivered);
+        let lease = delivery.lease;
+        let redelivered = delivery.redelivered;
         let map::record::Message { exchange, routing_key, content } = message;
         Some(Delivery { lease, redelivered, exchange, routing_key, content })
     }

@@ -75,7 +75,8 @@ pub fn restore<'a>(
     is_replaced: impl Fn(&[u8]) -> bool,
 ) -> Option<BytesMut> {
     let (index, mut marks) = marks.split_first()?;
-    let (spelling, mut fields) = (Spelling::OF_TABLES.get(usize::from(*index))?, BytesMut::new());
+    let spelling = Spelling::OF_TABLES.get(usize::from(*index))?;
+    let mut fields = BytesMut::new();
     while let Some(&mark) = marks.split_off_first() {
         let (name, value) = headers.next()?;
         let field = RawField { name, tag: mark & !IS_ATTRIBUTE, value: value.unwrap_or_default() };

@@ -156,7 +156,8 @@ pub fn predeclare(random: &mut Random, policies: &Policies) -> impl Iterator<Ite
             ..ExchangeDeclare::default()
         };
         let settings = exchange_settings(&declare, policies).ok().map(Arc::new);
-        let (id, name) = (topic_id(random), Arc::from(*name));
+        let id = topic_id(random);
+        let name = Arc::from(*name);
         Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: true, is_given: true })
     })
 }

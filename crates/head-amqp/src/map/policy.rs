@@ -108,7 +108,9 @@ impl Policy {
             }
             settings = settings.field(&argument, &value);
         }
-        let (priority, is_operators, settings) = (*priority, *is_operators, settings.table());
+        let priority = *priority;
+        let is_operators = *is_operators;
+        let settings = settings.table();
         checks::of(&settings)?;
         Ok(Policy { name: Arc::from(*name), pattern, applies_to, priority, is_operators, settings })
     }
@@ -258,7 +260,8 @@ impl Policies {
     pub fn renewed_exchange(&self, name: &str, settings: &RoutedTopicSettings) -> Option<RoutedTopicSettings> {
         let (_, declared) = super::exchange_stored(settings);
         let arguments = self.of_exchange(name.as_bytes()).arguments(&declared);
-        let (alternate, checks) = (super::alternate(&arguments).ok()?, checks::of(&arguments).ok()?);
+        let alternate = super::alternate(&arguments).ok()?;
+        let checks = checks::of(&arguments).ok()?;
         Some(RoutedTopicSettings { alternate, checks, ..settings.clone() }).filter(|renewed| renewed != settings)
     }
 }
@@ -328,7 +331,8 @@ mod tests {
             "",
             TableWriter::new().string("max-age", "1h").field("max-length-bytes", &Value::I64(9)).table(),
         )]);
-        let (free, bound) = (made(&Policies::default()), made(&limited));
+        let free = made(&Policies::default());
+        let bound = made(&limited);
         assert_eq!((bound.retention_ms, bound.retention_bytes), (Some(3_600_000), Some(9)));
         for settings in [&free, &bound] {
             assert_eq!(queue::compare_log(settings, &declare("120m"), &object), Ok(()), "as it was declared");
@@ -355,7 +359,8 @@ mod tests {
                 Ok(queue::DeclaredSettings::Log(settings)) => settings,
                 other => panic!("{other:?}"),
             };
-            let (free, bound) = (made(&Policies::default()), made(&limited));
+            let free = made(&Policies::default());
+            let bound = made(&limited);
             let wait_ms = |settings: &TopicSettings| kernel::limits::overload::wait_ms(&settings.stored).map(i64::from);
             assert_eq!((wait_ms(&free), wait_ms(&bound)), (own_ms, Some(own_ms.map_or(5, |ms| ms.min(5)))));
             assert_eq!(Policies::default().renewed_stream("events", &bound).unwrap_or(bound), free);

@@ -429,7 +429,8 @@ fn kept(settings: &TopicSettings, declared: Retention, applied: &Applied<'_>) ->
         stored.extend(DECLARED.map(Arc::from).into_iter().zip(declared.told()));
     }
     cap_wait(&mut stored, wait_ms(&applied.settings()));
-    let (retention_ms, retention_bytes) = (kept.age_ms, kept.bytes);
+    let retention_ms = kept.age_ms;
+    let retention_bytes = kept.bytes;
     TopicSettings { retention_ms, retention_bytes, stored: stored.into_iter().collect(), ..settings.clone() }
 }
 
@@ -478,7 +479,8 @@ pub fn log_arguments(settings: &TopicSettings) -> Option<Table> {
 /// # Errors
 /// The first difference.
 pub fn compare_log(settings: &TopicSettings, declare: &QueueDeclare, queue: &Object) -> Result<(), Refusal> {
-    let (received, current) = (Retention::of(&declare.arguments), Retention::declared(settings));
+    let received = Retention::of(&declare.arguments);
+    let current = Retention::declared(settings);
     let told = |kept: Option<u64>, unit: &str| match kept {
         Some(kept) => Compared::Property(format!("{kept}{unit}")),
         None => Compared::None,
@@ -546,7 +548,8 @@ pub fn compare(
     ];
     for (argument, received, current) in flags {
         if received != current {
-            let (received, current) = (flag(received), flag(current));
+            let received = flag(received);
+            let current = flag(current);
             return Err(Refusal::Inequivalent { argument, object: object(), received, current });
         }
     }

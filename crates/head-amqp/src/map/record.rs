@@ -233,7 +233,8 @@ impl Writer {
 
     fn record(&mut self, now: Now, publish: &Publish, found: &RoutingHeaders, reply_to: Option<&ShortString>) {
         let Publish { method, properties, content, .. } = publish;
-        let (routing_key, record_key) = (method.routing_key.as_bytes(), found.record_key.as_deref());
+        let routing_key = method.routing_key.as_bytes();
+        let record_key = found.record_key.as_deref();
         let key = record_key.or((!routing_key.is_empty()).then_some(routing_key));
         let has_subject = found.has_own_subject || record_key.is_some_and(|key| key != routing_key);
         let mut flags = (&content.properties[..]).try_get_u16().unwrap_or(0);

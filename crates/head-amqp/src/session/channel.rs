@@ -369,7 +369,8 @@ impl Channel {
                 self.say(cx, TxRollbackOk {});
             }
             Method::BasicGet(get) => {
-                let (no_ack, unacked_max) = (get.no_ack, cx.settings.unacked_max);
+                let no_ack = get.no_ack;
+                let unacked_max = cx.settings.unacked_max;
                 if !no_ack && self.unacked.count() >= unacked_max {
                     return Err(Refusal::TooManyUnacked { unacked_max });
                 }

@@ -97,7 +97,8 @@ impl Assembly {
                         Content { properties: header.properties, body: Bytes::new() },
                     ));
                 }
-                let (properties, announced) = (header.properties, header.body_bytes);
+                let properties = header.properties;
+                let announced = header.body_bytes;
                 self.state = State::Body { publish, properties, announced, body: BytesMut::new() };
                 Ok(Assembled::Part)
             }

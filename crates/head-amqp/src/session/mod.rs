@@ -496,7 +496,8 @@ impl Session {
         if !matches!(self.state, State::Opening) || !std::mem::take(&mut self.asked) {
             return;
         }
-        let (vhost, user) = (self.virtual_host.clone(), self.user.clone());
+        let vhost = self.virtual_host.clone();
+        let user = self.user.clone();
         let method = crate::wire::methods::ConnectionOpen::ID;
         match opened {
             Opened::Yes => {
@@ -673,7 +674,8 @@ impl Session {
         if matches!(self.state, State::Releasing(_) | State::Closed { .. }) {
             return self.late_frame(incoming);
         }
-        let (kind, payload) = (incoming.kind, incoming.payload.clone());
+        let kind = incoming.kind;
+        let payload = incoming.payload.clone();
         let unexpected = || Refusal::UnexpectedFrame { kind, payload: Snippet::of(&payload) };
         let unknown = || Refusal::UnknownFrame { kind, payload: Snippet::of(&payload) };
         match (kind, incoming.channel) {
@@ -821,7 +823,8 @@ impl Session {
     }
 
     fn open_channel(&mut self, now: Now, number: u16) {
-        let (count, channel_max) = (self.channels.len() as u32, self.channel_max);
+        let count = self.channels.len() as u32;
+        let channel_max = self.channel_max;
         if channel_max != 0 && count >= u32::from(channel_max) {
             return self.fail(now, MethodId::NONE, Refusal::TooManyChannels { count, channel_max });
         }
@@ -908,7 +911,8 @@ impl Session {
 
     fn with_channel<T>(&mut self, number: u16, act: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
         let channel = self.channels.get_mut(&number)?;
-        let (held_before, silent_before) = (channel.held_bytes(), channel.nowait_count());
+        let held_before = channel.held_bytes();
+        let silent_before = channel.nowait_count();
         let gathered_before = channel.assembly.gathered_bytes();
         let mut cx = Cx {
             settings: &self.settings,

@@ -49,7 +49,8 @@ impl Output {
     /// Writes a method and its content, splitting the body at `frame_max` (0: unlimited).
     pub fn content(&mut self, channel: u16, method: &Method, content: &Content, frame_max: u32) {
         self.method(channel, method);
-        let (class_id, body_bytes) = (method.id().class_id, content.body.len() as u64);
+        let class_id = method.id().class_id;
+        let body_bytes = content.body.len() as u64;
         let header = ContentHeader { class_id, body_bytes, properties: content.properties.clone() };
         frame::put_header(&mut self.tail, channel, &header);
         let limit = if frame_max == 0 { u32::MAX } else { frame_max };

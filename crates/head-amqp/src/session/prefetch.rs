@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn a_limit_is_for_consumers_that_come_after_it_and_a_global_one_for_all() {
         let mut prefetch = Prefetch::default();
-        let (two, five) = (NonZeroU16::new(2), NonZeroU16::new(5));
+        let two = NonZeroU16::new(2);
+        let five = NonZeroU16::new(5);
         assert_eq!(prefetch.of_new(), (None, None));
         assert_eq!(prefetch.set(2, false), QosEffect::ForNew);
         assert_eq!(prefetch.of_new(), (two, None));

@@ -555,7 +555,8 @@ fn no_answer_overtakes_the_refusal_of_an_earlier_publish() {
 fn a_lost_cell_closes_the_connection_once_with_320_even_if_a_request_was_in_doubt() {
     let mut broker = Broker::new();
     let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };
-    let (now, catalog) = (broker.now, broker.kernel.catalog.with_nodes(Arc::new(table)));
+    let now = broker.now;
+    let catalog = broker.kernel.catalog.with_nodes(Arc::new(table));
     for (name, request) in [("a", None), ("b", Some("1 queue.purge queue=q"))] {
         broker.send(&format!("{name} 1 queue.declare queue=q"));
         let Client { connection, input, .. } = broker.clients.get_mut(name).expect("a client");

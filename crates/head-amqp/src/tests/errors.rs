@@ -134,7 +134,8 @@ fn refusal(case: &str) -> Option<Refusal> {
 pub fn split(line: &str) -> (&str, &str, &str) {
     for level in ["auth", "access", "channel", "connection", "ok"] {
         for (at, found) in line.match_indices(&format!(" {level} ")) {
-            let (case, answer) = (line[..at].trim_end(), line[at + found.len()..].trim());
+            let case = line[..at].trim_end();
+            let answer = line[at + found.len()..].trim();
             if level == "ok" || answer.starts_with(|letter: char| letter.is_ascii_digit()) {
                 return (case, level, answer);
             }
@@ -146,7 +147,8 @@ pub fn split(line: &str) -> (&str, &str, &str) {
 #[test]
 fn every_refusal_is_rabbitmq_s_word_for_word() {
     let rows = include_str!("../testdata/rabbitmq-4.0.5.txt").lines().filter(|line| !line.starts_with('#'));
-    let (mut count, mut refused) = (0, 0);
+    let mut count = 0;
+    let mut refused = 0;
     for line in rows {
         let (case, level, answer) = split(line);
         count += 1;

@@ -143,7 +143,8 @@ impl PlainKernel {
                 if pieces.is_empty() {
                     self.watches.insert((read.partition, me));
                 }
-                let (bytes, start) = (pieces.iter().map(Bytes::len).sum(), Offset(0));
+                let bytes = pieces.iter().map(Bytes::len).sum();
+                let start = Offset(0);
                 Reply::Read(Ok(ReadReply {
                     pieces,
                     bytes,
@@ -235,7 +236,9 @@ impl PlainKernel {
     pub fn produce(&mut self, line: &str) {
         let mut words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
         let mut next = || words.next().filter(|word| &word[..] != b"none");
-        let (name, key, value) = (next().expect("a queue"), next(), next());
+        let name = next().expect("a queue");
+        let key = next();
+        let value = next();
         let headers = words.map(|word| {
             let at = word.iter().position(|byte| *byte == b'=').expect("a value");
             (word.slice(..at), Some(word.slice(at + 1..)).filter(|value| &value[..] != b"none"))
@@ -247,7 +250,9 @@ impl PlainKernel {
             let ctx = self.ctx();
             let name: Arc<str> = String::from_utf8_lossy(topic).into();
             if self.catalog.by_name(&ctx, &name).is_none() {
-                let (topic, settings, partition_count) = (TopicId([7; 16]), TopicSettings::default(), 2);
+                let topic = TopicId([7; 16]);
+                let settings = TopicSettings::default();
+                let partition_count = 2;
                 let declare =
                     DeclareTopic { topic, name: name.clone(), partition_count, settings, validate_only: false };
                 self.declare_topic(&ctx, declare);
@@ -279,7 +284,8 @@ impl PlainKernel {
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoTopic)?;
             assert_detached(&settings.stored);
-            let (name, kind) = (declare.name.clone(), settings.kind.clone());
+            let name = declare.name.clone();
+            let kind = settings.kind.clone();
             self.router.put_topic(declare.id, ctx.namespace, &name, kind, settings.alternate.clone());
             self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings, owner: None }));
         }
@@ -314,12 +320,15 @@ impl PlainKernel {
             self.last += 1;
             let queue =
                 Arc::new(Queue { id: PartitionId(self.last), name: declare.name.clone(), settings, owner: None });
-            let (ready, leased, consumers) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
+            let ready = BTreeMap::new();
+            let leased = BTreeMap::new();
+            let consumers = VecDeque::new();
             let line = QueueState { queue, ready, leased, consumers, was_consumed: false };
             self.lines.insert(declare.name.clone(), line);
         }
         let line = self.line(me, &declare.name)?;
-        let (ready, consumers) = (line.ready.len() as u64, line.consumers.len() as u64);
+        let ready = line.ready.len() as u64;
+        let consumers = line.consumers.len() as u64;
         Ok(Declared { object: line.queue.clone(), existed, ready, consumers })
     }
 
@@ -607,7 +616,8 @@ impl PlainKernel {
         for name in names {
             while let Some(line) = self.lines.get_mut(&name) {
                 let Some((key, head)) = line.ready.first_key_value() else { break };
-                let (key, is_old) = (*key, head.dies_ms.is_some_and(|dies_ms| dies_ms <= self.now_ms));
+                let key = *key;
+                let is_old = head.dies_ms.is_some_and(|dies_ms| dies_ms <= self.now_ms);
                 let leased = |holder: HolderId, is_its: &dyn Fn(ConsumerId) -> bool| {
                     let all = line.leased.values().filter(|(known, id, _)| *known == holder && id.is_some_and(is_its));
                     all.count() as u32
@@ -632,7 +642,8 @@ impl PlainKernel {
                 };
                 let kept = line.ready.remove(&key).expect("the head");
                 let consumer = &mut line.consumers[at];
-                let (holder, id) = (consumer.holder, consumer.consume.consumer);
+                let holder = consumer.holder;
+                let id = consumer.consume.consumer;
                 let delivery = delivery(line.queue.id, Some(id), key, &kept);
                 consumer.room -= i64::from(delivery.room_bytes);
                 if !consumer.consume.no_ack {

@@ -47,7 +47,8 @@ fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
 #[test]
 fn an_integer_of_any_width_is_the_same_key_as_its_digits() {
     for (tag, value) in [(b'b', &[17][..]), (b'I', &[0, 0, 0, 17]), (b'S', b"17")] {
-        let (mut publish, mut writer) = (publish(Vec::new(), b""), Writer::default());
+        let mut publish = publish(Vec::new(), b"");
+        let mut writer = Writer::default();
         let headers = Some(TableWriter::new().raw(&RawField { name: b"x-key", tag, value }).table());
         publish.properties = Properties { headers, ..Properties::default() };
         publish.content.properties = frame::properties_bytes(&publish.properties);

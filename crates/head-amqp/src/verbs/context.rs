@@ -43,7 +43,8 @@ impl Cx<'_> {
     /// # Errors
     /// The user may not create the object.
     pub fn may_create(&self, kind: Kind, name: &Arc<str>) -> Result<(), Refusal> {
-        let (namespace, action) = (self.who.namespace, Action::Create);
+        let namespace = self.who.namespace;
+        let action = Action::Create;
         let (resource, what) = match kind {
             Kind::Queue => (Resource::Queue { namespace, name }, Denied::Queue { name: name.clone(), action }),
             Kind::Exchange => (Resource::Route { namespace, name }, Denied::Topic { name: name.clone(), action }),

@@ -40,7 +40,8 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
     if settings.is_none() && !declare.passive {
         cx.may_create(Kind::Exchange, &name)?;
     }
-    let (id, by_policy) = (map::topic_id(cx.random), declare.arguments.get("alternate-exchange").is_none());
+    let id = map::topic_id(cx.random);
+    let by_policy = declare.arguments.get("alternate-exchange").is_none();
     let command = Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy, is_given: false });
     Ok(Started::Asked(command, Box::new(Declaring { declare, about, missing })))
 }
@@ -56,7 +57,8 @@ fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &ErrorContext) -> Res
     }
     let alternate = declare.arguments.get("alternate-exchange");
     if let Some(other) = alternate.filter(|value| !matches!(value, Value::String(_))) {
-        let (argument, got) = ("alternate-exchange", other.type_name());
+        let argument = "alternate-exchange";
+        let got = other.type_name();
         return Err(Refusal::ArgumentType { argument, queue: about.exchange(), got });
     }
     map::exchange_settings(declare, cx.policies)

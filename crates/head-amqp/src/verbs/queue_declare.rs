@@ -68,7 +68,8 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
         Ok(DeclaredSettings::Log(settings)) => (None, IfMissing::Log(settings)),
         Err(refusal) => (None, IfMissing::Refused(refusal)),
     };
-    let (name, by_policy) = (map::name(&declare.queue)?, declare.arguments.get("x-dead-letter-exchange").is_none());
+    let name = map::name(&declare.queue)?;
+    let by_policy = declare.arguments.get("x-dead-letter-exchange").is_none();
     if settings.is_none() && !declare.passive {
         cx.may_create(Kind::Queue, &name)?;
     }

@@ -58,7 +58,8 @@ pub enum FrameError {
 /// [`FrameError`]: the rest of the stream is unreadable.
 pub fn next(input: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-    let (kind, channel) = (head[0], u16::from_be_bytes([head[1], head[2]]));
+    let kind = head[0];
+    let channel = u16::from_be_bytes([head[1], head[2]]);
     let payload_bytes = u32::from_be_bytes([head[3], head[4], head[5], head[6]]);
     if frame_bytes_max != 0 && payload_bytes > frame_bytes_max {
         let payload_bytes_max = frame_bytes_max.saturating_sub(OVERHEAD_BYTES as u32);
@@ -92,7 +93,8 @@ impl ContentHeader {
     /// [`Malformed::Short`].
     pub fn read(payload: Bytes) -> Result<ContentHeader, Malformed> {
         let mut reader = Reader::new(payload);
-        let (class_id, _weight) = (reader.u16()?, reader.u16()?);
+        let class_id = reader.u16()?;
+        let _weight = reader.u16()?;
         Ok(ContentHeader { class_id, body_bytes: reader.u64()?, properties: reader.rest() })
     }
 }

@@ -334,7 +334,9 @@ impl<'a> Cursor<'a> {
 
     /// Takes one field, up to the next top-level space.
     fn field(&mut self) -> &'a str {
-        let (mut depth, mut quoted, mut escaped) = (0, false, false);
+        let mut depth = 0;
+        let mut quoted = false;
+        let mut escaped = false;
         let end = self.rest.find(|letter| {
             if escaped {
                 escaped = false;

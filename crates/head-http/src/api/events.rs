@@ -81,7 +81,8 @@ impl EventStream {
         credentials: Credentials,
     ) -> Result<EventStream, Refusal> {
         let query = Query::of(request, &["from", "subject", "partitions", "last_event_id", POLYFILL_ID, ACCESS_TOKEN])?;
-        let (from, subject) = (start(&query)?, subject_filter(&query)?);
+        let from = start(&query)?;
+        let subject = subject_filter(&query)?;
         let last_ids = [request.header("last-event-id"), query.text(POLYFILL_ID), query.text("last_event_id")];
         let last_id = last_ids.into_iter().flatten().find(|id| !id.is_empty());
         let malformed = || Kind::Malformed.because("the last event id does not come from this broker");
@@ -130,7 +131,8 @@ impl EventStream {
     }
 
     async fn follow(&mut self, call: &mut Call) -> Result<Infallible, Refusal> {
-        let (mut access, mut heartbeat) = (call.watch(ACCESS_WATCH), call.sleep_until(0));
+        let mut access = call.watch(ACCESS_WATCH);
+        let mut heartbeat = call.sleep_until(0);
         loop {
             match self.next_turn(&mut access, &mut heartbeat).await {
                 Turn::Partition(index) => self.read(call, index).await?,
@@ -188,8 +190,10 @@ impl EventStream {
     async fn read(&mut self, call: &Call, index: u32) -> Result<(), Refusal> {
         self.last_index = index;
         let at = *self.topic.partitions.get(index as usize).ok_or(ReadError::NotFound)?;
-        let (watch, bytes_max) = (call.watch(index.into()), call.answer_bytes_max(READ_BYTES_MAX));
-        let (from, isolation) = (self.position.offsets[&index], Isolation::Committed);
+        let watch = call.watch(index.into());
+        let bytes_max = call.answer_bytes_max(READ_BYTES_MAX);
+        let from = self.position.offsets[&index];
+        let isolation = Isolation::Committed;
         let read =
             Read { partition: at.partition, from, bytes_max, isolation, leader_epoch: None, watch: Some(index.into()) };
         let Reply::Read(read) = call.ask(at.shard, Command::Read(read)).await else {
@@ -256,7 +260,8 @@ impl EventStream {
                 continue;
             }
             self.position.offsets.insert(index, offset.plus(1));
-            let (partition, offset) = (Some(index), Some(offset.0));
+            let partition = Some(index);
+            let offset = Some(offset.0);
             self.put("", &Delivery { partition, offset, ..Delivery::of(&record, Origin::of_stored(header)) });
             if self.text.len() >= PIECE_BYTES {
                 self.flush(call).await;

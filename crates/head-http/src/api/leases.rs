@@ -125,7 +125,8 @@ pub(super) async fn receive(call: &Call, place: &Place, request: &Request) -> Re
         Found::Queue(queue) => (queue.poll(call), None),
         Found::Topic(topic) => (Acquire::plain(place.group(), Vec::new(), USUAL_INVISIBLE_MS), Some(topic)),
     };
-    let (lease_ms, bytes_max) = (invisible_ms.unwrap_or(rules.lease_ms), call.answer_bytes_max(BYTES_MAX));
+    let lease_ms = invisible_ms.unwrap_or(rules.lease_ms);
+    let bytes_max = call.answer_bytes_max(BYTES_MAX);
     let acquire = Acquire { start, records_max, bytes_max, lease_ms, wait_ms, poll: call.unique_number(), ..rules };
     let acquired = poll(call, topic.as_deref(), acquire).await?;
     let renewed = contract::login::renew(&call.ctx, &call.catalog().access)?;
@@ -203,7 +204,8 @@ pub(super) async fn resolve(call: &Call, place: &Place, verb: Verb, request: &Re
         (positions, call.ask(shard, Command::Resolve(Box::new(Resolve::each(place.group(), own, how.clone())))))
     };
     let asks: Vec<(Vec<usize>, _)> = by_shard.into_iter().map(ask).collect();
-    let (is_spread, mut results) = (asks.len() > 1, vec!["invalid"; receipts.len()]);
+    let is_spread = asks.len() > 1;
+    let mut results = vec!["invalid"; receipts.len()];
     for (positions, asked) in asks {
         let Reply::Resolved(resolved) = asked.await else { return Err(Refusal::unexpected()) };
         let resolved = match resolved {

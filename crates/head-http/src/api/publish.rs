@@ -48,7 +48,8 @@ pub(super) async fn publish(
     let query = Query::of(&request, &["key", "subject", "delay_s"])?;
     let delay_ms = query.time_ms("delay_s", 0..=DELAY_S_MAX)?.filter(|delay_ms| *delay_ms > 0);
     let mut messages = messages(request, &query)?;
-    let (count, now_ms) = (messages.len(), call.now().wall_ms as i64);
+    let count = messages.len();
+    let now_ms = call.now().wall_ms as i64;
     call.memory.spend(count * REQUEST_WORK_BYTES);
     let route = |topic: Arc<str>, key: Bytes, message: &Message| {
         let batch = record::batch_of(std::slice::from_ref(message), now_ms);
@@ -123,7 +124,8 @@ impl Destination {
 /// The request's message or events. The parameters override an event's own key and subject.
 fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
     let owned = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    let (key, subject) = (query.text("key").map(owned), query.text("subject").map(owned));
+    let key = query.text("key").map(owned);
+    let subject = query.text("subject").map(owned);
     if subject.as_ref().or(key.as_ref()).is_some_and(|routing_key| routing_key.len() > NAME_BYTES_MAX) {
         let why = format!("a subject, or a key without a subject, has at most {NAME_BYTES_MAX} bytes");
         return Err(Kind::Malformed.because(why));
@@ -158,7 +160,8 @@ fn partitions(call: &Call, topic: &Topic, messages: &[Message]) -> Vec<usize> {
 }
 
 async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>) -> Result<Response, Refusal> {
-    let (at, count) = (topic.partitions[index], messages.len());
+    let at = topic.partitions[index];
+    let count = messages.len();
     let publish = Publish {
         partition: at.partition,
         leader_epoch: None,

@@ -11,7 +11,9 @@ const POST: &str = "POST / HTTP/1.1\r\nHost: h\r\n";
 
 /// Feeds the bytes in pieces. Returns the requests, or the status of the first fault.
 fn read(bytes: &[u8], piece_bytes: usize) -> Result<Vec<(Request, Manner)>, u16> {
-    let (mut reader, mut input, mut requests) = (Reader::new(BODY_BYTES_MAX), BytesMut::new(), Vec::new());
+    let mut reader = Reader::new(BODY_BYTES_MAX);
+    let mut input = BytesMut::new();
+    let mut requests = Vec::new();
     for piece in bytes.chunks(piece_bytes) {
         input.extend_from_slice(piece);
         loop {
@@ -93,7 +95,8 @@ fn a_client_that_expects_continue_gets_it_once() {
 #[test]
 fn a_response_to_head_has_a_length_but_no_body_and_no_value_ends_its_line() {
     let response = Response::new(200, "a\r\nb: c", "body");
-    let (manner, mut written) = (Manner { omits_body: true, keeps_alive: true, is_http_1_0: false }, Vec::new());
+    let manner = Manner { omits_body: true, keeps_alive: true, is_http_1_0: false };
+    let mut written = Vec::new();
     write_response(response, manner, 784_111_777_000, |piece| written.extend(piece));
     let expected = "HTTP/1.1 200 OK\r\ndate: Sun, 06 Nov 1994 08:49:37 GMT\r\ncontent-type: a  b: c\r\n\
                     x-content-type-options: nosniff\r\ncontent-length: 4\r\n\r\n";

@@ -62,7 +62,8 @@ pub fn write_stream_head(response: &Response, coding: Coding, now_ms: u64) -> By
 }
 
 fn head(response: &Response, manner: Manner, now_ms: u64) -> String {
-    let (status, date) = (response.status, DateTime::from_timestamp_millis(now_ms as i64).unwrap_or_default());
+    let status = response.status;
+    let date = DateTime::from_timestamp_millis(now_ms as i64).unwrap_or_default();
     let mut head = String::with_capacity(256);
     // Writing to a string cannot fail.
     let _ = write!(head, "HTTP/1.1 {status} {}\r\ndate: {}\r\n", reason(status), date.format("%a, %d %b %Y %T GMT"));

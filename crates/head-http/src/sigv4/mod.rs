@@ -101,8 +101,12 @@ impl<'a> Authorization<'a> {
         let credential = field("Credential=")?;
         // The key `NAMESPACE:USER` can contain slashes.
         let mut parts = credential.strip_suffix("/aws4_request")?.rsplitn(4, '/');
-        let (service, region, date, key) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        let (signed_headers, signature) = (field("SignedHeaders=")?, field("Signature=")?);
+        let service = parts.next()?;
+        let region = parts.next()?;
+        let date = parts.next()?;
+        let key = parts.next()?;
+        let signed_headers = field("SignedHeaders=")?;
+        let signature = field("Signature=")?;
         Some(Authorization {
             key,
             scope: &credential[key.len() + 1..],
@@ -127,7 +131,8 @@ fn check_time(time: &str, now: Now) -> Result<(), SignatureError> {
 
 /// AWS's SDKs name each call, and count the attempts of that call.
 fn attempt(request: &Request) -> Option<Vec<u8>> {
-    let (call, count) = (request.header("amz-sdk-invocation-id")?, request.header("amz-sdk-request")?);
+    let call = request.header("amz-sdk-invocation-id")?;
+    let count = request.header("amz-sdk-request")?;
     Some([call, count].join("\n").into_bytes())
 }
 
@@ -220,7 +225,9 @@ impl fmt::Display for SignatureError {
                     true => ("expired", "now earlier", '-', now_ms - SKEW_MS_MAX as i64),
                     false => ("not yet current", "still later", '+', now_ms + SKEW_MS_MAX as i64),
                 };
-                let (signed, limit, now) = (shown(*signed_ms), shown(limit_ms), shown(*now_ms));
+                let signed = shown(*signed_ms);
+                let limit = shown(limit_ms);
+                let now = shown(*now_ms);
                 write!(out, "Signature {state}: {signed} is {order} than {limit} ({now} {sign} 15 min.)")
             }
         }

@@ -80,7 +80,8 @@ impl Number {
     }
 
     fn checked(&self, text: &str) -> Result<u64, SqsError> {
-        let (low, high) = (self.range.start(), self.range.end());
+        let low = self.range.start();
+        let high = self.range.end();
         self.parse(text).ok_or_else(|| invalid_value(self.name, &format!("Must be between {low} and {high}.")))
     }
 }

@@ -339,7 +339,9 @@ mod tests {
         let envelope = Envelope { queue: "q.fifo".into(), sender: "ann".into(), delay_ms: 0, client: None };
         let messages = ids.chars().map(message).collect();
         let request = Request { envelope, queue_id: PartitionId(1), deduplicates_by_group: false, messages };
-        let (ctx, ticket, mut count) = (nobody(HolderId(1)), Ticket(1), 0);
+        let ctx = nobody(HolderId(1));
+        let ticket = Ticket(1);
+        let mut count = 0;
         let mut decision = machine.handle(now, &ctx, ticket, &borsh::to_vec(&request).unwrap().into());
         if let Some(Act { command: Command::Route(route), .. }) = decision.acts.pop() {
             count = route.batch.header().record_count;
@@ -356,7 +358,8 @@ mod tests {
 
     #[test]
     fn an_id_counts_for_five_minutes_through_a_restart_and_then_frees_its_memory() {
-        let (mut machine, mut restarted) = (Deduplicator::default(), Deduplicator::default());
+        let mut machine = Deduplicator::default();
+        let mut restarted = Deduplicator::default();
         let (first, count) = send(&mut machine, at(1), "aba", 0);
         assert_eq!((count, &first[2]), (2, &first[0]));
         machine.snapshot(&mut |note| restarted.apply(&note));

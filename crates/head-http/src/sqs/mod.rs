@@ -38,7 +38,8 @@ pub async fn serve(call: Call, mut request: Request) -> Response {
     };
     // The operation has its own copy of the messages.
     request.body = Default::default();
-    let (name, site) = (operation.name(), site(&call, &request));
+    let name = operation.name();
+    let site = site(&call, &request);
     let service = Service { call, site };
     match service.run(operation).await {
         Ok(output) => wire::encode(&request, name, &output, request_id),
@@ -58,6 +59,7 @@ pub fn refusal(request: &Request, why: &Refusal) -> Response {
 /// Some clients dial a queue's URL, so the URL repeats the way by which this client came.
 fn site(call: &Call, request: &Request) -> Site {
     let is_encrypted = call.is_encrypted || request.header("x-forwarded-proto") == Some("https");
-    let (scheme, host) = (if is_encrypted { "https" } else { "http" }, request.header("host").unwrap_or("localhost"));
+    let scheme = if is_encrypted { "https" } else { "http" };
+    let host = request.header("host").unwrap_or("localhost");
     Site { base_url: format!("{scheme}://{host}"), region: sigv4::region(request).unwrap_or(REGION_DEFAULT).to_owned() }
 }

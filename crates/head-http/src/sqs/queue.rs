@@ -88,7 +88,8 @@ impl Queue {
     /// A dead letter needs the right to send to the dead-letter queue, which the receiver or else the policy's author
     /// must have at each poll. Without that right the queue keeps delivering the message.
     pub fn poll(&self, receiver: &Task) -> Acquire {
-        let (source, policy) = (Source::Queue(self.name().clone()), self.attributes.redrive_policy());
+        let source = Source::Queue(self.name().clone());
+        let policy = self.attributes.redrive_policy();
         let redrive = policy.and_then(|policy| Some((policy.receives_max, self.dead_letters(receiver, policy)?)));
         let (deliveries_max, dead_letters) = redrive.unzip();
         Acquire {
@@ -101,7 +102,8 @@ impl Queue {
 
     /// `None` for a policy that would take messages out of a queue which the policy's maker may not read.
     fn dead_letters(&self, receiver: &Task, policy: RedrivePolicy) -> Option<DeadLetters> {
-        let (ctx, target) = (&*receiver.ctx, policy.target.as_str());
+        let ctx = &*receiver.ctx;
+        let target = policy.target.as_str();
         let writer = match (policy.author, &self.figures.queue.owner) {
             (Some(author), _) if self.would_leak_to(receiver, &author, target) => return None,
             (Some(_), _) if may_address(ctx, target) || ctx.allows_topic(target, Action::Write) => None,

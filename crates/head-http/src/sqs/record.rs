@@ -136,7 +136,9 @@ impl Outgoing {
 impl Envelope {
     /// One publish of at least one message. Each message comes with its sequence number, or with 0.
     pub fn route<'a>(&self, now_ms: u64, messages: impl Iterator<Item = (&'a Outgoing, u64)>) -> Route {
-        let (mut records, mut own, mut headers) = (Builder::default(), Vec::new(), Vec::new());
+        let mut records = Builder::default();
+        let mut own = Vec::new();
+        let mut headers = Vec::new();
         for (message, sequence) in messages {
             own.clear();
             headers.clear();
@@ -152,11 +154,12 @@ impl Envelope {
             for (name, _, value) in &message.attributes {
                 batch::write_header(&mut headers, name.as_bytes(), Some(value));
             }
-            let (key, header_count) =
-                (message.group.as_deref().map(str::as_bytes), 2 + message.attributes.len() as i32);
+            let key = message.group.as_deref().map(str::as_bytes);
+            let header_count = 2 + message.attributes.len() as i32;
             records.push(now_ms as i64, key, Some(message.body.as_bytes()), (header_count, &headers));
         }
-        let (keys, batch) = (vec![Bytes::copy_from_slice(self.queue.as_bytes())], records.finish(ORIGIN.numbering()));
+        let keys = vec![Bytes::copy_from_slice(self.queue.as_bytes())];
+        let batch = records.finish(ORIGIN.numbering());
         let delay_ms = (self.delay_ms > 0).then_some(self.delay_ms);
         let sender = self.client.clone().map(Box::new);
         let plain = Route::plain("".into(), keys, batch, ORIGIN);

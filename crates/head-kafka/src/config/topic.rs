@@ -321,7 +321,8 @@ impl TopicConfig {
                 "Tiered storage functionality is disabled in the broker: remote.storage.enable stays false".into()
             );
         }
-        let (min_ms, max_ms) = (config.number("min.compaction.lag.ms"), config.number("max.compaction.lag.ms"));
+        let min_ms = config.number("min.compaction.lag.ms");
+        let max_ms = config.number("max.compaction.lag.ms");
         if min_ms > max_ms {
             return Err(format!("min.compaction.lag.ms is {min_ms}, beyond max.compaction.lag.ms, which is {max_ms}"));
         }

@@ -147,7 +147,8 @@ impl Configs {
     }
 
     fn alter(&self, ctx: &Ctx, alter: &Alter) -> Result<Vec<Note>, ConfigError> {
-        let (kind, name) = (alter.resource.resource_type, alter.resource.resource_name.as_str());
+        let kind = alter.resource.resource_type;
+        let name = alter.resource.resource_name.as_str();
         let find = |setting: &str| -> Result<Option<&'static Definition>, ConfigError> {
             match kind {
                 BROKER => broker::find_changeable(setting, name.is_empty()),
@@ -166,11 +167,13 @@ impl Configs {
             });
         }
         let key = (ctx.namespace, kind, Arc::from(name));
-        let (none, known) = (Overrides::new(), self.given.get(&key));
+        let none = Overrides::new();
+        let known = self.given.get(&key);
         let wrong_value = if kind == BROKER { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         let rules = Rules { find, wrong_value };
         let after = change::apply(known.unwrap_or(&none), &changes, alter.is_complete, &rules)?;
-        let (before, bytes) = (known.map_or(0, |known| bytes_of(&key, known)), bytes_of(&key, &after));
+        let before = known.map_or(0, |known| bytes_of(&key, known));
+        let bytes = bytes_of(&key, &after);
         // A change that shrinks a resource always succeeds.
         let fits = |setting, (max, used): (usize, usize), unit_bytes: u64, more_bytes| {
             let bound =

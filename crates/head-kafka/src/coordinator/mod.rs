@@ -313,7 +313,8 @@ impl Groups {
             return Err(ErrorCode::InvalidGroupId);
         }
         // An owner's bytes bound the number of its groups, which gives the owner a share of the count too.
-        let (bytes_max, used_bytes) = (u64::from(self.settings.groups_max), self.stored.len() as u64);
+        let bytes_max = u64::from(self.settings.groups_max);
+        let used_bytes = self.stored.len() as u64;
         let [bytes_max, used_bytes] = [bytes_max, used_bytes].map(|count| count * GROUP_BYTES_MIN);
         let room = self.room.within(Bound { setting: "kafka.groups_max", bytes_max, used_bytes });
         if room.check(format_args!("group {}", name.group.as_str()), 1).is_err() {
@@ -323,7 +324,8 @@ impl Groups {
     }
 
     fn join(&mut self, now: Now, name: &GroupName, requester: Requester, join: &Join, out: &mut Decision) {
-        let (min_ms, max_ms) = (self.settings.session_timeout_ms_min, self.settings.session_timeout_ms_max);
+        let min_ms = self.settings.session_timeout_ms_min;
+        let max_ms = self.settings.session_timeout_ms_max;
         let is_session_allowed = u32::try_from(join.session_timeout_ms).is_ok_and(|ms| (min_ms..=max_ms).contains(&ms));
         let number = if name.group == Text::EMPTY {
             Err(ErrorCode::InvalidGroupId)
@@ -486,7 +488,8 @@ impl Groups {
     fn check_slice(&mut self, now: Now, out: &mut Decision) {
         let numbers: Vec<u64> =
             self.stored.from(self.check_from).take(GROUPS_PER_SLICE).map(|(number, _)| number).collect();
-        let (mut looked_at, mut note_bytes) = (0, 0);
+        let mut looked_at = 0;
+        let mut note_bytes = 0;
         for number in &numbers {
             if note_bytes > CHECK_NOTES_BYTES_MAX {
                 break;
@@ -558,7 +561,8 @@ impl Coordinator for Groups {
 
     fn stage(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, producer: ProducerId, input: &Bytes) -> Decision {
         self.wake_up(now);
-        let (mut out, requester) = (Decision::default(), Requester { holder: ctx.holder, ticket });
+        let mut out = Decision::default();
+        let requester = Requester { holder: ctx.holder, ticket };
         let Ok(Ask::Commit(commit)) = Ask::decode(input.clone()) else {
             return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..out };
         };
@@ -581,7 +585,8 @@ impl Coordinator for Groups {
     fn handle_timeout(&mut self, now: Now) -> Decision {
         self.wake_up(now);
         let mut out = Decision::default();
-        let (mut counted, mut note_bytes) = (0, 0);
+        let mut counted = 0;
+        let mut note_bytes = 0;
         for _ in 0..DEADLINES_PER_SLICE {
             let size = |note: &Note| pairs::removal_bytes(note) + note.value.as_ref().map_or(0, Bytes::len);
             note_bytes += out.notes[counted..].iter().map(size).sum::<usize>();

@@ -153,17 +153,20 @@ impl Key {
             GROUP => Ok(Key::Group(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
             KIND => Ok(Key::Kind(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
             CONSUMER => {
-                let (namespace, member) = (namespace(reader)?, Text::read(reader, format(VERSION))?);
+                let namespace = namespace(reader)?;
+                let member = Text::read(reader, format(VERSION))?;
                 Ok(Key::Consumer { name: GroupName { namespace, group: rest(reader)? }, member })
             }
             SHARE_MEMBER => {
-                let (namespace, length) = (namespace(reader)?, reader.i8()? as u8);
+                let namespace = namespace(reader)?;
+                let length = reader.i8()? as u8;
                 let member = Text::new(reader.take(length.into())?)?;
                 Ok(Key::ShareMember { name: GroupName { namespace, group: rest(reader)? }, member })
             }
             OFFSET => {
                 let namespace = namespace(reader)?;
-                let (topic, partition) = (topic(reader)?, reader.i32()?);
+                let topic = topic(reader)?;
+                let partition = reader.i32()?;
                 Ok(Key::Offset { name: GroupName { namespace, group: rest(reader)? }, topic, partition })
             }
             TOPIC => {
@@ -228,7 +231,8 @@ pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
         Key::Group(name) => {
             let note: GroupNote = decode(value).ok()?;
             let protocol = note.protocol_name.unwrap_or_default();
-            let (generation, members) = (note.generation, note.members.len());
+            let generation = note.generation;
+            let members = note.members.len();
             Some(format!("group {:?}: generation {generation}, protocol {protocol:?}, members: {members}", name.group))
         }
         Key::Offset { name, topic, partition } => {

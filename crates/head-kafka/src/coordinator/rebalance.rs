@@ -422,7 +422,8 @@ impl GroupContext<'_> {
 
     /// Adds a note with the group's current state to the decision.
     fn persist(&mut self) {
-        let (key, value) = (Key::Group(self.name.clone()).encode(), pairs::encode(&self.live.note()));
+        let key = Key::Group(self.name.clone()).encode();
+        let value = pairs::encode(&self.live.note());
         self.out.notes.push(Note { key, value: Some(value) });
     }
 

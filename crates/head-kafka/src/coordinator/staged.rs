@@ -109,10 +109,12 @@ impl Staged {
     /// Turns the offsets among a commit's notes into staged offsets. Returns the bytes by which the notes grow, or
     /// `None` if the transaction's end would not fit one frame.
     pub fn stage(&self, producer: ProducerId, notes: &mut [Note]) -> Option<usize> {
-        let (mut more_bytes, mut frame_bytes) = (0, self.by_producer.get(&producer).map_or(0, |own| own.frame_bytes));
+        let mut more_bytes = 0;
+        let mut frame_bytes = self.by_producer.get(&producer).map_or(0, |own| own.frame_bytes);
         for note in notes {
             let Some(((name, place), offset)) = offset_of(&note.key).zip(note.value.clone()) else { continue };
-            let (key, mut staged) = (key_of(producer, &note.key), StagedNote { number: 0, rival_count: 0, offset });
+            let key = key_of(producer, &note.key);
+            let mut staged = StagedNote { number: 0, rival_count: 0, offset };
             let mut before = None;
             for (of, earlier) in self.at(&name, place) {
                 staged.number = staged.number.max(earlier.number + 1);
@@ -167,7 +169,8 @@ impl Staged {
         for topic in &mut fetched.topics {
             for found in &mut topic.partitions {
                 if self.at(name, (TopicId(topic.topic_id), found.partition)).next().is_some() {
-                    let (partition, error_code) = (found.partition, ErrorCode::UnstableOffsetCommit.number());
+                    let partition = found.partition;
+                    let error_code = ErrorCode::UnstableOffsetCommit.number();
                     *found = OffsetOfPartition {
                         partition,
                         offset: -1,

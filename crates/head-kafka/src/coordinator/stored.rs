@@ -55,7 +55,8 @@ impl StoredGroup {
         // Copy the value: a slice could pin a frame of megabytes.
         let value = Bytes::copy_from_slice(value);
         let note: GroupNote = pairs::decode(value.clone())?;
-        let (has_members, generation) = (!note.members.is_empty(), note.generation);
+        let has_members = !note.members.is_empty();
+        let generation = note.generation;
         Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members, generation })
     }
 

@@ -29,7 +29,8 @@ impl Groups {
 
     pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_resting: bool) -> Decision {
         let groups = self.stored.from(0).filter(|(_, group)| group.name.namespace == namespace);
-        let (numbers, mut out) = (groups.map(|(number, _)| number).collect::<Vec<_>>(), Decision::default());
+        let numbers = groups.map(|(number, _)| number).collect::<Vec<_>>();
+        let mut out = Decision::default();
         if is_resting {
             self.resting.insert(namespace);
             numbers.into_iter().for_each(|number| self.put_to_sleep(number, &mut out));

@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_postponed_alarm_is_queued_once_and_fires_once() {
-        let (mut timers, mut alarm) = (Timers::default(), Alarm::default());
+        let mut timers = Timers::default();
+        let mut alarm = Alarm::default();
         for at in 10..110 {
             timers.set(&mut alarm, Timer::Check, at);
             assert_eq!((timers.len(), timers.next_us()), (1, Some(10)));
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn an_advanced_or_cancelled_alarm_leaves_no_stale_entry() {
-        let (mut timers, mut alarm) = (Timers::default(), Alarm::default());
+        let mut timers = Timers::default();
+        let mut alarm = Alarm::default();
         timers.set(&mut alarm, Timer::Check, 100);
         timers.set(&mut alarm, Timer::Check, 20);
         assert_eq!((timers.len(), timers.next_us()), (1, Some(20)));

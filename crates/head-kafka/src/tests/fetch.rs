@@ -147,7 +147,9 @@ fn a_fetch_in_a_gap_gets_the_records_behind_it() {
         client.produce("t", 0, &["a", "b"]);
         client.produce("t", 0, &["c"]);
         let gap = model::batch::Batch::empty(2).bytes().to_vec();
-        let (start, next, high) = (Offset(0), Offset(2), Offset(3));
+        let start = Offset(0);
+        let next = Offset(2);
+        let high = Offset(3);
         let reply =
             ReadReply { bytes: gap.len(), pieces: vec![gap.into()], next, start, stable: high, high, aborted: vec![] };
         client.kernel.instead.push_back(Reply::Read(Ok(reply)));

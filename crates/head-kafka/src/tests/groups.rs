@@ -229,7 +229,8 @@ fn two_members_share_a_group_commit_and_leave_in_every_line_of_versions_and_over
     for (shard_count, line) in [1, 2].into_iter().flat_map(|count| VERSION_SETS.map(|line| (count, line))) {
         let [mut a, mut b] = members(shard_count);
         let [a_joined, b_joined] = settle(&mut a, &mut b, line, "g");
-        let (a_id, b_id) = (a_joined.member_id.to_string(), b_joined.member_id.to_string());
+        let a_id = a_joined.member_id.to_string();
+        let b_id = b_joined.member_id.to_string();
         assert!(a_id.starts_with("tests-") && a_id.len() == "tests-".len() + 36, "{a_id}");
         assert_eq!(commit(&mut a, line, "g", (2, &a_id), &[("t", 0, 7)]), [0]);
         assert_eq!(commit(&mut b, line, "g", (2, &b_id), &[("t", 1, 9), ("t", 1, 10)]), [0, 0]);

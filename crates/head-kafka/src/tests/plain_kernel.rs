@@ -184,7 +184,8 @@ impl PlainKernel {
     fn read(&mut self, read: kernel::api::command::Read) -> Result<ReadReply, ReadError> {
         let partition = self.partitions.get(&read.partition).ok_or(ReadError::NotFound)?;
         epoch(read.leader_epoch).map_err(ReadError::Epoch)?;
-        let (start, high) = (Offset(partition.start), Offset(partition.high()));
+        let start = Offset(partition.start);
+        let high = Offset(partition.high());
         if read.from < start || read.from > high {
             return Err(ReadError::OutOfRange { start, high });
         }

@@ -149,7 +149,8 @@ fn no_further_answer_is_made_for_a_client_that_takes_none() {
     for _ in 0..all {
         client.write(4, 4, &MetadataRequest::default().with_topics(None));
     }
-    let (catalog, request_bytes) = (client.kernel.catalog.clone(), client.input.len() / all);
+    let catalog = client.kernel.catalog.clone();
+    let request_bytes = client.input.len() / all;
     for answered in 1..=all {
         client.session.handle_input(client.now, &catalog, &mut client.input);
         assert_eq!(client.session.poll_close(), None);

@@ -115,7 +115,8 @@ fn page() -> String {
 }
 
 fn wrapped(words: &[String]) -> String {
-    let (mut out, mut line) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut line = String::new();
     for (at, word) in words.iter().enumerate() {
         let word = if at + 1 == words.len() { format!("{word}.") } else { format!("{word},") };
         if line.len() + word.len() > 120 {

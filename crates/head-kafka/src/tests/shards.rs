@@ -509,7 +509,8 @@ fn a_transactional_batch_needs_a_transactional_id() {
 fn a_transaction_whose_partitions_were_refused_can_be_aborted() {
     use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
     use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, TransactionalId};
-    let (mut client, id) = (clients().next().unwrap(), TransactionalId("w".into()));
+    let mut client = clients().next().unwrap();
+    let id = TransactionalId("w".into());
     let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
     let producer_id = client.call(4, &begin.with_transaction_timeout_ms(60_000)).producer_id;
     let abort = EndTxnRequest::default().with_transactional_id(id.clone()).with_producer_id(producer_id);

@@ -39,7 +39,8 @@ fn group<const N: usize>(shard_count: u32, partition_count: i32, configs: &[(&st
     assert_eq!(configure(&mut clients[0], configs), 0);
     let mut clients = clients.into_iter();
     std::array::from_fn(|number| {
-        let (client, id) = (clients.next().unwrap(), Text::from(format!("m{number}")));
+        let client = clients.next().unwrap();
+        let id = Text::from(format!("m{number}"));
         let mut member = Member { client, id, topic: [0; 16], partition_count, epoch: 0 };
         member.topic = member.beat(0, Some(&["t"])).assignment.0.unwrap().topic_partitions[0].topic_id;
         member
@@ -78,7 +79,8 @@ fn show(response: &ShareFetchResponse) -> String {
 impl Member {
     fn beat(&mut self, member_epoch: i32, topics: Option<&[&str]>) -> ShareGroupHeartbeatResponse {
         let subscribed_topic_names = topics.map(|topics| topics.iter().copied().map(Text::from).collect());
-        let (group_id, member_id) = ("g".into(), self.id.clone());
+        let group_id = "g".into();
+        let member_id = self.id.clone();
         let request =
             ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, rack_id: None, subscribed_topic_names };
         self.client.call_own(ApiKey::ShareGroupHeartbeat, 1, &request)
@@ -137,7 +139,9 @@ impl Member {
 
     /// Returns the request's error code, or else the partition's.
     fn acknowledge_as(&mut self, share_session_epoch: i32, batches: &[Batch<'_>]) -> i16 {
-        let (group_id, member_id, topics) = (Some("g".into()), Some(self.id.clone()), self.topics(batches));
+        let group_id = Some("g".into());
+        let member_id = Some(self.id.clone());
+        let topics = self.topics(batches);
         let is_renew_ack = batches.iter().any(|(.., types)| *types == [RENEW]);
         let request = ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, topics };
         let response: ShareAcknowledgeResponse = self.client.call_own(ApiKey::ShareAcknowledge, 2, &request);
@@ -192,7 +196,8 @@ impl Member {
         let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default().with_topic(text("dead").into()).with_partitions(vec![partition]);
         let mut response = self.client.call(12, &oracle::FetchRequest::default().with_topics(vec![topic]));
-        let (mut bytes, mut letters) = (response.responses.remove(0).partitions.remove(0).records.unwrap(), Vec::new());
+        let mut bytes = response.responses.remove(0).partitions.remove(0).records.unwrap();
+        let mut letters = Vec::new();
         while let Some(header) = Header::read(&bytes) {
             let batch = bytes.split_to(header.bytes);
             for record in Records::of(&batch[HEADER_BYTES..], &header).map(Result::unwrap) {

@@ -53,7 +53,9 @@ pub fn describe(cx: &Cx<'_>, request: &DescribeClientQuotasRequest) -> Outcome {
 }
 
 pub fn alter(cx: &mut Cx<'_>, request: AlterClientQuotasRequest) -> Started<Running> {
-    let (mut seen, mut changes, mut entries) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut changes = Vec::new();
+    let mut entries = Vec::new();
     for entry in request.entries {
         let planned = authorize(cx, Action::AlterSettings).and_then(|()| plan(&entry, &mut seen));
         let (error_code, error_message) = status(&planned);

@@ -226,7 +226,8 @@ impl Running {
             let Some(operation) = Operation::from_number(change.operation) else {
                 return refuse(ErrorCode::InvalidRequest, format!("Unknown operation {}", change.operation));
             };
-            let (name, value) = (change.name.as_str(), change.value.as_ref().map(Text::as_str));
+            let name = change.name.as_str();
+            let value = change.value.as_ref().map(Text::as_str);
             changes.push(Change { name, operation, value });
         }
         let given = topic.settings.stored.iter().cloned().collect();
@@ -369,7 +370,8 @@ impl Running {
     ) -> Option<Outcome> {
         let (id, tries_left) = self.propagation.sent.get_mut(part as usize)?;
         *tries_left -= 1;
-        let (id, may_try) = (*id, *tries_left > 0);
+        let id = *id;
+        let may_try = *tries_left > 0;
         self.propagation.in_flight = self.propagation.in_flight.saturating_sub(1);
         match result {
             // A deleted topic needs no update.

@@ -20,7 +20,8 @@ pub fn start(cx: &mut Cx<'_>, request: &CreateAclsRequest) -> Started<Running> {
     if admitted.is_ok() && request.creations.len() > acl::CHANGES_MAX {
         admitted = Err(acl::invalid("The request has too many ACLs."));
     }
-    let (mut running, mut changes) = (Running { checked: Vec::new() }, Vec::new());
+    let mut running = Running { checked: Vec::new() };
+    let mut changes = Vec::new();
     for creation in &request.creations {
         let rule = admitted.clone().and_then(|()| acl::rule(creation));
         changes.extend(rule.iter().map(|rule| rule.put(cx.who.namespace)));

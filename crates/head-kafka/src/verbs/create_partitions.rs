@@ -84,8 +84,8 @@ fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Res
         ErrorCode::TopicAuthorizationFailed => Refusal::new(code, ""),
         _ => Refusal::new(code, format!("The topic '{name}' does not exist.")),
     })?;
-    let (current, invalid) =
-        (topic.partitions.len(), |message: String| Refusal::new(ErrorCode::InvalidPartitions, message));
+    let current = topic.partitions.len();
+    let invalid = |message: String| Refusal::new(ErrorCode::InvalidPartitions, message);
     let count = usize::try_from(wanted.count).unwrap_or(0);
     if count == current {
         return Err(invalid(format!("Topic already has {current} partition(s).")));
@@ -115,7 +115,8 @@ fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Res
 impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, outcome: Result<Altered, AlterError>) -> Option<Outcome> {
         let at = part as usize;
-        let (topic, tries_left) = (self.request.topics.get(at)?, self.tries_left.get_mut(at)?);
+        let topic = self.request.topics.get(at)?;
+        let tries_left = self.tries_left.get_mut(at)?;
         *tries_left -= 1;
         let outcome = match outcome {
             Ok(_) => Ok(()),

@@ -172,7 +172,8 @@ impl Running {
             match &defaults {
                 Ok(defaults) => {
                     *config = config.clone().under(defaults);
-                    let (name, count) = (topic.name.as_str(), *partition_count);
+                    let name = topic.name.as_str();
+                    let count = *partition_count;
                     let command = map::declare(cx.catalog, cx.who, cx.random, name, count, config, self.validate_only);
                     cx.send(part as u32, command);
                 }

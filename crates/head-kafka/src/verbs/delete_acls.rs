@@ -40,7 +40,8 @@ pub fn start(cx: &mut Cx<'_>, request: &DeleteAclsRequest) -> Started<Running> {
 impl Running {
     /// Lists the matching ACLs in the results, and returns their removals.
     fn find(&mut self, cx: &Cx<'_>, filters: &[AclFilter]) -> Result<Vec<Change>, Refusal> {
-        let (mut changes, mut match_count) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut match_count = 0;
         for (seen, (acl, rule)) in acl::all(cx.catalog, cx.who).enumerate() {
             for (_, result) in filters.iter().zip(&mut self.results).filter(|(filter, _)| acl::matches(filter, &acl)) {
                 let deletable = rule.ok_or_else(|| Refusal::new(ErrorCode::PolicyViolation, PERMISSION));

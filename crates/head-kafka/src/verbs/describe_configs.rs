@@ -98,7 +98,8 @@ impl Running {
     }
 
     fn answer(&self, cx: &Cx<'_>, given: &DynamicConfigs) -> Outcome {
-        let (mut rows_left, mut charge) = (ROWS_MAX, cx.memory.charge());
+        let mut rows_left = ROWS_MAX;
+        let mut charge = cx.memory.charge();
         let mut results = Vec::with_capacity(self.request.resources.len());
         for resource in &self.request.resources {
             let described = match rows_left {

@@ -55,7 +55,8 @@ pub fn update(cx: &Cx<'_>, request: UpdateFeaturesRequest) -> Outcome {
 }
 
 fn refusal(update: &FeatureUpdate) -> Option<Text> {
-    let (name, wanted) = (update.feature.as_str(), update.max_version_level);
+    let name = update.feature.as_str();
+    let wanted = update.max_version_level;
     let level = LEVELS.iter().find(|(known, _)| *known == name).map_or(0, |(_, level)| *level);
     (wanted != level).then(|| {
         Text::from(format!("Invalid update version {wanted} for feature {name:.255}. The only level is {level}."))

@@ -475,7 +475,8 @@ impl Running {
         }
         answered.sort_unstable();
         let mut responses: Vec<(TopicKey, Vec<PartitionData>)> = Vec::new();
-        let (mut first_error, mut names_leader) = (ErrorCode::None, false);
+        let mut first_error = ErrorCode::None;
+        let mut names_leader = false;
         // One topic usually has all partitions, so the first topic gets room for them all.
         let mut room = answered.len();
         for slot in answered {

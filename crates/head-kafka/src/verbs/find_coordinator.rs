@@ -26,7 +26,8 @@ pub fn answer(cx: &mut Cx<'_>, request: FindCoordinatorRequest) -> Outcome {
 }
 
 fn coordinator(cx: &Cx<'_>, key_type: i8, key: Text) -> Coordinator {
-    let (code, broker) = (check(cx, key_type, key.as_str()), cx.controller());
+    let code = check(cx, key_type, key.as_str());
+    let broker = cx.controller();
     let (node_id, host, port) = match code {
         ErrorCode::None => (broker.id, broker.host, i32::from(broker.port)),
         _ => (-1, "", -1),

@@ -134,7 +134,8 @@ impl Running {
             };
             partitions.push(OffsetCommitResponsePartition { partition_index: index, error_code });
         }
-        let (name, topic_id) = (topic.name, topic.topic_id);
+        let name = topic.name;
+        let topic_id = topic.topic_id;
         self.response.topics.push(OffsetCommitResponseTopic { name, topic_id, partitions });
         let found = found.ok().filter(|_| !asked.is_empty())?;
         Some(CommitTopic { topic_id: found.id.0, name: (&*found.name).into(), partitions: asked })

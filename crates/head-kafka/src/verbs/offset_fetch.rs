@@ -63,7 +63,8 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
         let topics = request.topics.map(|topics| topics.into_iter().map(topic).collect());
         vec![OffsetFetchRequestGroup { group_id: request.group_id, member_id: None, member_epoch: -1, topics }]
     };
-    let (mut asked, mut asks) = (Vec::with_capacity(groups.len()), Vec::with_capacity(groups.len()));
+    let mut asked = Vec::with_capacity(groups.len());
+    let mut asks = Vec::with_capacity(groups.len());
     for group in groups {
         let (group, ask) = ask(cx, group, request.require_stable);
         asked.push(group);

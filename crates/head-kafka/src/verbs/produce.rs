@@ -114,7 +114,8 @@ impl Running {
                 Ok((topic, place)) => {
                     // A producer without acknowledgements would not learn of a refusal, so its batch always waits.
                     let wait_ms = overload::wait_ms(&topic.settings.stored).filter(|_| self.acks != 0);
-                    let (records, left) = (partition.records.as_ref(), &mut self.inflated_left);
+                    let records = partition.records.as_ref();
+                    let left = &mut self.inflated_left;
                     let left_before = *left;
                     let prepared =
                         map::publish(topic, &place, records, (cx.format.version, transactional_id), cx.now, left);

@@ -99,7 +99,8 @@ fn fail(cx: &Cx<'_>, code: ErrorCode, reason: &str) -> Outcome {
     if cx.login.is_bare() {
         return Outcome::Close(reason.to_owned());
     }
-    let (error_code, error_message) = (code.number(), Some(Text::from(reason)));
+    let error_code = code.number();
+    let error_message = Some(Text::from(reason));
     let response =
         SaslAuthenticateResponse { error_code, error_message, auth_bytes: Bytes::new(), session_lifetime_ms: 0 };
     then_close(cx.answer(&response, error_code), reason)

@@ -55,7 +55,8 @@ pub fn describe(cx: &mut Cx<'_>, request: DescribeUserScramCredentialsRequest) -
             credential_infos: found.unwrap_or_default(),
         }
     });
-    let ((error_code, error_message), results) = (error_fields(failure), results.collect());
+    let (error_code, error_message) = error_fields(failure);
+    let results = results.collect();
     cx.answer(
         &DescribeUserScramCredentialsResponse { throttle_time_ms: 0, error_code, error_message, results },
         error_code,

@@ -33,7 +33,8 @@ pub fn read(result: Result<Bytes, CoordinatorError>) -> Result<Defaults, ErrorCo
     match result.map(Answer::decode) {
         Ok(Ok(Answer::Got(got))) => {
             let mut found = got.found.iter();
-            let (broker, all_brokers) = (found.next(), found.next());
+            let broker = found.next();
+            let all_brokers = found.next();
             Ok(Defaults::of(|name| value(broker, name), |name| value(all_brokers, name)))
         }
         Ok(_) => Err(ErrorCode::UnknownServerError),

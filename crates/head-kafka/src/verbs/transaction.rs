@@ -38,7 +38,8 @@ pub enum Running {
 /// Joins all partitions or none. The partitions without a fault of their own then get OPERATION_NOT_ATTEMPTED.
 pub fn add_partitions(cx: &mut Cx<'_>, request: AddPartitionsToTxnRequest) -> Started<Running> {
     let may_write = map::may_transaction(cx.who, request.transactional_id.as_str(), Action::Write);
-    let (mut topics, mut partitions) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut partitions = Vec::new();
     for topic in request.topics {
         let found = match may_write {
             true => map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Write),
@@ -69,7 +70,8 @@ pub fn add_offsets(cx: &mut Cx<'_>, request: &AddOffsetsToTxnRequest) -> Started
     if !cx.who.may_group(request.group_id.as_str(), Action::Read) {
         return Started::Done(answer_offsets(cx, ErrorCode::GroupAuthorizationFailed));
     }
-    let (name, producer) = (request.transactional_id.as_str().into(), (request.producer_id, request.producer_epoch));
+    let name = request.transactional_id.as_str().into();
+    let producer = (request.producer_id, request.producer_epoch);
     cx.transact(0, Request::Join { name, producer: map::identity(producer), partitions: Vec::new() });
     Started::Running(Running::AddOffsets)
 }

@@ -150,7 +150,8 @@ fn topics_of(cx: &Cx<'_>, row: &WriterRow) -> Vec<TopicPartitions> {
 
 pub fn abort(cx: &mut Cx<'_>, request: WriteTxnMarkersRequest) -> Started<Running> {
     let may_abort = map::may_cluster(cx.who, Action::Alter);
-    let (mut markers, mut replies_left) = (Vec::with_capacity(request.markers.len()), 0);
+    let mut markers = Vec::with_capacity(request.markers.len());
+    let mut replies_left = 0;
     for marker in request.markers {
         let codes = |topic: TopicPartitions| {
             let found = match (may_abort, marker.transaction_result) {

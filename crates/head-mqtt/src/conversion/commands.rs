@@ -119,7 +119,8 @@ pub(crate) fn read<'a>(
         return Err(Flaw::TooLarge);
     }
     put_properties(record, origin, buffer);
-    let (properties, payload) = (Properties(buffer), record.value.unwrap_or_default());
+    let properties = Properties(buffer);
+    let payload = record.value.unwrap_or_default();
     if name.len() + buffer.len() + payload.len() > BYTES_MAX {
         return Err(Flaw::TooLarge);
     }

@@ -129,8 +129,10 @@ pub(crate) fn convert(now_ms: u64, choice: &RecordKey, unconverted: &Unconverted
     }
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return all_dropped(DropReason::Unreadable) };
     let key = choice.of(&name, client);
-    let (mut converted, mut records) = (Converted::default(), Builder::default());
-    let (mut headers, mut properties) = (Headers::default(), Vec::new());
+    let mut converted = Converted::default();
+    let mut records = Builder::default();
+    let mut headers = Headers::default();
+    let mut properties = Vec::new();
     for record in Records::of(&inner, batch.header()) {
         let Some(message) = record.ok().and_then(|record| Delivered::read(record, origin)) else {
             converted.drops.push(DropReason::Unreadable);

@@ -34,7 +34,8 @@ impl Sessions {
     /// Most first levels name no topic, so the act may fail.
     pub(super) fn bind_foreign(&mut self, ctx: &Ctx, queue: Arc<str>, filter: &str) {
         let Some(bind) = foreign_binding(queue, filter) else { return };
-        let (namespace, whole) = (ctx.namespace, topic::key(filter));
+        let namespace = ctx.namespace;
+        let whole = topic::key(filter);
         if ctx.allows(topic::records_under(ctx, &bind.source, &bind.key, &whole), Action::Read) {
             // Unchecked: a filter may be wider than the user's rights, because the session asks about each delivery.
             let act = self.act_as(ctx.unchecked(), Command::Bind(bind));
@@ -137,7 +138,8 @@ impl Sessions {
     /// Earlier versions left two bindings that would make a new topic of this name record every message.
     fn end_recording_of_everything(&mut self, namespace: NamespaceId) {
         for (source, destination) in [(EXCHANGE, LOG), (LOG, EXCHANGE)] {
-            let (source, destination) = (source.into(), BindTo::Topic(destination.into()));
+            let source = source.into();
+            let destination = BindTo::Topic(destination.into());
             let bind = Bind { source, destination, key: Arc::from(*b"#"), arguments: Arguments::default() };
             self.act(namespace, Command::Unbind(bind));
         }

@@ -50,7 +50,8 @@ fn start_of(payload: &[u8]) -> &[u8] {
 
 impl Sessions {
     pub(super) fn inspect(&mut self, request: &Request, inquiry: &Inquiry) {
-        let (ctx, namespace) = (&request.ctx, request.ctx.namespace);
+        let ctx = &request.ctx;
+        let namespace = request.ctx.namespace;
         let answer = match inquiry {
             Inquiry::Totals => encode(&self.totals(namespace)),
             Inquiry::Sessions { client_id, from } => {
@@ -101,12 +102,14 @@ impl Sessions {
         notes: Notes<'_>,
         mut row: impl FnMut(&Key, &[u8], &mut Cost) -> Option<T>,
     ) -> Piece<T> {
-        let (kind, namespace) = (first.kind(), first.namespace());
+        let kind = first.kind();
+        let namespace = first.namespace();
         let prefix = match notes {
             Notes::OfClient(client_id) => Key::session(namespace, &topic::session_queue(client_id)).sibling(kind, &[]),
             Notes::All | Notes::Matching(_) => Key::new(kind, namespace, &[]),
         };
-        let (mut rows, mut cost) = (Vec::new(), Cost::default());
+        let mut rows = Vec::new();
+        let mut cost = Cost::default();
         let mut next = Some(first.max(prefix.clone()).name().to_vec());
         while rows.len() < PIECE_ROWS_MAX
             && cost.bytes < PIECE_BYTES_MAX
@@ -131,7 +134,8 @@ impl Sessions {
     }
 
     fn totals(&self, namespace: NamespaceId) -> Totals {
-        let (counts, figures) = (self.store.counts(namespace), self.figures.get(&namespace));
+        let counts = self.store.counts(namespace);
+        let figures = self.figures.get(&namespace);
         Totals {
             sessions: counts.sessions as u64,
             connected: figures.map_or(0, |figures| figures.connected as u64),
@@ -150,7 +154,8 @@ impl Sessions {
         let connection = self.online.get(session).map(|online| (online.link, online.connected_ms));
         let absent = connection.is_none().then(|| self.departed(session, note.clone()));
         let subscription_count = self.store.of_session(session, SUBSCRIPTION).count();
-        let (client_id, will_topic) = (note.client_id(session), self.will(session).map(|will| will.message.topic));
+        let client_id = note.client_id(session);
+        let will_topic = self.will(session).map(|will| will.message.topic);
         cost.steps += subscription_count;
         cost.bytes += client_id.len() + will_topic.map_or(0, str::len);
         Some(inspect::Session {
@@ -184,7 +189,8 @@ impl Sessions {
     }
 
     fn share_row(&self, ctx: &Ctx, share: &Key) -> Option<inspect::Share> {
-        let (queue, member_count) = (topic::share_queue(share.filter()), self.store.member_count(share));
+        let queue = topic::share_queue(share.filter());
+        let member_count = self.store.member_count(share);
         let row = || inspect::Share { filter: share.filter().into(), queue: queue.to_string(), member_count };
         (member_count > 0 && may_describe(ctx, &queue)).then(row)
     }

@@ -164,7 +164,9 @@ impl Sessions {
         let Some(online) = self.online.remove(&session) else { return };
         self.count_connection(session.namespace(), -1);
         if let Some(note) = self.session_note(&session) {
-            let (link, connected_ms, client_id) = (online.link, online.connected_ms, note.client_id(&session));
+            let link = online.link;
+            let connected_ms = online.connected_ms;
+            let client_id = note.client_id(&session);
             let successor = self.arrivals.get(&session).and_then(Request::open).map(|open| open.clean_start);
             let client = PresenceNote { link, connected_ms, user: note.user, client_id };
             self.announce(&session, client, presence::Kind::departure(online.reason, successor));
@@ -390,7 +392,8 @@ impl Sessions {
         }
         self.count_connection(session.namespace(), 1);
         let expiry_s = is_kept.then_some(open.expiry_s);
-        let (link, connected_ms) = (open.link, self.now.wall_ms);
+        let link = open.link;
+        let connected_ms = self.now.wall_ms;
         let connected = presence::Kind::Connected { clean_start: open.clean_start, expiry_s: open.expiry_s };
         self.announce(&session, PresenceNote { link, connected_ms, user, client_id: open.client_id.into() }, connected);
         let online = Online { holder, watch: None, drops_will: false, expiry_s, reason: None, link, connected_ms };

@@ -30,7 +30,8 @@ pub(super) fn queue_settings(settings: &Settings, storage_bytes: u64) -> [Arc<Qu
     let messages = settings.queue_messages_max.unwrap_or(bytes / MESSAGE_BYTES_MIN);
     let queue = |life: Lifetime, messages: u64, bytes: u64| {
         let with_qos0 = |max: u64| Some(max + max / (life.expendable_divisor() - 1));
-        let (records_max, bytes_max) = (with_qos0(messages), with_qos0(bytes));
+        let records_max = with_qos0(messages);
+        let bytes_max = with_qos0(bytes);
         let ledger = Arc::new(queue::Settings { records_max, bytes_max, ..queue::Settings::default() });
         Arc::new(QueueSettings { life, ledger, ..QueueSettings::default() })
     };
@@ -61,7 +62,8 @@ impl Sessions {
                 && queue.settings != settings
                 && !self.is_disk_full()
             {
-                let (name, seen) = (queue.name.clone(), queue.settings.clone());
+                let name = queue.name.clone();
+                let seen = queue.settings.clone();
                 self.act(namespace, Command::AlterQueue(Alter { name, seen, settings: settings.clone() }));
             }
         }

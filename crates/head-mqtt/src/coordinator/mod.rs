@@ -401,7 +401,8 @@ impl Coordinator for Sessions {
     }
 
     fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
-        let (sequels, chain_index) = (std::mem::take(&mut self.sequels), self.chain_index + 1);
+        let sequels = std::mem::take(&mut self.sequels);
+        let chain_index = self.chain_index + 1;
         self.decide(now, |sessions| {
             sessions.chain_index = chain_index;
             sequels.into_iter().for_each(|sequel| sessions.follow(sequel, &results));

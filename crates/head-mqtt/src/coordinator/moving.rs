@@ -56,7 +56,9 @@ impl Sessions {
             queue_settings: _,
             settings: _,
         } = self;
-        let (online, arrivals, holders) = (online.clone(), arrivals.clone(), holders.clone());
+        let online = online.clone();
+        let arrivals = arrivals.clone();
+        let holders = holders.clone();
         Moved { store: store.hand_over(), online, arrivals, holders, figures: figures.clone(), events: events.clone() }
     }
 

@@ -138,11 +138,13 @@ impl SessionNote {
 
     pub fn decode(value: &[u8]) -> Option<SessionNote> {
         let mut reader = Reader(value);
-        let (due_ms, expiry_s) = (reader.u64().ok()?, reader.u32().ok()?);
+        let due_ms = reader.u64().ok()?;
+        let expiry_s = reader.u32().ok()?;
         let rest = reader.rest();
         let needs_no_account = rest.starts_with(NO_ACCOUNT);
         let mut parts = rest.strip_prefix(NO_ACCOUNT).unwrap_or(rest).splitn(2, |byte| *byte == HAS_MORE);
-        let (user, mut more) = (str::from_utf8(parts.next()?).ok()?.into(), Reader(parts.next().unwrap_or_default()));
+        let user = str::from_utf8(parts.next()?).ok()?.into();
+        let mut more = Reader(parts.next().unwrap_or_default());
         let departed_ms = more.u64().unwrap_or(0);
         let hidden_id = str::from_utf8(more.rest()).ok()?.into();
         Some(SessionNote { due_ms, expiry_s, user, departed_ms, hidden_id, needs_no_account })
@@ -212,7 +214,8 @@ impl MessageNote<'_> {
 
     pub fn decode(value: &[u8]) -> Option<MessageNote<'_>> {
         let mut reader = Reader(value);
-        let (due_ms, mut sender) = (reader.u64().ok()?, &[][..]);
+        let due_ms = reader.u64().ok()?;
+        let mut sender = &[][..];
         if let Some(rest) = reader.0.strip_prefix(&[HAS_SENDER]) {
             reader = Reader(rest);
             sender = reader.binary().ok()?;

@@ -231,7 +231,9 @@ impl Sessions {
             Reply::RoutedTopic(Err(QueueError::NoTopic)) => false,
             _ => return self.stall(namespace),
         };
-        let (first_act, mut routed, mut seen) = (self.decision.acts.len(), Vec::new(), BTreeSet::new());
+        let first_act = self.decision.acts.len();
+        let mut routed = Vec::new();
+        let mut seen = BTreeSet::new();
         while seen.len() < TIMERS_MAX
             && self.decision_bytes < TIMER_BYTES_MAX
             && let Some(event) = self.events.pop(namespace, &mut seen)
@@ -265,7 +267,8 @@ impl Sessions {
     }
 
     fn route_event(&mut self, namespace: NamespaceId, change: &Change) {
-        let (topic, payload) = (change.topic(), change.payload());
+        let topic = change.topic();
+        let payload = change.payload();
         // A recording's default key is the client, which keeps a client's events in one partition.
         let client = Some(topic::recorded_client(&topic::session_queue(&change.client.client_id)).into());
         let route = Route { client, ..record::route(change.at_ms, &Message::of_broker(&topic, payload.as_bytes()), 0) };

@@ -84,13 +84,15 @@ impl Sessions {
     }
 
     pub(super) fn retained_room(&self, room: &Room) -> Room {
-        let (bytes_max, used_bytes) = (self.retained_bytes_max as u64, self.store.retained_bytes() as u64);
+        let bytes_max = self.retained_bytes_max as u64;
+        let used_bytes = self.store.retained_bytes() as u64;
         room.for_messages().within(Bound { setting: RETAINED_SETTING, bytes_max, used_bytes })
     }
 
     /// Retains a routed will at the cost of the will's payer. The will's own note ends, so the payer gains no memory.
     pub(super) fn retain_will(&mut self, will: Key, message: &Message<'_>) {
-        let (namespace, topic) = (will.namespace(), message.topic);
+        let namespace = will.namespace();
+        let topic = message.topic;
         let growth = self.retained_growth(namespace, message);
         // No caller's share applies, so wills leave a tenth of the limit to other owners.
         if growth > 0 && self.store.retained_bytes() + growth > self.retained_bytes_max / 10 * 9 {

@@ -65,7 +65,8 @@ impl Sessions {
 
     /// The note precedes the queue, and its timer removes a share that gets no member.
     fn open_share(&mut self, ctx: &Ctx, filter: &str) -> Arc<str> {
-        let (share, queue) = (Key::new(SHARE, ctx.namespace, filter.as_bytes()), topic::share_queue(filter));
+        let share = Key::new(SHARE, ctx.namespace, filter.as_bytes());
+        let queue = topic::share_queue(filter);
         if !self.store.has_members(&share) {
             self.delete_queue(ctx.namespace, queue.clone());
             self.put(Table::Durable, share, IN_USE.to_be_bytes().to_vec());

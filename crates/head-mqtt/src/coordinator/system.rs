@@ -161,7 +161,8 @@ impl Sessions {
     }
 
     pub(super) fn tick(&mut self, timer: Key) {
-        let (namespace, now_ms) = (timer.namespace(), self.now.wall_ms);
+        let namespace = timer.namespace();
+        let now_ms = self.now.wall_ms;
         if self.store.counts(namespace).system_subscriptions == 0 {
             // The next subscriber must wait for a census, and not get old values.
             return CENSUS_NAMES.into_iter().for_each(|name| self.remove(Table::Volatile, figure_key(namespace, name)));
@@ -187,7 +188,8 @@ impl Sessions {
         };
         let shares = (from.kind() == SESSION).then(|| self.store.onward(Key::new(SHARE, namespace, &[])));
         let mut keys = self.store.onward(from).chain(shares.into_iter().flatten()).map(|(key, _)| key.clone());
-        let (slice, next): (Vec<Key>, _) = (keys.by_ref().take(SLICE_QUEUES_MAX).collect(), keys.next());
+        let slice: Vec<Key> = keys.by_ref().take(SLICE_QUEUES_MAX).collect();
+        let next = keys.next();
         drop(keys);
         let first = self.act(namespace, Command::Survey(Survey::Usage));
         for key in slice {
@@ -199,7 +201,8 @@ impl Sessions {
     }
 
     pub(super) fn counted(&mut self, namespace: NamespaceId, next: Option<Key>, results: &[Acted]) {
-        let (counts, figures) = (self.store.counts(namespace), self.figures_of(namespace));
+        let counts = self.store.counts(namespace);
+        let figures = self.figures_of(namespace);
         let Some(Census { mut messages, mut bytes, .. }) = figures.census.take() else { return };
         let mut heap_bytes = 0;
         for acted in results {
@@ -215,7 +218,8 @@ impl Sessions {
             return self.store.wake_at(self.now.wall_ms + 1, Key::new(CENSUS, namespace, &[]));
         }
         figures.heap_bytes_max = figures.heap_bytes_max.max(heap_bytes);
-        let (messages, bytes) = (messages + counts.retained as u64, bytes + counts.retained_payload_bytes as u64);
+        let messages = messages + counts.retained as u64;
+        let bytes = bytes + counts.retained_payload_bytes as u64;
         let values = [messages, messages, bytes, heap_bytes, figures.heap_bytes_max];
         for (name, value) in CENSUS_NAMES.into_iter().zip(values) {
             self.publish_figure(namespace, name, &value.to_string());
@@ -234,7 +238,8 @@ impl Sessions {
 
     /// Publishes and retains a value, if the value has changed.
     fn publish_figure(&mut self, namespace: NamespaceId, name: &str, value: &str) {
-        let (key, topic) = (figure_key(namespace, name), format!("$SYS/broker/{name}"));
+        let key = figure_key(namespace, name);
+        let topic = format!("$SYS/broker/{name}");
         let message = Message { retain: true, ..Message::of_broker(&topic, value.as_bytes()) };
         let note = MessageNote { due_ms: NEVER, sender: &[], message }.encode();
         if self.store.get(Table::Volatile, &key) != Some(&note) {

@@ -179,7 +179,8 @@ impl Connection {
                 Ok(())
             }
             Verdict::Granted(ctx) => {
-                let (open, has_own_id) = (login.open.clone(), login.has_own_id);
+                let open = login.open.clone();
+                let has_own_id = login.has_own_id;
                 self.cell = catalog.cell(ctx.namespace);
                 // Unchecked: each use of this context gives its own reason.
                 self.system = Some(Arc::new(ctx.as_system()));
@@ -279,7 +280,8 @@ impl Connection {
         properties::put(&mut all, RECEIVE_MAXIMUM, Value::Number(self.settings.receive_max as u32));
         properties::put(&mut all, TOPIC_ALIAS_MAXIMUM, Value::Number(ALIASES_MAX));
         properties::put(&mut all, MAXIMUM_PACKET_SIZE, Value::Number(self.settings.packet_bytes_max as u32));
-        let (encoder, out) = (self.encoder, self.packet());
+        let encoder = self.encoder;
+        let out = self.packet();
         TOO_SMALL.unless(encoder.connack(out, is_present, &all) || encoder.connack(out, is_present, required))
     }
 

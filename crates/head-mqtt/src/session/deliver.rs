@@ -244,7 +244,8 @@ impl Connection {
             return Err(Outcome::Dropped(DropReason::BadName));
         }
         if pass.permitted != pass.name {
-            let (namespace, key) = (self.ctx.namespace, message.key);
+            let namespace = self.ctx.namespace;
+            let key = message.key;
             let resource = Resource::Key { namespace, topic: topic::exchange(key), key };
             if !self.ctx.may_as(resource, Action::Read, topic::Shown(key)) {
                 return Err(Outcome::Dropped(DropReason::Denied));
@@ -272,7 +273,8 @@ impl Connection {
             pass.subscription_ids.extend((id != 0).then_some(id));
             return Some(Terms { qos, retain });
         }
-        let (mut terms, mut has_match) = (None, false);
+        let mut terms = None;
+        let mut has_match = false;
         for subscription in self.subscriptions.matching(consumer_of(delivery), &pass.name) {
             has_match = true;
             if publisher != self.publisher || !subscription.options.has(Options::NO_LOCAL) {

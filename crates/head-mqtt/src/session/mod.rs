@@ -613,7 +613,8 @@ impl Stream for Connection {
 
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         self.has_waits = catalog.format().allows(model::format::Format::V4);
-        let (mut rest, mut batch) = (&input[..], None);
+        let mut rest = &input[..];
+        let mut batch = None;
         let outcome = self.read_packets(now, &mut rest, &mut batch);
         self.send_batch(now, &mut batch);
         let used_bytes = input.len() - rest.len();

@@ -281,7 +281,8 @@ impl Connection {
     pub(super) fn rejected(&mut self, now: Now, publishes: &Publishes, rejection: &Rejection) -> Result<(), Fault> {
         self.inbound.inflight_bytes -= publishes.bytes;
         let routed = Routed { queues: rejection.rest_queues, refused: rejection.rest_refused };
-        let (rest, invalid_count) = (errors::of_reply(&Reply::Routed(Ok(routed))), rejection.flaws.len() as u32);
+        let rest = errors::of_reply(&Reply::Routed(Ok(routed)));
+        let invalid_count = rejection.flaws.len() as u32;
         for (reason, count) in
             [(Reason::PAYLOAD_FORMAT_INVALID, invalid_count), (rest, publishes.count.saturating_sub(invalid_count))]
         {

@@ -87,7 +87,8 @@ impl Change {
 impl Connection {
     pub(super) fn subscribe(&mut self, now: Now, packet_id: u16, id: u32, filters: Filters<'_>) -> Result<(), Fault> {
         let mut change = Change::new(packet_id, &filters)?;
-        let (mut count, mut bytes) = (self.subscriptions.count(), self.subscriptions.bytes());
+        let mut count = self.subscriptions.count();
+        let mut bytes = self.subscriptions.bytes();
         for (filter, options) in filters {
             let mut subscription = Subscription::new(filter, options, id);
             if subscription.is_shared() {
@@ -129,8 +130,10 @@ impl Connection {
     }
 
     fn may_subscribe(&self, subscription: &Subscription) -> bool {
-        let (namespace, pattern) = (self.ctx.namespace, subscription.pattern());
-        let (topic, filter) = (topic::exchange(pattern.as_bytes()), &topic::key(pattern));
+        let namespace = self.ctx.namespace;
+        let pattern = subscription.pattern();
+        let topic = topic::exchange(pattern.as_bytes());
+        let filter = &topic::key(pattern);
         let resource = match subscription.is_shared() {
             true => Resource::EveryKey { namespace, topic, filter },
             false => Resource::SomeKey { namespace, topic, filter },

@@ -51,7 +51,8 @@ impl<'a> Properties<'a> {
     /// Reads a packet's properties. Every packet may have user properties, and each of `allowed` once.
     pub(super) fn read(reader: &mut Reader<'a>, allowed: &[u8]) -> Result<Properties<'a>, Fault> {
         let block = reader.block()?;
-        let (mut rest, mut seen) = (Reader(block), 0u64);
+        let mut rest = Reader(block);
+        let mut seen = 0u64;
         while !rest.is_empty() {
             let (id, value) = read_one(&mut rest)?;
             if id != USER_PROPERTY {

@@ -17,7 +17,8 @@ fn id_of(name: &str) -> TopicId {
 
 /// Creates a topic with one partition.
 pub fn create_log(rig: &mut Rig, name: &str) -> PartitionId {
-    let (topic, settings) = (id_of(name), TopicSettings::default());
+    let topic = id_of(name);
+    let settings = TopicSettings::default();
     let declare = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
     assert!(matches!(rig.operate(Command::DeclareTopic(declare)), Reply::Declared(Ok(_))));
     rig.shard.catalog().by_name(&OPERATOR, name).unwrap().partitions[0].partition
@@ -40,7 +41,8 @@ fn declare_exchange(rig: &mut Rig, name: &str) {
 fn bind_as_earlier_versions(rig: &mut Rig) {
     declare_exchange(rig, topic::LOG);
     for (source, destination) in [(topic::EXCHANGE, topic::LOG), (topic::LOG, topic::EXCHANGE)] {
-        let (source, destination) = (source.into(), BindTo::Topic(destination.into()));
+        let source = source.into();
+        let destination = BindTo::Topic(destination.into());
         let bind = Bind { source, destination, key: b"#".as_slice().into(), arguments: Arguments::default() };
         assert_eq!(rig.operate(Command::Bind(bind)), Reply::Done(Ok(0)));
     }
@@ -111,7 +113,8 @@ fn a_subscription_gets_the_first_record_of_a_topic_that_is_created_later() {
 fn a_start_binds_the_subscriptions_that_a_crash_or_an_earlier_version_has_left_out() {
     let (mut rig, log) = rig_with_log("cmd");
     rig.ask("d", "connect id=d durable; subscribe 1 cmd/d:1; disconnect");
-    let (destination, key) = (BindTo::Queue(topic::session_queue("d")), b"d".as_slice().into());
+    let destination = BindTo::Queue(topic::session_queue("d"));
+    let key = b"d".as_slice().into();
     rig.operate(Command::Unbind(Bind { source: "cmd".into(), destination, key, arguments: Arguments::default() }));
     append(&mut rig, log, record(b"d", &[]));
     rig.crash();

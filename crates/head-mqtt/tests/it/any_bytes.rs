@@ -14,7 +14,8 @@ const TALK: &str = "connect id=a durable will=w:x will.delay=1 name=u password=p
 #[test]
 fn a_stream_may_be_split_at_every_byte() {
     for level in [3, 4, 5] {
-        let (mut whole, mut split) = (Rig::new(level, Settings::default()), Rig::new(level, Settings::default()));
+        let mut whole = Rig::new(level, Settings::default());
+        let mut split = Rig::new(level, Settings::default());
         TALK.split(';').for_each(|packet| whole.send("a", packet));
         lines::encode(TALK, level).chunks(1).for_each(|byte| split.send_bytes("a", byte));
         assert_eq!(whole.heard["a"].back().unwrap(), "pingresp");

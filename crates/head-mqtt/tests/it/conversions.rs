@@ -31,7 +31,8 @@ fn stored(rig: &mut Rig, partition: PartitionId) -> Vec<String> {
     let isolation = Isolation::High;
     let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(read)) = rig.operate(Command::Read(read)) else { panic!("the read fails") };
-    let (all, mut lines) = (read.pieces.concat(), Vec::new());
+    let all = read.pieces.concat();
+    let mut lines = Vec::new();
     let mut rest = &all[..];
     while let Some(header) = Header::read(rest) {
         for record in Records::of(&rest[HEADER_BYTES..header.bytes], &header).map(Result::unwrap) {
@@ -160,7 +161,8 @@ fn no_other_protocol_and_no_dead_letter_forges_a_recorded_event() {
     let ledger = queue::Settings { has_dead_letters: true, ..queue::Settings::default() }.into();
     let settings = Some(QueueSettings { dead_letter, ledger, ..QueueSettings::default() }.into());
     rig.operate(Command::DeclareQueue(DeclareQueue { name: "trap".into(), settings, by_policy: false }));
-    let (source, destination) = (topic::EXCHANGE.into(), BindTo::Queue("trap".into()));
+    let source = topic::EXCHANGE.into();
+    let destination = BindTo::Queue("trap".into());
     bind(&mut rig, Bind { source, destination, key: b"t".as_slice().into(), arguments: Arguments::default() });
     rig.ask("a", "publish t x qos=1 id=1 expiry=1; disconnect");
     rig.wait(2_000);
@@ -172,7 +174,8 @@ fn a_recorded_message_reaches_the_topics_queues_and_each_subscriber_once() {
     let (mut rig, _) = rig_with_log("site");
     let declare = |settings| Command::DeclareQueue(DeclareQueue { name: "q".into(), settings, by_policy: false });
     rig.operate(declare(Some(Default::default())));
-    let (destination, key) = (BindTo::Queue("q".into()), b"#".as_slice().into());
+    let destination = BindTo::Queue("q".into());
+    let key = b"#".as_slice().into();
     bind(&mut rig, Bind { source: "site".into(), destination, key, arguments: Arguments::default() });
     bind(&mut rig, recording("site/#", "site", "2"));
     rig.ask("a", "subscribe 1 site/#:0");
@@ -305,7 +308,8 @@ fn a_produced_command_is_not_recorded_in_its_own_topic() {
 fn a_binding_into_a_topic_of_commands_leaves_the_subscribers_alone() {
     let (mut rig, log) = rig_with_log("commands");
     bind(&mut rig, commands("commands", "#"));
-    let (source, destination) = (topic::EXCHANGE.into(), BindTo::Topic("commands".into()));
+    let source = topic::EXCHANGE.into();
+    let destination = BindTo::Topic("commands".into());
     bind(&mut rig, Bind { source, destination, key: b"#".as_slice().into(), arguments: Arguments::default() });
     rig.ask("a", "subscribe 1 #:0");
     assert_eq!(rig.ask("a", "publish site/a v"), ["publish site/a v"]);
@@ -324,7 +328,8 @@ fn a_dead_letter_that_returns_through_a_conversion_ends_as_a_cycle() {
         let ledger = queue::Settings { has_dead_letters: true, ttl_ms: Some(100), ..Default::default() }.into();
         let settings = Some(QueueSettings { dead_letter, ledger, ..QueueSettings::default() }.into());
         rig.operate(Command::DeclareQueue(DeclareQueue { name: "q".into(), settings, by_policy: false }));
-        let (source, destination) = (source.into(), BindTo::Queue("q".into()));
+        let source = source.into();
+        let destination = BindTo::Queue("q".into());
         bind(&mut rig, Bind { source, destination, key: b"#".as_slice().into(), arguments: Arguments::default() });
         rig.ask("a", "publish t v qos=1 id=1");
         (0..10).for_each(|_| rig.wait(500));

@@ -16,7 +16,9 @@ fn ask<T: Answer>(rig: &mut Rig, by: &Principal, request: impl Into<Command>) ->
 
 /// Returns all rows of a list, and the number of its pieces.
 fn list<T: Answer>(rig: &mut Rig, by: &Principal, inquiry: impl Fn(Position) -> Inquiry) -> (Vec<T>, usize) {
-    let (mut rows, mut count, mut next) = (Vec::new(), 0, Some(Position::new()));
+    let mut rows = Vec::new();
+    let mut count = 0;
+    let mut next = Some(Position::new());
     while let Some(from) = next {
         let piece: Piece<T> = ask(rig, by, inquiry(from));
         rows.extend(piece.rows.into_iter().map(|(_, row)| row));
@@ -116,7 +118,8 @@ fn retained_messages_are_listed_and_deleted_by_filter_and_by_right() {
     let ann = user("ann", &["read:site/#", "read:log/7", "write:site/+"]);
     assert_eq!(retained(&mut rig, &ann, None).0.len(), 301);
     rig.set_disk(Some(1 << 20));
-    let (mut counts, mut next) = ((0, 0), Some(Position::new()));
+    let mut counts = (0, 0);
+    let mut next = Some(Position::new());
     while let Some(from) = next {
         let deleted: Deleted = ask(&mut rig, &ann, Removal::Retained { filter: "#".into(), from });
         (counts, next) = ((counts.0 + deleted.count, counts.1 + deleted.kept_count), deleted.next);

@@ -179,7 +179,8 @@ impl Body<'_> {
 
     fn properties(&mut self) -> String {
         let count = if self.level == 5 { self.varint().unwrap() } else { 0 };
-        let (mut block, mut text) = (Body { rest: self.rest.split_off(..count).unwrap(), level: 5 }, String::new());
+        let mut block = Body { rest: self.rest.split_off(..count).unwrap(), level: 5 };
+        let mut text = String::new();
         while let Some(id) = block.rest.split_off_first() {
             let (name, _, width) = PROPERTIES.into_iter().find(|(_, known, _)| known == id).expect("a known property");
             let value = match width {
@@ -198,7 +199,8 @@ impl Body<'_> {
     }
 
     fn publish(&mut self, first: u8) -> String {
-        let (topic, qos) = (self.string(), (first >> 1) & 3);
+        let topic = self.string();
+        let qos = (first >> 1) & 3;
         let id = if qos > 0 { format!(" qos={qos} id={}", self.number(2)) } else { String::new() };
         let [dup, retain] = [(8, " dup"), (1, " retain")].map(|(bit, word)| if first & bit != 0 { word } else { "" });
         let properties = self.properties();

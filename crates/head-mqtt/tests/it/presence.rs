@@ -50,7 +50,8 @@ fn an_event_has_the_name_and_the_fields_of_emqx() {
         fields.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         fields
     };
-    let (start_ms, end_ms) = (1_700_000_000_000_u64, 1_700_000_001_500_u64);
+    let start_ms = 1_700_000_000_000_u64;
+    let end_ms = 1_700_000_001_500_u64;
     let connected = with(json!({ "ts": start_ms, "keepalive": 30, "clean_start": true, "expiry_interval": 60 }));
     let disconnected = with(json!({ "ts": end_ms, "disconnected_at": end_ms, "reason": "normal" }));
     let name = |last: &str| format!("$SYS/brokers/0/clients/a/{last}");
@@ -111,7 +112,8 @@ fn a_crash_disconnects_each_announced_client_once_and_before_its_return() {
 
 #[test]
 fn events_cause_no_write_and_no_message_unless_somebody_wants_them() {
-    let (mut unheard, mut live) = (Rig::new(5, Settings::default()), watched(""));
+    let mut unheard = Rig::new(5, Settings::default());
+    let mut live = watched("");
     unheard.ask("first", "connect id=first");
     for rig in [&mut unheard, &mut live] {
         rig.is_stalled = true;

@@ -192,7 +192,8 @@ fn settings_with(name: &str, value: &str) -> Settings {
 pub fn user(name: &str, rules: &[&str]) -> Principal {
     let rule = |rule: &&str| {
         let (action, filter) = rule.split_once(':').unwrap();
-        let (topic, filter) = (topic::exchange(filter.as_bytes()), String::from_utf8(topic::key(filter)).unwrap());
+        let topic = topic::exchange(filter.as_bytes());
+        let filter = String::from_utf8(topic::key(filter)).unwrap();
         let names = Names::Keys { topic: topic.into(), filter: filter.into() };
         Rule::allow(name, if action == "read" { Action::Read } else { Action::Write }, Kind::Topic, names)
     };

@@ -148,7 +148,8 @@ impl Registry {
         {
             return Ok(number);
         }
-        let (bytes_max, used_bytes) = (self.declared.half_bytes_max, self.halves.stored_bytes as u64);
+        let bytes_max = self.declared.half_bytes_max;
+        let used_bytes = self.halves.stored_bytes as u64;
         let room = self.room.for_messages().within(Bound { setting: "rocketmq.half_bytes_max", bytes_max, used_bytes });
         room.check_stored(format_args!("topic {}", half.topic))?;
         room.check(format_args!("topic {}", half.topic), (INDEX_BYTES + batch.len()) as u64)?;

@@ -83,7 +83,8 @@ impl Registry {
         if self.inboxes.by_holder.get(holder).is_some_and(|inbox| inbox.listener.is_some()) {
             return Ok(());
         }
-        let (bytes_max, used_bytes) = (ALL_BYTES_MAX as u64, self.inboxes.waiting_bytes as u64);
+        let bytes_max = ALL_BYTES_MAX as u64;
+        let used_bytes = self.inboxes.waiting_bytes as u64;
         let room =
             self.room.for_messages().within(Bound { setting: "memory of waiting replies", bytes_max, used_bytes });
         Ok(room.check(format_args!("client {id}"), (ENTRY_BYTES + batch.len()) as u64)?)

@@ -72,7 +72,8 @@ struct Lock {
 impl Member {
     /// True for two connections of one client.
     fn is_twin_of(&self, other: &Member) -> bool {
-        let (one, two) = (&self.client, &other.client);
+        let one = &self.client;
+        let two = &other.client;
         let has_same_groups =
             one.consumers.keys().eq(two.consumers.keys()) && one.producer_groups == two.producer_groups;
         one.id == two.id && self.ctx.user() == other.ctx.user() && has_same_groups
@@ -234,7 +235,8 @@ impl Registry {
         if let Some(Member { client: old, .. }) = old {
             client.inherit(old);
         }
-        let (old_bytes, bytes) = (old.map_or(0, |old| old.bytes), client.held_bytes());
+        let old_bytes = old.map_or(0, |old| old.bytes);
+        let bytes = client.held_bytes();
         if bytes > CLIENT_BYTES_MAX {
             return Err(Error::Invalid("the client has too many groups and subscriptions".to_owned()));
         }
@@ -302,7 +304,8 @@ impl Registry {
         if old.is_some_and(|lock| lock.client_id != client_id && now.mono_us < lock.until_us) {
             return false;
         }
-        let (old_bytes, bytes) = (old.map_or(0, |lock| lock_bytes(&key, &lock.client_id)), lock_bytes(&key, client_id));
+        let old_bytes = old.map_or(0, |lock| lock_bytes(&key, &lock.client_id));
+        let bytes = lock_bytes(&key, client_id);
         if self.reserve(bytes.saturating_sub(old_bytes)).is_err() {
             return false;
         }
@@ -379,7 +382,8 @@ mod tests {
 
     #[test]
     fn another_user_cannot_catch_replies_by_claiming_a_client_id() {
-        let (mut members, namespace) = (Members::default(), NamespaceId::DEFAULT);
+        let mut members = Members::default();
+        let namespace = NamespaceId::DEFAULT;
         for (number, user, addressed) in [(1, "ann", Some(1)), (2, "ann", Some(2)), (3, "eve", None)] {
             let ctx = Ctx { principal: Principal::with_rules(user, []), namespace, holder: HolderId(number) };
             let client = Client { id: "app".to_owned(), ..Client::default() };

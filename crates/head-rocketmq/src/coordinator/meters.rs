@@ -110,7 +110,8 @@ impl Registry {
     /// A group without members has no pulled messages in flight.
     pub(super) fn reading(&self, by: Caller<'_>, group: String, topic_id: [u8; 16]) -> Result<Reading<Rates>, Error> {
         by.needs_group(&group, Action::Describe)?;
-        let (key, now_ms) = ((by.ctx.namespace, group, topic_id), by.now.wall_ms);
+        let key = (by.ctx.namespace, group, topic_id);
+        let now_ms = by.now.wall_ms;
         let Some(reader) = self.meters.readers.get(&key) else { return Ok(Reading::default()) };
         let has_members = self.members.named(key.0, Role::Consumer, &key.1).next().is_some();
         Ok(Reading {

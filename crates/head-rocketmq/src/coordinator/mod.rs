@@ -190,7 +190,8 @@ impl Registry {
 
     /// Adds a note to the decision, unless the value is stored already.
     fn put(&mut self, key: pairs::Key, value: &impl Serialize, attachment: &[u8]) -> Result<(), Error> {
-        let (key, value) = (key.into_bytes(), verbs::seal(value, attachment));
+        let key = key.into_bytes();
+        let value = verbs::seal(value, attachment);
         match self.notes.raw(&key) {
             Some(old) if *old == value => return Ok(()),
             // An offset gains a digit now and then, and must be stored even when memory is short.

@@ -231,7 +231,8 @@ impl Broker {
         verb: Verb,
         attachment: &[u8],
     ) -> impl Future<Output = Result<(A, Bytes), Error>> + use<A> {
-        let (which, input) = (NUMBER, verb.encode(attachment));
+        let which = NUMBER;
+        let input = verb.encode(attachment);
         let command = match verb {
             Verb::Prepare(_) | Verb::Decide { .. } => Command::PublishVia { which, input },
             _ => Command::Coordinator { which, input },

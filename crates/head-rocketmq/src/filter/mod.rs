@@ -62,7 +62,8 @@ impl Filter {
 
     /// The filter in the form that a shard runs. `None` if every message matches.
     pub fn for_leases(&self) -> Option<lease::Filter> {
-        let (source, filter) = (self.0.as_ref()?.source.clone(), self.clone());
+        let source = self.0.as_ref()?.source.clone();
+        let filter = self.clone();
         Some(lease::Filter::new(move |origin, record| filter.matches(&View::of(*record, origin))).with_source(source))
     }
 

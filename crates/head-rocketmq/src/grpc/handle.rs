@@ -24,7 +24,8 @@ pub struct Handle<'a> {
 impl<'a> Handle<'a> {
     pub fn write(&self, group: &str) -> String {
         let Receipt { partition: PartitionId(partition), offset: Offset(offset), stamp } = self.receipt;
-        let (group, lite) = (crc32fast::hash(group.as_bytes()), self.lite.unwrap_or_default());
+        let group = crc32fast::hash(group.as_bytes());
+        let lite = self.lite.unwrap_or_default();
         format!("{group:x}.{partition:x}.{offset:x}.{stamp:x}.{:x}.{lite}", self.until_ms)
     }
 

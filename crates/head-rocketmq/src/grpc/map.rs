@@ -97,7 +97,8 @@ pub fn incoming(
     memory: &ClientMemory,
 ) -> Result<Message, Status> {
     check(&sent)?;
-    let (system, properties) = (&sent.system_properties, incoming_properties(&sent)?);
+    let system = &sent.system_properties;
+    let properties = incoming_properties(&sent)?;
     let body = match system.body_encoding {
         ENCODING_GZIP if sent.body.starts_with(b"\x1f\x8b") => {
             message::inflate(Codec::Gzip, &sent.body, bytes_max, memory)?
@@ -151,7 +152,8 @@ fn stated(text: &Option<String>) -> Option<&str> {
 }
 
 fn check(sent: &WireMessage) -> Result<(), Status> {
-    let (system, user) = (&sent.system_properties, &sent.user_properties);
+    let system = &sent.system_properties;
+    let user = &sent.user_properties;
     let is_plain = |text: &str| !text.contains(char::is_control);
     let is_word = |text: &str| is_plain(text) && !text.trim().is_empty();
     Code::MessageBodyEmpty.unless(!sent.body.is_empty(), "the message body is empty")?;
@@ -178,7 +180,8 @@ fn check(sent: &WireMessage) -> Result<(), Status> {
 }
 
 fn incoming_properties(sent: &WireMessage) -> Result<Properties, Status> {
-    let (system, keys) = (&sent.system_properties, sent.system_properties.keys.join(" "));
+    let system = &sent.system_properties;
+    let keys = sent.system_properties.keys.join(" ");
     let texts = [
         (properties::UNIQUE_KEY, system.message_id.as_str()),
         (properties::TAGS, system.tag()),

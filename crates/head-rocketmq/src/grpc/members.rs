@@ -153,7 +153,8 @@ impl Member {
 
 /// Dismisses the silent clients, and renews the leases of the other clients.
 pub async fn upkeep(broker: Broker, members: Shared<Members>) {
-    let (now, mut asks) = (broker.now(), Vec::new());
+    let now = broker.now();
+    let mut asks = Vec::new();
     {
         let members = &mut *members.lock();
         let silent = members.by_id.iter().filter(|(_, member)| member.expires_us <= now.mono_us);
@@ -207,7 +208,8 @@ fn extensions(leases: &Leases, lease_ms: u64) -> Vec<(ShardId, Box<Resolve>)> {
     let leases: Vec<_> = leases.iter().collect();
     let runs = leases.chunk_by(|left, right| left.0.partition == right.0.partition && left.1.group == right.1.group);
     let extend = |run: &[(&Receipt, &Lease)]| {
-        let (first, receipts) = (run[0].1, run.iter().map(|(receipt, _)| **receipt).collect());
+        let first = run[0].1;
+        let receipts = run.iter().map(|(receipt, _)| **receipt).collect();
         (first.shard, Box::new(Resolve::each(first.group.clone(), receipts, Resolution::Extend { lease_ms })))
     };
     runs.flat_map(|run| run.chunks(ITEMS_MAX)).map(extend).collect()

@@ -314,7 +314,9 @@ impl Session {
 
     fn log_in(&mut self, id: CallId) {
         let Some(call) = self.calls.get(&id) else { return };
-        let (metadata, members, address) = (call.metadata.clone(), self.members.clone(), self.address);
+        let metadata = call.metadata.clone();
+        let members = self.members.clone();
+        let address = self.address;
         self.tasks.spawn(self.ctx.clone(), async move |broker| {
             Done::Login(id, Caller { broker, metadata, call: id, address, members }.authenticate(true).await)
         });
@@ -338,8 +340,10 @@ impl Session {
         if (method.is_poll() && is_full) || self.charge.try_grow(bytes).is_err() {
             return self.answer(now, &running, Err(Code::TooManyRequests.because("flow limit")));
         }
-        let (metadata, members) = (call.metadata.clone(), self.members.clone());
-        let (address, must_enter) = (self.address, !self.has_entered);
+        let metadata = call.metadata.clone();
+        let members = self.members.clone();
+        let address = self.address;
+        let must_enter = !self.has_entered;
         let task = self.tasks.spawn(self.ctx.clone(), async move |broker| {
             Done::Request(Caller { broker, metadata, call: id, address, members }.serve(must_enter, message).await)
         });

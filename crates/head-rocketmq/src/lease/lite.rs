@@ -62,7 +62,8 @@ impl Broker {
     /// Counts the lite topics of one parent, or of the namespace. The caller has checked the right to describe either.
     pub fn lite_topic_count(&self, parent: Option<&Topic>) -> usize {
         // Unchecked: only a count leaves this function.
-        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        let catalog = self.catalog();
+        let system = self.ctx.as_system();
         let prefix = parent.map_or(PREFIX.to_owned(), |parent| full_name(parent, ""));
         catalog.topics_after(&system, &prefix).take_while(|topic| topic.name.starts_with(&prefix)).count()
     }
@@ -149,9 +150,11 @@ impl Broker {
     /// The next few lite topics by name. The list wraps around, so that ascending names find the oldest lite topics.
     fn lite_topics_after(&self, parent: &Topic, name: &str) -> Vec<Arc<catalog::Topic>> {
         // Unchecked: the names serve only the broker's own expiry.
-        let (catalog, system, prefix) = (self.catalog(), self.ctx.as_system(), full_name(parent, ""));
-        let (middle, is_sibling) =
-            (full_name(parent, name), |topic: &&Arc<catalog::Topic>| topic.name.starts_with(&prefix));
+        let catalog = self.catalog();
+        let system = self.ctx.as_system();
+        let prefix = full_name(parent, "");
+        let middle = full_name(parent, name);
+        let is_sibling = |topic: &&Arc<catalog::Topic>| topic.name.starts_with(&prefix);
         let later = catalog.topics_after(&system, &middle).take_while(is_sibling);
         let earlier = catalog.topics_after(&system, &prefix).take_while(|topic| *topic.name < *middle);
         later.chain(earlier).take(SWEEP_COUNT).cloned().collect()

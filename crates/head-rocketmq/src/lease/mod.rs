@@ -214,7 +214,8 @@ impl Broker {
     }
 
     fn existing_dead_letters(&self, group: &str, origin: &Topic) -> Option<DeadLetters> {
-        let (catalog, name) = (self.catalog(), format!("{DEAD_LETTER_PREFIX}{group}"));
+        let catalog = self.catalog();
+        let name = format!("{DEAD_LETTER_PREFIX}{group}");
         // Unchecked: the broker fills this topic itself, and the caller has asked about the group.
         Some(destination(*catalog.by_name(&self.ctx.as_system(), &name)?.partitions.first()?, origin))
     }
@@ -232,8 +233,8 @@ impl Broker {
         acquired: &mut Acquired,
     ) -> bool {
         let exhausted = acquired.records.iter().filter(|leased| leased.deliveries > deliveries_max(group));
-        let (receipts, count_before): (Vec<Receipt>, _) =
-            (exhausted.map(|leased| leased.receipt).collect(), acquired.records.len());
+        let receipts: Vec<Receipt> = exhausted.map(|leased| leased.receipt).collect();
+        let count_before = acquired.records.len();
         for receipt in receipts {
             let Some(at) = sources.iter().find(|at| at.partition == receipt.partition) else { continue };
             let Ok(to) = self.dead_letters(receive.group, origin).await else { break };
@@ -270,7 +271,8 @@ impl Broker {
         let offsets = Verb::Offsets { group: Some(group.to_owned()), topic_id: Some(topic.stored.id.0) };
         let offsets = self.coordinate::<Vec<Committed>>(offsets);
         let settings = self.consuming_group(group, topic).await?;
-        let (reader, mut asks) = (self.acting_as(topic.ctx.clone()), Vec::new());
+        let reader = self.acting_as(topic.ctx.clone());
+        let mut asks = Vec::new();
         for Committed { queue, offset, .. } in offsets.await? {
             let at = topic.queue(queue)?;
             asks.push(reader.ask(at.shard, manage(group, &[at], LedgerAction::Open(Start::At(Offset(offset))))));

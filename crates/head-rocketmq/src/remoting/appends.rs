@@ -70,18 +70,21 @@ impl Appends {
             self.topic = Some((ctx.clone(), Topic::find(catalog, ctx, &send.topic, Action::Write).ok()?));
         }
         let (_, topic) = self.topic.as_ref().filter(|(_, topic)| topic.asker.is_none())?;
-        let (queue, settings) = (send.queue.filter(|queue| *queue < topic.shape.write_queues)?, &topic.stored.settings);
+        let queue = send.queue.filter(|queue| *queue < topic.shape.write_queues)?;
+        let settings = &topic.stored.settings;
         if settings.compaction.is_some() && send.messages.iter().any(|message| message.key().is_none()) {
             return None;
         }
-        let (at, bytes) = (topic.queue(queue).ok()?, send.held_bytes());
+        let at = topic.queue(queue).ok()?;
+        let bytes = send.held_bytes();
         let bytes_max = BATCH_BYTES_TARGET.min(settings.batch_bytes_max as usize);
         if self.open.get(&at.partition).is_some_and(|open| open.builder.bytes() + bytes > bytes_max || open.ctx != *ctx)
         {
             self.closed.extend(self.open.remove(&at.partition));
         }
         let open = self.open.entry(at.partition).or_insert_with(|| {
-            let (partition, began_us) = (at.partition, now.mono_us);
+            let partition = at.partition;
+            let began_us = now.mono_us;
             let senders = Senders { partition, queue, began_us, bytes: 0, inflated_bytes: 0, each: Vec::new() };
             let wait_ms = overload::wait_ms(&settings.stored);
             Open { ctx: ctx.clone(), shard: at.shard, builder: Builder::default(), has_keys: true, wait_ms, senders }
@@ -139,7 +142,8 @@ impl Appends {
 impl Senders {
     /// Returns the number of messages.
     fn acknowledge(&self, by: (&Settings, SocketAddr), first: u64, output: &mut Output) -> u64 {
-        let (mut frame, mut offset) = (Frame::success(), first);
+        let mut frame = Frame::success();
+        let mut offset = first;
         for (to, count) in &self.each {
             let physical_offsets = (offset..offset + count).map(|offset| ids::physical_offset(self.partition, offset));
             frame.fields.clear();

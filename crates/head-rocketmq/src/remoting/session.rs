@@ -167,7 +167,8 @@ impl Session {
         request.body = Bytes::copy_from_slice(&request.body);
         let open =
             Open { pace: verb.pace, bytes: TASK_BYTES + verbs::held_bytes(&request), ..Open::new(now, to, verb.name) };
-        let (connection, host) = (self.connection.clone(), self.host);
+        let connection = self.connection.clone();
+        let host = self.host;
         self.spawn(now, ctx, open, |broker| (verb.start)(Call { broker, request, connection, host }));
     }
 

@@ -29,7 +29,8 @@ struct Kafka {
 /// Starts one attempt of a link of the kind `kafka`.
 pub fn start(runner: Runner) -> Running {
     Box::pin(async move {
-        let (access, choice) = (Access::of(&runner), Choice::of(&runner)?);
+        let access = Access::of(&runner);
+        let choice = Choice::of(&runner)?;
         let sasl = access.login.clone().map(|login| sasl(runner.remote().mechanism.as_deref(), login)).transpose()?;
         logs::run(runner, Kafka { access, sasl, choice }).await
     })

@@ -136,7 +136,8 @@ impl KafkaSource {
             partition: one.lane.index as i32,
             offset: one.offset as i64,
         }));
-        let (mut pages, mut bounds) = (Vec::with_capacity(wanted.len()), BTreeMap::new());
+        let mut pages = Vec::with_capacity(wanted.len());
+        let mut bounds = BTreeMap::new();
         for (one, outcome) in asked.iter().zip(client.fetch(&asked, wait)) {
             pages.push(match outcome {
                 Ok(data) if data.error_code == ErrorCode::None.number() => page(one, &data),
@@ -172,7 +173,8 @@ fn lane(index: u32) -> Lane {
 }
 
 fn page(wanted: &batches::Wanted<'_>, data: &PartitionData) -> Result<Page, String> {
-    let (start, end) = (data.log_start_offset.max(0) as u64, data.high_watermark.max(0) as u64);
+    let start = data.log_start_offset.max(0) as u64;
+    let end = data.high_watermark.max(0) as u64;
     let mut page = Page { start, batches: Vec::new(), next: wanted.offset as u64, end };
     let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
     for checked in batches::check(&wanted.topic.name, wanted.partition, &data.records.0, aborted) {

@@ -127,7 +127,8 @@ struct Surveyor<S> {
 /// # Errors
 /// The local session or the link's progress fails. The attempt outlives every fault of the source, and reports it.
 pub async fn run<D: Dialect>(runner: Runner, dialect: D) -> Result<(), String> {
-    let (reader, remote) = (Remote::start(dialect.source())?, Remote::start(dialect.source())?);
+    let reader = Remote::start(dialect.source())?;
+    let remote = Remote::start(dialect.source())?;
     let mut surveyor = Surveyor { remote, open: None, due: Instant::now(), is_final: false };
     let mut import = Import::load(runner, dialect).await?;
     loop {

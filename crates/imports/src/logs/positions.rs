@@ -70,14 +70,16 @@ impl<D: Dialect> Import<D> {
                     .extend(followed.mirrored_end(index).map(|end| ((name, lane), (topic.clone(), index as u32, end))));
             }
         }
-        let (groups, mut notes) = (&mut self.groups, Vec::new());
+        let groups = &mut self.groups;
+        let mut notes = Vec::new();
         groups.of_commit = None;
         for (name, group) in &groups.surveyed {
             let wanted = group.positions.iter().filter_map(|((topic, lane), position)| {
                 let (topic, partition, end) = places.get(&(topic, lane))?.clone();
                 Some(Commit { topic, partition, offset: position.offset.min(end), metadata: &position.metadata })
             });
-            let (mut commits, before) = (Vec::from_iter(wanted), groups.seen.get(name));
+            let mut commits = Vec::from_iter(wanted);
+            let before = groups.seen.get(name);
             if commits.is_empty() {
                 continue;
             }

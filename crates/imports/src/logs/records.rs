@@ -88,7 +88,8 @@ impl<D: Dialect> Import<D> {
         }
         // The leaders' answers are read in turn, so an idle leader's wait would slow a busy leader down.
         let wait = if self.served_last.is_some() { Duration::ZERO } else { ROUND_WAIT };
-        let (is_draining, began_ms) = (self.is_draining(), self.local.now().wall_ms);
+        let is_draining = self.is_draining();
+        let began_ms = self.local.now().wall_ms;
         let read = reader.ask(move |source| (source.read(&wanted, wait), wanted));
         let (pages, wanted) = tokio::select! {
             read = read => read.map_err(|_| THREAD_FAILED)?,
@@ -164,7 +165,8 @@ impl<D: Dialect> Import<D> {
 
     /// The lanes to read, each with its place in its topic's note.
     fn due_lanes(&self) -> (Vec<usize>, Vec<Wanted>) {
-        let (now, mut lanes) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut lanes = Vec::new();
         for followed in self.topics.values() {
             let Some(topic) = &followed.source else { continue };
             for (index, (cursor, lane)) in followed.cursors.iter().zip(&followed.note.lanes).enumerate() {
@@ -183,7 +185,8 @@ impl<D: Dialect> Import<D> {
     /// Submits the commands that store a page.
     async fn send(&mut self, source: &SourceTopic, index: usize, mut page: Page) -> Result<Sent, String> {
         let followed = &self.topics[&source.name];
-        let (cursor, mut steps) = (&followed.cursors[index], Vec::new());
+        let cursor = &followed.cursors[index];
+        let mut steps = Vec::new();
         if followed.note.cuts.is_some() {
             if let Some(backlog) = source.backlog.as_ref().filter(|_| !page.batches.is_empty()) {
                 self.open_backlog(source, backlog).await?;
@@ -197,7 +200,8 @@ impl<D: Dialect> Import<D> {
             let at = self.target(source, &followed.note, index).ok_or(GONE)?;
             let batches = logs::Batches::check(page.batches.iter().cloned())
                 .map_err(|error| format!("a batch from offset {} on cannot be stored: {error}", cursor.next))?;
-            let (record_count, bytes) = (batches.record_count(), batches.bytes() as u64);
+            let record_count = batches.record_count();
+            let bytes = batches.bytes() as u64;
             let [from, next, start] = [cursor.next, page.next, page.start.min(page.next)].map(Offset);
             let append = logs::Append { partition: at.partition, from, next, start, batches, foreign: Some(D::ORIGIN) };
             let ticket =
@@ -208,7 +212,8 @@ impl<D: Dialect> Import<D> {
     }
 
     fn send_copies(&mut self, source: &SourceTopic, index: usize, page: &Page) -> Result<Vec<Step>, String> {
-        let (note, cursor) = (&self.topics[&source.name].note, &self.topics[&source.name].cursors[index]);
+        let note = &self.topics[&source.name].note;
+        let cursor = &self.topics[&source.name].cursors[index];
         let batches = dense(page.batches.clone())?;
         let Some(at) = self.target(source, note, index) else {
             // A backlog gets its topic with its first message.
@@ -218,11 +223,13 @@ impl<D: Dialect> Import<D> {
         if page.next > moves.last().map_or(cursor.next, |(to, _)| *to) {
             moves.push((page.next, None));
         }
-        let (mut from, mut steps) = (cursor.copied, Vec::new());
+        let mut from = cursor.copied;
+        let mut steps = Vec::new();
         for (next, batch) in moves {
             let record_count = batch.as_ref().map_or(0, |batch| batch.header().record_count.unsigned_abs().into());
             let bytes = batch.as_ref().map_or(0, |batch| batch.bytes().len() as u64);
-            let (partition, source) = (at.partition, copy_source(note, index));
+            let partition = at.partition;
+            let source = copy_source(note, index);
             let append = copies::Append { partition, source, from: Offset(from), to: Offset(next), batch };
             let ticket = self.local.submit(at.shard, copy_command(copies::Request::Append(append)));
             steps.push(Step { ticket, next, record_count, bytes });
@@ -233,7 +240,9 @@ impl<D: Dialect> Import<D> {
 
     /// Takes every reply of a page, and moves the lane's cursor. `read` tells when the read of the page began.
     async fn settle(&mut self, wanted: &Wanted, index: usize, sent: Sent, read: (bool, u64)) -> Result<(), String> {
-        let (name, Sent { page, steps }, (was_draining, began_ms)) = (&wanted.topic.name, sent, read);
+        let name = &wanted.topic.name;
+        let Sent { page, steps } = sent;
+        let (was_draining, began_ms) = read;
         let mut outcome = Ok(true);
         for step in steps {
             let reply = self.local.reply(step.ticket).await?;
@@ -256,7 +265,8 @@ impl<D: Dialect> Import<D> {
         // A first read finds the start of a lane, which is no loss.
         let is_first = wanted.offset == 0 && self.cursor(name, index).end.is_none();
         if page.start > wanted.offset && !is_first {
-            let (from, to) = (wanted.offset, page.start);
+            let from = wanted.offset;
+            let to = page.start;
             self.counts.missed_records += to - from;
             let link = &self.runner.definition().name;
             tracing::warn!(link, topic = name, partition = index, from, to, "the source has deleted unread records");
@@ -275,9 +285,11 @@ impl<D: Dialect> Import<D> {
 
     /// Creates the local topic of a group's retries or dead letters, as the group's own consumers would.
     async fn open_backlog(&mut self, source: &SourceTopic, backlog: &Backlog) -> Result<(), String> {
-        let (name, cell) = (backlog.target.as_str(), self.local.cell());
+        let name = backlog.target.as_str();
+        let cell = self.local.cell();
         if self.local.catalog().by_name(self.local.ctx(), name).is_none() {
-            let (topic, settings) = (TopicId(new_id()?), self.dialect.settings(None, source)?);
+            let topic = TopicId(new_id()?);
+            let settings = self.dialect.settings(None, source)?;
             let declare = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
             match self.local.ask(cell, Command::DeclareTopic(declare)).await? {
                 Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => {}
@@ -287,7 +299,8 @@ impl<D: Dialect> Import<D> {
         }
         let at = self.target(source, &self.topics[&source.name].note, 0);
         let Some(at) = at.filter(|_| backlog.is_leased) else { return Ok(()) };
-        let (group, action) = (Some(backlog.group.as_str().into()), LedgerAction::Open(Start::First));
+        let group = Some(backlog.group.as_str().into());
+        let action = LedgerAction::Open(Start::First);
         let open = Command::Ledgers(Box::new(Manage { group, partitions: vec![at.partition], action }));
         match self.local.ask(at.shard, open).await? {
             Reply::Ledgers(opened) => {

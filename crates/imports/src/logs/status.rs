@@ -36,10 +36,12 @@ impl<D: Dialect> Import<D> {
             lag_records: followed.live_cursors().map(|(_, cursor)| cursor.lag_records()).sum(),
         };
         let mut parts = Vec::from_iter(self.topics.iter().map(part));
-        let (part_count, lag_records) = (parts.len() as u64, parts.iter().map(|part| part.lag_records).sum());
+        let part_count = parts.len() as u64;
+        let lag_records = parts.iter().map(|part| part.lag_records).sum();
         parts.sort_by_key(|part| std::cmp::Reverse(part.lag_records));
         parts.truncate(PARTS_MAX);
-        let (error, has_problems) = (self.error(), self.problems().next().is_some());
+        let error = self.error();
+        let has_problems = self.problems().next().is_some();
         let state = match &self.surveyed {
             _ if error.is_some() => State::Broken,
             _ if self.is_promoted => State::Finished,

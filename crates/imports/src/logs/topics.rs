@@ -71,7 +71,8 @@ impl<D: Dialect> Import<D> {
     pub(super) async fn follow(&mut self, topics: &[Arc<SourceTopic>]) -> Result<(), String> {
         self.refused.clear();
         self.topics.values_mut().for_each(|followed| (followed.source, followed.problem) = (None, None));
-        let (mut changed, mut fit) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut fit = Vec::new();
         for source in topics {
             match self.planned(source) {
                 Ok(Some(note)) => {
@@ -139,7 +140,8 @@ impl<D: Dialect> Import<D> {
         let notes = self.topics.values().map(|followed| &followed.note);
         let mirrors = notes.filter(|note| self.local_topic(note).is_some_and(|topic| topic.is_mirror()));
         let promote = |note: &Note| Request::PromoteTopic { topic: TopicId(note.id), gap_offsets: note.gap_offsets };
-        let (requests, cell) = (Vec::from_iter(mirrors.map(promote)), self.local.cell());
+        let requests = Vec::from_iter(mirrors.map(promote));
+        let cell = self.local.cell();
         for wave in requests.chunks(super::records::WAVE_COMMANDS_MAX) {
             let tickets = Vec::from_iter(wave.iter().map(|request| self.local.submit(cell, request.clone().command())));
             for ticket in tickets {
@@ -158,7 +160,8 @@ impl<D: Dialect> Import<D> {
 
     /// The note that a source topic needs now. `None` if the link leaves the topic alone.
     fn planned(&self, source: &SourceTopic) -> Result<Option<Note>, String> {
-        let (catalog, ctx) = (self.local.catalog(), self.local.ctx());
+        let catalog = self.local.catalog();
+        let ctx = self.local.ctx();
         let known = self.topics.get(&source.name).map(|followed| &followed.note);
         let alive = known.filter(|note| source.backlog.is_some() || self.local_topic(note).is_some());
         // Backlogs begin at the cut-over. No other topic begins later, so an operator may delete a local topic then.
@@ -242,7 +245,8 @@ impl<D: Dialect> Import<D> {
     }
 
     async fn put_mirror(&mut self, source: &SourceTopic, note: &Note) -> Result<(), String> {
-        let (current, partition_count) = (self.local_topic(note), note.lanes.len() as u32);
+        let current = self.local_topic(note);
+        let partition_count = note.lanes.len() as u32;
         let mut settings = self.dialect.settings(current.as_ref().map(|topic| &topic.settings), source)?;
         let mut stored = BTreeMap::from_iter(settings.stored.iter().cloned());
         stored.entry(MIRROR_SETTING.into()).or_insert_with(|| self.runner.definition().name.as_str().into());

@@ -198,7 +198,8 @@ impl Flow {
         if self.retry.as_ref().is_some_and(|retry| retry.holds_all) {
             return;
         }
-        let (window, mut head) = (usize::from(self.target.receive_max).min(WINDOW_MAX), Vec::new());
+        let window = usize::from(self.target.receive_max).min(WINDOW_MAX);
+        let mut head = Vec::new();
         while out.len() < OUTPUT_BYTES_MAX
             && self.sent.len() < window
             && let Some(held) = self.held.get_mut(self.next - self.first)
@@ -379,14 +380,17 @@ mod tests {
         let mapping = Mapping { filters: vec!["edge/#".into()], from: "edge/".into(), to: "all/".into() };
         let mut flow = Flow::new(mapping, Version::V5, target);
         for (packet_id, topic) in (1..).zip(topics) {
-            let (qos, topic, payload) = (Qos::AtLeastOnce, (*topic).into(), Some("x".into()));
+            let qos = Qos::AtLeastOnce;
+            let topic = (*topic).into();
+            let payload = Some("x".into());
             flow.push(Publish { qos, retain: false, packet_id, topic, properties: Vec::new(), payload });
         }
         flow
     }
 
     fn packets(write: impl FnOnce(&mut BytesMut)) -> Vec<Packet> {
-        let (mut out, mut parser) = (BytesMut::new(), Parser::new(Version::V5));
+        let mut out = BytesMut::new();
+        let mut parser = Parser::new(Version::V5);
         write(&mut out);
         std::iter::from_fn(|| parser.take(&mut out).unwrap()).collect()
     }
@@ -422,7 +426,8 @@ mod tests {
 
     #[test]
     fn a_busy_target_gets_the_same_messages_after_a_pause() {
-        let (mut flow, start) = (flow(1, &["edge/a", "edge/b"]), Instant::now());
+        let mut flow = flow(1, &["edge/a", "edge/b"]);
+        let start = Instant::now();
         assert_eq!(round(&mut flow, start, |_| Reason::QUOTA_EXCEEDED), ["all/a"]);
         assert!(round(&mut flow, start, |_| Reason::SUCCESS).is_empty() && acknowledged(&mut flow).is_empty());
         assert!(flow.refusal().is_some());
@@ -433,7 +438,8 @@ mod tests {
     #[test]
     fn a_message_that_the_target_can_never_take_holds_nothing_back() {
         for (reason, round_count) in [(Reason::PACKET_TOO_LARGE, 1), (Reason::IMPLEMENTATION_SPECIFIC, 2)] {
-            let (mut flow, start) = (flow(9, &["edge/bad", "edge/good"]), Instant::now());
+            let mut flow = flow(9, &["edge/bad", "edge/good"]);
+            let start = Instant::now();
             let answer = |topic: &str| if topic == "all/bad" { reason } else { Reason::SUCCESS };
             for attempt in 0..round_count {
                 round(&mut flow, start + RETRY_WAIT * attempt, answer);
@@ -444,7 +450,8 @@ mod tests {
 
     /// The target closes the connection at each topic that `closes`. Returns the topics that the target has taken.
     fn connections(flow: &mut Flow, count: usize, closes: impl Fn(&str) -> bool) -> Vec<String> {
-        let (mut now, mut taken) = (Instant::now(), Vec::new());
+        let mut now = Instant::now();
+        let mut taken = Vec::new();
         for _ in 0..count {
             flow.target_returned(now, flow.target.clone());
             'connection: for _ in 0..20 {
@@ -493,7 +500,8 @@ mod tests {
 
     #[test]
     fn a_missing_right_drops_a_message_only_while_other_topics_pass() {
-        let (mut flow, start) = (flow(9, &["edge/secret", "edge/open"]), Instant::now());
+        let mut flow = flow(9, &["edge/secret", "edge/open"]);
+        let start = Instant::now();
         for attempt in 0..3 {
             assert_eq!(round(&mut flow, start + RETRY_WAIT * attempt, |_| Reason::NOT_AUTHORIZED).len(), 2);
         }

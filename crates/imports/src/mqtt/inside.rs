@@ -37,10 +37,12 @@ pub struct Inside {
 impl Inside {
     pub fn open(runner: &Runner) -> Result<Inside, String> {
         let local = runner.open()?;
-        let (now, holder) = (local.now(), local.ctx().holder);
+        let now = local.now();
+        let holder = local.ctx().holder;
         let peer = Peer { memory: local.memory().clone(), ..Peer::local(holder, holder.0 ^ now.wall_ms, now) };
         let session = Mqtt::new(&runner.values(), runner.info()).open(&peer);
-        let (input, output) = (BytesMut::new(), BytesMut::new());
+        let input = BytesMut::new();
+        let output = BytesMut::new();
         Ok(Inside { local, session, ctx: None, input, output, is_measuring: false, waiting_count: None })
     }
 
@@ -83,7 +85,8 @@ impl Inside {
 
     /// Follows the rules for a driver in [`contract::Session`]. Returns true if any bytes have moved.
     fn step(&mut self, wants_input: bool) -> bool {
-        let (now, catalog) = (self.local.now(), self.local.catalog());
+        let now = self.local.now();
+        let catalog = self.local.catalog();
         let before = (self.input.len(), self.output.len());
         self.renew_access();
         if self.session.poll_timeout().is_some_and(|at_us| at_us <= now.mono_us) {

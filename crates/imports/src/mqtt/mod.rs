@@ -102,7 +102,8 @@ pub fn start(runner: Runner) -> Running {
 }
 
 async fn run(runner: &Runner) -> Result<(), String> {
-    let (definition, id) = (runner.definition(), runner.link().id);
+    let definition = runner.definition();
+    let id = runner.link().id;
     let Kind::Mqtt(bridge) = &definition.kind else { return Err("this is no MQTT link".to_owned()) };
     let outward = mapping(bridge, Direction::Out, &bridge.local_prefix, &bridge.remote_prefix)?;
     let inward = mapping(bridge, Direction::In, &bridge.remote_prefix, &bridge.local_prefix)?;
@@ -131,18 +132,20 @@ async fn run(runner: &Runner) -> Result<(), String> {
 
     let remote_id = bridge.client_id.clone().unwrap_or_else(|| format!("polylog-{}-{id:x}", definition.name));
     let version = if bridge.version == MqttVersion::V5 { Version::V5 } else { Version::V311 };
-    let (user, password) = (runner.remote().user.as_deref(), runner.password());
+    let user = runner.remote().user.as_deref();
+    let password = runner.password();
     let login = Login { version, client_id: &remote_id, user, password, keep_alive_s: KEEP_ALIVE_S, ..login };
     let remote_wanted = wanted(&remote_id, &inward);
     let (mut remote, mut terms) = dial(runner, login, bridge.direction).await?;
     // A broker that has lost the session has usually lost the retained messages too. With both directions, that broker
     // may have newer ones by now.
     if bridge.direction == Direction::Out && local_terms.has_session && !terms.has_session {
-        let (filters, qos) = (&local_wanted.filters, local_wanted.qos());
+        let filters = &local_wanted.filters;
+        let qos = local_wanted.qos();
         local.call(&packets::subscribe(Version::V5, filters, qos, Retained::Always)).await?;
     }
-    let (mut outward, mut inward) =
-        (Flow::new(outward, version, terms.clone()), Flow::new(inward, Version::V5, local_terms));
+    let mut outward = Flow::new(outward, version, terms.clone());
+    let mut inward = Flow::new(inward, Version::V5, local_terms);
     loop {
         remote.subscribe(runner, &terms, remote_wanted.clone()).await?;
         if outward.refusal().is_none() {
@@ -320,7 +323,9 @@ async fn carry(
     (outward, inward): (&mut Flow, &mut Flow),
     keep_alive: Duration,
 ) -> Result<String, String> {
-    let (mut ticks, mut backlog, mut charge) = (seconds(), Backlog::default(), local.wire.local.memory().charge());
+    let mut ticks = seconds();
+    let mut backlog = Backlog::default();
+    let mut charge = local.wire.local.memory().charge();
     loop {
         let now = Instant::now();
         local.receive(now, outward, inward)?;
@@ -360,7 +365,8 @@ async fn carry(
 
 /// Adds the flows' tallies to the report. Returns the number of messages that have left the bridge.
 fn count(runner: &Runner, outward: &mut Flow, inward: &mut Flow) -> u64 {
-    let (sent, received) = (outward.take_tally(), inward.take_tally());
+    let sent = outward.take_tally();
+    let received = inward.take_tally();
     let missed_count = sent.missed_count + received.missed_count;
     let total = sent.moved_count + received.moved_count + missed_count;
     if total > 0 {

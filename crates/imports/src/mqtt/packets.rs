@@ -108,7 +108,8 @@ impl Parser {
         let mut reader = Reader(&body[..]);
         Ok(match first {
             0x20 => {
-                let (has_session, code) = (reader.u8()? & 1 != 0, reader.u8()?);
+                let has_session = reader.u8()? & 1 != 0;
+                let code = reader.u8()?;
                 let properties = self.properties(&mut reader)?;
                 let small = |id| properties.number(id).map(|number| number as u16);
                 Packet::Connack(Connack {
@@ -122,7 +123,8 @@ impl Parser {
                 })
             }
             0x30..=0x3f => {
-                let (qos, topic) = (Qos::from_bits(first >> 1)?, body.slice_ref(reader.binary()?));
+                let qos = Qos::from_bits(first >> 1)?;
+                let topic = body.slice_ref(reader.binary()?);
                 let packet_id = if qos == Qos::AtMostOnce { 0 } else { reader.u16()? };
                 let properties = if is_whole { of_message(self.properties(&mut reader)?) } else { Vec::new() };
                 let payload = is_whole.then(|| body.slice_ref(reader.rest()));
@@ -218,7 +220,9 @@ mod tests {
     use head_mqtt::wire::encode::{Encoder, PublishHeader};
 
     fn publish(properties: &[u8], payload: &[u8]) -> Vec<u8> {
-        let (qos, payload_bytes, mut out) = (Qos::AtLeastOnce, payload.len(), Vec::new());
+        let qos = Qos::AtLeastOnce;
+        let payload_bytes = payload.len();
+        let mut out = Vec::new();
         let header =
             PublishHeader { dup: true, qos, retain: true, packet_id: 7, topic: b"a/b", properties, payload_bytes };
         assert!(Encoder::new(Version::V5).publish(&mut out, &header));
@@ -227,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_message_keeps_its_own_properties_and_loses_those_of_the_hop() {
-        let (mut own, mut hop) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut hop = Vec::new();
         put(&mut own, USER_PROPERTY, Value::Pair(b"k", b"v"));
         put(&mut hop, SUBSCRIPTION_ID, Value::Number(300));
         put(&mut hop, RESPONSE_TOPIC, Value::Bytes(b"no/#"));
@@ -239,7 +244,9 @@ mod tests {
     #[test]
     fn an_oversized_message_is_skipped_in_pieces() {
         let wire = [publish(&[], &vec![0; PACKET_BYTES_MAX]), vec![0xd0, 0]].concat();
-        let (mut parser, mut input, mut packets) = (Parser::new(Version::V5), BytesMut::new(), Vec::new());
+        let mut parser = Parser::new(Version::V5);
+        let mut input = BytesMut::new();
+        let mut packets = Vec::new();
         for piece in wire.chunks(50_000) {
             input.extend_from_slice(piece);
             packets.extend(std::iter::from_fn(|| parser.take(&mut input).unwrap()));

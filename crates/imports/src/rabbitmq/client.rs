@@ -50,7 +50,8 @@ pub enum Incoming {
 impl Client {
     /// Logs in and opens the channel. The other broker's operators see `queue` in the connection's name.
     pub async fn connect(runner: &Runner, queue: &str) -> Result<Client, String> {
-        let (socket, heartbeat) = (Socket::new(runner.dial_any().await?), Duration::from_secs(HEARTBEAT_S.into()));
+        let socket = Socket::new(runner.dial_any().await?);
+        let heartbeat = Duration::from_secs(HEARTBEAT_S.into());
         let mut client = Client { socket, frame_bytes_max: FRAME_BYTES_MAX, heartbeat, arriving: None };
         client.socket.output.put_slice(&frame::PROTOCOL_HEADER);
         let Method::ConnectionStart(_) = client.answer().await? else { return Err(out_of_turn()) };
@@ -97,7 +98,8 @@ impl Client {
     /// Publishes to one queue. The other broker returns the message if that queue is missing.
     pub fn publish(&mut self, queue: &ShortString, content: &Content) {
         self.send(BasicPublish { routing_key: queue.clone(), mandatory: true, ..BasicPublish::default() });
-        let (class_id, body_bytes) = (BasicPublish::ID.class_id, content.body.len() as u64);
+        let class_id = BasicPublish::ID.class_id;
+        let body_bytes = content.body.len() as u64;
         let out = &mut self.socket.output;
         frame::put_header(
             out,
@@ -203,7 +205,8 @@ fn login(runner: &Runner, queue: &str) -> ConnectionStartOk {
         .string("connection_name", &format!("Polylog link {}, queue {queue}", runner.definition().name))
         .field("capabilities", &Value::Table(abilities.table()))
         .table();
-    let (mechanism, response) = (mechanism.into(), Bytes::from(response));
+    let mechanism = mechanism.into();
+    let response = Bytes::from(response);
     ConnectionStartOk { client_properties, mechanism, response, locale: "en_US".into() }
 }
 
@@ -235,7 +238,8 @@ mod tests {
 
     /// Feeds a delivery that announces `body_bytes`, and brings `pieces`.
     fn deliver(body_bytes: u64, pieces: &[Bytes]) -> Result<Vec<Incoming>, String> {
-        let (mut wire, mut arriving) = (BytesMut::new(), None);
+        let mut wire = BytesMut::new();
+        let mut arriving = None;
         frame::put_method(&mut wire, CHANNEL, &BasicDeliver::default().into());
         frame::put_heartbeat(&mut wire);
         frame::put_header(&mut wire, CHANNEL, &ContentHeader { class_id: 60, body_bytes, properties: Bytes::new() });

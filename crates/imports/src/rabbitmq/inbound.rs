@@ -55,7 +55,9 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
     client.call(BasicQos { prefetch_count: route.prefetch.get(), ..BasicQos::default() }).await?;
     client.call(BasicConsume { queue: source.clone(), ..BasicConsume::default() }).await?;
     route.connected();
-    let (held, storing, retry_at) = (VecDeque::new(), None, None);
+    let held = VecDeque::new();
+    let storing = None;
+    let retry_at = None;
     let mut inbound = Inbound {
         route,
         local,
@@ -73,7 +75,9 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
 
 /// Declares a missing queue as a client would, so that the vhost's policies and default type apply.
 async fn create_target(route: &Route, local: &mut Local) -> Result<(), String> {
-    let (ctx, catalog, cell) = (local.ctx().clone(), local.catalog(), local.cell());
+    let ctx = local.ctx().clone();
+    let catalog = local.catalog();
+    let cell = local.cell();
     let is_stream = catalog.by_name(&ctx, &route.names.local).is_some();
     // A user may have the right to publish, and none to look. The first message then tells.
     if is_stream || !matches!(local.ask(cell, route.look_up()).await?, Reply::Queue(Err(QueueError::NoQueue))) {
@@ -93,7 +97,8 @@ async fn create_target(route: &Route, local: &mut Local) -> Result<(), String> {
 
 impl Inbound<'_> {
     async fn run(&mut self) -> Result<Infallible, String> {
-        let (mut ticks, mut charge) = (seconds(), self.local.memory().charge());
+        let mut ticks = seconds();
+        let mut charge = self.local.memory().charge();
         loop {
             while self.held_bytes < HELD_BYTES_MAX
                 && let Some(incoming) = self.client.take()?
@@ -131,7 +136,8 @@ impl Inbound<'_> {
     fn receive(&mut self, incoming: Incoming) -> Result<(), String> {
         match incoming {
             Incoming::Message(Method::BasicDeliver(delivery), Ok(content)) => {
-                let (tag, body_bytes) = (delivery.delivery_tag, content.body.len() as u64);
+                let tag = delivery.delivery_tag;
+                let body_bytes = content.body.len() as u64;
                 let message = Message { exchange: delivery.exchange, routing_key: delivery.routing_key, content };
                 match admin::encode_moved(self.local.now(), &self.route.names.local, message) {
                     Ok(publish) => {
@@ -156,7 +162,8 @@ impl Inbound<'_> {
     }
 
     fn store(&mut self) {
-        let (mut routes, mut bytes) = (Vec::new(), 0);
+        let mut routes = Vec::new();
+        let mut bytes = 0;
         for held in self.held.iter().take(if self.single_count > 0 { 1 } else { GROUP_COUNT_MAX }) {
             bytes += held.publish.batch.bytes().len();
             if bytes > GROUP_BYTES_MAX && !routes.is_empty() {
@@ -164,7 +171,8 @@ impl Inbound<'_> {
             }
             routes.push(held.publish.clone());
         }
-        let (count, cell) = (routes.len(), self.local.cell());
+        let count = routes.len();
+        let cell = self.local.cell();
         let ticket = self.local.submit(cell, Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })));
         self.storing = Some((ticket, count));
     }
@@ -208,7 +216,9 @@ impl Inbound<'_> {
     /// Acknowledges the stored messages of a group, and keeps the others. Returns the first failure.
     fn acknowledge(&mut self, outcomes: &[Routed]) -> Option<Routed> {
         let is_stored = |routed: &Routed| routed.queues > 0 && routed.refused == 0;
-        let (mut rest, mut count, mut bytes) = (outcomes.iter(), 0, 0);
+        let mut rest = outcomes.iter();
+        let mut count = 0;
+        let mut bytes = 0;
         self.held.retain(|held| {
             if !rest.next().is_some_and(is_stored) {
                 return true;

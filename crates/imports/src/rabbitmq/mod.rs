@@ -54,7 +54,8 @@ pub fn start(runner: Runner) -> Running {
 
 async fn run(runner: Runner) -> Result<(), String> {
     let Kind::RabbitMq(shovel) = &runner.definition().kind else { return Err("this is no RabbitMQ link".to_owned()) };
-    let (mut routes, mut tasks) = (Vec::new(), JoinSet::new());
+    let mut routes = Vec::new();
+    let mut tasks = JoinSet::new();
     for names in shovel.queues.iter().cloned() {
         let health = RefCell::default();
         let route = Rc::new(Route { runner: runner.clone(), names, prefetch: shovel.prefetch.into(), health });

@@ -120,7 +120,8 @@ async fn connect(route: &Route, target: &ShortString) -> Result<Client, String> 
 
 impl Outbound<'_> {
     async fn serve(&mut self, mut client: Client) -> Result<Infallible, End> {
-        let (mut ticks, mut charge) = (seconds(), self.local.memory().charge());
+        let mut ticks = seconds();
+        let mut charge = self.local.memory().charge();
         loop {
             while let Some(incoming) = client.take().map_err(End::Remote)? {
                 self.receive(incoming)?;
@@ -235,7 +236,10 @@ impl Outbound<'_> {
     }
 
     fn confirm(&mut self, tag: u64, multiple: bool) {
-        let (mut leases, mut room_bytes, mut body_bytes, mut at) = (Vec::new(), 0, 0, 0);
+        let mut leases = Vec::new();
+        let mut room_bytes = 0;
+        let mut body_bytes = 0;
+        let mut at = 0;
         // Tags rise along `held`.
         while let Some(held) = self.held.get(at).filter(|held| held.tag.is_none_or(|own| own <= tag))
             && self.sent_count > 0
@@ -300,7 +304,8 @@ fn for_queue(message: Message, queue: &ShortString, user: Option<&str>) -> Optio
         ("x-original-routing-key", is_routed.then_some(routing_key)),
         ("x-original-user-id", other_user),
     ];
-    let (given, mut headers) = (properties.headers.take(), TableWriter::new());
+    let given = properties.headers.take();
+    let mut headers = TableWriter::new();
     for field in given.iter().flat_map(|given| given.raw()) {
         if !originals.iter().any(|(name, value)| name.as_bytes() == field.name && value.is_some()) {
             // RabbitMQ would put a copy into each queue that `CC` names.
@@ -331,7 +336,8 @@ mod tests {
     #[test]
     fn a_message_for_the_same_queue_keeps_every_property() {
         let headers = Some(TableWriter::new().field("n", &Value::U8(7)).table());
-        let (user_id, delivery_mode) = (Some("mover".into()), Some(1));
+        let user_id = Some("mover".into());
+        let delivery_mode = Some(1);
         let properties = Properties { headers, user_id, delivery_mode, ..Properties::default() };
         assert_eq!(moved("", "jobs", &properties), properties);
     }

@@ -73,7 +73,8 @@ impl Connections {
 
 impl Connection {
     fn call(&mut self, access: &Access, requests: Vec<Frame>) -> Result<Vec<Frame>, String> {
-        let (first, count) = (self.opaque, requests.len());
+        let first = self.opaque;
+        let count = requests.len();
         let mut output = Vec::new();
         for request in requests {
             let request = Frame { opaque: self.opaque, ..request };
@@ -81,7 +82,8 @@ impl Connection {
             output.push(access.login.iter().fold(request, signed).to_bytes());
         }
         self.socket.send(&output).map_err(|error| error.to_string())?;
-        let (mut responses, deadline) = (BTreeMap::new(), Instant::now() + access.timeout);
+        let mut responses = BTreeMap::new();
+        let deadline = Instant::now() + access.timeout;
         while responses.len() < count {
             let frame = self.receive(deadline)?;
             let place = frame.opaque.wrapping_sub(first) as usize;
@@ -127,7 +129,8 @@ fn signed(request: Frame, (access_key, secret_key): &(String, String)) -> Frame 
 
 /// Java's fastjson writes the keys of a map of numbers without quotes, which is not JSON.
 fn with_quoted_keys(body: &[u8]) -> Vec<u8> {
-    let (mut out, mut rest) = (Vec::with_capacity(body.len()), body);
+    let mut out = Vec::with_capacity(body.len());
+    let mut rest = body;
     while let Some(first) = rest.first() {
         let is_numeric = |byte: &&u8| byte.is_ascii_digit() || **byte == b'-';
         let length = match first {

@@ -78,7 +78,8 @@ struct Offsets {
 pub fn survey(connections: &mut Connections, choice: &Choice) -> Result<Survey, String> {
     let clusters: Clusters = connections.look_up_names(GET_BROKER_CLUSTER_INFO, "the brokers")?;
     let addresses = Arc::new(masters(&clusters)?);
-    let (mut topics, mut groups) = (BTreeMap::<String, SourceTopic>::new(), BTreeMap::<String, SourceGroup>::new());
+    let mut topics = BTreeMap::<String, SourceTopic>::new();
+    let mut groups = BTreeMap::<String, SourceGroup>::new();
     for (broker, address) in addresses.iter() {
         let lane = |index| Lane { broker: broker.clone(), index };
         let found: Topics = connections.look_up(address, GET_ALL_TOPIC_CONFIG, "the topics")?;
@@ -131,7 +132,8 @@ fn masters(clusters: &Clusters) -> Result<BTreeMap<String, String>, String> {
 fn choose(mut all: BTreeMap<String, SourceTopic>, groups: &BTreeMap<String, SourceGroup>, choice: &Choice) -> Survey {
     let is_chosen = |topic: &SourceTopic| !topic.name.starts_with('%') && choice.has_topic(&topic.name);
     let mut topics: BTreeMap<String, SourceTopic> = all.extract_if(.., |_, topic| is_chosen(topic)).collect();
-    let (mut chosen, mut backlogs) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut backlogs = Vec::new();
     for group in groups.values().filter(|group| !is_system_group(&group.name) && choice.has_group(&group.name)) {
         let read = group.positions.keys().map(|(topic, _)| topic);
         let read: BTreeSet<&String> = read.filter(|topic| topics.contains_key(*topic)).collect();

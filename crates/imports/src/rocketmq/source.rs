@@ -64,7 +64,9 @@ impl RocketMqSource {
             return Err(format!("the source refuses the pull: {}", refusal(response)));
         }
         let number = |name| response.fields.number::<u64>(name).map_err(|error| format!("a pull's response: {error}"));
-        let (start, end, offered) = (number("minOffset")?, number("maxOffset")?, number("nextBeginOffset")?);
+        let start = number("minOffset")?;
+        let end = number("maxOffset")?;
+        let offered = number("nextBeginOffset")?;
         let from = reading.page.as_ref().map_or(wanted.offset, |page| page.next);
         if from > end {
             return Err(shrunk(from, end));
@@ -76,7 +78,8 @@ impl RocketMqSource {
             if *bytes >= READ_BYTES_MAX {
                 return Ok(true);
             }
-            let (offset, store_ms) = (decoded.place.offset, decoded.store_ms.max(0) as u64);
+            let offset = decoded.place.offset;
+            let store_ms = decoded.store_ms.max(0) as u64;
             if offset < page.next {
                 continue;
             }
@@ -128,7 +131,8 @@ impl Source for RocketMqSource {
                 None => readings[at].error = Some(format!("the name server does not know the broker {}", lane.broker)),
             }
         }
-        let (began, mut bytes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bytes = 0;
         // Every lane gets one pull, so that every page has the lane's end.
         while !lines.is_empty() {
             for (address, line) in &mut lines {

@@ -494,7 +494,8 @@ impl Producer {
 
     fn halve(&mut self, mut batch: Outgoing) -> Result<(), ProduceError> {
         let middle = batch.records.len() / 2;
-        let (records, numbers) = (batch.records.split_off(middle), batch.numbers.split_off(middle));
+        let records = batch.records.split_off(middle);
+        let numbers = batch.numbers.split_off(middle);
         let later_sequence = sequence_plus(batch.base_sequence, middle as i32);
         for (base_sequence, records, numbers) in
             [(batch.base_sequence, batch.records, batch.numbers), (later_sequence, records, numbers)]

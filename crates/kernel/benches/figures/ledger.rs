@@ -64,7 +64,8 @@ pub fn measure() {
         const COUNT: u64 = 1_000_000;
         let mut ledger = filled(COUNT);
         assert_eq!(ledger.attach(attach(Some(records_max))), Ok(()));
-        let (mut out, mut held) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut held = Vec::new();
         let started = Started::now();
         let mut done = 0;
         while done < COUNT {
@@ -81,7 +82,8 @@ pub fn measure() {
     // Lease with unlimited credit, then acknowledge every second record.
     const COUNT: u64 = 10_000_000;
     let mut ledger = filled(COUNT);
-    let (mut out, mut wide) = (Vec::new(), vec![Handle { lane: 0, key: 0, number: 0 }; COUNT as usize / 10]);
+    let mut out = Vec::new();
+    let mut wide = vec![Handle { lane: 0, key: 0, number: 0 }; COUNT as usize / 10];
     wide.clear();
     assert_eq!(ledger.attach(attach(None)), Ok(()));
     let before = resident_bytes();

@@ -81,7 +81,8 @@ pub fn measure() {
             bind(&mut router, at, "", Arguments::default());
         }
         let message = Message { keys: &[b"k"], ..Message::default() };
-        let (started, rounds) = (Started::now(), 2_000_000 / (count + 100));
+        let started = Started::now();
+        let rounds = 2_000_000 / (count + 100);
         let mut found = 0;
         for _ in 0..rounds {
             found += router.route(TOPIC, black_box(&message)).map_or(0, |routed| routed.queues.len());
@@ -109,7 +110,8 @@ fn router_of(kind: Kind) -> Router {
 }
 
 fn bind(router: &mut Router, queue: usize, key: &str, arguments: Arguments) {
-    let (destination, number) = (Destination::Queue(PartitionId(queue as u64)), router.number_next());
+    let destination = Destination::Queue(PartitionId(queue as u64));
+    let number = router.number_next();
     let key = key.as_bytes().into();
     router.bind(Arc::new(Binding { source: TOPIC, destination, key, arguments, user: None, number }));
 }

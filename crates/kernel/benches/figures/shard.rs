@@ -213,7 +213,8 @@ pub fn reading_the_tail() {
     bench.declare(1, 1);
     let batch = batch_of(1000, Numbering::NONE);
     for number in 0..COUNT {
-        let (partition, batch) = (PartitionId(0), batch.clone());
+        let partition = PartitionId(0);
+        let batch = batch.clone();
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -279,17 +280,25 @@ pub fn subscribers() {
         Command::DeclareQueue(DeclareQueue { name: name.into(), settings, by_policy: false })
     });
     measure("binding", |name| {
-        let (destination, key) = (BindTo::Queue(name.into()), format!("to.{name}").as_bytes().into());
+        let destination = BindTo::Queue(name.into());
+        let key = format!("to.{name}").as_bytes().into();
         Command::Bind(Bind { source: "r".into(), destination, key, arguments: Arguments::default() })
     });
     measure("consumer", |name| {
-        let (queue, consumer, records_max, pool) = (name.into(), ConsumerId(1), Some(20), None);
-        let (priority, no_ack, exclusive, room_bytes) = (0, false, true, 1 << 16);
+        let queue = name.into();
+        let consumer = ConsumerId(1);
+        let records_max = Some(20);
+        let pool = None;
+        let priority = 0;
+        let no_ack = false;
+        let exclusive = true;
+        let room_bytes = 1 << 16;
         Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
     });
     measure("left by an acknowledged record", |name| {
         let origin = Origin::of_head(7);
-        let (keys, batch) = (vec![name.to_owned().into()], batch_of(10, origin.numbering()));
+        let keys = vec![name.to_owned().into()];
+        let batch = batch_of(10, origin.numbering());
         Command::Route(Box::new(Route::plain("".into(), keys, batch, origin)))
     });
 }

@@ -155,7 +155,8 @@ pub struct Flow {
 
 impl AddAssign<Flow> for Flow {
     fn add_assign(&mut self, more: Flow) {
-        let (mut counts, more) = (self.counts(), more.counts());
+        let mut counts = self.counts();
+        let more = more.counts();
         counts.iter_mut().zip(more).for_each(|(count, more)| *count += more);
         *self = Flow::of_counts(counts);
     }

@@ -161,7 +161,8 @@ impl RecordMeta {
         let Some(stored) = of(record) else { return RecordMeta::default() };
         let mut fields = Fields::of(stored);
         let Times { arrival_ms, expires_ms } = read_times(&mut fields);
-        let (priority, keys) = (fields.u8(), read_keys(&mut fields));
+        let priority = fields.u8();
+        let keys = read_keys(&mut fields);
         let flags = fields.u8();
         let later = (flags & IS_DELAYED != 0).then(|| DelayedRoute::read(&mut fields, flags));
         let topic = (flags & HAS_TOPIC != 0).then(|| fields.text());
@@ -249,7 +250,8 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
 /// Copies an uncompressed batch of delayed records with other ids for the queues that await them. `None` if the batch
 /// cannot be decoded.
 pub(crate) fn with_awaiting_queues(batch: &Batch, id_of: impl Fn(PartitionId) -> PartitionId) -> Option<Batch> {
-    let (mut builder, mut headers) = (Builder::default(), Vec::new());
+    let mut builder = Builder::default();
+    let mut headers = Vec::new();
     for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()) {
         let record = record.ok()?;
         let mut meta = RecordMeta::read(&record);
@@ -338,7 +340,9 @@ fn read_deaths(fields: &mut Fields<'_>, redrives: u8) -> Deaths {
     for _ in 0..fields.count(5) {
         let why = SettleReason::from_number(fields.u8());
         fields.require(why.is_some());
-        let (count, first_ms, queue) = (fields.varint(), fields.varint(), fields.text());
+        let count = fields.varint();
+        let first_ms = fields.varint();
+        let queue = fields.text();
         let sent = (fields.u8() != 0).then(|| read_sent(fields));
         rows.push(Death { queue, why: why.unwrap_or(SettleReason::Rejected), count, first_ms, sent });
     }

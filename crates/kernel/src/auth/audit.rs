@@ -57,8 +57,9 @@ fn account_words(old: &Account, new: &Account) -> String {
     let only_in = |one: &Account, other: &Account| {
         one.credentials.iter().filter(|credential| !other.credentials.contains(credential)).count()
     };
-    let (added, removed, settings) =
-        (only_in(new, old), only_in(old, new), settings_words(&old.settings, &new.settings));
+    let added = only_in(new, old);
+    let removed = only_in(old, new);
+    let settings = settings_words(&old.settings, &new.settings);
     if added + removed == 0 { settings } else { format!(": {added} credentials added, {removed} removed{settings}") }
 }
 

@@ -42,7 +42,10 @@ impl LookAround {
     /// The reason why the expression is malformed, unsupported or too large.
     pub(super) fn compile(text: &str, bytes_max: usize) -> Result<Option<LookAround>, String> {
         let (flags, body) = text.strip_prefix(IGNORE_CASE).map_or(("", text), |body| (IGNORE_CASE, body));
-        let (mut outer, mut assertions, mut copied, mut has_flags) = (flags.to_owned(), Vec::new(), 0, false);
+        let mut outer = flags.to_owned();
+        let mut assertions = Vec::new();
+        let mut copied = 0;
+        let mut has_flags = false;
         let mut parentheses = parentheses(body);
         while let Some((at, _)) = parentheses.next() {
             let rest = &body[at..];
@@ -114,7 +117,9 @@ fn automaton(text: &str, config: thompson::Config, bytes_max: usize) -> Result<N
 
 /// The position of each parenthesis that is no literal, with 1 for an opening one and -1 for a closing one.
 fn parentheses(text: &str) -> impl Iterator<Item = (usize, i32)> {
-    let (mut is_escaped, mut class_depth, mut class_start) = (false, 0, 0);
+    let mut is_escaped = false;
+    let mut class_depth = 0;
+    let mut class_start = 0;
     text.bytes().enumerate().filter_map(move |(at, byte)| {
         match byte {
             _ if std::mem::take(&mut is_escaped) => {}
@@ -135,7 +140,8 @@ fn parentheses(text: &str) -> impl Iterator<Item = (usize, i32)> {
 fn match_ends(automaton: &NFA, name: &[u8], may_enter: impl Fn(usize, usize) -> bool) -> Vec<bool> {
     let mut ends = vec![false; name.len() + 1];
     let mut visited_at = vec![usize::MAX; automaton.states().len()];
-    let (mut here, mut next_position): (Vec<StateID>, Vec<StateID>) = (Vec::new(), Vec::new());
+    let mut here: Vec<StateID> = Vec::new();
+    let mut next_position: Vec<StateID> = Vec::new();
     for (at, is_end) in ends.iter_mut().enumerate() {
         here.push(automaton.start_anchored());
         let byte = name.get(at).copied();

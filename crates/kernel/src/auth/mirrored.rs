@@ -159,11 +159,14 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], piece: &[u8]) -> Result<I
     for name in view.names_from(&first).take_while(|name| last.as_ref().is_none_or(|last| name <= last)) {
         by_name.entry(name).or_default();
     }
-    let (mut changes, mut kept) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut kept = Vec::new();
     let mut shared_names = None;
     for (name, mut wanted) in by_name {
-        let (key, mut present) = (FactKey::User(name.clone()), view.facts_of(&name));
-        let (here, there) = (access.user(&name), account_in(&wanted, &key));
+        let key = FactKey::User(name.clone());
+        let mut present = view.facts_of(&name);
+        let here = access.user(&name);
+        let there = account_in(&wanted, &key);
         let is_same_user = |here: &Account| match there {
             Some(there) => there.settings.get(FIRST_SITE) == Some(view.first_site(here)),
             None => here.settings.contains_key(FIRST_SITE),
@@ -288,7 +291,9 @@ impl<'a> View<'a> {
 
     /// Encodes the names from `first` to `last`, as far as one piece goes. Also returns the last name of the piece.
     fn export(&self, first: &Arc<str>, last: Option<&Arc<str>>) -> Result<(Exported, Option<Arc<str>>), Error> {
-        let (mut body, mut marks, mut end) = (Vec::new(), Vec::new(), last.cloned());
+        let mut body = Vec::new();
+        let mut marks = Vec::new();
+        let mut end = last.cloned();
         for name in self.names_from(first).take_while(|name| last.is_none_or(|last| name <= last)) {
             for (key, mut fact) in self.facts_of(&name) {
                 if let Fact::User(account) = &mut fact {
@@ -320,8 +325,10 @@ impl<'a> View<'a> {
         let mut fields = Fields::of(piece);
         let version = fields.u8();
         fields.require(version == VERSION);
-        let (first, last) = (fields.text(), (fields.u8() != 0).then(|| fields.text()));
-        let (home_name, mut by_name) = (fields.text(), BTreeMap::<_, Facts>::new());
+        let first = fields.text();
+        let last = (fields.u8() != 0).then(|| fields.text());
+        let home_name = fields.text();
+        let mut by_name = BTreeMap::<_, Facts>::new();
         while !fields.is_empty() {
             let [key, value] = [(); 2].map(|()| {
                 let bytes = fields.count(1);
@@ -447,7 +454,8 @@ mod tests {
 
         /// Returns the number of pieces, and the names that the mirror has kept.
         fn send_to(&mut self, mirror: &mut Site) -> (usize, BTreeSet<Arc<str>>) {
-            let (mut count, mut kept) = (0, BTreeSet::new());
+            let mut count = 0;
+            let mut kept = BTreeSet::new();
             while let Some(exported) = self.export.next(&self.ctx, &self.access(), &self.id).unwrap() {
                 exported.marking.iter().for_each(|input| self.submit(input));
                 let imported = import(&mirror.ctx, &mirror.access(), &mirror.id, &exported.piece).unwrap();
@@ -548,7 +556,8 @@ mod tests {
     fn only_an_administrator_exports_or_imports() {
         let (mut home, _) = pair();
         home.add("ann", "1", &[]);
-        let (access, principal) = (home.access(), home.access().principal(home.ctx.namespace, "ann").unwrap());
+        let access = home.access();
+        let principal = home.access().principal(home.ctx.namespace, "ann").unwrap();
         let ctx = Ctx { principal, ..home.ctx };
         assert_eq!(home.export.next(&ctx, &access, &[1]).unwrap_err(), Error::Denied);
         assert_eq!(import(&ctx, &access, &[1], &[]).unwrap_err(), Error::Denied);

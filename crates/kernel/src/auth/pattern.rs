@@ -122,14 +122,17 @@ fn literal_prefix(text: &str) -> Option<String> {
 fn exception(text: &str) -> Option<(&str, &str)> {
     let rest = text.strip_prefix("^(?!")?;
     let (end, _) = outer_letters(rest).find(|(_, letter)| *letter == ')')?;
-    let (not, then) = (&rest[..end], &rest[end + 1..]);
+    let not = &rest[..end];
+    let then = &rest[end + 1..];
     // A top-level alternative would escape the `^` anchor.
     outer_letters(then).all(|(_, letter)| letter != '|').then_some((not, then))
 }
 
 /// Unescaped characters outside all groups and character classes.
 fn outer_letters(text: &str) -> impl Iterator<Item = (usize, char)> {
-    let (mut depth, mut is_escaped, mut in_class) = (0u32, false, false);
+    let mut depth = 0u32;
+    let mut is_escaped = false;
+    let mut in_class = false;
     text.char_indices().filter(move |(_, letter)| {
         if std::mem::take(&mut is_escaped) {
             return false;

@@ -322,7 +322,8 @@ impl Quotas {
             for subject in candidates.into_iter().map(Subject) {
                 for (measure, amount) in self.of(&subject).filter(|(measure, _)| *measure != Measure::Burst) {
                     let parts = subject.0.iter().map(|(party, _)| (*party, Some(name(*party).into())));
-                    let (subject, holder) = (subject.clone(), Subject(parts.collect()));
+                    let subject = subject.clone();
+                    let holder = Subject(parts.collect());
                     winners.entry(measure).or_insert(Allowance { subject, holder, measure, amount });
                 }
             }

@@ -116,7 +116,8 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 
 fn read_ask(input: &[u8]) -> Option<(Vec<Change>, Vec<Change>)> {
     let mut fields = Fields::of(input);
-    let (seen, changes) = (read_changes(&mut fields)?, read_changes(&mut fields)?);
+    let seen = read_changes(&mut fields)?;
+    let changes = read_changes(&mut fields)?;
     fields.end().ok().map(|()| (seen, changes))
 }
 
@@ -165,7 +166,9 @@ impl Registry {
     /// Decides changes in order; each change sees the effects of the earlier ones.
     fn decide(&self, ctx: &Ctx, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
         let mut after = self.clone();
-        let (mut notes, mut outcomes, mut audit_lines) = (Vec::new(), Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let mut outcomes = Vec::new();
+        let mut audit_lines = Vec::new();
         for (key, fact) in changes {
             let before = after.access.fact(&key);
             outcomes.push(match (&before, &fact) {
@@ -247,7 +250,8 @@ impl Registry {
         fixed: Option<(NamespaceId, ShardId)>,
         settings: &mut Settings,
     ) -> Result<(NamespaceId, ShardId), String> {
-        let (number, pool) = (settings.remove(pools::SHARD), settings.remove(pools::POOL));
+        let number = settings.remove(pools::SHARD);
+        let pool = settings.remove(pools::POOL);
         let shard_count = self.shards.layout().shard_count();
         let wished = number.map(|number| {
             let shard = number.parse().ok().filter(|shard| *shard < shard_count).map(ShardId);
@@ -580,7 +584,8 @@ mod tests {
 
     #[test]
     fn the_right_to_alter_a_namespace_covers_only_its_rules_and_ends_with_the_user() {
-        let (mut registry, here) = (Registry::new(1), NamespaceId::DEFAULT);
+        let mut registry = Registry::new(1);
+        let here = NamespaceId::DEFAULT;
         let rule = Rule::allow("ann", Action::Alter, Kind::Namespace, Names::Any);
         let made = (user("ann"), Some(Fact::User(Account::default())));
         change(&mut registry, &[namespace("/"), namespace("a"), rule.put(here), made.clone()]).unwrap();
@@ -597,7 +602,8 @@ mod tests {
 
     #[test]
     fn without_memory_a_rule_can_be_removed_but_not_added() {
-        let (mut registry, here) = (Registry::new(1), NamespaceId::DEFAULT);
+        let mut registry = Registry::new(1);
+        let here = NamespaceId::DEFAULT;
         let [first, second] = ["ann", "bob"].map(|user| Rule::allow(user, Action::Read, Kind::Topic, Names::Any));
         change(&mut registry, &[first.put(here)]).unwrap();
         registry.set_room(&no_room());

@@ -288,7 +288,8 @@ impl Expressions {
         }
         let expand = |text: &str| Pattern::expression(&text.replace("{username}", &regex::escape(user)));
         for key in &grant.keys {
-            let (write, read) = (expand(&key.write)?, expand(&key.read)?);
+            let write = expand(&key.write)?;
+            let read = expand(&key.read)?;
             compiled.keys.push(KeyExpressions { topic: key.topic.clone(), write, read });
         }
         Ok(compiled)

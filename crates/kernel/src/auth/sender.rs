@@ -71,7 +71,8 @@ impl Sender {
     }
 
     pub(crate) fn read(fields: &mut Fields<'_>) -> Sender {
-        let (user, length) = (fields.text(), fields.u8());
+        let user = fields.text();
+        let length = fields.u8();
         let octets = fields.bytes(length.into());
         let short = <[u8; 4]>::try_from(octets).ok().map(IpAddr::from);
         let address = short.or_else(|| <[u8; 16]>::try_from(octets).ok().map(IpAddr::from));

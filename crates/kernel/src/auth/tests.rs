@@ -145,7 +145,8 @@ fn an_unknown_address_counts_against_the_client_and_a_known_address_outlasts_a_r
 
 #[test]
 fn only_a_visitor_stays_in_a_namespace_without_any_right() {
-    let (before, after) = (tables(&[], None, &[allow(Read, "t")]), tables(&[], None, &[deny(Read, "t")]));
+    let before = tables(&[], None, &[allow(Read, "t")]);
+    let after = tables(&[], None, &[deny(Read, "t")]);
     assert_eq!(after.renewed(HERE, &before.principal(HERE, "ann").unwrap()), None);
     let visitor = after.renewed(HERE, &before.visitor(HERE, "ann").unwrap()).unwrap();
     assert_eq!(allowed(&visitor, topic("t")), []);
@@ -177,7 +178,9 @@ fn a_key_rule_opens_only_its_keys() {
     assert!(may(&who, key("t", "c.a"), Read) && !may(&who, key("t", "d.a"), Read) && !may(&who, key("u", "c"), Read));
     for (text, expected) in [("c.a.#", [true; 2]), ("c.*", [false, true]), ("c.secret", [false; 2]), ("d", [false; 2])]
     {
-        let (namespace, topic, filter) = (HERE, "t", text.as_bytes());
+        let namespace = HERE;
+        let topic = "t";
+        let filter = text.as_bytes();
         let wishes = [Resource::EveryKey { namespace, topic, filter }, Resource::SomeKey { namespace, topic, filter }];
         assert_eq!(wishes.map(|wish| may(&who, wish, Read)), expected, "{text}");
     }

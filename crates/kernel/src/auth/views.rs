@@ -67,7 +67,8 @@ pub fn names_of(expression: &str) -> Option<Vec<Names>> {
 
 /// Translates the text after a `^`.
 fn anchored(text: &str) -> Option<Names> {
-    let (mut name, mut letters) = (String::new(), text.chars());
+    let mut name = String::new();
+    let mut letters = text.chars();
     loop {
         match letters.as_str() {
             "" | ".*" | ".*$" if name.is_empty() => return Some(Names::Any),

@@ -172,7 +172,8 @@ pub(crate) fn decide_alter(
 ) -> Result<Arc<Topic>, AlterError> {
     let topic = topics.get(alter.topic).filter(|topic| topic.namespace == ctx.namespace).ok_or(AlterError::NotFound)?;
     let may = |action| ctx.may_topic(&topic.name, action);
-    let (grows, sets) = (alter.partition_count != alter.seen_partition_count, alter.settings != alter.seen);
+    let grows = alter.partition_count != alter.seen_partition_count;
+    let sets = alter.settings != alter.seen;
     let has_some_right = || ctx.allows_topic(&topic.name, Action::Alter) || may(Action::AlterSettings);
     if (grows && !may(Action::Alter)) || (sets && !may(Action::AlterSettings)) || !has_some_right() {
         return Err(AlterError::Denied);

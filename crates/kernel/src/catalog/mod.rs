@@ -126,7 +126,8 @@ impl Catalog {
             ShardId::META => (published, self.other_cells.clone()),
             shard => (self, self.other_cells.insert(shard, Arc::new(published.clone()))),
         };
-        let (nodes, format) = (self.nodes.clone(), self.format.clone());
+        let nodes = self.nodes.clone();
+        let format = self.format.clone();
         Catalog { edition: Edition::default(), other_cells, nodes, format, ..meta.clone() }
     }
 

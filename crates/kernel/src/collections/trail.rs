@@ -29,7 +29,9 @@ impl<K: Clone> Trail<K> {
 
     /// Returns the keys that either table has changed since their last common step. `None` without a common step.
     pub(crate) fn difference(&self, other: &Trail<K>) -> Option<Vec<K>> {
-        let (mut own, mut other, mut keys) = (self.0.as_ref()?, other.0.as_ref()?, Vec::new());
+        let mut own = self.0.as_ref()?;
+        let mut other = other.0.as_ref()?;
+        let mut keys = Vec::new();
         while !Arc::ptr_eq(own, other) {
             let longer = if own.number < other.number { &mut other } else { &mut own };
             keys.push(longer.key.clone());

@@ -29,10 +29,12 @@ impl Journal {
             return refusal::dropped(format_args!("partition {}", id.0), reason.word(), reason.setting(), count);
         };
         if let Some(live) = &partition.queue {
-            let (namespace, queue) = (live.namespace, live.queue.clone());
+            let namespace = live.namespace;
+            let queue = live.queue.clone();
             return self.count_queue_drop(namespace, &queue, reason, count);
         }
-        let (hosted, index) = (partition.hosted.clone(), partition.index);
+        let hosted = partition.hosted.clone();
+        let index = partition.index;
         let object = format_args!("topic {}, partition {index}", hosted.name);
         self.count_drop(Some(id), (hosted.namespace, object), (reason, reason.setting()), count);
     }

@@ -94,7 +94,8 @@ impl Journal {
         let now = self.upkeep.jump_guard.read(now);
         let from = self.upkeep.retention_from.take().unwrap_or(PartitionId(0));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
-        let (mut pieces, mut removals) = (PIECES_A_SLICE, Vec::new());
+        let mut pieces = PIECES_A_SLICE;
+        let mut removals = Vec::new();
         for id in &ids {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
@@ -139,7 +140,8 @@ impl Journal {
     ///
     /// On a full disk, retention spares only the topics that are set aside, because nothing else could free the disk.
     fn spared_from(&self, partition: &Partition) -> Option<Offset> {
-        let (sites, namespace) = (self.state.sites(), partition.hosted.namespace);
+        let sites = self.state.sites();
+        let namespace = partition.hosted.namespace;
         if sites.has_no_orders() || (self.is_storage_full() && !namespace.is_hidden()) {
             return None;
         }

@@ -23,7 +23,8 @@ impl Journal {
         let Some(validator) = self.config.validator.as_deref().filter(|_| !questions.is_empty()) else {
             return all_valid();
         };
-        let (open_checks, mut steps) = (&mut self.open_checks, 0);
+        let open_checks = &mut self.open_checks;
+        let mut steps = 0;
         let holder = open_checks.asker.0;
         let mut all_pass = || questions.iter().all(|question| validator.passes_at_once(now, question, &mut steps));
         let is_plain = asked == Asked::Once && open_checks.of(holder).next().is_none();

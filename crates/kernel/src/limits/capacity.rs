@@ -90,7 +90,8 @@ impl Left {
 impl Default for Room {
     fn default() -> Room {
         // Unchecked: a room's principal only names the client in log lines.
-        let (principal, owned) = (Principal::System, Owned::default());
+        let principal = Principal::System;
+        let owned = Owned::default();
         Room { principal, owned, left: Left::ALL, left_for_messages: Left::ALL, stored: None }
     }
 }
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn each_newcomer_gets_most_of_what_the_others_leave() {
         let left = |used_bytes, namespace, user| {
-            let (bound, owned) = (Bound { setting: "", bytes_max: 1000, used_bytes }, Owned { namespace, user });
+            let bound = Bound { setting: "", bytes_max: 1000, used_bytes };
+            let owned = Owned { namespace, user };
             let left = Left::ALL.within(bound, owned, Full::Memory);
             (left.bytes, left.full)
         };

@@ -135,7 +135,8 @@ impl VerifiedBlocks {
     fn push(&mut self, segment: BlobName, range: &BlockRange, stretch: &Stretch) {
         let blocks = &range.blocks[stretch.blocks.clone()];
         for piece in blocks.chunk_by(follows) {
-            let (file, at) = (piece[0].file(segment), piece[0].pos());
+            let file = piece[0].file(segment);
+            let at = piece[0].pos();
             let from = (at - blocks[0].pos()) as usize;
             let bytes = stretch.bytes.slice(from..from + span(piece) as usize);
             let bytes = range.shift.map_or_else(|| bytes.clone(), |shift| shift.apply(&bytes));
@@ -186,7 +187,8 @@ impl BlockRead {
 
     /// Verifies the next `count` blocks against `bytes`, which span all of them, and keeps the valid prefix.
     fn take_fresh(&mut self, count: usize, bytes: Bytes) {
-        let (first, start) = (self.count, self.range.blocks[self.count].pos());
+        let first = self.count;
+        let start = self.range.blocks[self.count].pos();
         for block in &self.range.blocks[first..first + count] {
             let from = (block.pos() - start) as usize;
             if let Err(corrupt) = block.check(self.segment, &bytes[from..from + block.bytes as usize]) {
@@ -227,7 +229,8 @@ impl BlockRead {
         let count = self.next_blocks().len();
         let blocks = &self.range.blocks[self.count..self.count + count];
         let Some(first) = blocks.first() else { return };
-        let (name, wanted) = (first.file(self.segment), span(blocks) as usize);
+        let name = first.file(self.segment);
+        let wanted = span(blocks) as usize;
         let corrupt = |why| StorageError::Corrupt(Corrupt { name: name.to_string(), at: first.pos(), why });
         let error = match done {
             BlobDone::Got(Ok(bytes)) if bytes.len() == wanted => return self.take_fresh(count, bytes),

@@ -99,7 +99,8 @@ fn step_at_least(partition: &Partition, tail: &Tail, segments: &Segments, timest
         if let Some(number) = blocks.iter().position(|block| block.max_timestamp_ms >= timestamp_ms) {
             let end = blocks.get(number + 1).map_or(run_ref.end, |next| next.first_offset);
             let blocks = vec![blocks[number]];
-            let (partition, segment) = (partition.id, run_ref.segment);
+            let partition = partition.id;
+            let segment = run_ref.segment;
             return Step::Block(BlockRange { partition, segment, blocks, end, shift: run.shift() });
         }
     }
@@ -136,7 +137,8 @@ fn step_largest(
         match piece {
             Piece::Block(segment, block, end) => {
                 // Only queues have shared runs, so no shift applies.
-                let (partition, blocks) = (partition.id, vec![block]);
+                let partition = partition.id;
+                let blocks = vec![block];
                 return Step::Block(BlockRange { partition, segment, blocks, end, shift: None });
             }
             Piece::Batch(entry) => {

@@ -99,7 +99,8 @@ pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
     if header.producer_epoch < producer.epoch {
         return Verdict::Refuse(PublishError::ProducerFenced);
     }
-    let (first, last) = (header.base_sequence, header.last_sequence());
+    let first = header.base_sequence;
+    let last = header.last_sequence();
     if header.producer_epoch > producer.epoch {
         return starts_epoch(first);
     }
@@ -217,7 +218,8 @@ impl Gaps {
         if self.by_producer.is_empty() {
             return;
         }
-        let (first, last) = ((partition, ProducerId(i64::MIN)), (partition, ProducerId(i64::MAX)));
+        let first = (partition, ProducerId(i64::MIN));
+        let last = (partition, ProducerId(i64::MAX));
         let gone: Vec<(PartitionId, ProducerId)> = self.by_producer.range(first..=last).map(|(key, _)| *key).collect();
         gone.iter().for_each(|key| {
             self.by_producer.remove(key);

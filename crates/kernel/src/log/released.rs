@@ -59,7 +59,8 @@ impl<'a> Released<'a> {
         if !stored.any(|(_, header)| is_hidden(&header)) {
             return;
         }
-        let (mut pieces, mut covered) = (Vec::new(), Offset(0));
+        let mut pieces = Vec::new();
+        let mut covered = Offset(0);
         for piece in &reply.pieces {
             for (pos, header) in Walk::of(piece).map_while(Result::ok) {
                 let batch = piece.slice(pos..pos + header.bytes);
@@ -96,7 +97,8 @@ fn empty(offsets: Range<Offset>, epoch: LeaderEpoch) -> Bytes {
 
 /// The records before `end` of a batch that a spill has packed. `None` if compaction has left holes among them.
 fn front_of(stored: &Bytes, header: &Header, end: Offset) -> Option<Bytes> {
-    let (inner, mut builder) = (batch::inflate(stored, header).ok()?, Builder::default());
+    let inner = batch::inflate(stored, header).ok()?;
+    let mut builder = Builder::default();
     let mut records = Records::of(&inner, header);
     for delta in 0..i32::try_from(end.0 - header.base_offset.0).ok()? {
         let record = records.next()?.ok().filter(|record| record.offset_delta == delta)?;

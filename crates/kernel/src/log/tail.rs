@@ -154,7 +154,8 @@ impl Tail {
     /// Like `batch`, but never copies. A shared batch may carry another queue's base offset.
     pub fn batch_as_logged(&self, entry: &TailEntry) -> Option<Bytes> {
         let body = self.body(entry)?;
-        let (from, to) = (entry.pos as usize, entry.pos as usize + entry.bytes as usize);
+        let from = entry.pos as usize;
+        let to = entry.pos as usize + entry.bytes as usize;
         (to <= body.len()).then(|| body.slice(from..to))
     }
 

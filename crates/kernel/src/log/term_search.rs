@@ -88,7 +88,8 @@ impl TermSearch {
 
     fn tail_step(&self, partition: &Partition, tail: &Tail) -> Step {
         let end = partition.tail.partition_point(|entry| entry.base < self.before);
-        let (mut first, mut bytes) = (end, 0);
+        let mut first = end;
+        let mut bytes = 0;
         while first > 0 && bytes < SCAN_BYTES {
             first -= 1;
             bytes += partition.tail[first].bytes as usize;
@@ -101,7 +102,9 @@ impl TermSearch {
     fn run_step(&mut self, run_ref: &RunRef, segments: &Segments) -> Option<Step> {
         let since_ms = *self.find.times_ms.start();
         let (index, run) = segments.run(run_ref).filter(|(_, run)| run.max_timestamp_ms >= since_ms)?;
-        let (partition, segment, blocks) = (self.find.partition, run_ref.segment, index.blocks_of(run));
+        let partition = self.find.partition;
+        let segment = run_ref.segment;
+        let blocks = index.blocks_of(run);
         let count = blocks.partition_point(|block| block.first_offset < self.before);
         for at in (0..count).rev().filter(|at| blocks[*at].max_timestamp_ms >= since_ms) {
             let number = run.block_first + at as u32;
@@ -167,7 +170,8 @@ impl TermSearch {
             && let Some((offset, found)) = newest.pop_front()
         {
             // The copy lets go of the block or frame around the record.
-            let (record, origin) = (Bytes::copy_from_slice(found.fields), Origin::of_stored(header));
+            let record = Bytes::copy_from_slice(found.fields);
+            let origin = Origin::of_stored(header);
             self.match_bytes += record.len();
             self.matches.push(StoredRecord { offset, timestamp_ms: found.timestamp_ms, origin, record });
             self.before = offset;

@@ -151,7 +151,9 @@ impl Transactions {
 
     /// Folds the append of a transactional batch or a marker.
     pub fn append(&mut self, header: &Header, marker: Option<Marker>) {
-        let (producer, offset, next) = (header.producer_id, header.base_offset, header.next_offset());
+        let producer = header.producer_id;
+        let offset = header.base_offset;
+        let next = header.next_offset();
         let Some(marker) = marker else {
             if let Some(open) = self.open.get_mut(&producer).filter(|open| open.first.is_none()) {
                 open.first = Some(offset);
@@ -203,7 +205,8 @@ impl Transactions {
 
     /// True if the batch belongs to an aborted transaction.
     pub fn is_aborted(&self, header: &Header) -> bool {
-        let (producer, offset) = (header.producer_id, header.base_offset);
+        let producer = header.producer_id;
+        let offset = header.base_offset;
         let next_abort = || self.aborted_firsts.range((producer, offset)..=(producer, Offset(u64::MAX))).next();
         header.transactional()
             && !header.control()

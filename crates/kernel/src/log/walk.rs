@@ -23,7 +23,8 @@ impl Iterator for Walk<'_> {
         if self.pos >= self.bytes.len() {
             return None;
         }
-        let (pos, rest) = (self.pos, &self.bytes[self.pos..]);
+        let pos = self.pos;
+        let rest = &self.bytes[self.pos..];
         let header = Header::read(rest).filter(|header| {
             header.bytes >= HEADER_BYTES
                 && header.bytes <= rest.len()

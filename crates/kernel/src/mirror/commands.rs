@@ -32,7 +32,8 @@ impl state::Request {
 impl copies::Append {
     /// The batch as the shard judges and stores it.
     pub(crate) fn publish(&self) -> Option<Publish> {
-        let (partition, batch) = (self.partition, self.batch.clone()?);
+        let partition = self.partition;
+        let batch = self.batch.clone()?;
         let origin = Origin::of_stored(batch.header());
         Some(Publish {
             partition,

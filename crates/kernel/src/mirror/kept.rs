@@ -31,7 +31,8 @@ impl Label<'_> {
         let mut parts = hidden_name.splitn(5, '/');
         let word = parts.next()?;
         let (why, _) = *WORDS.iter().find(|(_, known)| *known == word)?;
-        let (since_ms, first_index) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let since_ms = parts.next()?.parse().ok()?;
+        let first_index = parts.next()?.parse().ok()?;
         Some(Label { why, since_ms, first_index, name: parts.nth(1)? })
     }
 }

@@ -105,8 +105,9 @@ impl Order {
             Some(Promotion::Forced { gap_offsets }) => (2, gap_offsets),
         };
         let Standing { role, term, home } = self.standing;
-        let (term, number, flags) =
-            (term.to_le_bytes(), self.number.to_le_bytes(), [self.is_settled.into(), promotion]);
+        let term = term.to_le_bytes();
+        let number = self.number.to_le_bytes();
+        let flags = [self.is_settled.into(), promotion];
         [&[role as u8][..], &term, &home.0, &self.cell.0.to_le_bytes(), &number, &flags, &gap_offsets.to_le_bytes()]
             .concat()
             .into()
@@ -116,7 +117,9 @@ impl Order {
         let mut fields = Fields::of(value);
         let role = *[SiteRole::Home, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
         let standing = Standing { role, term: fields.u64(), home: SiteId(fields.id()) };
-        let (cell, number, is_settled) = (ShardId(fields.u32()), fields.u64(), fields.u8() == 1);
+        let cell = ShardId(fields.u32());
+        let number = fields.u64();
+        let is_settled = fields.u8() == 1;
         let promotion = match (fields.u8(), fields.u32()) {
             (0, _) => None,
             (1, _) => Some(Promotion::Planned),
@@ -142,7 +145,9 @@ impl History {
 
     pub(super) fn decode(value: &[u8]) -> Option<History> {
         let mut fields = Fields::of(value);
-        let (topic, index, heard_ms) = (TopicId(fields.id()), fields.u32(), fields.u64());
+        let topic = TopicId(fields.id());
+        let index = fields.u32();
+        let heard_ms = fields.u64();
         let gaps = read_gaps(&mut fields);
         let orphans = (0..fields.count(3)).map(|_| read_stretch(&mut fields)).collect();
         fields.end().ok().map(|()| History { topic, index, heard_ms, gaps, orphans })

@@ -101,7 +101,8 @@ impl Destinations {
         let set = self.set(&routed.queues);
         if routed.by_key_alone {
             if set.queues.len() >= WIDE_QUEUES_MIN {
-                let (key, version) = ((*key).into(), self.version);
+                let key = (*key).into();
+                let version = self.version;
                 self.wide.truncate(WIDE_MAX - 1);
                 self.wide.push_front(WideRoute { key, topics: routed.topics, version, set: set.clone() });
             }

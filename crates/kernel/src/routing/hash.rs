@@ -68,7 +68,8 @@ impl HashTable {
 }
 
 fn jump(mut key: u64, buckets: u64) -> u64 {
-    let (mut bucket, mut next) = (0, 0u64);
+    let mut bucket = 0;
+    let mut next = 0u64;
     while next < buckets {
         bucket = next;
         key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
@@ -95,7 +96,8 @@ mod tests {
             let mut moved = 0;
             for number in 0..2_000u32 {
                 let key = stable_hash(&number.to_le_bytes());
-                let (before, after) = (jump(key, buckets), jump(key, buckets + 1));
+                let before = jump(key, buckets);
+                let after = jump(key, buckets + 1);
                 assert!(before == after || after == buckets);
                 moved += usize::from(before != after);
             }

@@ -20,7 +20,8 @@ impl Router {
         let mut changed: Vec<PartitionId> = self.rebound.range(first..).copied().collect();
         changed.sort_unstable();
         changed.dedup();
-        let (mut patched, mut rest) = (Vec::with_capacity(queues.len() + changed.len()), queues);
+        let mut patched = Vec::with_capacity(queues.len() + changed.len());
+        let mut rest = queues;
         let mut steps_left = STEPS_MAX;
         for queue in changed {
             let (before, from) = rest.split_at(rest.partition_point(|known| *known < queue));
@@ -68,18 +69,23 @@ mod tests {
         Message { keys: &[b"a.b"], headers: &[], message_id: None, correlation_id: None, timestamp: None };
 
     fn bind(router: &mut Router, source: TopicId, destination: Destination, key: &str) {
-        let (key, arguments, number) = (key.as_bytes().into(), Arguments::default(), router.number_next());
+        let key = key.as_bytes().into();
+        let arguments = Arguments::default();
+        let number = router.number_next();
         router.bind(Arc::new(Binding { source, destination, key, arguments, user: None, number }));
     }
 
     #[test]
     fn a_wide_route_follows_its_converting_bindings() {
-        let (mut router, mut cache) = (Router::default(), Destinations::default());
+        let mut router = Router::default();
+        let mut cache = Destinations::default();
         router.put_topic(TOPICS[0], NamespaceId(0), &"first".into(), Kind::Pattern, None);
         (2..1_100).for_each(|id| bind(&mut router, TOPICS[0], Destination::Queue(PartitionId(id)), "#"));
         let mut last_id = |router: &Router| cache.route(router, TOPICS[0], &MESSAGE).unwrap().queues.last().copied();
         let before = last_id(&router);
-        let (destination, key, number) = (Destination::Queue(PartitionId(1)), b"#".as_slice().into(), 2_000);
+        let destination = Destination::Queue(PartitionId(1));
+        let key = b"#".as_slice().into();
+        let number = 2_000;
         let arguments = Arguments { converter: Some(1), ..Arguments::default() };
         let binding = Arc::new(Binding { source: TOPICS[0], destination, key, arguments, user: None, number });
         router.bind(binding.clone());

@@ -106,7 +106,9 @@ struct Plain {
 impl Plain {
     fn route(&self, from: u8, keys: &[&str], headers: &Pairs) -> Option<BTreeSet<PartitionId>> {
         self.topics.get(&from)?;
-        let (mut queues, mut seen, mut waiting) = (BTreeSet::new(), BTreeSet::from([from]), vec![from]);
+        let mut queues = BTreeSet::new();
+        let mut seen = BTreeSet::from([from]);
+        let mut waiting = vec![from];
         while let Some(at) = waiting.pop() {
             let Some((kind, alternate)) = self.topics.get(&at) else { continue };
             let here = self.bindings.iter().filter(|binding| binding.source == at);
@@ -307,7 +309,8 @@ fn hash_routing_is_weighted_and_consistent() {
     let mut router = Router::default();
     router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Header(Arc::from(&b"h"[..]))), None);
     let bind = |router: &mut Router, queue: u64, weight: &str| {
-        let (destination, key) = (Destination::Queue(PartitionId(queue)), Arc::from(weight.as_bytes()));
+        let destination = Destination::Queue(PartitionId(queue));
+        let key = Arc::from(weight.as_bytes());
         assert_eq!(router.check(topic(0), destination, &key, &Arguments::default()), Ok(false));
         router.make(topic(0), destination, key, Arguments::default());
     };
@@ -418,7 +421,8 @@ impl Script {
 
     fn run(&mut self, line: &str) -> String {
         let mut words = Vec::new();
-        let (mut headers, mut options) = (Vec::new(), BTreeMap::new());
+        let mut headers = Vec::new();
+        let mut options = BTreeMap::new();
         for word in line.split_whitespace() {
             match word.split_once('=') {
                 Some((name @ ("alternate" | "by" | "match" | "id"), value)) => drop(options.insert(name, value)),
@@ -469,7 +473,9 @@ impl Script {
                 format!("{} bindings", self.router.binding_count())
             }
             ["bind", source, to, key] => {
-                let (source, to, key) = (self.topic(source), self.destination(to), Arc::from(key.as_bytes()));
+                let source = self.topic(source);
+                let to = self.destination(to);
+                let key = Arc::from(key.as_bytes());
                 match self.router.check(source, to, &key, &arguments) {
                     Err(why) => format!("{why:?}"),
                     Ok(existed) => {
@@ -479,7 +485,8 @@ impl Script {
                 }
             }
             ["unbind", source, to, key] => {
-                let (source, to) = (self.topic(source), self.destination(to));
+                let source = self.topic(source);
+                let to = self.destination(to);
                 let was_there = self.router.unbind(source, to, &Arc::from(key.as_bytes()), &arguments);
                 if was_there { String::new() } else { "was not there".to_string() }
             }

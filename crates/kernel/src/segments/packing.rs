@@ -27,7 +27,8 @@ const BYTES_MAX: usize = 64 * 1024;
 pub(super) fn neighbours(batches: &[PlannedBatch]) -> usize {
     let Some(first) = batches.first() else { return 0 };
     let Some(mut before) = packable(first) else { return 1 };
-    let (mut records, mut bytes) = (i64::from(before.record_count), before.bytes - HEADER_BYTES);
+    let mut records = i64::from(before.record_count);
+    let mut bytes = before.bytes - HEADER_BYTES;
     let mut count = 1;
     for batch in &batches[1..] {
         let Some(header) = packable(batch) else { break };
@@ -71,7 +72,8 @@ pub(super) fn packed(batches: &[PlannedBatch]) -> Option<PlannedBatch> {
     let first = Header::read(&first_batch.bytes)?;
     let mut records = Vec::with_capacity(BYTES_MAX);
     let mut varints = Vec::new();
-    let (mut count, mut max_timestamp_ms) = (0, 0);
+    let mut count = 0;
+    let mut max_timestamp_ms = 0;
     for at in 0..batches.len() {
         let batch = &batches[if planted(Bug::PackedOutOfOrder) { batches.len() - 1 - at } else { at }];
         let header = Header::read(&batch.bytes)?;
@@ -138,7 +140,8 @@ mod tests {
         let mut bytes = batch.bytes().to_vec();
         patch(&mut bytes, Offset(base_offset), LeaderEpoch(epoch));
         let header = batch.header();
-        let (last_delta, max_timestamp_ms) = (header.last_offset_delta as u32, header.max_timestamp_ms);
+        let last_delta = header.last_offset_delta as u32;
+        let max_timestamp_ms = header.max_timestamp_ms;
         PlannedBatch {
             name: 0,
             bytes: bytes.into(),

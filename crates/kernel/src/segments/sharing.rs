@@ -137,7 +137,8 @@ impl Sharing {
             is_shared
         });
         for (number, batches) in &stretches {
-            let (first, last) = (&pieces[*number].batches[batches.start], &pieces[*number].batches[batches.end - 1]);
+            let first = &pieces[*number].batches[batches.start];
+            let last = &pieces[*number].batches[batches.end - 1];
             known.entry(first.name).and_modify(|known| known.begins = true);
             known.entry(last.name).and_modify(|known| known.ends = true);
         }
@@ -175,7 +176,8 @@ impl Sharing {
         {
             first = before;
         }
-        let (mut next, mut bytes) = (Some(first), u64::MAX);
+        let mut next = Some(first);
+        let mut bytes = u64::MAX;
         let mut skipped = 0;
         while let Some(entry) = next.and_then(|name| known.get_mut(&name)) {
             let batch = &plan.pieces[entry.at.0].batches[entry.at.1];
@@ -198,7 +200,8 @@ impl Sharing {
             entry.placed = Some((number as u32, skipped));
             (skipped, bytes) =
                 (skipped + u64::from(batch.last_delta) + 1, if is_alone { u64::MAX } else { bytes + batch_bytes });
-            let (this, after) = (batch.name, entry.after.name);
+            let this = batch.name;
+            let after = entry.after.name;
             next = Some(after).filter(|after| is_free(known, *after) && is_linked(known, this, *after));
         }
     }

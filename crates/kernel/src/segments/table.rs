@@ -172,7 +172,9 @@ impl Segments {
     /// The usage of every segment, sorted by number.
     pub fn usages(&self) -> impl Iterator<Item = (u64, Usage)> {
         self.live.iter().map(|(number, live)| {
-            let (data_bytes, live_bytes, live_runs) = (data_bytes(&live.index), live.run_bytes, live.runs);
+            let data_bytes = data_bytes(&live.index);
+            let live_bytes = live.run_bytes;
+            let live_runs = live.runs;
             (*number, Usage { data_bytes, live_bytes, live_runs })
         })
     }

@@ -204,7 +204,8 @@ impl Gate {
         let was_paused = self.line.senders.is_paused(holder);
         if self.line.senders.pause(holder) {
             self.pause_count += u64::from(!was_paused);
-            let (shard, parked_bytes) = (journal.config().shard, self.line.senders.share(holder).bytes + more_bytes);
+            let shard = journal.config().shard;
+            let parked_bytes = self.line.senders.share(holder).bytes + more_bytes;
             let notice = Notice::Pause { shard, parked_bytes };
             journal.emit_after(self.notices_lsn, Effect::Notice { holder, notice });
         }

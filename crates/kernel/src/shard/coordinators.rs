@@ -131,7 +131,8 @@ impl CoordinatorOps<'_> {
         });
         let volatile = decision.volatile_bytes.iter();
         let volatile = volatile.map(|(key, bytes)| (Life::Volatile, key, (*bytes > 0).then_some(*bytes)));
-        let (mut before_bytes, mut after_bytes) = (0, 0u64);
+        let mut before_bytes = 0;
+        let mut after_bytes = 0u64;
         for (life, key, bytes) in notes.chain(volatile) {
             before_bytes += holdings.bytes(which, life, key);
             after_bytes += bytes.map_or(0, |bytes| Holdings::price(key, bytes));

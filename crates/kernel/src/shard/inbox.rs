@@ -159,7 +159,8 @@ fn carry_out(
         return true;
     };
     let place = (log.next, log.leader_epoch(journal.epoch()));
-    let (feeds_queues, batch) = (namespace.is_some(), batch.clone());
+    let feeds_queues = namespace.is_some();
+    let batch = batch.clone();
     let publish = Publish {
         partition,
         leader_epoch: None,

@@ -316,8 +316,8 @@ impl Shard {
         let Some(command) = (if has_line { Some(command) } else { self.check(now, ctx, ticket, command) }) else {
             return;
         };
-        let (has_records, line_bytes) =
-            (batch_bytes(&command).is_some(), self.waiting_room.push((ctx.clone(), ticket, command)));
+        let has_records = batch_bytes(&command).is_some();
+        let line_bytes = self.waiting_room.push((ctx.clone(), ticket, command));
         if has_records && line_bytes > LINE_BYTES_MAX {
             self.gate.pause(&mut self.journal, ctx.holder, line_bytes);
         }
@@ -553,9 +553,11 @@ impl Shard {
             let Some((partition, writer)) = partition.zip(publish.writer.as_ref()) else {
                 return self.producers().publish(now, ctx, ticket, &publish);
             };
-            let (place, payer) = ((partition.hosted.topic, partition.index), Payer::of(ctx));
+            let place = (partition.hosted.topic, partition.index);
+            let payer = Payer::of(ctx);
             let home = partition.hosted.home(partition.id);
-            let (name, producer) = (writer.name.clone(), Identity::of(publish.batch.header()));
+            let name = writer.name.clone();
+            let producer = Identity::of(publish.batch.header());
             if self.journal.state().topics.get(place.0).is_some() {
                 return match self.transactions(now).join_for_batch(&name, producer, place, &payer) {
                     Ok(()) => self.producers().publish(now, ctx, ticket, &publish),
@@ -583,7 +585,9 @@ impl Shard {
     fn take_transfers(&mut self, now: Now) {
         for (partition, producer) in self.inbox.take(now, &mut self.journal, &mut self.queues, &self.placements) {
             for waiting in self.joins.take(partition, producer) {
-                let (ctx, ticket, publish) = (waiting.ctx, waiting.ticket, waiting.publish);
+                let ctx = waiting.ctx;
+                let ticket = waiting.ticket;
+                let publish = waiting.publish;
                 // A second admission would put the batch behind its producer's later batches.
                 if self.journal.has_room_for_notes() && !self.journal.takes_no_publishes() {
                     self.publish_in_transaction(now, &ctx, ticket, publish);

@@ -111,7 +111,9 @@ impl ProducerOps<'_> {
             let reply = Reply::Published(Err(PublishError::NotFound));
             return self.journal.reply_after(self.journal.state().placement_lsn, ctx.holder, ticket, reply);
         };
-        let (start, visible_start, ack) = (partition.start, partition.visible_start, partition.hosted.ack);
+        let start = partition.start;
+        let visible_start = partition.visible_start;
+        let ack = partition.hosted.ack;
         // A rejection may depend on settings, which are logged with the placement.
         let last_lsn = partition.last_lsn.max(self.journal.state().placement_lsn);
         let mut decision = append::decide(partition, self.journal.epoch(), ctx, publish);
@@ -186,7 +188,8 @@ impl ProducerOps<'_> {
         match self.queues.with(self.journal).append_written(now, publish, (published.base_offset, leader_epoch)) {
             (lsn, Ack::Synced) => self.journal.published_after(lsn, ctx.holder, ticket, published),
             (lsn, Ack::Written) => {
-                let (receipt, bytes) = (Receipt::Published(published), publish.batch.bytes().len());
+                let receipt = Receipt::Published(published);
+                let bytes = publish.batch.bytes().len();
                 self.journal.reply_when_written(lsn, (ctx.holder, ticket), receipt, bytes);
             }
         }
@@ -281,7 +284,8 @@ impl ProducerOps<'_> {
 /// The old home may have acknowledged further batches, which are orphans now. The producer cannot send those again.
 #[cold]
 fn producer_before_gap(state: &State, partition: &Partition, publish: &Publish) -> Option<ProducerId> {
-    let (id, gap) = (publish.batch.header().producer_id, state.sites().gaps(partition.id).last()?);
+    let id = publish.batch.header().producer_id;
+    let gap = state.sites().gaps(partition.id).last()?;
     let newest = partition.producers.get(id)?.sequenced().last();
     newest.is_some_and(|newest| newest.base_offset < gap.from).then_some(id)
 }

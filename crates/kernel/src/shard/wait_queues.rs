@@ -50,7 +50,8 @@ impl WaitingRoom {
 
     /// Appends a command to its holder's line. Returns the size of that line.
     pub(super) fn push(&mut self, waiting: Waiting) -> u64 {
-        let (bytes, (line, line_bytes)) = (weight_bytes(&waiting.2), self.lines.entry(waiting.0.holder).or_default());
+        let bytes = weight_bytes(&waiting.2);
+        let (line, line_bytes) = self.lines.entry(waiting.0.holder).or_default();
         self.bytes += bytes;
         *line_bytes += bytes;
         line.push_back(waiting);

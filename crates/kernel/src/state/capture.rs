@@ -148,7 +148,8 @@ impl State {
         changes.generation += 1;
         let changed = std::mem::take(&mut changes.partitions);
         let gone = std::mem::take(&mut changes.gone);
-        let (topics, hosted) = (std::mem::take(&mut changes.topics), std::mem::take(&mut changes.hosted));
+        let topics = std::mem::take(&mut changes.topics);
+        let hosted = std::mem::take(&mut changes.hosted);
         let notes = std::mem::take(&mut changes.notes);
         let routes = std::mem::take(&mut changes.routes);
         let mut capture = Capture {

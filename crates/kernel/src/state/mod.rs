@@ -393,7 +393,9 @@ impl State {
         partition.tail_bytes += u64::from(entry.bytes);
         partition.next = entry.end();
         if let Some(live) = &mut partition.queue {
-            let (first, count, bytes) = (entry.base.0, last_delta + 1, u64::from(append.value_bytes));
+            let first = entry.base.0;
+            let count = last_delta + 1;
+            let bytes = u64::from(append.value_bytes);
             live.expires |= append.expires;
             // Queues need neither leader epochs nor producer windows.
             live.ledger.apply(&Outcome::Appended { lane: append.lane, first, count, bytes });
@@ -524,7 +526,8 @@ impl State {
                 let damaged = |why: String| FormatError::damaged(u64::from(*pos), why);
                 let partition = self.partitions.get(*id);
                 let partition = partition.ok_or_else(|| damaged(format!("append to unknown partition {id}")))?;
-                let (base, next) = (header.base_offset, partition.next);
+                let base = header.base_offset;
+                let next = partition.next;
                 if base != next {
                     return Err(damaged(format!("append to partition {id} at offset {base}, where {next} comes next")));
                 }
@@ -633,7 +636,8 @@ impl State {
     }
 
     fn load_partition(&mut self, object: PartitionObject) -> Result<(), FormatError> {
-        let (id, topic) = (object.row.partition, object.topic);
+        let id = object.row.partition;
+        let topic = object.topic;
         if let Some(queue) = object.queue {
             let mut partition = Partition::new(self.no_topic.clone(), object.row);
             (partition.start, partition.next) = (object.start, object.next);

@@ -164,7 +164,8 @@ impl Followed {
 
 /// A queue's namespace and name as all sites know them. `None` for a queue of orphans, which stays at its site.
 pub(crate) fn name_of(live: &LiveQueue) -> Option<(NamespaceId, QueueName)> {
-    let (is_delay, text) = (live.namespace.is_hidden(), &live.queue.name);
+    let is_delay = live.namespace.is_hidden();
+    let text = &live.queue.name;
     let namespace = if is_delay { NamespaceId(!live.namespace.0) } else { live.namespace };
     (!(is_delay && text.starts_with(ORPHANS_PREFIX))).then(|| (namespace, QueueName { is_delay, text: text.clone() }))
 }

@@ -84,7 +84,8 @@ impl State {
     pub(super) fn change_transactions(&mut self, lsn: Lsn, id: PartitionId, change: &Change) {
         self.change(id, lsn);
         let Some(partition) = self.partitions.get_mut(id) else { return };
-        let (stable, next) = (partition.high, partition.next);
+        let stable = partition.high;
+        let next = partition.next;
         let transactions = partition.transactions.get_or_insert_with(|| {
             let mut transactions = Box::<Transactions>::default();
             transactions.stable = stable;

@@ -106,7 +106,8 @@ impl Holdings {
 
     /// Enters or resizes a holding, which keeps its payer. `bytes` is the coordinator's own memory.
     pub(crate) fn put(&mut self, which: u8, life: Life, key: &[u8], bytes: u64) {
-        let (Book { by_life, tally }, bytes) = (self.books.entry(which).or_default(), Holdings::price(key, bytes));
+        let Book { by_life, tally } = self.books.entry(which).or_default();
+        let bytes = Holdings::price(key, bytes);
         let Some(holding) = by_life[life as usize].get_mut(key) else {
             self.bytes += Holdings::price(key, 0);
             by_life[life as usize].insert(key.into(), Holding { payer: None, bytes });

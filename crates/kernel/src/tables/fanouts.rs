@@ -55,7 +55,8 @@ pub(crate) fn records_entry(number: u64, records: Option<&FanoutRecords>) -> Ent
 
 /// The entry that stores the durable queues of a slice. A slice without durable queues has no note.
 pub(crate) fn slice_entry(number: u64, name: PartitionId, queues: &[PartitionId]) -> Entry {
-    let (mut value, mut before) = (Vec::new(), 0);
+    let mut value = Vec::new();
+    let mut before = 0;
     for id in queues.iter().take_while(|id| id.0 < VOLATILE_FROM) {
         varint::write_u64(&mut value, id.0 - before);
         before = id.0;
@@ -65,7 +66,9 @@ pub(crate) fn slice_entry(number: u64, name: PartitionId, queues: &[PartitionId]
 }
 
 fn decode_slice(value: &[u8]) -> Vec<PartitionId> {
-    let (mut fields, mut queues, mut id) = (Fields::of(value), Vec::new(), 0u64);
+    let mut fields = Fields::of(value);
+    let mut queues = Vec::new();
+    let mut id = 0u64;
     while !fields.is_empty() {
         id = id.saturating_add(fields.varint());
         queues.push(PartitionId(id));

@@ -102,8 +102,11 @@ fn marks_key(topic: TopicId) -> Bytes {
 }
 
 fn read_job((key, value): (&Bytes, &Bytes)) -> (NamespaceId, Row) {
-    let (mut key, mut fields) = (Fields::of(key), Fields::of(value));
-    let (_kind, namespace, id) = (key.u8(), NamespaceId(key.u64()), key.u64().swap_bytes());
+    let mut key = Fields::of(key);
+    let mut fields = Fields::of(value);
+    let _kind = key.u8();
+    let namespace = NamespaceId(key.u64());
+    let id = key.u64().swap_bytes();
     (namespace, Row { id, version: fields.u64(), subject: fields.text(), state: value.slice_ref(fields.rest()) })
 }
 

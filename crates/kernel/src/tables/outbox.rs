@@ -88,7 +88,8 @@ pub fn untaken(
     (receiver, received): (ShardId, Option<&dyn Coordinator>),
 ) -> Vec<Transfer> {
     let taken = received.and_then(|notes| notes.note(&Key::Taken(Link { sibling: sender, stage }).note(None).key));
-    let (taken, mut transfers) = (taken.map_or(0, |number| Fields::of(&number).u64()), Vec::new());
+    let taken = taken.map_or(0, |number| Fields::of(&number).u64());
+    let mut transfers = Vec::new();
     sent.snapshot(&mut |note| {
         if let Some(Key::Transfer(link, number)) = Key::decode(&note.key)
             && link == (Link { sibling: receiver, stage })

@@ -125,7 +125,9 @@ impl Writer {
 
     fn decode(value: &[u8]) -> Option<Writer> {
         let mut fields = Fields::of(value);
-        let (producer, timeout_ms, since_ms) = (read_identity(&mut fields), fields.u32(), fields.u64());
+        let producer = read_identity(&mut fields);
+        let timeout_ms = fields.u32();
+        let since_ms = fields.u64();
         let status = match fields.u8() {
             OPEN => Status::Open,
             FRESH => Status::Fresh,

@@ -43,7 +43,8 @@ impl Values {
         old: impl IntoIterator<Item = (K, V)>,
         new: impl IntoIterator<Item = (K, V)>,
     ) -> Values {
-        let (old, new) = (BTreeMap::from_iter(old), BTreeMap::from_iter(new));
+        let old = BTreeMap::from_iter(old);
+        let new = BTreeMap::from_iter(new);
         let only_in = |one: &BTreeMap<K, V>, other: &BTreeMap<K, V>| {
             let differing = one.iter().filter(|(name, value)| other.get(*name) != Some(*value));
             differing.map(|(name, value)| format!("{name}={value}")).reduce(|all, next| all + ", " + &next)

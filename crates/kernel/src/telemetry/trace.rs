@@ -272,10 +272,13 @@ impl Tracer {
         if self.spans.len() >= SPANS_MAX || self.run_count >= RUNS_MAX {
             return None;
         }
-        let (Object { namespace, partition, name, index }, Step { event, holder, group }) = (object, step);
+        let Object { namespace, partition, name, index } = object;
+        let Step { event, holder, group } = step;
         let principal = self.passing.iter().chain([&self.standing]).find_map(|clients| clients.get(&holder)).cloned();
         let is_of_target = self.running(namespace).any(|target| *target == Target::Connection(holder));
-        let (name, group, runs) = (name.clone(), group.cloned(), Vec::new());
+        let name = name.clone();
+        let group = group.cloned();
+        let runs = Vec::new();
         self.spans.push(Span {
             namespace,
             partition,
@@ -298,7 +301,8 @@ impl Tracer {
         self.passing[1] = std::mem::take(&mut self.passing[0]);
         self.client_slots.clear();
         self.run_count = 0;
-        let (spans, dropped_count) = (std::mem::take(&mut self.spans), std::mem::take(&mut self.dropped_count));
+        let spans = std::mem::take(&mut self.spans);
+        let dropped_count = std::mem::take(&mut self.dropped_count);
         Harvest { spans, dropped_count, is_under_pressure: false }
     }
 }

@@ -66,11 +66,13 @@ impl Traffic {
 
     #[cold]
     fn finish(&mut self, is_latest: bool) {
-        let (topics, queues) = (std::mem::take(&mut self.topics), std::mem::take(&mut self.queues));
+        let topics = std::mem::take(&mut self.topics);
+        let queues = std::mem::take(&mut self.queues);
         let is_complete = topics.len() < ROWS_MAX && queues.len() < ROWS_MAX;
         self.finished = Window { is_complete: true, ..Window::default() };
         if is_latest {
-            let (topics, queues) = (topics.into_values().collect(), queues.into_values().collect());
+            let topics = topics.into_values().collect();
+            let queues = queues.into_values().collect();
             self.finished = Window { topics, queues, is_complete, backlog: 0 };
         }
     }

@@ -42,7 +42,8 @@ fn publish(system: &mut System, keys: impl IntoIterator<Item = u8>) {
 }
 
 fn consumer(records_max: Option<u32>) -> Consume {
-    let (queue, room_bytes) = ("q".into(), 1 << 40);
+    let queue = "q".into();
+    let room_bytes = 1 << 40;
     Consume {
         queue,
         consumer: CONSUMER,
@@ -56,7 +57,8 @@ fn consumer(records_max: Option<u32>) -> Consume {
 }
 
 fn consume_batches(system: &mut System, holder: u64, consume: Consume, (size, wait_ms): (u16, u32)) {
-    let (batching, room_bytes) = (Batching { records: size.try_into().unwrap(), wait_ms }, consume.room_bytes);
+    let batching = Batching { records: size.try_into().unwrap(), wait_ms };
+    let room_bytes = consume.room_bytes;
     tell(system, holder, Command::Consume(Consume { room_bytes: 0, ..consume }));
     tell(system, holder, Command::Credit(Credit::Batches { consumer: CONSUMER, batching, room_bytes }));
 }
@@ -108,7 +110,8 @@ impl Model {
         // The records of the current batch.
         let mut batch = BTreeSet::new();
         for (holder, delivery) in deliveries(system) {
-            let (offset, key) = (delivery.lease.handle.key, Record::of(&delivery.record, 0).unwrap().key.unwrap()[0]);
+            let offset = delivery.lease.handle.key;
+            let key = Record::of(&delivery.record, 0).unwrap().key.unwrap()[0];
             let unsettled = &self.unsettled[&key];
             assert!(unsettled.contains(&offset), "{offset} is settled");
             assert!(unsettled.range(..offset).all(|earlier| batch.contains(earlier)), "{offset} overtakes its key");
@@ -135,7 +138,9 @@ impl Model {
 }
 
 fn run(seed: u64, ledger: Settings) {
-    let (mut system, mut model, mut random) = (system_with(ledger), Model::default(), Random::new(seed));
+    let mut system = system_with(ledger);
+    let mut model = Model::default();
+    let mut random = Random::new(seed);
     let mut below = |end: u64| random.u64() % end;
     let attach = |system: &mut System, holder: u64| {
         let consume = consumer(Some(1 + holder as u32 % 5));

@@ -56,12 +56,15 @@ fn delete_queue(number: u8) -> Command {
 
 fn route(number: u8) -> Command {
     let settings = Some(Arc::new(RoutedTopicSettings { stored: large(), ..RoutedTopicSettings::plain(Kind::Direct) }));
-    let (id, name) = (TopicId([number; 16]), name(number));
+    let id = TopicId([number; 16]);
+    let name = name(number);
     Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
 }
 
 fn topic(number: u8) -> Command {
-    let (topic, name, settings) = (TopicId([number; 16]), name(number), TopicSettings::default());
+    let topic = TopicId([number; 16]);
+    let name = name(number);
+    let settings = TopicSettings::default();
     Command::DeclareTopic(DeclareTopic { topic, name, partition_count: 100, settings, validate_only: false })
 }
 

@@ -45,7 +45,8 @@ pub fn topic(name: &str, partition_count: u32) -> Command {
 }
 
 pub fn routed_topic(name: &str) -> Command {
-    let (id, name) = (TopicId([!name.as_bytes()[0]; 16]), name.into());
+    let id = TopicId([!name.as_bytes()[0]; 16]);
+    let name = name.into();
     let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
     Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
 }
@@ -84,7 +85,8 @@ pub fn declare(system: &mut System, name: &str, partition_count: u32, settings: 
 }
 
 pub fn publish(system: &mut System, to: Placement, batch: Batch) {
-    let (partition, origin) = (to.partition, Origin::of_stored(batch.header()));
+    let partition = to.partition;
+    let origin = Origin::of_stored(batch.header());
     let publish = Publish {
         partition,
         leader_epoch: None,
@@ -148,7 +150,8 @@ impl System {
     }
 
     pub fn append(&mut self, topic: &str, index: usize, text: &str) -> Option<Reply> {
-        let (Placement { partition, shard, .. }, batch) = (self.placement(topic, index), batch(text));
+        let Placement { partition, shard, .. } = self.placement(topic, index);
+        let batch = batch(text);
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -167,7 +170,8 @@ impl System {
         let Placement { partition, shard, .. } = self.placement(topic, index);
         let mut values = Vec::new();
         loop {
-            let (from, isolation) = (Offset(values.len() as u64), Isolation::High);
+            let from = Offset(values.len() as u64);
+            let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1 << 24, isolation, leader_epoch: None, watch: None };
             let Some(Reply::Read(Ok(reply))) = self.call_shard(shard, Command::Read(read)) else { panic!("no read") };
             if reply.pieces.is_empty() {

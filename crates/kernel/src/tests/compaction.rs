@@ -107,8 +107,11 @@ impl Run {
         let mut from = from;
         while from < self.published.len() as u64 {
             self.system.out.clear();
-            let (partition, bytes_max) = (PartitionId(0), 1 << 20);
-            let (isolation, leader_epoch, watch) = (Isolation::High, None, None);
+            let partition = PartitionId(0);
+            let bytes_max = 1 << 20;
+            let isolation = Isolation::High;
+            let leader_epoch = None;
+            let watch = None;
             let read = Read { partition, from: Offset(from), bytes_max, isolation, leader_epoch, watch };
             self.system.submit(ShardId(0), 1, 4, Command::Read(read));
             self.system.pump();
@@ -127,7 +130,8 @@ impl Run {
                     for record in Records::of(&inner, &header) {
                         let record = record.expect("well formed");
                         let offset = header.base_offset.0 + record.offset_delta as u64;
-                        let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
+                        let key = record.key.map(<[u8]>::to_vec);
+                        let value = record.value.map(<[u8]>::to_vec);
                         let row = Row { offset, key, value, timestamp_ms: record.timestamp_ms };
                         if offset >= from {
                             rows.push(row);

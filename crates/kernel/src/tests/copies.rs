@@ -43,7 +43,8 @@ fn position(system: &mut System, at: Placement) -> Result<Answer, Error> {
 
 /// The hops of each record in a partition, with 0 for the site's own records.
 fn hops(system: &mut System, Placement { partition, shard, .. }: Placement) -> Vec<u8> {
-    let (from, isolation) = (Offset(0), Isolation::High);
+    let from = Offset(0);
+    let isolation = Isolation::High;
     let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(reply)) = ask(system, shard, Command::Read(read)) else { panic!("no read") };
     let headers = reply.pieces.iter().flat_map(|piece| Walk::of(piece).map(|walked| walked.unwrap().1));
@@ -99,7 +100,8 @@ fn a_refused_batch_moves_no_position() {
         let rule = Rule::allow("link", action, Kind::Topic, Names::Literal("t".into()));
         Ctx { principal: Principal::with_rules("link", [rule]), ..ctx(1) }
     };
-    let (reader, writer) = (with_right(Action::Read), with_right(Action::Write));
+    let reader = with_right(Action::Read);
+    let writer = with_right(Action::Write);
     for (by, stored, error) in [
         (&reader, batch("a"), PublishError::Denied),
         (&writer, batch(&"a".repeat(99)), PublishError::TooLarge { bytes_max: 99 }),
@@ -136,7 +138,8 @@ fn a_prepared_batch_has_no_producer_no_hole_and_no_record_before_the_position() 
 
 #[test]
 fn a_batch_never_returns_to_its_first_site_and_stops_at_the_last_hop() {
-    let (hub, cloud) = (SiteTag::of(b"hub"), SiteTag::of(b"cloud"));
+    let hub = SiteTag::of(b"hub");
+    let cloud = SiteTag::of(b"cloud");
     let at_hub = prepare(batch("a").bytes(), Offset(0), edge()).unwrap().unwrap();
     let at_cloud = prepare(at_hub.bytes(), Offset(0), hub).unwrap().unwrap();
     assert_eq!(Provenance::of(at_cloud.header()), Some(Provenance { first_site: edge(), hops: 2 }));

@@ -31,7 +31,9 @@ fn blobs(system: &System, kind: BlobKind) -> Vec<BlobName> {
 fn closed(system: &mut System, start: u64) -> Vec<u64> {
     let mut is_closed = |from: &u64| {
         system.out.clear();
-        let (partition, from, isolation) = (PartitionId(0), Offset(*from), Isolation::High);
+        let partition = PartitionId(0);
+        let from = Offset(*from);
+        let isolation = Isolation::High;
         let read = Read { partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None };
         system.submit(ShardId(0), 1, 4, Command::Read(read));
         system.pump();
@@ -56,7 +58,8 @@ fn each_set_of_lost_segments_closes_exactly_its_records_until_the_segments_retur
     for (set, is_missing) in (1..1 << SEGMENT_COUNT).flat_map(|set| [(set, true), (set, false)]) {
         let mut system = spilled();
         let lost: Vec<u64> = (0..SEGMENT_COUNT).filter(|offset| set >> offset & 1 == 1).collect();
-        let (names, files) = (blobs(&system, BlobKind::Segment), &mut system.members[0].blobs.files);
+        let names = blobs(&system, BlobKind::Segment);
+        let files = &mut system.members[0].blobs.files;
         let taken: Vec<_> = lost.iter().map(|offset| files.remove_entry(&names[*offset as usize]).unwrap()).collect();
         if !is_missing {
             files.extend(taken.iter().map(|(name, file)| (*name, file[..file.len() - 1].to_vec())));

@@ -34,13 +34,20 @@ fn filled() -> (System, PartitionId) {
 }
 
 fn consume(room_bytes: u64) -> Command {
-    let (queue, consumer, records_max, pool) = ("q".into(), ConsumerId(1), None, None);
-    let (priority, no_ack, exclusive) = (0, false, false);
+    let queue = "q".into();
+    let consumer = ConsumerId(1);
+    let records_max = None;
+    let pool = None;
+    let priority = 0;
+    let no_ack = false;
+    let exclusive = false;
     Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
 }
 
 fn fetches(partition: PartitionId) -> [Command; 7] {
-    let (isolation, term, times_ms) = (Isolation::High, "k".into(), i64::MIN..=i64::MAX);
+    let isolation = Isolation::High;
+    let term = "k".into();
+    let times_ms = i64::MIN..=i64::MAX;
     let find = Find { partition, kind: TermKind::Key, term, times_ms, before: None, records_max: 1, bytes_max: 1 };
     let poll = Acquire::plain("g".into(), vec![Source::Partition(partition)], 1_000);
     [

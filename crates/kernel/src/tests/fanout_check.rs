@@ -52,7 +52,8 @@ struct Check {
 
 impl Check {
     fn new(queues: usize, tail_bytes_max: u64) -> Check {
-        let (lent_batch_bytes_min, shared_bytes_min) = (4_096, 1_500);
+        let lent_batch_bytes_min = 4_096;
+        let shared_bytes_min = 1_500;
         let config = ShardConfig { tail_bytes_max, lent_batch_bytes_min, shared_bytes_min, ..ShardConfig::default() };
         let mut system = System::with(1, config);
         system.members[0].wal.frames_a_slot = 3;
@@ -60,7 +61,8 @@ impl Check {
         let command = |text: String| route_script::command(&Line::of(&text), 1).expect("a command");
         check.ask(command("routed_topic fan kind=fanout".into()));
         for queue in 0..queues {
-            let (name, settings) = (name(queue), Some(Arc::default()));
+            let name = name(queue);
+            let settings = Some(Arc::default());
             check.ask(Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }));
             check.ask(command(format!("bind fan queue={}", self::name(queue))));
         }

@@ -132,7 +132,8 @@ fn a_delete_lost_in_a_crash_loses_no_records() {
     while from < Offset(BATCHES) {
         system.out.clear();
         let partition = PartitionId(0);
-        let (bytes_max, isolation) = (1 << 20, Isolation::High);
+        let bytes_max = 1 << 20;
+        let isolation = Isolation::High;
         let read = Read { partition, from, bytes_max, isolation, leader_epoch: None, watch: None };
         system.submit(ShardId(0), 1, 4, Command::Read(read));
         system.pump();

@@ -41,7 +41,8 @@ fn write(system: &mut System, to: Placement, numbers: Range<u64>, batch_records:
 }
 
 fn query(place: Placement, kind: TermKind, term: &str) -> Find {
-    let (partition, term) = (place.partition, term.to_owned().into());
+    let partition = place.partition;
+    let term = term.to_owned().into();
     Find { partition, kind, term, times_ms: 0..=i64::MAX, before: None, records_max: 37, bytes_max: u32::MAX }
 }
 
@@ -181,7 +182,8 @@ fn a_client_that_leaves_while_its_time_searches_wait_for_the_disk_frees_their_sl
     let (mut system, place) = with_topic(false, None);
     write(&mut system, place, 0..10, 1, 10);
     spill(&mut system);
-    let (partition, isolation) = (place.partition, Isolation::High);
+    let partition = place.partition;
+    let isolation = Isolation::High;
     let read = || Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None };
     let search = || Locate { partition, by: LocateBy::Timestamp(EPOCH_MS + 5), isolation, leader_epoch: None };
     system.hold_blobs = true;

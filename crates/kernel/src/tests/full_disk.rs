@@ -48,8 +48,14 @@ fn full(fullness: Fullness) -> System {
 }
 
 fn consume(queue: &str) -> Command {
-    let (queue, consumer, records_max, pool) = (queue.into(), ConsumerId(1), Some(1), None);
-    let (priority, no_ack, exclusive, room_bytes) = (0, false, false, 1 << 20);
+    let queue = queue.into();
+    let consumer = ConsumerId(1);
+    let records_max = Some(1);
+    let pool = None;
+    let priority = 0;
+    let no_ack = false;
+    let exclusive = false;
+    let room_bytes = 1 << 20;
     Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
 }
 

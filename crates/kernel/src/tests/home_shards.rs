@@ -50,12 +50,15 @@ fn queue() -> Command {
 }
 
 fn topic(id: u8, name: &str) -> Command {
-    let (topic, name, settings) = (TopicId([id; 16]), name.into(), TopicSettings::default());
+    let topic = TopicId([id; 16]);
+    let name = name.into();
+    let settings = TopicSettings::default();
     Command::DeclareTopic(DeclareTopic { topic, name, partition_count: 2, settings, validate_only: false })
 }
 
 fn routed_topic(id: u8, name: &str) -> Command {
-    let (id, name) = (TopicId([id; 16]), name.into());
+    let id = TopicId([id; 16]);
+    let name = name.into();
     let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
     Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
 }

@@ -70,7 +70,8 @@ fn in_pool(name: &str, partition_count: u32, pool: &str) -> Command {
 }
 
 fn grown(topic: &Topic, partition_count: u32) -> AlterTopic {
-    let (seen, settings) = (topic.settings.clone(), topic.settings.clone());
+    let seen = topic.settings.clone();
+    let settings = topic.settings.clone();
     let seen_partition_count = topic.partitions.len() as u32;
     AlterTopic { topic: topic.id, seen, seen_partition_count, settings, partition_count, validate_only: false }
 }
@@ -78,7 +79,8 @@ fn grown(topic: &Topic, partition_count: u32) -> AlterTopic {
 /// Appends one record to each partition, without waiting.
 fn append_to_all(system: &mut System, topic: &Topic) {
     for at in topic.partitions.iter() {
-        let (partition, batch) = (at.partition, batch("record"));
+        let partition = at.partition;
+        let batch = batch("record");
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -271,7 +273,8 @@ fn a_wrong_wish_for_a_pool_or_a_shard_is_refused_with_its_reason() {
         assert_eq!(reply, Reply::Declared(Err(DeclareError::Setting(flaw::POOL_DENIED))));
     }
     succeed(system, FIRST, [in_pool("t", 1, "fast")]);
-    let (grow, mut leave) = (grown(&find(system, FIRST, "t"), 2), grown(&find(system, FIRST, "t"), 2));
+    let grow = grown(&find(system, FIRST, "t"), 2);
+    let mut leave = grown(&find(system, FIRST, "t"), 2);
     leave.settings.stored = Arc::default();
     let reply = ask_as(system, &tenant, ShardId::META, Command::AlterTopic(leave));
     assert_eq!(reply, Reply::Altered(Err(AlterError::Setting(flaw::POOL_DENIED))));

@@ -26,7 +26,8 @@ fn large(bytes: usize) -> Command {
 }
 
 fn delayed(id: &str, delay_ms: u64) -> Command {
-    let (route, id) = (route("t", id), Some(id.to_string().into()));
+    let route = route("t", id);
+    let id = Some(id.to_string().into());
     send(Route { delay_ms: Some(delay_ms), insists_on_delay: true, partition: Some(2), id, ..route })
 }
 
@@ -155,7 +156,8 @@ fn a_received_record_is_listed_and_never_redelivered_until_it_is_completed() {
     system.call_all(["a", "b", "c"].map(|text| send(route("t", text))));
     let leases = [(); 3].map(|()| system.take_from("q", false).expect("a record").lease);
     let step = |received: &[_], completed: &[u64]| {
-        let (received, completed) = (received.to_vec(), completed.to_vec());
+        let received = received.to_vec();
+        let completed = completed.to_vec();
         Command::Handshake(Box::new(Handshake { queue: "q".into(), received, completed, lists: true }))
     };
     assert_eq!(system.call(step(&leases[..2], &[2])), Reply::Received(Ok(vec![0, 1])));

@@ -131,7 +131,8 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
     state.apply(Lsn(1), &Entry::PartitionPut { hosted: hosted.into(), rows });
     let batch = build(&[NewRecord::default()], Numbering::NONE);
     for number in 0..1_100 {
-        let (base_offset, leader_epoch) = (Offset(number), LeaderEpoch(number as i32));
+        let base_offset = Offset(number);
+        let leader_epoch = LeaderEpoch(number as i32);
         let header = Header { base_offset, leader_epoch, ..*batch.header() };
         let append = Append {
             marker: None,

@@ -213,7 +213,8 @@ struct Load {
 
 fn load(partition_count: u32, spills: u64) -> Load {
     let mut system = declared_with(partition_count);
-    let (mut most, mut published) = ([0; 4], 0);
+    let mut most = [0; 4];
+    let mut published = 0;
     let value = Some(vec![b'x'; 100].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     loop {
@@ -345,7 +346,9 @@ fn a_local_read_overtakes_waiting_reads_of_evicted_segments() {
     checkpoint(&mut system);
     let mut reads_in_flight_after = |partition, count| {
         for ticket in 0..count {
-            let (partition, from, isolation) = (PartitionId(partition), Offset(0), Isolation::High);
+            let partition = PartitionId(partition);
+            let from = Offset(0);
+            let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None };
             system.submit(ShardId(0), 1, ticket, Command::Read(read));
         }

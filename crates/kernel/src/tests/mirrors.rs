@@ -57,7 +57,8 @@ fn site(shard_count: u32, settings: &TopicSettings) -> System {
 
 /// A home with one shard, and its mirror with two.
 fn pair_with(settings: &TopicSettings) -> (System, System) {
-    let (mut home, mut mirror) = (site(1, settings), site(2, settings));
+    let mut home = site(1, settings);
+    let mut mirror = site(2, settings);
     set(&mut home, Home, 1, None);
     set(&mut mirror, Mirror, 1, None);
     (home, mirror)
@@ -81,7 +82,8 @@ fn end(site: &mut System, index: usize) -> End {
 
 fn align(source: &mut System, mirror: &mut System, index: usize) -> Aligned {
     let lineage = Lineage::decode(&end(source, index).lineage.encode()).expect("a lineage");
-    let (at, term) = (mirror.placement("t", index), mirror.catalog.standing(HERE).term);
+    let at = mirror.placement("t", index);
+    let term = mirror.catalog.standing(HERE).term;
     let aligned = request(mirror, at.shard, Request::Align { term, partitions: vec![(at.partition, lineage)] });
     let Ok(Answer::Aligned(mut results)) = aligned else { panic!("{aligned:?}") };
     results.remove(0).expect("aligned")
@@ -99,7 +101,8 @@ fn append(mirror: &mut System, at: Placement, append: Append) -> Result<Appended
 fn next_append(source: &mut System, mirror: &System, index: usize, from: Offset) -> Append {
     let from = from.max(end(source, index).lineage.start);
     let reply = read(source, index, from, Isolation::High, 1 << 20);
-    let (partition, batches) = (mirror.placement("t", index).partition, Batches::check(reply.pieces).unwrap());
+    let partition = mirror.placement("t", index).partition;
+    let batches = Batches::check(reply.pieces).unwrap();
     Append { partition, from, next: reply.next, start: reply.start, batches, foreign: None }
 }
 
@@ -124,7 +127,8 @@ fn sync(source: &mut System, mirror: &mut System) -> u64 {
 fn records(site: &mut System, at: Placement, mut from: Offset) -> Vec<(u64, String, Header)> {
     let mut found = Vec::new();
     loop {
-        let (partition, isolation) = (at.partition, Isolation::Committed);
+        let partition = at.partition;
+        let isolation = Isolation::Committed;
         let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(reply)) = ask(site, at.shard, Command::Read(read)) else { panic!("no read") };
         let bytes = Bytes::from(reply.pieces.concat());
@@ -143,7 +147,8 @@ fn records(site: &mut System, at: Placement, mut from: Offset) -> Vec<(u64, Stri
 }
 
 fn log(site: &mut System, index: usize) -> Vec<(u64, String)> {
-    let (at, start) = (site.placement("t", index), end(site, index).lineage.start);
+    let at = site.placement("t", index);
+    let start = end(site, index).lineage.start;
     records(site, at, start).into_iter().map(|(offset, text, _)| (offset, text)).collect()
 }
 
@@ -166,7 +171,8 @@ fn orphans(site: &mut System) -> Vec<String> {
 }
 
 fn publish(site: &mut System, index: usize, batch: Batch) -> Result<Offset, PublishError> {
-    let (Placement { partition, shard, .. }, origin) = (site.placement("t", index), Origin::of_stored(batch.header()));
+    let Placement { partition, shard, .. } = site.placement("t", index);
+    let origin = Origin::of_stored(batch.header());
     let publish = Publish {
         partition,
         leader_epoch: None,
@@ -252,7 +258,8 @@ fn a_site_that_is_no_home_refuses_clients_and_decides_nothing() {
 fn a_stop_is_confirmed_only_once_the_queues_have_the_records_of_every_shard() {
     let site = &mut site(2, &forever());
     site.call_all([queue("q", QueueSettings::default()), Command::Bind(binding("t", "q"))]);
-    let (mut writer, stop) = (Client::begin(site, "w", true), change(site, Stopped, 0, None));
+    let mut writer = Client::begin(site, "w", true);
+    let stop = change(site, Stopped, 0, None);
     writer.write(site, 1, "committed");
     site.hold_messages = true;
     writer.end(site, Marker::Commit);
@@ -289,7 +296,8 @@ fn a_forced_promotion_leaves_one_gap_whichever_shard_restarts_at_any_step() {
         let offsets = [0, 1].map(|index| publish(b, index, batch("new")).map(|offset| offset.0));
         assert_eq!(offsets, [Ok(2_000), Ok(2_002)], "shard {shard}, step {steps}");
         assert_eq!(committed(b, 1), ["new"]);
-        let (at, epoch) = (b.placement("t", 1), b.catalog.leader_epoch(&b.placement("t", 1)));
+        let at = b.placement("t", 1);
+        let epoch = b.catalog.leader_epoch(&b.placement("t", 1));
         assert_eq!(end(b, 1).lineage.epochs.last(), Some(&(epoch, Offset(2_002))));
         assert_eq!(b.catalog.past_gaps(HERE, at.partition, Offset(1)), Offset(2_001));
         assert_eq!(b.catalog.gaps(HERE, at.partition).count_in(0..2_003), 3);
@@ -459,7 +467,8 @@ fn an_append_is_cut_at_the_mirrors_end_and_never_leaves_a_silent_hole() {
     a.append("t", 0, "second");
     spill(a);
     a.append("t", 0, "third");
-    let (packed, later) = (next_append(a, b, 0, Offset(1)), next_append(a, b, 0, Offset(2)));
+    let packed = next_append(a, b, 0, Offset(1));
+    let later = next_append(a, b, 0, Offset(2));
     assert_eq!(packed.batches.record_count(), 2);
     assert_eq!(append(b, at, later.clone()), Err(Error::Behind { next: Offset(1) }));
     for one in [&packed, &later, &packed, &later] {
@@ -531,7 +540,8 @@ fn a_deleted_topic_stays_hidden_for_a_day_and_can_return() {
         }
         b.now.wall_ms += KEPT_MS;
         b.advance(61_000);
-        let (partition, isolation) = (at.partition, Isolation::High);
+        let partition = at.partition;
+        let isolation = Isolation::High;
         let read = Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None };
         let is_gone = ask(b, at.shard, Command::Read(read)) == Reply::Read(Err(ReadError::NotFound));
         assert_eq!(is_gone, !is_restored);
@@ -544,11 +554,13 @@ fn an_import_fills_one_topic_at_foreign_offsets_until_its_promotion() {
     let put =
         |partition_count| Request::PutTopic { topic: TOPIC, name: "t".into(), partition_count, settings: forever() };
     assert_eq!([1, 2].map(|count| request(site, ShardId::META, put(count))), [Ok(Answer::Done), Ok(Answer::Done)]);
-    let (at, far) = (site.placement("t", 1), Offset(5 << 31));
+    let at = site.placement("t", 1);
+    let far = Offset(5 << 31);
     let mut bytes =
         build(&[NewRecord { value: Some("old".into()), ..NewRecord::default() }], Numbering::NONE).bytes().to_vec();
     batch::patch(&mut bytes, far, LeaderEpoch(77));
-    let (batches, foreign) = (Batches::check([bytes.into()]).unwrap(), Some(Origin::VERBATIM));
+    let batches = Batches::check([bytes.into()]).unwrap();
+    let foreign = Some(Origin::VERBATIM);
     let imported =
         Append { partition: at.partition, from: Offset(0), next: far.plus(3), start: Offset(0), batches, foreign };
     append(site, at, imported.clone()).unwrap();

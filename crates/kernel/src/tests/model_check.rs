@@ -385,7 +385,8 @@ impl Check {
         for partition in 0..PARTITIONS {
             let shard = &self.system.members[self.shard_of(partition).0 as usize].shard;
             let found = shard.journal().state().partitions.get(PartitionId(partition)).expect("the partition");
-            let (start, high) = (found.visible_start.0, found.high.0);
+            let start = found.visible_start.0;
+            let high = found.high.0;
             let log = &mut self.logs[partition as usize];
             assert!(high >= log.safe, "{} were acknowledged, {high} are there", log.safe);
             assert!(start >= log.start && start <= log.start_decided, "a trim is kept");

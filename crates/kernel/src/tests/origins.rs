@@ -34,7 +34,8 @@ fn batch(keys: &[&str], numbering: Numbering) -> Batch {
 fn with_topic(compaction: Option<Compaction>) -> System {
     let mut system = System::new(1, 1 << 20);
     let settings = TopicSettings { retention_ms: None, compaction, ..TopicSettings::default() };
-    let (topic, name) = (TopicId([1; 16]), "t".into());
+    let topic = TopicId([1; 16]);
+    let name = "t".into();
     ask(
         &mut system,
         Command::DeclareTopic(DeclareTopic { topic, name, partition_count: 1, settings, validate_only: false }),
@@ -59,9 +60,11 @@ fn publish(system: &mut System, batch: Batch, origin: Origin) {
 
 /// Returns the origin of each record in the log, and checks each batch's checksum.
 fn origins_in_log(system: &mut System) -> Vec<Origin> {
-    let (mut origins, mut from) = (Vec::new(), Offset(0));
+    let mut origins = Vec::new();
+    let mut from = Offset(0);
     loop {
-        let (partition, isolation) = (PartitionId(0), Isolation::High);
+        let partition = PartitionId(0);
+        let isolation = Isolation::High;
         let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(reply)) = ask(system, Command::Read(read)) else { panic!("the read failed") };
         if reply.pieces.is_empty() {

@@ -22,7 +22,8 @@ type Carrier = fn(&System, usize) -> Command;
 
 const CARRIERS: [Carrier; 4] = [
     |system, bytes| {
-        let (partition, batch) = (system.placement("t", 0).partition, to_queue(bytes).batch);
+        let partition = system.placement("t", 0).partition;
+        let batch = to_queue(bytes).batch;
         let publish = Publish {
             partition,
             leader_epoch: None,

@@ -104,7 +104,8 @@ impl Pair {
     }
 
     fn run(&mut self, op: Op) {
-        let (now_ms, ready) = (self.system.now.wall_ms, self.in_state(RecordState::Ready));
+        let now_ms = self.system.now.wall_ms;
+        let ready = self.in_state(RecordState::Ready);
         match op {
             Op::Publish => {
                 // A record's own TTL survives a spill to the millisecond.
@@ -144,7 +145,8 @@ impl Pair {
     }
 
     fn lease(&mut self, ready: &[u64], records_max: u32, lease_ms: u64) {
-        let (deliveries_max, dead_letters) = (Some(DELIVERIES_MAX), Some(dead_letters()));
+        let deliveries_max = Some(DELIVERIES_MAX);
+        let dead_letters = Some(dead_letters());
         let got =
             lease(&mut self.system, &Acquire { records_max, lease_ms, deliveries_max, dead_letters, ..poll("q") });
         // A reply may end early at a record on the disk, but only after a first lease.
@@ -173,7 +175,8 @@ impl Pair {
 
     fn resolve(&mut self, which: usize, how: Resolution) {
         let Some(&receipt) = self.receipts.iter().rev().nth(which) else { return };
-        let (now_ms, offset) = (self.system.now.wall_ms, receipt.offset.0);
+        let now_ms = self.system.now.wall_ms;
+        let offset = receipt.offset.0;
         let result = resolve(&mut self.system, receipt, how.clone());
         let Some(plain) = self.plain.get_mut(&offset) else {
             // A late acknowledgement may meet the entry of a record that has gone, and then changes nothing.

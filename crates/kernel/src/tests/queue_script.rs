@@ -74,7 +74,8 @@ fn figures(figures: &QueueFigures) -> String {
     );
     for consumer in consumers {
         let ConsumerFigures { holder, consumer, records_max, leases, is_active, .. } = consumer;
-        let (holder, consumer) = (holder.0, consumer.0);
+        let holder = holder.0;
+        let consumer = consumer.0;
         write!(text, "\n  {consumer} of holder {holder} has {leases}").expect("text");
         records_max.iter().for_each(|max| write!(text, " of {max}").expect("text"));
         text.push_str(if *is_active { "" } else { ", is not active" });
@@ -237,7 +238,8 @@ impl Script {
             if let Some(deaths) = &delivery.deaths {
                 let rows = deaths.rows.iter().map(|row| format!("{:?} {}x in {}", row.why, row.count, row.queue));
                 let keys = deaths.sent.keys.iter().map(|key| String::from_utf8_lossy(key));
-                let (rows, keys) = (rows.collect::<Vec<_>>().join(", "), keys.collect::<Vec<_>>().join(","));
+                let rows = rows.collect::<Vec<_>>().join(", ");
+                let keys = keys.collect::<Vec<_>>().join(",");
                 write!(out, " ({rows}; sent to '{}' with {keys})", deaths.sent.topic).expect("text");
             }
             self.leases.insert((holder, value), delivery.lease);

@@ -121,7 +121,8 @@ impl Site {
     }
 
     fn settle(&mut self, delivery: &Delivery, how: SettleAction) {
-        let (cell, ctx) = (self.cell(), self.ctx(1));
+        let cell = self.cell();
+        let ctx = self.ctx(1);
         self.system.submit_as(cell, &ctx, 1, Command::Settle(Settle { leases: vec![delivery.lease], how }));
         self.system.pump();
     }
@@ -148,7 +149,8 @@ impl Site {
         let Ok(Answer::OrphanQueues(rows)) = listed else { panic!("{listed:?}") };
         let mut found = Vec::new();
         for row in rows {
-            let (mut routes, mut from) = (Vec::new(), 0);
+            let mut routes = Vec::new();
+            let mut from = 0;
             while let Ok(Answer::Orphans(orphans)) =
                 self.request(self.cell(), Request::ReadOrphans { id: row.id, from })
                 && let Some(last) = orphans.last()
@@ -218,7 +220,8 @@ fn connect(home: &mut Site, mirror: &mut Site) {
 
 /// Steps 1 and 2 of a round. Returns the applied facts, and the joined ends of all shards.
 fn open_round(home: &mut Site, mirror: &mut Site) -> (Vec<Fact>, RoundEnd) {
-    let (mut facts, mut joined) = (Vec::new(), RoundEnd { is_complete: true, ..RoundEnd::default() });
+    let mut facts = Vec::new();
+    let mut joined = RoundEnd { is_complete: true, ..RoundEnd::default() };
     for shard in home.shards() {
         let end = loop {
             let page = home.follow(shard);
@@ -246,7 +249,8 @@ fn round(home: &mut Site, mirror: &mut Site) -> Vec<Fact> {
 }
 
 fn linked(commands: impl IntoIterator<Item = Command>) -> (Site, Site) {
-    let (mut home, mut mirror) = (Site::home(), Site::mirror());
+    let mut home = Site::home();
+    let mut mirror = Site::mirror();
     home.set(SiteRole::Home, 1, None);
     home.succeed(commands);
     connect(&mut home, &mut mirror);
@@ -309,7 +313,8 @@ fn observe(site: &mut Site) -> String {
 #[test]
 fn after_random_changes_crashes_and_a_switch_the_new_home_equals_a_restarted_twin() {
     for seed in 0..6 {
-        let (mut random, mut twin) = (Random::new(seed), Site::home());
+        let mut random = Random::new(seed);
+        let mut twin = Site::home();
         let (mut home, mut mirror) = linked([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);
         twin.succeed([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);
         for step in 0..150 {
@@ -373,7 +378,8 @@ fn an_idle_round_writes_nothing_and_a_comparison_sends_only_the_differences() {
 
 fn publish(partition: PartitionId, text: &str) -> Command {
     let Route { batch, origin, .. } = route("", text);
-    let (leader_epoch, writer) = (None, None);
+    let leader_epoch = None;
+    let writer = None;
     let publish = crate::api::command::Publish {
         partition,
         leader_epoch,
@@ -444,7 +450,8 @@ fn a_round_ends_only_after_the_outbox_has_delivered() {
     let (mut home, _) = linked([topic("t", 2), routed_topic("x"), Command::Bind(binding("x", "t"))]);
     home.system.hold_messages = true;
     home.succeed((0..8).map(|number| send(route("x", &number.to_string()))));
-    let (cell, ctx) = (home.cell(), home.ctx(LINK));
+    let cell = home.cell();
+    let ctx = home.ctx(LINK);
     let is_answered = |site: &Site| site.system.out.iter().any(|out| matches!(out, Out::Reply(HolderId(LINK), ..)));
     home.system.submit_as(cell, &ctx, 1, Request::Follow.command());
     home.system.pump();
@@ -569,7 +576,8 @@ fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {
 
 #[test]
 fn a_namespace_that_becomes_a_mirror_keeps_its_own_messages_as_orphans() {
-    let (mut home, mut mirror) = (Site::home(), Site::home());
+    let mut home = Site::home();
+    let mut mirror = Site::home();
     mirror.system.advance(3);
     home.succeed([plain("q"), send(to_queue("q", "theirs"))]);
     mirror.succeed([plain("q"), send(to_queue("q", "own"))]);
@@ -598,11 +606,14 @@ fn poll(site: &mut Site, index: usize) -> Vec<Leased> {
 }
 
 fn copy_records(home: &mut Site, mirror: &mut Site, index: usize) {
-    let (from, to) = (at(home, index), at(mirror, index));
-    let (partition, isolation) = (from.partition, Isolation::High);
+    let from = at(home, index);
+    let to = at(mirror, index);
+    let partition = from.partition;
+    let isolation = Isolation::High;
     let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(read)) = home.ask_at(from.shard, LINK, Command::Read(read)) else { panic!() };
-    let (batches, start) = (logs::Batches::check(read.pieces).expect("batches"), Offset(0));
+    let batches = logs::Batches::check(read.pieces).expect("batches");
+    let start = Offset(0);
     let append = logs::Append { partition: to.partition, from: start, next: read.next, start, batches, foreign: None };
     mirror.logs(to.shard, logs::Request::Append { term: 1, appends: vec![append] });
 }
@@ -666,7 +677,9 @@ fn a_stale_connection_a_lost_piece_and_a_home_get_no_apply() {
         home.succeed([send(to_queue("q", text))]);
         home.follow(home.cell()).pieces.into_iter().map(|piece| piece.bytes).collect::<Vec<_>>()
     };
-    let (first, second, cell) = (pieces_of(&mut home, "1"), pieces_of(&mut home, "2"), mirror.cell());
+    let first = pieces_of(&mut home, "1");
+    let second = pieces_of(&mut home, "2");
+    let cell = mirror.cell();
     assert_eq!(home.request(home.cell(), Request::Apply(first.clone())), Err(Error::NotMirror));
     let stale = state_answer(mirror.ask_at(cell, LINK + 1, Request::Apply(first.clone()).command()));
     assert!(matches!(stale, Err(Error::OutOfStep(_))));
@@ -685,7 +698,8 @@ fn no_damaged_piece_breaks_a_mirror_or_a_home() {
     home.counter("", "n");
     let page = home.follow(home.cell());
     let pieces: Vec<Piece> = page.pieces.into_iter().chain(page.end.expect("an end").closing).collect();
-    let (mut random, cell) = (Random::new(1), mirror.cell());
+    let mut random = Random::new(1);
+    let cell = mirror.cell();
     for piece in &pieces {
         assert_eq!(Fact::decode(&piece.bytes).expect("a fact").encode(), piece.bytes);
     }

@@ -38,7 +38,8 @@ pub(super) struct Line<'a> {
 
 impl<'a> Line<'a> {
     pub fn of(line: &'a str) -> Line<'a> {
-        let (mut words, mut options) = (Vec::new(), BTreeMap::new());
+        let mut words = Vec::new();
+        let mut options = BTreeMap::new();
         for word in line.split_whitespace() {
             match word.split_once('=') {
                 Some((name, value)) => {
@@ -193,7 +194,8 @@ impl Script {
             "settings" => {
                 for topic in self.system.catalog.topics(&super::system::ctx(1)) {
                     let settings = &topic.settings;
-                    let (retention_ms, batch_max) = (settings.retention_ms, settings.batch_bytes_max);
+                    let retention_ms = settings.retention_ms;
+                    let batch_max = settings.batch_bytes_max;
                     writeln!(extra, "{} retention {retention_ms:?} batch {batch_max}", topic.name).expect("text");
                 }
             }

@@ -48,8 +48,11 @@ fn act(system: &mut System, route: Route) -> Command {
 }
 
 fn append(system: &System, text: &str) -> Command {
-    let (partition, batch, origin) = (system.placement("t", 0).partition, batch(text), WRITER);
-    let (leader_epoch, writer) = (None, None);
+    let partition = system.placement("t", 0).partition;
+    let batch = batch(text);
+    let origin = WRITER;
+    let leader_epoch = None;
+    let writer = None;
     Command::Publish(Publish {
         partition,
         leader_epoch,
@@ -141,7 +144,8 @@ fn a_queue_that_has_come_to_refuse_records_answers_at_once_also_after_a_start() 
     ];
     let cases = starts.map(|start| ("e", Lifetime::Durable, start)).into_iter();
     for (name, life, start) in cases.chain([("volatile", Lifetime::Volatile, starts[0])]) {
-        let (mut system, seen) = (bound(config()), QueueSettings { life, ..QueueSettings::default() });
+        let mut system = bound(config());
+        let seen = QueueSettings { life, ..QueueSettings::default() };
         let settings = Arc::new(QueueSettings { ledger: ledger.clone(), ..seen.clone() });
         system.call_all([Command::AlterQueue(Alter { name: name.into(), seen: Arc::new(seen), settings })]);
         start(&mut system);
@@ -203,9 +207,11 @@ struct Sent {
 }
 
 fn check_run(steps: &[(u8, usize)]) {
-    let (mut system, mut sent) = (bound(config()), Vec::new());
+    let mut system = bound(config());
+    let mut sent = Vec::new();
     for (number, (what, choice)) in (1_000u64..).zip(steps.iter().copied()) {
-        let (text, queue) = (number.to_string(), Some(QUEUES[choice % 5]).filter(|_| choice >= 5 && what < 3));
+        let text = number.to_string();
+        let queue = Some(QUEUES[choice % 5]).filter(|_| choice >= 5 && what < 3);
         let is_wide_publish = what == 0 && choice < 3;
         let route =
             queue.map_or_else(|| route(if is_wide_publish { "r" } else { "t" }, &text), |queue| to(queue, &text));
@@ -237,7 +243,8 @@ fn check_run(steps: &[(u8, usize)]) {
         let mut found = numbers(system.take_all(name));
         for Sent { number, queue, is_wide_publish } in &sent {
             let count = found.iter().filter(|found| *found == number).count();
-            let (is_confirmed, is_meant) = (confirmed.contains(number), queue.is_none_or(|queue| queue == *name));
+            let is_confirmed = confirmed.contains(number);
+            let is_meant = queue.is_none_or(|queue| queue == *name);
             assert!(count <= usize::from(is_meant) && count >= usize::from(is_meant && is_confirmed), "{number}");
             if *is_wide_publish {
                 found.retain(|found| found != number);

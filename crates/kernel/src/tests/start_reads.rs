@@ -53,7 +53,8 @@ impl Blobs for SlowStore {
 /// Stores the worst case: a full chain, and footers that need a second read.
 fn stored(segment_count: u64) -> SlowStore {
     let mut store = SlowStore::default();
-    let (shard, epoch) = (ShardId(0), ShardEpoch(1));
+    let shard = ShardId(0);
+    let epoch = ShardEpoch(1);
     for number in 1..=segment_count {
         let name = BlobName { shard, kind: BlobKind::Segment, number };
         let mut writer = SegmentWriter::new(name, epoch);

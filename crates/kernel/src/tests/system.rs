@@ -327,7 +327,8 @@ impl System {
 
     /// Adds one shard for each pool. The other shards run on.
     pub fn add_shards(&mut self, pools: &[Option<&str>]) {
-        let (first, layout) = (self.members.len(), Arc::make_mut(&mut self.layout));
+        let first = self.members.len();
+        let layout = Arc::make_mut(&mut self.layout);
         layout.number += 1;
         layout.shards.extend(pools.iter().map(|pool| ShardRow { pool: pool.map(Arc::from), pin: None }));
         let shard_count = layout.shard_count();
@@ -638,7 +639,8 @@ impl System {
         loop {
             self.out.clear();
             let from = Offset(found.last().map_or(from, |last| last + 1));
-            let (bytes_max, isolation) = (1 << 20, Isolation::High);
+            let bytes_max = 1 << 20;
+            let isolation = Isolation::High;
             let read =
                 Read { partition: PartitionId(partition), from, bytes_max, isolation, leader_epoch: None, watch: None };
             self.submit(ShardId(0), 1, 4, Command::Read(read));

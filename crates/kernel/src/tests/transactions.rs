@@ -103,7 +103,8 @@ fn record(text: &str) -> NewRecord {
 }
 
 fn publish(to: Placement, batch: model::batch::Batch) -> Publish {
-    let (partition, origin) = (to.partition, Origin::VERBATIM);
+    let partition = to.partition;
+    let origin = Origin::VERBATIM;
     Publish {
         partition,
         leader_epoch: None,
@@ -143,7 +144,8 @@ pub(super) fn values(
         if std::mem::replace(&mut from, reply.next) == reply.next {
             return values;
         }
-        let (mut listed, mut aborting) = (reply.aborted, BTreeSet::new());
+        let mut listed = reply.aborted;
+        let mut aborting = BTreeSet::new();
         for piece in &reply.pieces {
             for (at, header) in Walk::of(piece).map(Result::unwrap) {
                 aborting.extend(listed.extract_if(.., |(_, first)| *first < header.next_offset()).map(|(id, _)| id));
@@ -336,7 +338,8 @@ fn a_routed_publish_passes_an_open_transaction_and_arrives_once() {
 #[test]
 fn a_routed_publish_that_a_spill_packs_with_owed_records_arrives_once() {
     let mut system = bound_system(1);
-    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 0));
+    let mut client = Client::begin(&mut system, "a", true);
+    let to = system.placement("t", 0);
     client.write(&mut system, 0, "first");
     for (owed, routed) in [("second", "one"), ("third", "two")] {
         let built = Publish { origin: WRITER, ..publish(to, build(&[record(owed)], WRITER.numbering())) };
@@ -353,7 +356,8 @@ fn a_routed_publish_that_a_spill_packs_with_owed_records_arrives_once() {
 fn a_delayed_batch_is_refused_after_its_abort_in_both_protocols() {
     for (bumps, index) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
         let mut system = system_with(2, ShardConfig::default(), None);
-        let (mut client, to) = (Client::begin(&mut system, "a", bumps), system.placement("t", index));
+        let mut client = Client::begin(&mut system, "a", bumps);
+        let to = system.placement("t", index);
         client.write(&mut system, index, "x");
         let delayed = client.batch(to, "late");
         client.end(&mut system, Marker::Abort);
@@ -402,7 +406,8 @@ fn a_join_waits_for_the_previous_end_on_a_stalled_link() {
 #[test]
 fn batches_that_wait_for_a_silent_cell_are_refused_and_keep_their_order() {
     let mut system = system_with(2, ShardConfig::default(), None);
-    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 1));
+    let mut client = Client::begin(&mut system, "a", true);
+    let to = system.placement("t", 1);
     let batches = [client.batch(to, "one"), client.batch(to, "two")];
     system.hold_messages = true;
     batches.iter().for_each(|batch| system.submit(to.shard, 1, 7, batch.clone()));
@@ -435,13 +440,14 @@ fn the_last_epoch_gives_way_to_a_new_id_and_the_retry_succeeds() {
     let mut system = system_with(1, ShardConfig::default(), None);
     let mut client = Client::begin(&mut system, "a", true);
     client.producer.epoch = ProducerEpoch(i16::MAX - 1);
-    let (name, journal) =
-        (WriterName { namespace: NamespaceId::DEFAULT, name: "a".into() }, system.members[0].shard.journal_mut());
+    let name = WriterName { namespace: NamespaceId::DEFAULT, name: "a".into() };
+    let journal = system.members[0].shard.journal_mut();
     let writer = journal.state().machine::<Writers>(WRITERS).unwrap().get(&name).unwrap();
     let note = Key::Writer(name).note(Some(Writer { producer: client.producer, ..writer }.encode()));
     journal.log(Entry::Note { which: WRITERS, note });
     client.write(&mut system, 0, "x");
-    let (old, end) = (client.producer, client.ending(Marker::Commit));
+    let old = client.producer;
+    let end = client.ending(Marker::Commit);
     client.end(&mut system, Marker::Commit);
     assert!(client.producer.id != old.id && client.producer.epoch == ProducerEpoch(0));
     system.crash(0);
@@ -524,7 +530,8 @@ fn a_trim_into_an_aborted_transaction_keeps_its_entry_through_checkpoints() {
 fn compaction_keeps_exactly_the_committed_values_and_removes_the_rest() {
     let compaction = Compaction { tombstone_ms: 1_000, dirty_permille_min: 0, ..Compaction::default() };
     let mut system = system_with(1, ShardConfig::default(), Some(compaction));
-    let (mut client, mut slow) = (Client::begin(&mut system, "a", false), Client::begin(&mut system, "b", true));
+    let mut client = Client::begin(&mut system, "a", false);
+    let mut slow = Client::begin(&mut system, "b", true);
     for (text, marker) in [("k=1", Marker::Abort), ("k=2", Marker::Commit), ("k=3", Marker::Abort)] {
         client.run(&mut system, text, marker);
     }
@@ -558,7 +565,8 @@ fn compaction_keeps_exactly_the_committed_values_and_removes_the_rest() {
 fn an_open_producer_outlasts_the_expiry_of_idle_producers() {
     let config = ShardConfig { producer_expiry_ms: 1_000, producers_max: 1, ..ShardConfig::default() };
     let mut system = system_with(1, config, None);
-    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 0));
+    let mut client = Client::begin(&mut system, "a", true);
+    let to = system.placement("t", 0);
     let batch = client.batch(to, "once");
     ask(&mut system, to.shard, batch.clone());
     Client::begin(&mut system, "b", true).run(&mut system, "other", Marker::Commit);
@@ -571,7 +579,8 @@ fn an_open_producer_outlasts_the_expiry_of_idle_producers() {
 #[test]
 fn no_other_batch_enters_under_an_open_producer_id() {
     let mut system = system_with(1, ShardConfig::default(), None);
-    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 0));
+    let mut client = Client::begin(&mut system, "a", true);
+    let to = system.placement("t", 0);
     client.write(&mut system, 0, "x");
     let numbering = Numbering { producer_id: client.producer.id, producer_epoch: ProducerEpoch(0), base_sequence: 1 };
     let plain = Command::Publish(publish(to, build(&[record("plain")], numbering)));
@@ -584,7 +593,8 @@ fn no_other_batch_enters_under_an_open_producer_id() {
 fn a_full_budget_forgets_idle_writers_and_refuses_new_transactions_but_never_an_end() {
     let config = ShardConfig { declared: DeclaredBudget::new(32 * 1024, 1), ..ShardConfig::default() };
     let mut system = system_with(1, config, None);
-    let (mut open, to) = (Client::begin(&mut system, "open", true), system.placement("t", 0));
+    let mut open = Client::begin(&mut system, "open", true);
+    let to = system.placement("t", 0);
     open.write(&mut system, 0, "x");
     for number in 0..100 {
         request(&mut system, 1, begin(&format!("idle-{number}"), None)).unwrap();
@@ -621,9 +631,11 @@ fn a_purge_aborts_and_forgets_every_writer() {
 fn an_idle_writer_expires_and_a_waiting_reader_wakes_at_the_commit() {
     let config = ShardConfig { writer_expiry_ms: 100_000, ..ShardConfig::default() };
     let mut system = system_with(1, config, None);
-    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 0));
+    let mut client = Client::begin(&mut system, "a", true);
+    let to = system.placement("t", 0);
     client.write(&mut system, 0, "x");
-    let (partition, isolation) = (to.partition, Isolation::Committed);
+    let partition = to.partition;
+    let isolation = Isolation::Committed;
     let read = Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: Some(5) };
     ask(&mut system, to.shard, Command::Read(read));
     client.end(&mut system, Marker::Commit);

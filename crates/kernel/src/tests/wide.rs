@@ -38,8 +38,14 @@ fn delete(name: &str) -> Command {
 }
 
 fn consume(name: &str) -> Command {
-    let (queue, consumer, records_max, pool) = (name.into(), ConsumerId(1), Some(20), None);
-    let (priority, no_ack, exclusive, room_bytes) = (0, false, true, 1 << 16);
+    let queue = name.into();
+    let consumer = ConsumerId(1);
+    let records_max = Some(20);
+    let pool = None;
+    let priority = 0;
+    let no_ack = false;
+    let exclusive = true;
+    let room_bytes = 1 << 16;
     Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
 }
 

@@ -31,7 +31,8 @@ fn system() -> System {
 }
 
 fn publish(system: &System, topic: &str, batch: Batch) -> Command {
-    let (partition, origin) = (system.placement(topic, 0).partition, Origin::of_stored(batch.header()));
+    let partition = system.placement(topic, 0).partition;
+    let origin = Origin::of_stored(batch.header());
     Command::Publish(Publish {
         partition,
         leader_epoch: None,
@@ -49,7 +50,8 @@ fn append(system: &mut System, ticket: u64, topic: &str) {
 }
 
 fn read(system: &mut System, ticket: u64, topic: &str, from: u64) {
-    let (partition, isolation) = (system.placement(topic, 0).partition, Isolation::High);
+    let partition = system.placement(topic, 0).partition;
+    let isolation = Isolation::High;
     let read =
         Read { partition, from: Offset(from), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: Some(7) };
     system.submit(ShardId::META, 2, ticket, Command::Read(read));
@@ -257,7 +259,8 @@ fn a_bucket_and_an_older_format_refuse_the_choice_and_an_inherited_choice_has_no
     let older = ShardConfig { format: FormatGate::new(Format::V3), ..ShardConfig::default() };
     for (config, why) in [(in_bucket, flaw::ACK_IN_BUCKET), (older, flaw::ACK_FORMAT)] {
         let system = &mut System::with(1, config);
-        let (topic, name) = (TopicId([1; 16]), "w".into());
+        let topic = TopicId([1; 16]);
+        let name = "w".into();
         let wanted = DeclareTopic { topic, name, partition_count: 1, settings: written(), validate_only: false };
         let refused = Reply::Declared(Err(DeclareError::Setting(why)));
         assert_eq!(ask(system, ShardId::META, Command::DeclareTopic(wanted)), refused);

@@ -61,7 +61,8 @@ pub fn transactional(batch: &Batch) -> Batch {
 }
 
 fn with_attributes(batch: &Batch, more: i16) -> Batch {
-    let (mut bytes, attributes) = (batch.bytes.to_vec(), batch.header.attributes | more);
+    let mut bytes = batch.bytes.to_vec();
+    let attributes = batch.header.attributes | more;
     bytes[CRC_START..CRC_START + 2].copy_from_slice(&attributes.to_be_bytes());
     let crc = crc::crc32c(&bytes[CRC_START..]);
     bytes[CRC_START - 4..CRC_START].copy_from_slice(&crc.to_be_bytes());

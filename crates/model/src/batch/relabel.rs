@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 /// Copies a batch with other producer fields. The copy belongs to no transaction, and nothing is decompressed.
 pub fn renumbered(batch: &Batch, Numbering { producer_id, producer_epoch, base_sequence }: Numbering) -> Batch {
-    let (mut bytes, attributes) = (batch.bytes.to_vec(), batch.header.attributes & !ATTRIBUTE_TRANSACTIONAL);
+    let mut bytes = batch.bytes.to_vec();
+    let attributes = batch.header.attributes & !ATTRIBUTE_TRANSACTIONAL;
     bytes[21..23].copy_from_slice(&attributes.to_be_bytes());
     bytes[43..51].copy_from_slice(&producer_id.0.to_be_bytes());
     bytes[51..53].copy_from_slice(&producer_epoch.0.to_be_bytes());
@@ -43,7 +44,8 @@ pub fn dense_from(stored: &Bytes, from: Offset, numbering: Numbering) -> Result<
     if header.control() || header.record_count == 0 {
         return Ok(None);
     }
-    let (inner, mut builder) = (super::inflate(stored, &header).map_err(|_| BatchError::Record)?, Builder::default());
+    let inner = super::inflate(stored, &header).map_err(|_| BatchError::Record)?;
+    let mut builder = Builder::default();
     for record in Records::of(&inner, &header) {
         let record = record?;
         if u64::try_from(record.offset_delta).unwrap_or(0) >= skipped_count {

@@ -41,7 +41,9 @@ impl Batch {
         let header = Some(&self.header).filter(|header| !header.idempotent() && from < header.next_offset())?;
         let skipped_count = i32::try_from(from.0.checked_sub(header.base_offset.0)?).ok()?;
         let inner = super::inflate(&self.bytes, header).ok()?;
-        let (mut records, mut head, mut count) = (Vec::with_capacity(inner.len()), Vec::new(), 0i32);
+        let mut records = Vec::with_capacity(inner.len());
+        let mut head = Vec::new();
+        let mut count = 0i32;
         for record in Records::of(&inner, header) {
             let record = record.ok()?;
             if record.offset_delta >= skipped_count {

@@ -93,7 +93,8 @@ impl ConnectionLimits {
         vhost_limit: Option<u64>,
         user_limit: Option<u64>,
     ) -> Result<ConnectionPermit, LimitReached> {
-        let (keys, mut counts) = (parties.keys(), self.counts.lock());
+        let keys = parties.keys();
+        let mut counts = self.counts.lock();
         let [total, address, vhost, user, protocol, pair] =
             keys.each_ref().map(|key| counts.get(key).copied().unwrap_or(0));
         if let Some(limit) = vhost_limit.filter(|limit| vhost as u64 >= *limit) {

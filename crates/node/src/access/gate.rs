@@ -165,7 +165,8 @@ impl Gate {
                 Some(Step::Later(Box::pin(async move { Checked::Edited(edits::run(&node, request).await) })))
             }
             Question::Redrive(request) => {
-                let (node, peer) = (node.clone(), self.peer);
+                let node = node.clone();
+                let peer = self.peer;
                 Some(Step::Later(Box::pin(async move { Checked::Redriven(redrives::run(&node, peer, request).await) })))
             }
         };
@@ -330,7 +331,9 @@ impl Gate {
     ) -> Option<Step> {
         let refusal_time = node.logins.refusal_time();
         let identity = self.admitted(node, Identity::parse(access, name))?;
-        let (node, peer, user) = (node.clone(), self.peer, identity.user.clone());
+        let node = node.clone();
+        let peer = self.peer;
+        let user = identity.user.clone();
         if node.logins.is_right_at_once(access, &user, &password.0) {
             return self.accept(&node, access, identity, purpose, Secret::default()).map(Step::Done);
         }
@@ -386,10 +389,8 @@ impl Gate {
                 Some(Verdict::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
             }
             Purpose::Request { namespace } => {
-                let (user, namespace) = (
-                    &identity.user,
-                    namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access)),
-                );
+                let user = &identity.user;
+                let namespace = namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access));
                 let ctx = self.context(access, &identity, namespace, Access::principal);
                 let admitted = ctx.and_then(|ctx| Ok((ctx, self.new_slot(node, access, user, namespace)?)));
                 let ctx = admitted.map(|(ctx, slot)| {
@@ -472,7 +473,8 @@ impl Gate {
         }
         let namespace_limit = access.quotas.limit(Party::Namespace, namespace, Measure::Connections);
         let user_limit = access.quotas.limit(Party::User, user, Measure::Connections);
-        let (vhost, protocol) = (Arc::<str>::from(namespace), self.endpoint.protocol.name);
+        let vhost = Arc::<str>::from(namespace);
+        let protocol = self.endpoint.protocol.name;
         // `peer` no longer names the address of a foreign web page.
         let network = memory::network(self.memory.address());
         let parties = Parties { vhost, user: user.clone(), network, protocol };

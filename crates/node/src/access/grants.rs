@@ -67,7 +67,8 @@ pub async fn check_secret(
     secret: &str,
     peer: IpAddr,
 ) -> Result<Option<Basis>, Overloaded> {
-    let (logins, catalog) = (&node.logins, node.catalog.load_full());
+    let logins = &node.logins;
+    let catalog = node.catalog.load_full();
     if let Some((owner, ends_at_ms)) = logins.check_token(&catalog.access, secret, node.clock.now().wall_ms) {
         return Ok((*owner == *user).then_some(Basis::Key { ends_at_ms }));
     }

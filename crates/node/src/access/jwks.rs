@@ -143,7 +143,8 @@ impl Key {
         }
         let bytes = |text: &str| base64::read_id(text.trim_end_matches('='));
         let rsa = |parameters| {
-            let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
+            let n = bytes(&self.n)?;
+            let e = bytes(&self.e)?;
             // Some providers write the modulus with a sign byte.
             let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(&n), e: &e[..] };
             key.verify(parameters, message, signed).ok()

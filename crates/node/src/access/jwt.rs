@@ -63,7 +63,8 @@ impl Issuer {
         let (header, claims) = signed.split_once('.')?;
         // `crit` lists extensions that a reader must understand, and this reader knows none.
         let header = json(header).filter(|header| header.get("crit").is_none())?;
-        let (id, algorithm) = (header["kid"].as_str(), header["alg"].as_str()?);
+        let id = header["kid"].as_str();
+        let algorithm = header["alg"].as_str()?;
         self.keys.has_signed(id, algorithm, signed.as_bytes(), &base64::read_id(signature)?).then(|| json(claims))?
     }
 }

@@ -30,7 +30,8 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
         return Ok(true);
     }
     let turn = logins.queue.thread(memory::network(peer)).await?;
-    let (checked, secret) = (account.clone(), password.to_vec());
+    let checked = account.clone();
+    let secret = password.to_vec();
     let must_upgrade = account.as_ref().is_some_and(|account| logins.must_upgrade(account));
     let checking = node.runtime.spawn_blocking(move || {
         let _turn = turn;

@@ -18,7 +18,9 @@ const FIRST_BYTES_MAX: usize = 2048;
 /// Parses `authzid NUL user NUL password` into user and password.
 pub fn plain(message: &Secret) -> Option<(Arc<str>, Secret)> {
     let mut fields = message.0.splitn(3, |byte| *byte == 0);
-    let (authzid, user, password) = (fields.next()?, fields.next()?, fields.next()?);
+    let authzid = fields.next()?;
+    let user = fields.next()?;
+    let password = fields.next()?;
     let name = str::from_utf8(user).ok()?;
     (authzid.is_empty() || authzid == user).then(|| (name.into(), Secret(message.0.slice_ref(password))))
 }
@@ -53,7 +55,8 @@ impl<'a> ClientFirst<'a> {
         let text = str::from_utf8(message).ok().filter(|text| text.len() <= FIRST_BYTES_MAX)?;
         let (authzid, bare) = split_header(text)?;
         let mut fields = bare.split(',');
-        let (name, nonce) = (fields.next()?.strip_prefix("n=")?, fields.next()?.strip_prefix("r=")?);
+        let name = fields.next()?.strip_prefix("n=")?;
+        let nonce = fields.next()?.strip_prefix("r=")?;
         let is_own = authzid.is_empty() || authzid == name;
         let is_printable = !nonce.is_empty() && nonce.bytes().all(|byte| byte.is_ascii_graphic());
         let user = unescape(name).into();
@@ -116,7 +119,8 @@ impl Scram {
         // librdkafka before 2.6.1 repeats its own nonce in front of the whole nonce.
         text.strip_prefix(&self.expected)?.split_once(',').filter(|(nonce, _)| nonce.ends_with(&self.nonce))?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;
-        let (signed, proof) = (format!("{},{without_proof}", self.transcript), base64::read(proof)?);
+        let signed = format!("{},{without_proof}", self.transcript);
+        let proof = base64::read(proof)?;
         let signature = match self.mechanism {
             Mechanism::ScramSha256 => verify::<Sha256, Hmac<Sha256>>(verifier, &signed, &proof),
             Mechanism::ScramSha512 => verify::<Sha512, Hmac<Sha512>>(verifier, &signed, &proof),

@@ -27,7 +27,8 @@ type Asked = mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>;
 
 /// Never returns. The node must have joined its cluster.
 pub async fn run(host: Arc<Host>) {
-    let (node, (asked, mut questions)) = (&host.node, mpsc::channel(QUESTIONS_MAX));
+    let node = &host.node;
+    let (asked, mut questions) = mpsc::channel(QUESTIONS_MAX);
     let answerer = asked.clone();
     node.questions.backup_answerer.get_or_init(|| {
         Box::new(move |question| {
@@ -70,7 +71,8 @@ async fn ask_self(asked: &Asked, question: Bytes) -> Option<Bytes> {
 
 async fn ask_owners(node: &Node, asked: &Asked, question: Bytes) -> Answers {
     let Some(peers) = node.peers.get() else { return Vec::new() };
-    let (own, view) = (peers.node_id(), peers.view());
+    let own = peers.node_id();
+    let view = peers.view();
     let others: BTreeSet<NodeId> = view.shards.iter().filter_map(|shard| shard.node).filter(|id| *id != own).collect();
     let remote = node.questions.ask(others.into_iter().collect(), &question);
     let local = ask_self(asked, question.clone()).await;

@@ -76,7 +76,8 @@ impl Constants {
             return tracing::debug!(%error, "cannot check the shared values");
         }
         if node.encryption.cipher.is_on() {
-            let (encryption, metrics) = (node.encryption.clone(), node.metrics.clone());
+            let encryption = node.encryption.clone();
+            let metrics = node.metrics.clone();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || encryption.keep(&metrics)).await {
                 tracing::error!(error, "cannot follow the key ring, so this node may fail to open shards");
             }

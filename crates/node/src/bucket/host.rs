@@ -136,7 +136,8 @@ impl Host {
 
     /// Divides the budgets among the shards that the node holds now.
     pub fn divide_budgets(&self) {
-        let (held, table) = (self.shards(), &self.node.shards);
+        let held = self.shards();
+        let table = &self.node.shards;
         table.held_count.store(held.len(), Ordering::Relaxed);
         let due = budgets::member_part(self.resources.budgets, held.len() as u32, table.len() as u32);
         let mut part = self.part.lock();
@@ -150,7 +151,8 @@ impl Host {
 
     /// Passes the node's newest layout to the held shards.
     pub fn spread_layout(&self) {
-        let (held, _order) = (self.shards(), self.part.lock());
+        let held = self.shards();
+        let _order = self.part.lock();
         for mailbox in held.into_iter().filter_map(|shard| self.node.shard(shard)) {
             mailbox.put(Mail::Layout(self.node.shards.layout()));
             mailbox.drain_soon(&self.node);

@@ -53,7 +53,8 @@ impl Inventory {
 
     /// Starts a check of the shard's `blobs` and the owner's objects, in place of any running check.
     pub fn begin(&mut self, store: &Store, blobs: Vec<BlobName>, owner: &Owner) {
-        let (log, store) = (owner.inventory(), store.clone());
+        let log = owner.inventory();
+        let store = store.clone();
         let list = Request::List { prefix: names::shard(self.shard), after: None };
         (self.running, self.due_us) = (JoinSet::new(), now_us() + self.pause_us);
         self.running.spawn(async move {

@@ -87,8 +87,8 @@ impl LogStores {
             .requests
             .get_or_init(|| stores.watched.iter().map(|it| it.store.metrics().clone()).collect());
         for at in 0..stores.watched.len() {
-            let (stores, thread) =
-                (Arc::downgrade(&stores), std::thread::Builder::new().name("log-store-check".into()));
+            let stores = Arc::downgrade(&stores);
+            let thread = std::thread::Builder::new().name("log-store-check".into());
             thread.spawn(move || watch(&stores, at)).map_err(|error| format!("cannot start a thread: {error}"))?;
         }
         stores.wait_for_enough().await?;
@@ -167,7 +167,8 @@ impl LogStores {
         let is_twin = |id| all.iter().enumerate().any(|(other, seen)| other != at && seen.id == Some(id));
         let twin = || LogStoreError::Unusable("another entry of bucket.log_url leads to the same store".to_owned());
         let outcome = outcome.and_then(|id| if id.is_some_and(is_twin) { Err(twin()) } else { Ok(id) });
-        let (store, seen) = (&self.watched[at].store, &mut all[at]);
+        let store = &self.watched[at].store;
+        let seen = &mut all[at];
         // The client has logged its failed requests.
         if let Err(error @ (LogStoreError::Unusable(why) | LogStoreError::Foreign(why))) = &outcome
             && seen.verdict.as_ref().err() != Some(error)
@@ -194,13 +195,15 @@ fn watch(stores: &Weak<LogStores>, at: usize) {
 
 impl Watched {
     fn end_window(&self) {
-        let (totals, mut seen) = (self.store.metrics().of(RequestKind::Put).duration.total_us(), self.seen.lock());
+        let totals = self.store.metrics().of(RequestKind::Put).duration.total_us();
+        let mut seen = self.seen.lock();
         let (_, (count, sum_us)) = std::mem::replace(&mut seen.window, (Instant::now(), totals));
         seen.put_us = (totals.1 - sum_us).checked_div(totals.0 - count);
     }
 
     fn describe(&self, shard_count: u32) -> NodeLogStore {
-        let (Seen { id, verdict, asked, put_us, .. }, metrics) = (self.seen.lock().clone(), self.store.metrics());
+        let Seen { id, verdict, asked, put_us, .. } = self.seen.lock().clone();
+        let metrics = self.store.metrics();
         let (state, trouble) = match verdict {
             Err(LogStoreError::Foreign(why)) => (LogStoreWord::Foreign, Some(why)),
             Err(LogStoreError::Unusable(why)) => (LogStoreWord::Unusable, Some(why)),

@@ -48,7 +48,8 @@ pub(super) enum Done {
 impl ShardIo<'_> {
     pub fn new(host: &Host, shard: ShardId) -> ShardIo<'_> {
         let (blobs, appended, withheld, answered) = Default::default();
-        let (jobs, restraint) = (JoinSet::new(), host.restraint.subscribe());
+        let jobs = JoinSet::new();
+        let restraint = host.restraint.subscribe();
         ShardIo { host, shard, jobs, blobs, appended, restraint, withheld, answered }
     }
 
@@ -118,7 +119,8 @@ impl ShardIo<'_> {
     pub fn finish_wal(&mut self, done: WalDone) -> Option<Mail> {
         if let WalDone::Durable { through } = done {
             self.host.note_durable(self.shard, through);
-            let (node, count) = (&self.host.node, self.appended.partition_point(|(lsn, _)| *lsn <= through));
+            let node = &self.host.node;
+            let count = self.appended.partition_point(|(lsn, _)| *lsn <= through);
             for (_, submitted_us) in self.appended.drain(..count) {
                 node.metrics.wal_append.add_us(node.clock.mono_us() - submitted_us);
             }
@@ -128,7 +130,8 @@ impl ShardIo<'_> {
 
     /// One thread writes all scratch files, so the removal runs after all earlier puts and before all later puts.
     pub fn remove_scratch(&self) {
-        let (shard, disk) = (self.shard, self.host.resources.disk.another());
+        let shard = self.shard;
+        let disk = self.host.resources.disk.another();
         self.host.node.background.put(Job::Call(Box::new(move |_| {
             if let Err(error) = LocalBlobs::new(disk).clean_tmp(shard) {
                 tracing::warn!(%shard, %error, "cannot remove the scratch files");
@@ -139,7 +142,8 @@ impl ShardIo<'_> {
     fn start_scratch(&mut self, tag: BlobTag, op: BlobOp) {
         let node = &self.host.node;
         let queue = if matches!(op, BlobOp::Get { .. }) { &node.cold_reads } else { &node.background };
-        let (node, shard) = (node.clone(), self.shard);
+        let node = node.clone();
+        let shard = self.shard;
         self.call(queue, move |blobs| Mail::Blob(tag, jobs::perform(&node, blobs, shard, tag, op)));
     }
 

@@ -47,7 +47,8 @@ const STEP_POLL_US: u64 = 2_000;
 
 /// Claims the shard and serves until an order or a successor ends the epoch.
 pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, order: watch::Receiver<Order>) -> Closed {
-    let (node, resources) = (&host.node, &host.resources);
+    let node = &host.node;
+    let resources = &host.resources;
     let owner = Owner::claim(OwnerConfig {
         shard,
         cluster_id: resources.cluster_id,
@@ -197,7 +198,8 @@ impl ShardTask<'_> {
     }
 
     async fn quiesce(&mut self, keeps_state: bool) -> Result<(), End> {
-        let (node, shard) = (self.node, self.config.shard);
+        let node = self.node;
+        let shard = self.config.shard;
         self.mailbox.is_served.send_replace(false);
         let keeps_state = keeps_state && node.router().moving(node, shard);
         if keeps_state {
@@ -219,7 +221,8 @@ impl ShardTask<'_> {
 
     fn report_fallback(&self, why: Fallback) {
         self.node.metrics.move_fallbacks[why as usize].add(1);
-        let (shard, reason) = (self.config.shard, why.name());
+        let shard = self.config.shard;
+        let reason = why.name();
         tracing::warn!(%shard, reason, %why, "the shard moves without its sessions and non-durable queues");
     }
 
@@ -306,8 +309,12 @@ impl ShardTask<'_> {
     /// Replays the log and puts the shard into its mailbox, unless a release has dropped the checkpoint.
     fn occupy(&mut self, log: WalOpened) -> Result<(), End> {
         let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else { return Ok(()) };
-        let (id, epoch, frames, segments) = (self.config.shard, log.epoch, log.frames.len(), loaded.segments());
-        let (coordinators, clock) = (self.node.heads.coordinators(&self.host.resources.values), self.node.clock);
+        let id = self.config.shard;
+        let epoch = log.epoch;
+        let frames = log.frames.len();
+        let segments = loaded.segments();
+        let coordinators = self.node.heads.coordinators(&self.host.resources.values);
+        let clock = self.node.clock;
         let open = || {
             check_known(id, loaded.checkpoints(), log.frames.iter().map(|(lsn, body)| (*lsn, body)), &coordinators)?;
             Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now())
@@ -334,7 +341,9 @@ impl ShardTask<'_> {
     /// Copies the owner's lease to the mailbox. Returns the time at which the lease begins or ends.
     fn follow_lease(&mut self) -> Option<u64> {
         let Stage::Open { lease_end_us, has_expired } = &mut self.stage else { return None };
-        let (shard, window, now_us) = (self.config.shard, self.owner.answer_window(), now_us());
+        let shard = self.config.shard;
+        let window = self.owner.answer_window();
+        let now_us = now_us();
         if now_us < window.start {
             return Some(window.start);
         }

@@ -49,7 +49,8 @@ impl Guard {
     /// # Errors
     /// The node must not connect to the address.
     pub fn check(&self, address: SocketAddr) -> Result<(), EgressError> {
-        let (ip, port) = (unwrapped(address.ip()), address.port());
+        let ip = unwrapped(address.ip());
+        let port = address.port();
         let is_in = |networks: &[Network]| networks.iter().any(|network| network.contains(ip));
         if is_in(&METADATA) {
             Err(EgressError::Metadata(ip))

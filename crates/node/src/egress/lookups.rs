@@ -44,7 +44,8 @@ impl Lookups {
         }
         let (answer, lookup) = watch::channel(None);
         running.insert(origin.clone(), lookup.clone());
-        let (lookups, origin) = (self.clone(), origin.clone());
+        let lookups = self.clone();
+        let origin = origin.clone();
         tokio::task::spawn_blocking(move || {
             let found = lookups.guard.resolve(&origin.host, origin.port);
             lookups.running.lock().remove(&origin);

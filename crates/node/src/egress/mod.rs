@@ -73,7 +73,8 @@ impl Client {
         }
         let (connection, response) = sent?;
         let (head, mut incoming) = response.into_parts();
-        let (kept_bytes_max, mut body) = (request.answer_bytes_max.min(ANSWER_BYTES_MAX), Vec::new());
+        let kept_bytes_max = request.answer_bytes_max.min(ANSWER_BYTES_MAX);
+        let mut body = Vec::new();
         let read_bytes = timeout_at(deadline, read(&mut incoming, kept_bytes_max, &mut body)).await.ok().flatten();
         if read_bytes.is_some() {
             self.pool.keep(connection);

@@ -87,7 +87,8 @@ impl Pool {
     {
         let started = Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(TokioIo::new(socket)).await;
         let (sender, mut traffic) = started.map_err(|error| EgressError::network(&error))?;
-        let (pool, expires) = (self.clone(), Instant::now() + AGE_MAX);
+        let pool = self.clone();
+        let expires = Instant::now() + AGE_MAX;
         // The request sees every error of the connection.
         let task = tokio::spawn(async move {
             tokio::select! {

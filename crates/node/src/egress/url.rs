@@ -61,7 +61,8 @@ impl Url {
         let target =
             self.uri.query().map_or(self.uri.path().to_owned(), |query| format!("{}?{query}", self.uri.path()));
         *request.uri_mut() = target.parse().map_err(|_| EgressError::BadUrl)?;
-        let ((user, host), headers) = (split_authority(&self.uri), request.headers_mut());
+        let (user, host) = split_authority(&self.uri);
+        let headers = request.headers_mut();
         headers.insert(HOST, value(host)?);
         headers.insert(CONTENT_LENGTH, wanted.body.len().into());
         headers.insert(USER_AGENT, HeaderValue::from_static("polylog"));

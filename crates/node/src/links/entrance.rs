@@ -39,9 +39,11 @@ pub fn enter<S: Session>(
     ends: Ends,
     open: impl FnOnce(&Peer, Arc<Ctx>) -> S,
 ) -> Result<Driver<S>, String> {
-    let (node, loopback) = (&shared.node, Ipv4Addr::LOCALHOST.into());
+    let node = &shared.node;
+    let loopback = Ipv4Addr::LOCALHOST.into();
     let endpoint = Arc::new(Endpoint::outgoing(PROTOCOL, definition.name.as_str().into()));
-    let (memory, (holder, mailbox)) = (shared.sessions.open(loopback, PROTOCOL.name), node.holders.join());
+    let memory = shared.sessions.open(loopback, PROTOCOL.name);
+    let (holder, mailbox) = node.holders.join();
     let mut gate = Gate::new(holder, loopback, endpoint.clone(), memory.clone());
     let ctx = gate.vouch(node, definition.local_user.as_deref(), namespace).map_err(|refusal| {
         node.holders.leave(holder);

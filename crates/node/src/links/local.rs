@@ -82,7 +82,8 @@ impl Local {
     /// Queues a command. Its [`Event::Reply`] carries the returned ticket.
     pub fn submit(&mut self, shard: ShardId, command: Command) -> Ticket {
         self.last_ticket += 1;
-        let (ctx, ticket) = (self.ctx().clone(), Ticket(self.last_ticket));
+        let ctx = self.ctx().clone();
+        let ticket = Ticket(self.last_ticket);
         self.driver.session.commands.push_back(Submission { shard, ctx, ticket, command });
         ticket
     }
@@ -165,7 +166,8 @@ impl Local {
     }
 
     fn step(&mut self) -> Result<(), String> {
-        let (now, mut arrived) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut arrived = Vec::new();
         let pending = self.driver.mailbox.take(&mut arrived);
         let catalog = self.catalog();
         self.driver.start_turn();

@@ -62,7 +62,8 @@ impl Runner {
             let lost = || format!("the master key does not open the {purpose}; give the link that secret again");
             opened.map(|text| text.ok_or_else(lost)).transpose()
         };
-        let (password, mut dialer) = (open(Sealed::PASSWORD, remote.password.as_ref())?, Dialer::default());
+        let password = open(Sealed::PASSWORD, remote.password.as_ref())?;
+        let mut dialer = Dialer::default();
         if let Some(tls) = &remote.tls {
             let key = open(Sealed::KEY, tls.key.as_ref())?;
             let trust =

@@ -50,10 +50,12 @@ pub(super) fn dial(runner: Runner) -> Running {
         };
         let lost = |error: std::io::Error| format!("the connection to the other site broke: {error}");
         let ends = Ends { local: socket.local_addr().map_err(lost)?, remote: socket.peer_addr().map_err(lost)? };
-        let (shared, password) = (runner.shared(), runner.password().map(str::to_owned));
+        let shared = runner.shared();
+        let password = runner.password().map(str::to_owned);
         let open = |peer: &_, ctx| End::dial(peer, describe(shared), ctx, runner.link().clone(), password);
         let driver = entrance::enter(shared, (runner.namespace(), runner.definition()), ends, open)?;
-        let (share, bounds) = (shared.memory.share(driver.memory()), Bounds { output_bytes_max: usize::MAX });
+        let share = shared.memory.share(driver.memory());
+        let bounds = Bounds { output_bytes_max: usize::MAX };
         let mailbox = driver.mailbox.clone();
         let goodbye = async {
             runner.stopped().await;

@@ -46,7 +46,8 @@ struct Ended {
 
 /// Runs this node's links until the node stops.
 pub fn start(shared: &Arc<Shared>, import: Import) {
-    let (mut stop, shared) = (shared.stop.subscribe(), shared.clone());
+    let mut stop = shared.stop.subscribe();
+    let shared = shared.clone();
     shared.node.runtime.clone().spawn(async move {
         tokio::select! {
             biased;
@@ -57,7 +58,8 @@ pub fn start(shared: &Arc<Shared>, import: Import) {
 }
 
 async fn supervise(shared: &Arc<Shared>, import: Import) {
-    let (node, mut by_cell) = (&shared.node, BTreeMap::<ShardId, Threads>::new());
+    let node = &shared.node;
+    let mut by_cell = BTreeMap::<ShardId, Threads>::new();
     loop {
         let cells = served_cells(node);
         by_cell.retain(|cell, _| cells.contains_key(cell));
@@ -92,7 +94,8 @@ fn served_cells(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
 
 impl Post {
     fn keep_filled(self) {
-        let (mut backoff, mut last_error) = (Backoff::default(), None);
+        let mut backoff = Backoff::default();
+        let mut last_error = None;
         for number in 0.. {
             let began = Instant::now();
             let Some(Ended { outcome, counts }) = self.attempt(number) else { return };
@@ -157,7 +160,8 @@ impl Post {
     }
 
     async fn prepare(&self, number: usize) -> Result<Runner, String> {
-        let (namespace, name) = (NamespaceId(self.wanted.namespace), self.wanted.name.clone());
+        let namespace = NamespaceId(self.wanted.namespace);
+        let name = self.wanted.name.clone();
         match ask(&self.shared.node, namespace, &Request::Get { name }).await.map_err(|why| why.to_string())? {
             Answer::Link(shown) if (shown.link.id, shown.link.revision) != (self.wanted.id, self.wanted.revision) => {
                 // The supervisor ends this thread at its next look.

@@ -128,7 +128,8 @@ fn admit<S: Session>(
 ) -> Option<Accepted<S>> {
     let node = &shared.node;
     let local = stream.local_addr().unwrap_or(endpoint.address);
-    let (network, memory) = (memory::network(peer.ip()), shared.sessions.open(peer.ip(), endpoint.protocol.name));
+    let network = memory::network(peer.ip());
+    let memory = shared.sessions.open(peer.ip(), endpoint.protocol.name);
     let blamed = (4 * memory.owner_bytes() > shared.sessions.stranger_bytes()).then_some(network);
     let mut charge = memory.charge();
     if !reserve::<S>(shared, endpoint, &mut charge, blamed) {
@@ -215,7 +216,8 @@ fn carry<S: Stream>(counted: AdmissionGuard, arrive: Arrive<S>) {
         };
         match connection.run().await {
             Outcome::Ended(end) => {
-                let (shared, socket) = (counted.shared.clone(), connection.into_socket(&end));
+                let shared = counted.shared.clone();
+                let socket = connection.into_socket(&end);
                 counted.ended(end);
                 if let Some(socket) = socket {
                     tokio::spawn(close(shared, socket));
@@ -244,7 +246,8 @@ struct AdmissionGuard {
 
 impl AdmissionGuard {
     fn ended(self, end: End) {
-        let (metrics, peer) = (&self.shared.node.metrics, self.entrant.memory.address());
+        let metrics = &self.shared.node.metrics;
+        let peer = self.entrant.memory.address();
         match end {
             End::Closed | End::Visits => metrics.closed(CloseReason::Done),
             End::Evicted => metrics.closed(CloseReason::Evicted),

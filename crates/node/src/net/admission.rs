@@ -91,7 +91,8 @@ impl Entrant {
 
 impl SilentConnections {
     fn push(&mut self, entrant: &Entrant) {
-        let (mailbox, memory) = (Arc::downgrade(&entrant.mailbox), entrant.memory.clone());
+        let mailbox = Arc::downgrade(&entrant.mailbox);
+        let memory = entrant.memory.clone();
         self.queue.push_back(Candidate { network: entrant.network, mailbox, memory });
         if self.queue.len() > self.look_at {
             self.queue.retain(|one| one.if_silent().is_some_and(|entrant| !entrant.mailbox.is_released()));

@@ -55,7 +55,8 @@ impl BusyPoll {
     /// `read` returns the present time and the runtime's busy time.
     pub fn goes_on(&self, read: impl FnOnce() -> (Instant, Duration)) -> bool {
         let Some(time) = self.time.get() else { return false };
-        let ((now, busy), mut state) = (read(), self.state.lock());
+        let (now, busy) = read();
+        let mut state = self.state.lock();
         if self.has_worked.swap(false, Relaxed) {
             (state.until, state.busy_before) = (Some(now + *time), None);
             state.rests.count += 1;
@@ -79,7 +80,8 @@ pub fn unpin() {
 }
 
 fn pin(number: usize) -> io::Result<()> {
-    let (allowed, mut own) = (sched_getaffinity(None)?, CpuSet::new());
+    let allowed = sched_getaffinity(None)?;
+    let mut own = CpuSet::new();
     let processor = (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor)).cycle().nth(number);
     own.set(processor.ok_or(io::ErrorKind::NotFound)?);
     Ok(sched_setaffinity(None, &own)?)
@@ -91,7 +93,9 @@ mod tests {
 
     #[test]
     fn a_pinned_loop_polls_only_for_a_while_after_work() {
-        let (poll, start, us) = (BusyPoll::default(), Instant::now(), Duration::from_micros);
+        let poll = BusyPoll::default();
+        let start = Instant::now();
+        let us = Duration::from_micros;
         let goes_on = |now_us, busy_us| poll.goes_on(|| (start + us(now_us), us(busy_us)));
         poll.note_work();
         assert!(!goes_on(0, 0), "polling is off by default");

@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn version_1_needs_its_issuer_its_time_and_every_signed_byte() {
-        let (verifier, device) = (verifier("version-1/ca"), read("version-1/device"));
+        let verifier = verifier("version-1/ca");
+        let device = read("version-1/device");
         assert!(as_version_3(&device).is_some());
         assert!(verifier.verify_client_cert(&device, &[], year(2100)).is_ok());
         for time in [year(2000), year(2200)] {

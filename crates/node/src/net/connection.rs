@@ -235,7 +235,8 @@ impl<S: Stream> Connection<S> {
     pub fn into_socket(self: Box<Self>, end: &End) -> Option<TcpStream> {
         if let End::Visits = end {
             let Connection { node, stream, input, driver, .. } = *self;
-            let (peer, endpoint) = (driver.arrival().peer, driver.arrival().endpoint.clone());
+            let peer = driver.arrival().peer;
+            let endpoint = driver.arrival().endpoint.clone();
             let visitor = Visitor { stream: stream.into_std().ok()?, received: input.freeze(), peer, endpoint };
             if !node.visitors.pass(visitor) {
                 driver.memory().refused("a connection", "HTTP connections", "closed: too many connections wait");
@@ -254,7 +255,8 @@ impl<S: Stream> Connection<S> {
     /// Runs until the connection ends or must migrate.
     pub async fn run(&mut self) -> Outcome {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));
-        let (mut armed_us, mut read_work_bytes) = (u64::MAX, 0);
+        let mut armed_us = u64::MAX;
+        let mut read_work_bytes = 0;
         self.driver.start_turn();
         loop {
             self.node.loops.run_remote_wakeups();
@@ -501,7 +503,8 @@ impl<S: Stream> Connection<S> {
                 Some(None) => {}
             }
         }
-        let (has_arrivals, grown_to) = (self.driver.fetches.arrived_bytes() > 0, Some(self.output_bytes));
+        let has_arrivals = self.driver.fetches.arrived_bytes() > 0;
+        let grown_to = Some(self.output_bytes);
         self.unsent.note_collected(self.driver.session.held_bytes(), has_arrivals, grown_to.filter(|to| *to > before));
         self.driver.report(now);
         if self.is_probed && self.driver.session.may_sleep() {
@@ -714,7 +717,8 @@ impl<S: Stream> Connection<S> {
     }
 
     fn request_end_us(&self) -> Option<u64> {
-        let (since_us, us_max) = (self.unfinished.since_us()?, self.node.settings.request_us_max());
+        let since_us = self.unfinished.since_us()?;
+        let us_max = self.node.settings.request_us_max();
         let is_client = self.driver.session.is_established();
         Some(since_us.saturating_add(if is_client { us_max } else { us_max.min(STRANGER_REQUEST_US_MAX) }))
     }
@@ -800,7 +804,8 @@ impl<S: Stream> Connection<S> {
         if self.request_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
             return self.expel(now, "connections.request_ms_max", "a request did not arrive in time".to_owned());
         }
-        let (is_wanted, is_privileged) = (self.driver.fetches.is_wanted(), self.driver.fetches.is_privileged());
+        let is_wanted = self.driver.fetches.is_wanted();
+        let is_privileged = self.driver.fetches.is_privileged();
         let stalled_us = now.mono_us.saturating_sub(self.output_moved_us);
         if !self.output.is_empty() && stalled_us >= self.node.settings.write_stall_us() {
             let reason = format!("the client read no output for {} ms", stalled_us / 1000);
@@ -843,7 +848,8 @@ impl<S: Stream> Connection<S> {
         }
         let is_limited = self.driver.is_limited() || self.driver.memory().is_stranger();
         let step_bytes = if is_limited { READ_BYTES_MIN } else { 2 * READ_BYTES_MAX };
-        let (wants_write, wants_room) = (!self.output.is_empty(), self.lacks_room);
+        let wants_write = !self.output.is_empty();
+        let wants_room = self.lacks_room;
         let Connection { driver, stream, tls, sealed, share, input, stop_seen, read_bytes, read_held, .. } = self;
         let input = if tls.is_some() { sealed } else { input };
         poll_fn(|context| {

@@ -304,7 +304,8 @@ impl Deadlines {
                     continue;
                 }
                 let header = publish.batch.header();
-                let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
+                let epoch = header.producer_epoch;
+                let sequence = header.base_sequence;
                 let refused = Gap { epoch, sequence, since_us: earliest_start_us };
                 let first = self.gaps.entry((publish.partition, header.producer_id)).or_insert(refused);
                 if first.epoch < epoch || (first.epoch == epoch && !follows(sequence, first.sequence)) {
@@ -380,7 +381,8 @@ mod tests {
 
     #[test]
     fn a_debt_beyond_the_wait_refuses_a_batch_and_no_later_batch_overtakes_its_retry() {
-        let (mut line, debt) = (Deadlines::default(), Delay { until_us: 50 * MS, ..Delay::default() });
+        let mut line = Deadlines::default();
+        let debt = Delay { until_us: 50 * MS, ..Delay::default() };
         line.push(MS, batch(0, 10));
         assert_eq!(actions(&mut line, MS, debt), ["refuse 0"]);
         [1, 0, 1].into_iter().for_each(|sequence| line.push(45 * MS, batch(sequence, 10)));
@@ -399,7 +401,8 @@ mod tests {
 
     #[test]
     fn a_full_window_keeps_a_batch_until_its_deadline_while_the_connection_reads_on() {
-        let (mut line, window) = (Deadlines::default(), Delay { is_window_full: true, ..Delay::default() });
+        let mut line = Deadlines::default();
+        let window = Delay { is_window_full: true, ..Delay::default() };
         line.push(MS, batch(0, 10));
         assert!(actions(&mut line, 10 * MS, window).is_empty() && !line.is_paused());
         assert_eq!(line.resume_us(10 * MS), Some(11 * MS));
@@ -408,7 +411,8 @@ mod tests {
 
     #[test]
     fn each_delayed_route_gets_the_fate_that_its_cell_names() {
-        let (mut line, debt) = (Deadlines::default(), Delay { until_us: 50 * MS, ..Delay::default() });
+        let mut line = Deadlines::default();
+        let debt = Delay { until_us: 50 * MS, ..Delay::default() };
         (0..2).for_each(|ticket| line.push(MS, route(ticket)));
         assert_eq!(actions(&mut line, MS, debt), ["probe 0", "probe 1"]);
         assert!(line.is_paused() && line.take_answer(Ticket(TICKET_MIN), &Reply::Done(Ok(0))));

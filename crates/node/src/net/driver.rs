@@ -365,7 +365,8 @@ impl<S: Session> Driver<S> {
 
     /// A user chooses the length of its debt, so a command that has waited must not keep the rights of its arrival.
     fn with_present_rights(&self, waited: Submission) -> Submission {
-        let (ctx, catalog) = (&*waited.ctx, self.node.catalog.load());
+        let ctx = &*waited.ctx;
+        let catalog = self.node.catalog.load();
         let principal = kernel::auth::Caller::of(&ctx.principal).principal(&catalog.access, ctx.namespace);
         let ctx = Arc::new(kernel::Ctx { principal, namespace: ctx.namespace, holder: ctx.holder });
         Submission { ctx, ..waited }
@@ -491,7 +492,8 @@ impl<S: Session> Driver<S> {
     #[cold]
     fn renew_label(&self) {
         let view = self.view();
-        let (name, has_channels) = (view.name().into(), self.session.activity().is_some());
+        let name = view.name().into();
+        let has_channels = self.session.activity().is_some();
         let ConnectionView { holder, protocol, namespace, user, .. } = view;
         self.mailbox.set_label(Label { holder, name, protocol, namespace, user, has_channels });
     }
@@ -577,7 +579,8 @@ impl<S: Session> Driver<S> {
 
     /// A signed request has a user that the session's own context lacks.
     fn report_quota(&self, setting: &'static str, outcome: impl Display) {
-        let (address, protocol) = (Some(self.arrival.peer.ip()), Some(self.arrival.endpoint.protocol.name));
+        let address = Some(self.arrival.peer.ip());
+        let protocol = Some(self.arrival.endpoint.protocol.name);
         let known = self.session.ctx().principal.requester();
         Requester { user: self.meter.user(), address, protocol, ..known }.refused("connection", setting, outcome);
     }
@@ -592,14 +595,16 @@ impl<S: Session> Driver<S> {
         } else {
             return;
         };
-        let (protocol, namespace) = (self.arrival.endpoint.protocol.name, self.session.ctx().namespace);
+        let protocol = self.arrival.endpoint.protocol.name;
+        let namespace = self.session.ctx().namespace;
         let departure = Departure { namespace, user: self.gate.user().cloned(), protocol, manner };
         self.node.metrics.departures.count(now_ms, departure);
     }
 
     fn view(&self) -> ConnectionView {
         let Arrival { ref endpoint, peer, local, since_ms, .. } = self.arrival;
-        let (now_us, until_us) = (self.node.clock.mono_us(), self.throttled_until_us);
+        let now_us = self.node.clock.mono_us();
+        let until_us = self.throttled_until_us;
         ConnectionView {
             holder: self.session.ctx().holder,
             protocol: endpoint.protocol.name,

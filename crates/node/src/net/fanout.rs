@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn another_record_passes_the_receivers_of_a_fanout_and_all_of_them_run() {
         const WIDE: usize = 1_000;
-        let (loops, (has_run, order)) = (Arc::new(Loops::start(1).unwrap()), mpsc::channel());
+        let loops = Arc::new(Loops::start(1).unwrap());
+        let (has_run, order) = mpsc::channel();
         let mailboxes: Vec<Arc<ConnectionMailbox>> = (0..=WIDE).map(|_| Arc::default()).collect();
         for (number, mailbox) in mailboxes.iter().cloned().enumerate() {
             let has_run = has_run.clone();
@@ -145,7 +146,8 @@ mod tests {
         // Tasks start in order, so every receiver waits by now.
         let own = loops.clone();
         loops.carry(async move {
-            let (mut repeats, mut sleepers) = (Repeats::default(), Vec::new());
+            let mut repeats = Repeats::default();
+            let mut sleepers = Vec::new();
             for mailbox in mailboxes[..WIDE].iter().chain(&mailboxes[..WIDE]) {
                 repeats.deliver(&own, mailbox.clone(), deliveries("wide"), &mut sleepers);
             }

@@ -250,7 +250,8 @@ impl<T: Default> Turns<T> {
     }
 
     fn end_turn(&mut self, at: usize, is_empty: impl FnOnce(&T) -> bool) {
-        let (is_done, id) = (is_empty(self.at(at)), self.order[at]);
+        let is_done = is_empty(self.at(at));
+        let id = self.order[at];
         self.order.remove(at);
         if is_done { drop(self.by_account.remove(&id)) } else { self.order.push_back(id) }
     }
@@ -258,7 +259,9 @@ impl<T: Default> Turns<T> {
 
 impl Account {
     fn new(parent: Option<&Arc<Account>>) -> Arc<Account> {
-        let (eighths, used_bytes, is_short) = (parent.map_or(7, |parent| parent.eighths - 1), 0.into(), false.into());
+        let eighths = parent.map_or(7, |parent| parent.eighths - 1);
+        let used_bytes = 0.into();
+        let is_short = false.into();
         Arc::new(Account { parent: parent.cloned(), eighths, used_bytes, is_short })
     }
 }
@@ -466,7 +469,8 @@ mod tests {
     #[test]
     fn a_user_at_its_ceiling_wants_only_its_own_memory() {
         let (memory, privileged) = budget();
-        let (own, other) = (holder(&memory, 0, "a", 5 * EIGHTH), holder(&memory, 0, "b", 1));
+        let own = holder(&memory, 0, "a", 5 * EIGHTH);
+        let other = holder(&memory, 0, "b", 1);
         assert!(!own.hold.is_wanted() && !privileged.hold.is_wanted());
         let _waiting = holder(&memory, 0, "a", 0).asking(EIGHTH);
         assert!(own.hold.is_wanted() && privileged.hold.is_wanted() && !other.hold.is_wanted());

@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn the_rest_behind_a_large_request_is_counted_or_frees_the_buffer() {
         for rest_bytes in [1, REST_BYTES_MAX, 100_000, 3_000_000] {
-            let (mut input, mut allocation) = (BytesMut::zeroed(16_000_000 + rest_bytes), Allocation::default());
+            let mut input = BytesMut::zeroed(16_000_000 + rest_bytes);
+            let mut allocation = Allocation::default();
             allocation.note(&input);
             let request = input.split_to(16_000_000).freeze();
             allocation.trim(&mut input);

@@ -48,7 +48,8 @@ impl Bound {
     /// # Errors
     /// The address cannot be bound, or the TLS files cannot be read.
     pub fn bind(protocol: &'static Protocol, listener: &Listener) -> Result<Bound, String> {
-        let (title, bind) = (protocol.title, listener.bind);
+        let title = protocol.title;
+        let bind = listener.bind;
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!("{bind} is in use, perhaps by another {title} broker")
@@ -76,7 +77,8 @@ impl Bound {
 impl Endpoint {
     /// Stands for the listener of the sessions that the node opens by itself.
     pub(crate) fn outgoing(protocol: &'static Protocol, name: Arc<str>) -> Endpoint {
-        let (address, login) = (SocketAddr::from(([127, 0, 0, 1], 0)), ListenerLogin::default());
+        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let login = ListenerLogin::default();
         Endpoint { protocol, name, address, tls: None, login, advertised_host: None, advertised_port: 0 }
     }
 

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn only_an_owner_whose_long_steps_go_on_must_rest() {
-        let (steps, [eve, ann]) = (LongSteps::default(), ["eve", "ann"].map(|name| Owner::Administrator(name.into())));
+        let steps = LongSteps::default();
+        let [eve, ann] = ["eve", "ann"].map(|name| Owner::Administrator(name.into()));
         let rest_us = |owner, now_us| steps.line(owner, now_us).map(|line| line.time.paid_at_us() - now_us);
         steps.charge(eve.clone(), 1_000_000, 1_030_000);
         assert_eq!(rest_us(&eve, 1_030_000), None);

@@ -216,7 +216,8 @@ impl Loops {
         let mut loops = Loops::default();
         for number in 0..count {
             let calls = Arc::new(RemoteWakeups::default());
-            let (before, after) = (calls.clone(), calls.clone());
+            let before = calls.clone();
+            let after = calls.clone();
             let mut builder = Builder::new_current_thread();
             builder.on_thread_park(move || before.fall_asleep()).on_thread_unpark(move || after.wake_up());
             let runtime = builder.enable_all().build()?;
@@ -303,7 +304,8 @@ impl Loops {
     /// Rebalances the loops periodically. Never returns.
     pub async fn balance(&self) {
         let mut before = vec![(Duration::ZERO, 0); self.all.len()];
-        let (mut since, mut plan_count) = (Instant::now(), 0);
+        let mut since = Instant::now();
+        let mut plan_count = 0;
         loop {
             tokio::time::sleep(REBALANCE_INTERVAL).await;
             let passed_us = std::mem::replace(&mut since, Instant::now()).elapsed().as_micros().max(1) as u64;
@@ -406,7 +408,8 @@ mod tests {
     #[test]
     fn a_polling_loop_hears_other_threads_without_a_signal() {
         let loops = Arc::new(Loops::start(1).unwrap().with_busy_poll(Duration::from_millis(100)));
-        let (own, (sender, wakers)) = (loops.clone(), std::sync::mpsc::channel());
+        let own = loops.clone();
+        let (sender, wakers) = std::sync::mpsc::channel();
         loops.carry(std::future::poll_fn(move |context| {
             own.run_remote_wakeups();
             sender.send(context.waker().clone()).map_or(std::task::Poll::Ready(()), |()| std::task::Poll::Pending)
@@ -435,8 +438,10 @@ mod tests {
     #[test]
     fn connections_stay_through_noise_and_short_lulls() {
         assert_eq!(plan(&[load(990, 900, 100), load(800, 900, 100)]), None);
-        let (uneven, even) = ([load(990, 900, 100), load(500, 900, 100)], [load(900, 900, 100); 2]);
-        let (calm, mut plan_count) = ([load(90, 10, 100); 2], 0);
+        let uneven = [load(990, 900, 100), load(500, 900, 100)];
+        let even = [load(900, 900, 100); 2];
+        let calm = [load(90, 10, 100); 2];
+        let mut plan_count = 0;
         let mut moves = |loads: &[Load], count| (0..count).filter_map(|_| damp(loads, &mut plan_count)).count();
         assert_eq!([moves(&uneven, 4), moves(&even, 1), moves(&calm, 4), moves(&even, 1)], [0; 4]);
         assert_eq!([moves(&uneven, 10), moves(&calm, 5)], [2, 1]);

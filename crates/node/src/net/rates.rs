@@ -48,7 +48,8 @@ impl Rates {
             return RatesView::default();
         }
         let earlier_s = if self.previous == [0.0; 4] { 0.0 } else { WINDOW_US as f64 / 1e6 };
-        let (counts, seconds) = (self.counts(), (earlier_s + passed_us as f64 / 1e6).max(1.0));
+        let counts = self.counts();
+        let seconds = (earlier_s + passed_us as f64 / 1e6).max(1.0);
         let [messages_in, messages_out, bytes_in, bytes_out] = std::array::from_fn(|at| {
             ((f64::from(self.previous[at]) * earlier_s + counts[at]) / seconds * 10.0).round() / 10.0
         });

@@ -48,7 +48,9 @@ pub async fn run(mut hangups: Signal, offers: Vec<Offered>) {
 }
 
 fn look(offered: &Offered, seen: &mut Versions, is_asked: bool) {
-    let (protocol, listener, offer) = (offered.protocol, &*offered.listener, &offered.offer);
+    let protocol = offered.protocol;
+    let listener = &*offered.listener;
+    let offer = &offered.offer;
     let Some((files, _)) = offer.source() else { return };
     if std::mem::replace(seen, Versions::of(files)) == *seen && !is_asked {
         return;

@@ -156,7 +156,8 @@ impl Share {
 
     /// Returns how many bytes the connection may read. After 0, the task is woken when the connection may try again.
     pub fn may_read(&mut self, context: &Context<'_>) -> usize {
-        let (client, live_bytes) = (self.login.memory(), self.live_bytes);
+        let client = self.login.memory();
+        let live_bytes = self.live_bytes;
         let budget = &self.memory.pool(client).budget;
         if self.member.as_ref().is_none_or(|member| member.state == State::Reading) {
             if budget.used_bytes() < budget.bytes_max() / 2 {
@@ -191,7 +192,8 @@ impl Share {
     /// Requests that wait for a shard become responses whatever the budget says, so waiting alone is no bound.
     pub fn is_excessive(&self) -> bool {
         let Some(member) = self.member.as_ref().filter(|_| self.is_overdrawn()) else { return false };
-        let (budget, own_bytes) = (&self.memory.users.budget, member.charge.bytes());
+        let budget = &self.memory.users.budget;
+        let own_bytes = member.charge.bytes();
         budget.used_bytes().saturating_sub(own_bytes) / 2 > budget.bytes_max()
             && member.charge.memory().owner_bytes() - own_bytes > budget.bytes_max() / 2
     }
@@ -257,7 +259,8 @@ impl Member {
 impl Pool {
     /// The bytes that a connection may read without the privilege.
     fn room_bytes(&self, charge: &Charge) -> usize {
-        let (memory, bytes_max) = (charge.memory(), self.budget.bytes_max());
+        let memory = charge.memory();
+        let bytes_max = self.budget.bytes_max();
         // Responses cannot wait, so the budget can be overdrawn. Then only the owners who hold much must stop.
         let is_blameless = || self.budget.used_bytes() <= bytes_max / 2 * 3 || memory.owner_bytes() < bytes_max / 64;
         if memory.has_room(Size::Large, SMALL_READ_BYTES) {
@@ -488,7 +491,8 @@ mod tests {
     fn every_request_arrives_within_the_bound_and_nothing_stays_behind() {
         const REQUEST_BYTES_MAX: usize = 3 * MIB;
         for seed in 0..20 {
-            let (memory, mut random) = (RequestMemory::new(MIB as u64, Arc::default()), Random::new(seed));
+            let memory = RequestMemory::new(MIB as u64, Arc::default());
+            let mut random = Random::new(seed);
             let mut below = |bound: usize| (random.u64() % bound as u64) as usize;
             let mut senders = Vec::new();
             for _ in 0..12 {

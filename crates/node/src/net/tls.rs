@@ -220,7 +220,9 @@ impl Tls {
             (self.held_bytes, *sealed) = (0, greeting.received);
             self.adapt_to(sealed, &greeting.config)?;
         }
-        let (mut rest, was_established, old_bytes) = (&sealed[..], self.is_established(), input.len());
+        let mut rest = &sealed[..];
+        let was_established = self.is_established();
+        let old_bytes = input.len();
         let mut outcome = Ok(());
         while !rest.is_empty() && outcome.is_ok() {
             outcome = match self.connection.read_tls(&mut rest) {
@@ -363,7 +365,8 @@ mod tests {
         let record = [&[HANDSHAKE, 3, 1][..], &vector(&[&[1, 0], &hello])].concat();
         let mut tls = Tls::new(&Offer::new(Some(&files("server.pem", "server.key")), false)?.unwrap()).unwrap();
         record.chunks(1).try_for_each(|byte| tls.open(&mut byte.into(), &mut BytesMut::new()))?;
-        let (mut answer, mut sizes) = (tls.take().unwrap(), Vec::new());
+        let mut answer = tls.take().unwrap();
+        let mut sizes = Vec::new();
         while let [_, _, _, high, low, ..] = answer[..] {
             sizes.push(answer.split_to(5 + usize::from(u16::from_be_bytes([high, low]))).len() - 5);
         }

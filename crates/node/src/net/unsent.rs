@@ -142,7 +142,9 @@ impl Unsent {
     }
 
     fn start_round(&mut self, now_us: u64, failed_count: u8) {
-        let (end_us, start_bytes, is_at_socket) = (now_us + ROUND_US, self.bytes(), self.leaving_bytes > 0);
+        let end_us = now_us + ROUND_US;
+        let start_bytes = self.bytes();
+        let is_at_socket = self.leaving_bytes > 0;
         self.round = Some(Round { end_us, start_bytes, sent_bytes: 0, is_at_socket, failed_count });
     }
 }

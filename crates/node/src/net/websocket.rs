@@ -164,7 +164,8 @@ impl WebSocket {
             (bytes, _) => bytes.into(),
         };
         // The reserved bits stay in the opcode, and make it unknown.
-        let (opcode, is_final) = (first & !FINAL, first & FINAL != 0);
+        let opcode = first & !FINAL;
+        let is_final = first & FINAL != 0;
         match (opcode, self.is_in_message) {
             (BINARY, false) | (CONTINUATION, true) => self.is_in_message = !is_final,
             (CLOSE | PING | PONG, _) if is_final && left_bytes <= CONTROL_BYTES_MAX => {}
@@ -277,7 +278,8 @@ mod tests {
     }
 
     fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
-        let (mut frame, mask) = (header(0, payload.len()), [1, 2, 3, 4]);
+        let mut frame = header(0, payload.len());
+        let mask = [1, 2, 3, 4];
         (frame[0], frame[1]) = (first, frame[1] | MASKED);
         frame.extend(mask);
         frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
@@ -293,11 +295,13 @@ mod tests {
 
     #[test]
     fn a_stream_may_be_split_at_every_byte() {
-        let (medium, long) = (vec![7; 300], vec![8; 70_000]);
+        let medium = vec![7; 300];
+        let long = vec![8; 70_000];
         let frames = [frame(0x02, b"one"), frame(0x89, b"?"), frame(0, b""), frame(0x80, &medium), frame(0x82, &long)];
         let stream = [request("Sec-WebSocket-Protocol: other, chat\r\n"), frames.concat()].concat();
         for step in [1, 2, 3, 5, 1000, stream.len()] {
-            let (mut socket, mut input) = (WebSocket::new(&["chat"]), BytesMut::new());
+            let mut socket = WebSocket::new(&["chat"]);
+            let mut input = BytesMut::new();
             stream.chunks(step).for_each(|chunk| socket.open(chunk, &mut input).unwrap());
             assert_eq!(input, [b"one", &medium[..], &long].concat());
             let ending = b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\nSec-WebSocket-Protocol: chat\r\n\r\n\x8a\x01?";
@@ -329,7 +333,8 @@ mod tests {
 
     #[test]
     fn pings_and_announced_lengths_take_no_memory() {
-        let (mut socket, mut input) = (opened(""), BytesMut::new());
+        let mut socket = opened("");
+        let mut input = BytesMut::new();
         socket.open(&frame(0x89, b"?").repeat(1000), &mut input).unwrap();
         socket.open(&[0x82, 0xff, 0x7f, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9], &mut input).unwrap();
         assert_eq!((socket.take_reply(false), socket.held_bytes(), &input[..]), (None, 0, &[9][..]));

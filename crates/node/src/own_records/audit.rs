@@ -71,7 +71,8 @@ fn append_in_drain(node: &Arc<Node>, shard: &mut Shard, now: Now) {
     while WAITING.has_entries() {
         let entries = WAITING.take(BATCH_BYTES);
         let Some(place) = place else { return settle(node, entries, false) };
-        let (node, (holder, mailbox)) = (node.clone(), node.holders.join());
+        let (holder, mailbox) = node.holders.join();
+        let node = node.clone();
         shard.submit(now, &writer(holder), Ticket(0), publish(place, &records(config, &entries)));
         node.runtime.clone().spawn(async move {
             let mut mails = Vec::new();

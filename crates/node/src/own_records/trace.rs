@@ -60,7 +60,9 @@ async fn store(node: Arc<Node>) {
     spans.retain(|span| !is_look(&node, span));
     // The traces that an operator has started get the budget first.
     spans.sort_by_key(|span| span.index.is_some() && !span.is_of_target);
-    let (mut records, mut step_count, mut has_room) = (Vec::new(), 0, !is_under_pressure);
+    let mut records = Vec::new();
+    let mut step_count = 0;
+    let mut has_room = !is_under_pressure;
     for (span, runs) in spans.iter().flat_map(|span| span.runs.chunks(RECORD_RUNS_MAX).map(move |runs| (span, runs))) {
         if has_room {
             let record = span_record(&node, (config.node_id, now.wall_ms), span, runs);
@@ -119,7 +121,8 @@ fn span_record(
     let runs = runs
         .iter()
         .map(|run| (run.offsets.start, run.offsets.end - run.offsets.start, run.at_us, run.message_id.clone()));
-    let (event, name) = (word(span.event).to_owned(), span.name.to_string());
+    let event = word(span.event).to_owned();
+    let name = span.name.to_string();
     let stored = StoredSpan { actor, event, name, partition: span.index, node: node_id, runs: runs.collect() };
     let keys = (
         object_key(span.namespace, span.partition, &span.name),

@@ -167,7 +167,8 @@ async fn write(stream: &mut Stream, value: &impl Serialize) -> io::Result<()> {
 
 async fn read<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
     let malformed = || io::Error::other("the greeting is malformed");
-    let (length, mut buffer) = (usize::from(stream.read_u16().await?), [0; GREETING_BYTES_MAX]);
+    let length = usize::from(stream.read_u16().await?);
+    let mut buffer = [0; GREETING_BYTES_MAX];
     let json = buffer.get_mut(..length).ok_or_else(malformed)?;
     stream.read_exact(json).await?;
     serde_json::from_slice(json).map_err(|_| malformed())
@@ -250,7 +251,8 @@ mod tests {
             let is_published = |caller: Caller| async move { caller.fingerprint == published.fingerprint };
             server.answer(listener.accept().await.unwrap().0, is_published).await
         };
-        let (fingerprint, link_version) = (dialed.fingerprint.clone(), dialed.versions.link);
+        let fingerprint = dialed.fingerprint.clone();
+        let link_version = dialed.versions.link;
         let peer = Profile { address, fingerprint, link_version, ..Profile::default() };
         let (answer, call) = tokio::join!(answering, caller.dial(NodeId(1), Lane::Data, &peer));
         assert_eq!(answer.is_ok(), call.is_ok());
@@ -270,7 +272,8 @@ mod tests {
     async fn either_of_two_adjacent_versions_may_dial_until_the_newer_format_is_allowed() {
         let gate = FormatGate::new(Versions::PREVIOUS.format);
         let of = |versions, gate| Credentials::generate("a", versions, gate).unwrap();
-        let (new, old) = (&of(Versions::CURRENT, gate.clone()), &of(Versions::PREVIOUS, FormatGate::new(gate.get())));
+        let new = &of(Versions::CURRENT, gate.clone());
+        let old = &of(Versions::PREVIOUS, FormatGate::new(gate.get()));
         assert_eq!([meet([new, old], [old, new]).await, meet([old, new], [new, old]).await], [None, None]);
         gate.raise(Versions::CURRENT.format);
         assert!(meet([old, new], [new, old]).await.unwrap().contains("upgrade the older node"));
@@ -282,7 +285,8 @@ mod tests {
         let key = |of: &Credentials| of.connector.config().client_auth_cert_resolver.resolve(&[], &[]).unwrap();
         let forged = CertifiedKey::new(key(&one).cert.clone(), key(&thief).key.clone());
         let forged = Arc::new(SingleCertAndKey::from(forged));
-        let (mut client, mut server) = ((**thief.connector.config()).clone(), (**thief.acceptor.config()).clone());
+        let mut client = (**thief.connector.config()).clone();
+        let mut server = (**thief.acceptor.config()).clone();
         client.client_auth_cert_resolver = forged.clone();
         server.cert_resolver = forged;
         (thief.connector, thief.acceptor) = (Arc::new(client).into(), Arc::new(server).into());

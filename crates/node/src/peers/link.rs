@@ -63,7 +63,8 @@ struct Queue {
 
 impl Link {
     pub fn new(peer: NodeId, bounds: Bounds, metrics: Arc<Metrics>) -> Link {
-        let (filled, closed) = (Notify::new(), Notify::new());
+        let filled = Notify::new();
+        let closed = Notify::new();
         Link(Arc::new(Shared { peer, bounds, metrics, queue: Mutex::default(), filled, closed }))
     }
 
@@ -185,7 +186,9 @@ mod tests {
 
     #[tokio::test]
     async fn frames_arrive_whole_and_in_order_through_a_narrow_pipe() {
-        let ((near, far), sender, receiver) = (tokio::io::duplex(7), link(BOUNDS), link(BOUNDS));
+        let (near, far) = tokio::io::duplex(7);
+        let sender = link(BOUNDS);
+        let receiver = link(BOUNDS);
         let sent: Vec<Bytes> = (1..=100u8).map(|length| vec![length; length.into()].into()).collect();
         sent.iter().for_each(|frame| sender.send(frame.clone()));
         let mut received = Vec::new();
@@ -201,7 +204,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_bound_breaks_the_link() {
-        let ((near, _far), full) = (tokio::io::duplex(7), link(BOUNDS));
+        let (near, _far) = tokio::io::duplex(7);
+        let full = link(BOUNDS);
         (0..200).for_each(|_| full.send(vec![0; 100].into()));
         assert!(full.run(near, drop).await.to_string().contains("queues are full"));
         assert_eq!(full.0.metrics.cluster.queued.get(), 0);
@@ -210,7 +214,8 @@ mod tests {
         far.write_u32(101).await.unwrap();
         assert!(link(BOUNDS).run(near, drop).await.to_string().contains("101 bytes"));
 
-        let ((near, _far), silence_max) = (tokio::io::duplex(7), Duration::from_millis(1));
+        let (near, _far) = tokio::io::duplex(7);
+        let silence_max = Duration::from_millis(1);
         assert!(link(Bounds { silence_max, ..BOUNDS }).run(near, drop).await.to_string().contains("silent"));
     }
 }

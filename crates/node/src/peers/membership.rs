@@ -115,13 +115,16 @@ impl Peers {
 
         // An operator may have begun to allow a newer format, and read the nodes, before this node had an object.
         upgrade::check_announcements(store, node.upgrade.own).await?;
-        let (members, moves) = (members.with_format(node.format.clone()), Moves::default());
+        let members = members.with_format(node.format.clone());
+        let moves = Moves::default();
         let id = members.id();
         let (heard, observations) = mpsc::channel(HEARD_MAX);
-        let (handler, metrics) = (Forwarding::start(node, id, loaded), node.metrics.clone());
+        let handler = Forwarding::start(node, id, loaded);
+        let metrics = node.metrics.clone();
         let questions = node.questions.clone();
         let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, questions, heard };
-        let (mesh, published) = (Mesh::start(wiring, listener), watch::Sender::default());
+        let mesh = Mesh::start(wiring, listener);
+        let published = watch::Sender::default();
         let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published, moves };
         task.publish();
 
@@ -133,7 +136,8 @@ impl Peers {
             published: task.published.subscribe(),
             moves: task.moves.clone(),
         });
-        let (running, failure) = (tokio::spawn(task.run(observations, events, received)), node.failure.clone());
+        let running = tokio::spawn(task.run(observations, events, received));
+        let failure = node.failure.clone();
         tokio::spawn(async move {
             if running.await.is_err_and(|error| error.is_panic()) {
                 failure.report("a bug ended the membership task".to_owned());
@@ -341,7 +345,8 @@ impl Task {
     }
 
     fn publish(&self) {
-        let (members, table) = (&self.members, Arc::new(self.members.table()));
+        let members = &self.members;
+        let table = Arc::new(self.members.table());
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.follow_zones(&self.node, &table);
         }

@@ -124,7 +124,8 @@ impl Mesh {
 
     async fn dial(self: Arc<Mesh>, peer: NodeId, profile: Arc<Profile>, lane: Lane) {
         loop {
-            let (stream, link) = (self.connect(peer, &profile, lane).await, self.link(peer, lane));
+            let stream = self.connect(peer, &profile, lane).await;
+            let link = self.link(peer, lane);
             if lane == Lane::Beats {
                 self.with_peer(peer, &profile.fingerprint, |peer| peer.beats = Some(link.clone()));
             }
@@ -134,7 +135,8 @@ impl Mesh {
     }
 
     async fn connect(&self, peer: NodeId, profile: &Profile, lane: Lane) -> Stream {
-        let (mut wait, mut warn_at) = (RETRY_FIRST, Instant::now() + WARN_FIRST);
+        let mut wait = RETRY_FIRST;
+        let mut warn_at = Instant::now() + WARN_FIRST;
         loop {
             let dialing = self.wiring.credentials.dial(self.wiring.local, lane, profile);
             let error = match in_time(dialing).await {
@@ -147,7 +149,8 @@ impl Mesh {
             // The other lanes warn of the same fault.
             if Instant::now() >= warn_at && lane != Lane::Questions {
                 warn_at = Instant::now() + WARN_AGAIN;
-                let (address, advice) = (&profile.address, advice(&profile.address));
+                let address = &profile.address;
+                let advice = advice(&profile.address);
                 tracing::warn!(?lane, "cannot reach node {peer} at {address}: {error}. {advice}");
             }
             sleep(wait).await;
@@ -230,7 +233,8 @@ impl Mesh {
     }
 
     async fn carry_beats(&self, link: &Link, stream: Stream) {
-        let (peer, _closer) = (link.peer(), Closer(link, None));
+        let peer = link.peer();
+        let _closer = Closer(link, None);
         let deliver = |frames: Vec<Bytes>| {
             let messages = frames.iter().filter_map(|frame| Message::decode(frame));
             messages.for_each(|message| self.tell(Heard::Message(peer, message)));

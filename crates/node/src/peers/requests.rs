@@ -80,7 +80,8 @@ impl Questions {
 
     /// Sends a question at once. The future yields each node with its answer, or with `None` for a missing answer.
     pub fn ask(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
-        let (began, wires) = (Instant::now(), &mut *self.wires.lock());
+        let began = Instant::now();
+        let wires = &mut *self.wires.lock();
         wires.last_number += 1;
         let mut asked = Vec::new();
         for node in nodes {
@@ -127,7 +128,8 @@ impl Questions {
             send(&link, REFUSAL, number, &[]);
             return;
         };
-        let (answering, work) = (self.answering.clone(), answerer(question));
+        let answering = self.answering.clone();
+        let work = answerer(question);
         tokio::spawn(async move {
             let turn = async {
                 let _turn = if is_for_backup { None } else { Some(answering.acquire().await) };
@@ -160,7 +162,8 @@ impl LinkHandler for Questions {
 
     fn frames(&self, peer: NodeId, frames: Vec<Bytes>) {
         for mut frame in frames.into_iter().filter(|frame| frame.len() >= HEAD_BYTES) {
-            let (kind, number) = (frame.get_u8(), frame.get_u64());
+            let kind = frame.get_u8();
+            let number = frame.get_u64();
             let mut wires = self.wires.lock();
             let Some(wire) = wires.by_node.get_mut(&peer) else { return };
             wire.is_silent = false;

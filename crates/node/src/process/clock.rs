@@ -25,7 +25,8 @@ impl Clock {
 
     /// Logs the start and the end of each wall-clock jump that retention ignores. Never returns.
     pub async fn log_jumps(self) {
-        let (mut guard, mut was_ahead) = (JumpGuard::default(), false);
+        let mut guard = JumpGuard::default();
+        let mut was_ahead = false;
         loop {
             let now = self.now();
             let ahead_ms = now.wall_ms - guard.read(now).wall_ms;

@@ -208,8 +208,10 @@ fn end(mut child: Child) {
 
 /// Copies lines into the log until the worker and all its children have ended.
 fn relay(lines: impl Read) {
-    let (mut lines, mut line) = (BufReader::new(lines), Vec::new());
-    let (mut second, mut count) = (Instant::now(), 0_u32);
+    let mut lines = BufReader::new(lines);
+    let mut line = Vec::new();
+    let mut second = Instant::now();
+    let mut count = 0_u32;
     while matches!(lines.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line), Ok(1..)) {
         if second.elapsed() >= Duration::from_secs(1) {
             (second, count) = (Instant::now(), 0);

@@ -106,7 +106,8 @@ impl Accounts {
             return account.clone();
         }
         let name = Name::new(&allowance.holder, allowance.measure, allowance.amount);
-        let (amount, share) = (allowance.amount.get(), shares::share(&table.reports.demands(&name)));
+        let amount = allowance.amount.get();
+        let share = shares::share(&table.reports.demands(&name));
         let account = Arc::new(Account {
             measure: allowance.measure,
             amount,

@@ -121,9 +121,12 @@ impl Witness {
 
 /// Ends a round, and returns the witnesses' mean latency as a multiple of their usual latency.
 pub fn slowdown<'a>(witnesses: impl Iterator<Item = &'a mut Witness>, is_bursting: bool) -> Option<f64> {
-    let (mut waited_sum_s, mut usual_sum_s, mut count_sum) = (0.0, 0.0, 0.0);
+    let mut waited_sum_s = 0.0;
+    let mut usual_sum_s = 0.0;
+    let mut count_sum = 0.0;
     for witness in witnesses.filter(|witness| witness.count > 0.0) {
-        let (waited_s, count) = (std::mem::take(&mut witness.waited_s), std::mem::take(&mut witness.count));
+        let waited_s = std::mem::take(&mut witness.waited_s);
+        let count = std::mem::take(&mut witness.count);
         let usual_s = witness.usual_s.get_or_insert(waited_s / count);
         (waited_sum_s, usual_sum_s, count_sum) =
             (waited_sum_s + waited_s, usual_sum_s + *usual_s * count, count_sum + count);

@@ -149,7 +149,8 @@ impl Fairness {
         let mut users = self.users.lock();
         users.retain(|_, (share, trend)| {
             let per_s = |counter: &AtomicU64| counter.swap(0, Relaxed) as f64 / seconds;
-            let (waiting, timed_per_s) = (per_s(&share.waited_us) / 1e6, per_s(&share.timed_count));
+            let waiting = per_s(&share.waited_us) / 1e6;
+            let timed_per_s = per_s(&share.timed_count);
             trend.observe(Figures { rate: per_s(&share.work_bytes), waiting, timed_per_s });
             if !share.is_pressing.swap(false, Relaxed) {
                 trend.witness.note(waiting * seconds, timed_per_s * seconds);

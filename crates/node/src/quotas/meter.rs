@@ -477,7 +477,8 @@ mod tests {
                 Measure::Declarations => declare.clone(),
                 _ => Command::InitProducer,
             };
-            let (usage, access) = (Usage::default(), quota(measure, 1.0));
+            let usage = Usage::default();
+            let access = quota(measure, 1.0);
             let units = if measure == Measure::Connects { 3.0 } else { 4.0 };
             connect(&usage, &access).unwrap().limited.as_ref().unwrap().charge(0, measure, units);
             let mut meter = connect(&usage, &access).unwrap();
@@ -490,7 +491,8 @@ mod tests {
 
     #[test]
     fn parallel_connections_line_up_and_keep_the_order_of_their_commands() {
-        let (usage, access) = (Usage::default(), quota(Measure::BytesIn, 1.0));
+        let usage = Usage::default();
+        let access = quota(Measure::BytesIn, 1.0);
         assert!(admit(&mut connect(&usage, &access).unwrap(), 0, &usage, message(101)));
         for start_s in [100, 200, 300] {
             let mut meter = connect(&usage, &access).unwrap();
@@ -507,7 +509,8 @@ mod tests {
     #[test]
     fn only_a_pause_that_covers_the_debt_spares_the_next_wait() {
         for (bytes, has_turn) in [(50, true), (100, false)] {
-            let (usage, access) = (Usage::default(), quota(Measure::BytesIn, 1.0));
+            let usage = Usage::default();
+            let access = quota(Measure::BytesIn, 1.0);
             let [mut meter, mut other] = [(); 2].map(|()| connect(&usage, &access).unwrap());
             assert!(admit(&mut meter, 0, &usage, message(bytes)) && admit(&mut meter, 0, &usage, message(1)));
             admit(&mut other, 0, &usage, message(1000));
@@ -545,7 +548,8 @@ mod tests {
 
     #[test]
     fn a_debt_of_outgoing_bytes_defers_credit_and_leaves_the_input_open() {
-        let (usage, access) = (Usage::default(), quota(Measure::BytesOut, 1000.0));
+        let usage = Usage::default();
+        let access = quota(Measure::BytesOut, 1000.0);
         connect(&usage, &access).unwrap().note_records(0, 4000);
         let mut meter = connect(&usage, &access).unwrap();
         let command = Command::Credit(Credit::Room { consumer: ConsumerId(1), bytes: 1 });
@@ -558,7 +562,8 @@ mod tests {
 
     #[test]
     fn a_closed_connection_frees_its_place_and_its_channels() {
-        let (usage, access) = (Usage::default(), quota(Measure::Connections, 1.0));
+        let usage = Usage::default();
+        let access = quota(Measure::Connections, 1.0);
         let first = connect(&usage, &access).unwrap();
         assert!(connect(&usage, &access).is_err());
         drop(first);

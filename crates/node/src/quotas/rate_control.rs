@@ -43,7 +43,8 @@ impl Steering {
         let Round { now_us, seconds, headroom } = round;
         let (spent_s, has_waited) = account.take_round();
         let debt_s = account.rate.paid_at_us().saturating_sub(now_us) as f64 / 1e6 * self.share;
-        let (charged_s, is_throttled) = (spent_s * self.share, has_waited || debt_s > 0.0);
+        let charged_s = spent_s * self.share;
+        let is_throttled = has_waited || debt_s > 0.0;
         let own = Demand { rate: charged_s / seconds, charged_s, debt_s, is_throttled };
 
         // Clients that wait for a large batch send nothing, and still use the whole limit.

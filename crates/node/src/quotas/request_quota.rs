@@ -28,7 +28,8 @@ pub struct Debt {
 
 impl fmt::Display for Debt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, wait_s) = (self.measure.name(), self.wait_us.div_ceil(1_000_000));
+        let name = self.measure.name();
+        let wait_s = self.wait_us.div_ceil(1_000_000);
         write!(f, "the request exceeds the quota {name}; try again in {wait_s} s")
     }
 }

@@ -32,7 +32,9 @@ pub async fn run(node: Arc<Node>) {
             (None, _) => {}
         })
     });
-    let (mut since, mut busy_time, mut parked_count) = (Instant::now(), node.loops.busy_time(), None);
+    let mut since = Instant::now();
+    let mut busy_time = node.loops.busy_time();
+    let mut parked_count = None;
     loop {
         tokio::time::sleep(ROUND).await;
         let seconds = std::mem::replace(&mut since, Instant::now()).elapsed().as_secs_f64();
@@ -51,9 +53,12 @@ pub async fn run(node: Arc<Node>) {
         let headroom = Load { busy, is_parking: is_parking || reports.is_parking(), slowdown }.headroom();
 
         let round = Round { now_us: node.clock.mono_us(), seconds, headroom };
-        let (mut entries, mut throttled, mut bursting) = (Vec::new(), 0, 0);
+        let mut entries = Vec::new();
+        let mut throttled = 0;
+        let mut bursting = 0;
         for (allowance, account) in current_accounts(&node, &access.quotas) {
-            let (mut demand, open_count) = (Demand::default(), account.open_count.load(Relaxed));
+            let mut demand = Demand::default();
+            let open_count = account.open_count.load(Relaxed);
             if account.measure.is_rate() {
                 let ceiling = access.quotas.get(&allowance.subject, Measure::Burst).map_or(1.0, |burst| burst.get());
                 let steering = &mut *account.steering.lock();
@@ -77,7 +82,8 @@ pub async fn run(node: Arc<Node>) {
 
 /// The present use of each quota that has clients on this node.
 pub fn readings(node: &Node) -> Vec<Reading> {
-    let (access, now_us) = (node.catalog.load().access.clone(), node.clock.mono_us());
+    let access = node.catalog.load().access.clone();
+    let now_us = node.clock.mono_us();
     let reading = |(allowance, account): (Arc<Allowance>, Arc<Account>)| {
         let Steering { share, burst, used_per_s, throttled_us, .. } = *account.steering.lock();
         let open_count = account.open_count.load(Relaxed) as f64;

@@ -80,7 +80,8 @@ impl Effective {
             tracing::warn!(%error, "the node ignores the central settings");
             Central::default()
         });
-        let (next_start, mut loaded) = (self.with_central(&central), current.loaded.clone());
+        let next_start = self.with_central(&central);
+        let mut loaded = current.loaded.clone();
         for Declaration { name, .. } in self.own.heads.settings().filter(|setting| scopes.contains(&setting.scope)) {
             loaded.values.0.insert(name, next_start.values.0[name].clone());
             loaded.sources.insert(name, next_start.sources[name].clone());
@@ -121,7 +122,8 @@ impl Effective {
 impl Current {
     fn new(loaded: Loaded, next_start: &Loaded, central: &Central, document: Option<Arc<str>>) -> Current {
         let row = |setting: &Declaration| {
-            let (value, next) = (&loaded.values.0[setting.name], &next_start.values.0[setting.name]);
+            let value = &loaded.values.0[setting.name];
+            let next = &next_start.values.0[setting.name];
             Setting {
                 name: setting.name.to_owned(),
                 scope: setting.scope.name().to_owned(),
@@ -134,7 +136,8 @@ impl Current {
                 meaning: setting.meaning.to_owned(),
             }
         };
-        let (revision, ignores_central) = (central.revision, loaded.settings.ignore_central_settings);
+        let revision = central.revision;
+        let ignores_central = loaded.settings.ignore_central_settings;
         let report = NodeSettings { revision, ignores_central, settings: show::shown(&loaded).map(row).collect() };
         Current { loaded, report: Arc::new(report), document }
     }

@@ -371,7 +371,8 @@ fn check_public_url(url: &str) -> Result<(), SettingsError> {
 /// A half-made HTTPS must stop the start, because the operator would otherwise trust a port without TLS.
 fn https(settings: &Settings) -> Result<Option<(SocketAddr, TlsFiles)>, SettingsError> {
     let file = |text: &String| (!text.is_empty()).then(|| PathBuf::from(text));
-    let (certificate, key) = (file(&settings.http_tls_certificate), file(&settings.http_tls_key));
+    let certificate = file(&settings.http_tls_certificate);
+    let key = file(&settings.http_tls_key);
     match (settings.http_tls_bind, certificate, key, file(&settings.http_tls_client_ca)) {
         (None, None, None, None) => Ok(None),
         (Some(bind), Some(certificate), Some(key), client_ca) => {
@@ -405,9 +406,14 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
     let mut listeners: Vec<Listener> = Vec::new();
     for table in file.listeners.iter().filter(|table| table.protocol == section) {
         let place = |line: usize| format!("{}:{line}", path.unwrap_or_else(|| Path::new("")).display());
-        let (mut name, mut bind, mut advertise) = (None, None, None);
-        let (mut certificate, mut key_file, mut client_ca) = (None, None, None);
-        let (mut login, mut allows_plaintext) = (ListenerLogin::default(), false);
+        let mut name = None;
+        let mut bind = None;
+        let mut advertise = None;
+        let mut certificate = None;
+        let mut key_file = None;
+        let mut client_ca = None;
+        let mut login = ListenerLogin::default();
+        let mut allows_plaintext = false;
         let mut proxies = Proxies::default();
         for (key, text, line) in &table.entries {
             let wrong =

@@ -10,7 +10,8 @@ use std::fmt::Write;
 pub fn table(loaded: &Loaded) -> String {
     let rows: Vec<[String; 4]> = shown(loaded)
         .map(|setting| {
-            let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
+            let value = &loaded.values.0[setting.name];
+            let source = &loaded.sources[setting.name];
             let mut value_text = quoted(&setting.kind.write(value));
             if *source != super::Source::Default {
                 let _ = write!(value_text, " ({source}; default {})", quoted(setting.default));
@@ -88,7 +89,8 @@ struct Row {
 pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
     let rows: Vec<Row> = shown(loaded)
         .map(|setting| {
-            let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
+            let value = &loaded.values.0[setting.name];
+            let source = &loaded.sources[setting.name];
             Row {
                 name: setting.name,
                 unit: setting.kind.unit(),

@@ -101,7 +101,8 @@ impl ShardClient {
         mut take: impl FnMut(usize, Reply),
     ) -> Result<(), NoReply> {
         let mut numbers = 0..count;
-        let (mut in_flight, mut report_bytes) = (0, 0);
+        let mut in_flight = 0;
+        let mut report_bytes = 0;
         loop {
             let mut wave: Vec<_> = numbers
                 .by_ref()
@@ -276,7 +277,8 @@ mod tests {
     fn every_ask_for_a_shard_that_is_not_here_is_answered_with_not_owner() {
         let Rig { node, runtime } = rig();
         let mut asker = ShardClient::join_as_system(&node, LONG);
-        let (count, mut replies) = (IN_FLIGHT_MAX + 1, Vec::new());
+        let count = IN_FLIGHT_MAX + 1;
+        let mut replies = Vec::new();
         let asks = asker.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
         assert_eq!(runtime.block_on(asks), Ok(()));
         assert_eq!(replies, vec![Reply::Described(Err(DescribeError::NotOwner)); count]);

@@ -13,7 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the check, which ends with the runtime. Call after recovery, which may replace the identity file.
 pub fn start(node: &Node, dir: &Path) {
-    let (failure, identity) = (node.failure.clone(), dir.join(FileName::Identity.to_string()));
+    let failure = node.failure.clone();
+    let identity = dir.join(FileName::Identity.to_string());
     node.runtime.spawn(async move {
         loop {
             tokio::time::sleep(INTERVAL).await;

@@ -45,7 +45,8 @@ impl DiskUsage {
     ///
     /// A call that is given up keeps the lock until the system answers, so a hung disk holds only one thread.
     pub async fn space(&self) -> Option<(u64, u64)> {
-        let (dir, turn) = (self.dir.clone()?, self.measuring.clone().lock_owned().await);
+        let dir = self.dir.clone()?;
+        let turn = self.measuring.clone().lock_owned().await;
         let measure = move || {
             let _turn = turn;
             rustix::fs::statvfs(&dir).ok()

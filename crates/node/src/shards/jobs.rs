@@ -252,7 +252,8 @@ fn read_blocks(
 fn release_reads(node: &Arc<Node>) -> bool {
     let mut budget = node.read_budget.lock();
     let now_us = node.clock.mono_us();
-    let (released, is_holding) = (budget.release(now_us, node.metrics.wal_written.get()), budget.is_holding());
+    let released = budget.release(now_us, node.metrics.wal_written.get());
+    let is_holding = budget.is_holding();
     drop(budget);
     for HeldRead { shard, mail, since_us } in released {
         node.metrics.blob_read_wait.add_us(now_us.saturating_sub(since_us));

@@ -431,7 +431,8 @@ impl ShardMailbox {
             return Stopped::Empty;
         };
         let panic_is_fatal = PanicIsFatal { node, mailbox: self };
-        let (mut started_us, mut spent_us) = (None, 0);
+        let mut started_us = None;
+        let mut spent_us = 0;
         let stopped = loop {
             let mut mailbox = self.mailbox.lock();
             // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
@@ -450,7 +451,8 @@ impl ShardMailbox {
                 self.traffic[0].fetch_add(mails.iter().map(Mail::bytes).sum::<usize>() as u64, Ordering::Relaxed);
                 self.traffic[1].fetch_add(commands as u64, Ordering::Relaxed);
             }
-            let (mut bytes, mut checked_us) = (0, now.mono_us);
+            let mut bytes = 0;
+            let mut checked_us = now.mono_us;
             let mut turn = mails.drain(..);
             while let Some(mail) = turn.next() {
                 bytes += mail.bytes();
@@ -633,7 +635,8 @@ impl ShardMailbox {
         if self.handed_over.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (id, for_task) = (self.id, node.clone());
+        let id = self.id;
+        let for_task = node.clone();
         node.runtime.spawn(async move {
             if let Some(mailbox) = for_task.shard(id) {
                 mailbox.handed_over.store(false, Ordering::Release);
@@ -805,7 +808,8 @@ pub mod tests {
     #[test]
     fn a_shard_without_a_lease_handles_no_mail_until_the_renewal() {
         let Rig { node, runtime: _runtime } = rig();
-        let (mailbox, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        let mailbox = &node.shards[0];
+        let (io, mut effects) = tokio::sync::mpsc::unbounded_channel();
         mailbox.start(&node);
         mailbox.occupy(mailbox.vacate().unwrap(), io);
         mailbox.set_lease(s3::now_us());
@@ -819,7 +823,8 @@ pub mod tests {
     #[test]
     fn small_mail_fills_the_mailbox_of_a_shard_that_stands_still() {
         let Rig { node, runtime: _runtime } = rig();
-        let (mailbox, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        let mailbox = &node.shards[0];
+        let (io, _effects) = tokio::sync::mpsc::unbounded_channel();
         mailbox.occupy(mailbox.vacate().unwrap(), io);
         (0..STILL_MAIL_MAX).for_each(|_| mailbox.send(&node, Mail::Timeout));
         assert!(!mailbox.is_full());
@@ -833,7 +838,8 @@ pub mod tests {
     #[test]
     fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
         let Rig { node, runtime: _runtime } = rig();
-        let (mailbox, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        let mailbox = &node.shards[0];
+        let (io, _effects) = tokio::sync::mpsc::unbounded_channel();
         mailbox.start(&node);
         let shard = mailbox.vacate().unwrap();
         assert_eq!(mailbox.with(&node, Shard::epoch), None);

@@ -57,7 +57,8 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> ReadPool<F> {
             return None;
         }
         let (sender, ops) = channel();
-        let (blobs, answer) = ((self.open)(), self.answer.clone());
+        let blobs = (self.open)();
+        let answer = self.answer.clone();
         let serve = move || {
             let mut own = Reader::new(blobs);
             for (tag, op) in ops {

@@ -257,7 +257,8 @@ impl Storage {
         if settings.shards.is_some_and(|wanted| wanted != identity.shard_count) {
             tracing::info!("the setting `shards` counts only for a new cluster; `polylog shard add` adds shards");
         }
-        let (cipher, home) = (store.unlock(&identity, &keys)?, Home::Bucket(store.clone()));
+        let cipher = store.unlock(&identity, &keys)?;
+        let home = Home::Bucket(store.clone());
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
@@ -278,7 +279,8 @@ impl Storage {
     /// The store and the bucket's identity, if the log is in a bucket.
     pub fn cluster(&self) -> Option<(&Store, Identity)> {
         let (store, cluster_id, _) = self.bucket()?;
-        let (format, key_ring) = (self.format.get(), self.encryption.cipher.ring_id());
+        let format = self.format.get();
+        let key_ring = self.encryption.cipher.ring_id();
         Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true, format, key_ring }))
     }
 
@@ -435,9 +437,11 @@ impl Storage {
         }
         health.starting(format!("shard {shard}: replaying {} frames", opened.frames.len()));
         let read_us = clock.mono_us();
-        let (frames, log_bytes) =
-            (opened.frames.len(), opened.frames.iter().map(|(_, body)| body.len()).sum::<usize>());
-        let (objects, segments, runs) = (loaded.objects(), loaded.segments(), loaded.runs());
+        let frames = opened.frames.len();
+        let log_bytes = opened.frames.iter().map(|(_, body)| body.len()).sum::<usize>();
+        let objects = loaded.objects();
+        let segments = loaded.segments();
+        let runs = loaded.runs();
         let machines = self.settings.heads.coordinators(&self.settings.values);
         let opened_shard = Shard::open(config, loaded, opened, machines, clock.now())
             .map_err(|error| failed(&OpenErrorText(&error)))?;
@@ -609,7 +613,8 @@ fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), Str
 
 /// Returns the directory's number of shards after this start. The number never falls.
 fn grown_count(settings: &StorageSettings, identity: &Identity) -> Result<u32, String> {
-    let (found, wanted) = (identity.shard_count, settings.shards.unwrap_or(identity.shard_count));
+    let found = identity.shard_count;
+    let wanted = settings.shards.unwrap_or(identity.shard_count);
     if wanted > found {
         FormatGate::new(identity.format).require(Format::V4, "adding shards")?;
         tracing::info!("the data directory grows from {found} to {wanted} shards");

@@ -16,7 +16,8 @@ pub fn start(runtime: &Runtime, dir: PathBuf, volume: Arc<Volume>) {
     runtime.spawn(async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (dir, volume) = (dir.clone(), volume.clone());
+            let dir = dir.clone();
+            let volume = volume.clone();
             // A hung file system blocks only this task.
             if tokio::task::spawn_blocking(move || tell(&dir, &volume)).await.is_err() {
                 return;

@@ -122,7 +122,8 @@ impl WalQueue {
 
     /// Waits for mail, and releases `lanes` for good. Returns `false` on a timeout.
     fn sleep(&self, thread: usize, lanes: MutexGuard<'_, Lanes>) -> bool {
-        let (wait_ms, knows_of_stop) = (lanes.wait_ms(), lanes.stopping);
+        let wait_ms = lanes.wait_ms();
+        let knows_of_stop = lanes.stopping;
         let mut inbox = self.inbox.lock();
         drop(lanes);
         if inbox.has_mail() || inbox.stopping != knows_of_stop {
@@ -213,7 +214,8 @@ pub fn run(node: &Arc<Node>, shared: &Mutex<Lanes>, thread: usize, mut disk: Opt
             lanes = shared.lock();
         } else if let Some(job) = lanes.take_job(&node.wal) {
             drop(lanes);
-            let (started_us, is_sync) = (node.clock.mono_us(), job.is_sync());
+            let started_us = node.clock.mono_us();
+            let is_sync = job.is_sync();
             let outcome = disk.as_mut().expect("only a WAL on a disk has disk operations").perform(job.op);
             let took_us = node.clock.mono_us() - started_us;
             lanes = shared.lock();

@@ -49,7 +49,8 @@ impl Versions {
     pub(super) fn of(subject: &Subject, asked_us: u64) -> Versions {
         let mut versions = Versions::none(asked_us);
         for live in subject.live() {
-            let (digest, registered_at_ms) = (live.digest, live.registered_at_ms);
+            let digest = live.digest;
+            let registered_at_ms = live.registered_at_ms;
             let version = Version { id: live.id, number: live.version, digest, registered_at_ms };
             versions.by_id.extend([(SchemaId::Number(live.id), version), (SchemaId::Guid(live.guid), version)]);
             versions.latest = Some(version);
@@ -144,7 +145,8 @@ impl SchemaCache {
     /// The schema does not compile.
     pub fn compiled(&self, namespace: NamespaceId, Resolved { schema, sources }: &Resolved) -> Outcome {
         let texts: Vec<&str> = sources.iter().map(|source| source.text.as_str()).collect();
-        let (definition, registered_at_ms) = (&schema.definition, self.hashing.hash_one(texts));
+        let definition = &schema.definition;
+        let registered_at_ms = self.hashing.hash_one(texts);
         let version = Version { id: schema.id, number: 0, digest: definition.digest(), registered_at_ms };
         if let Some(known) = self.schema(namespace, version) {
             return Ok(known);
@@ -155,7 +157,8 @@ impl SchemaCache {
     }
 
     pub(super) fn keep_schema(&self, namespace: NamespaceId, version: Version, schema: &Arc<Schema>) {
-        let (size, bytes_max) = (|schema: &Schema| ENTRY_BYTES + schema.memory_bytes(), self.bytes_max / 4 * 3);
+        let size = |schema: &Schema| ENTRY_BYTES + schema.memory_bytes();
+        let bytes_max = self.bytes_max / 4 * 3;
         // Declared before the lock, so that no shard waits while the schemas are freed.
         let mut evicted = Vec::new();
         let mut compiled = self.compiled.write();

@@ -36,7 +36,8 @@ pub async fn run(node: Arc<Node>) {
 fn start(node: &Arc<Node>, shard: ShardId, deferral: Deferral) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
-        let (node, holder) = (for_task, deferral.holder);
+        let node = for_task;
+        let holder = deferral.holder;
         let fingerprints: Vec<u64> = deferral.questions.iter().map(|(fingerprint, _)| *fingerprint).collect();
         let verdicts = match validate(&node, deferral).await {
             Some(verdicts) => verdicts,
@@ -53,7 +54,8 @@ fn start(node: &Arc<Node>, shard: ShardId, deferral: Deferral) {
 
 /// `None` if the registry does not answer, or if a schema has gone since its subject was read.
 async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) -> Option<Vec<(u64, Verdict)>> {
-    let (namespace, cache) = (questions.first()?.1.namespace, &node.schemas);
+    let namespace = questions.first()?.1.namespace;
+    let cache = &node.schemas;
     let mut subjects = BTreeMap::new();
     for (_, question) in &questions {
         for rule in question.check.rules() {
@@ -61,7 +63,8 @@ async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) 
                 continue;
             }
             // Outside the cell, a copy may lack the newest version, and so must not cause a refusal.
-            let (now, change_count) = (node.clock.now(), cache.change_count());
+            let now = node.clock.now();
+            let change_count = cache.change_count();
             let versions = match cache.versions(now, question, &rule.subject).filter(|_| question.is_in_cell) {
                 Some(current) => current,
                 None => {
@@ -80,7 +83,8 @@ async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) 
     }
     let share = node.deferral_turns.share_of(namespace, user);
     let _own_turn = share.acquire().await.ok()?;
-    let (mut computation, mut fetched) = (Computation::new(cache.clone(), subjects, questions), None);
+    let mut computation = Computation::new(cache.clone(), subjects, questions);
+    let mut fetched = None;
     loop {
         let turn = node.deferral_turns.all.acquire().await.ok()?;
         let step = node.runtime.spawn_blocking(move || {

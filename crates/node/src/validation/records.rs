@@ -56,7 +56,8 @@ impl Unnamed {
 
 /// The rules of a question, each with its part of the records.
 pub(super) fn rules(question: &Question) -> impl Iterator<Item = (Part, &Rule)> {
-    let (keys, values) = (question.check.keys.iter(), question.check.values.iter());
+    let keys = question.check.keys.iter();
+    let values = question.check.values.iter();
     keys.map(|rule| (Part::Key, rule)).chain(values.map(|rule| (Part::Value, rule)))
 }
 
@@ -82,14 +83,16 @@ pub(super) fn demand<'a>(
 
 /// The records of a batch, unless inflating them is too much work.
 fn cheap_records(batch: &Batch, steps: &mut u64) -> Option<Bytes> {
-    let (codec, stored) = (batch.header().compression()?, batch.bytes().slice(HEADER_BYTES..));
+    let codec = batch.header().compression()?;
+    let stored = batch.bytes().slice(HEADER_BYTES..);
     if codec == Compression::None {
         return Some(stored);
     }
     if stored.len() > COMPRESSED_BYTES_MAX || *steps > STEPS_MAX {
         return None;
     }
-    let (reader, mut inflated) = (compression::reader(codec, &stored, INFLATED_BYTES_MAX).ok()?, Vec::new());
+    let reader = compression::reader(codec, &stored, INFLATED_BYTES_MAX).ok()?;
+    let mut inflated = Vec::new();
     reader.take(INFLATED_BYTES_MAX as u64).read_to_end(&mut inflated).ok()?;
     *steps += inflated.len() as u64;
     (inflated.len() < INFLATED_BYTES_MAX).then(|| inflated.into())
@@ -98,7 +101,8 @@ fn cheap_records(batch: &Batch, steps: &mut u64) -> Option<Bytes> {
 impl SchemaCache {
     /// `None` if a record is invalid, or if the answer needs the registry or too much work.
     fn try_pass(&self, now: Now, question: &Question, steps: &mut u64) -> Option<()> {
-        let (header, inner) = (question.batch.header(), cheap_records(&question.batch, steps)?);
+        let header = question.batch.header();
+        let inner = cheap_records(&question.batch, steps)?;
         for (part, rule) in rules(question) {
             let versions = self.versions(now, question, &rule.subject)?;
             let mut compiled: Option<(Version, Arc<Schema>)> = None;
@@ -130,8 +134,10 @@ impl Validator for SchemaCache {
 
     /// Leaves out times and other headers, which differ each time that the shard builds a copy.
     fn fingerprint(&self, question: &Question) -> u64 {
-        let (mut hasher, header) = (self.hashing.build_hasher(), question.batch.header());
-        let (codec, stored) = (header.compression(), &question.batch.bytes()[HEADER_BYTES..]);
+        let mut hasher = self.hashing.build_hasher();
+        let header = question.batch.header();
+        let codec = header.compression();
+        let stored = &question.batch.bytes()[HEADER_BYTES..];
         (question.namespace, &question.check, codec.map(Compression::number), header.record_count).hash(&mut hasher);
         if codec != Some(Compression::None) {
             stored.hash(&mut hasher);

@@ -40,7 +40,8 @@ impl DeferralTurns {
     }
 
     pub(super) fn share_of(&self, namespace: NamespaceId, user: Option<Arc<str>>) -> Arc<Semaphore> {
-        let (mut shares, party) = (self.shares.lock(), (namespace, user));
+        let mut shares = self.shares.lock();
+        let party = (namespace, user);
         shares.get(&party).and_then(Weak::upgrade).unwrap_or_else(|| {
             let share = Arc::new(Semaphore::new(self.share_count));
             shares.retain(|_, share| share.strong_count() > 0);

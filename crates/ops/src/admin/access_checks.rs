@@ -67,7 +67,8 @@ impl Admin {
     /// The user or the namespace does not exist, or a word of the question is unknown.
     pub fn check_access(&self, namespace: &str, question: &AccessQuestion) -> Result<AccessAnswer> {
         self.require(Right::Administer)?;
-        let (id, user) = (Scope::system(&self.host, namespace)?.ctx.namespace, &*question.user);
+        let id = Scope::system(&self.host, namespace)?.ctx.namespace;
+        let user = &*question.user;
         let access = self.host.catalog().access.clone();
         let account = access.user(user).ok_or_else(|| AdminError::not_found("user", user))?;
         let asked = self.parse_rule(&question.as_rule())?;

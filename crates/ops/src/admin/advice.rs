@@ -166,7 +166,8 @@ impl Checkup<'_> {
         }
         // Unchecked: only an administrator gets the findings.
         let scope = Scope::system(&self.admin.host, namespace)?;
-        let (all, orphan_count) = (links_of(&scope).await?, count_orphans(&scope).await?);
+        let all = links_of(&scope).await?;
+        let orphan_count = count_orphans(&scope).await?;
         if self.admin.has(Right::Administer) {
             self.report
                 .add(all.iter().filter_map(links::link_trouble).chain(all.iter().filter_map(links::plaintext_link)));
@@ -251,7 +252,8 @@ impl Checkup<'_> {
             let Some(topic) = expiring(&commit.topic) else { continue };
             let placement = topics::placement(topic, commit.partition)?;
             let Some(figures) = topics::describe(scope, &[placement]).await?.pop().flatten() else { continue };
-            let (next, end) = (commit.committed_offset.max(figures.start.0), figures.high.0);
+            let next = commit.committed_offset.max(figures.start.0);
+            let end = figures.high.0;
             let mut old_records = 0;
             if let Some(ms) = topic.settings.retention_ms {
                 let old_before_ms = self.now_ms.saturating_sub(ms / 100 * RETENTION_PERCENT_MAX);
@@ -327,8 +329,8 @@ impl Checkup<'_> {
     fn topic(&mut self, scope: &Scope, topic: &Topic, partitions: &[Described], may_be_unused: bool) {
         let sizes: Vec<u64> = partitions.iter().map(|figures| figures.stored_bytes).collect();
         self.report.add(load::oversize_partition(&scope.name, &topic.name, &sizes));
-        let (key, recorder) =
-            (Key::new(Kind::Topic, scope.ctx.namespace, topic.name.clone()), scope.host.history().lock());
+        let key = Key::new(Kind::Topic, scope.ctx.namespace, topic.name.clone());
+        let recorder = scope.host.history().lock();
         if let Some(&rate) = self.heavy.get(&key).filter(|_| partitions.len() > 1) {
             let ends: Vec<u64> = partitions.iter().map(|figures| figures.high.0).collect();
             match recorder.watch.growth(self.now_ms, topic.id, &ends) {

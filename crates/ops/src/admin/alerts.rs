@@ -142,17 +142,22 @@ impl Admin {
     /// Alerts of users, nodes and shards need [`Right::Monitor`].
     pub fn alerts(&self, query: &Query) -> Result<Page<Alert>> {
         self.require(Right::Manage)?;
-        let (documents, now_ms) = (self.documents_of_alerts(), self.host.now().wall_ms);
-        let (states, mut selector) = (self.host.outlet().board().lock().firing(&documents), Selector::new(query)?);
+        let documents = self.documents_of_alerts();
+        let now_ms = self.host.now().wall_ms;
+        let states = self.host.outlet().board().lock().firing(&documents);
+        let mut selector = Selector::new(query)?;
         if states.is_empty() {
             return Ok(selector.finish());
         }
-        let (scopes, cluster) = (self.enter_each(None)?, self.host.cluster());
+        let scopes = self.enter_each(None)?;
+        let cluster = self.host.cluster();
         let scopes: BTreeMap<&str, _> = scopes.iter().map(|scope| (&*scope.name, &scope.ctx)).collect();
         let silences: Vec<_> = AlertSilence::all(&documents).into_values().collect();
-        let (is_monitor, is_administrator) = (self.has(Right::Monitor), self.has(Right::Administer));
+        let is_monitor = self.has(Right::Monitor);
+        let is_administrator = self.has(Right::Administer);
         for mut state in states {
-            let (name, ctx) = (state.object.name.as_str(), scopes.get(state.object.namespace.as_str()));
+            let name = state.object.name.as_str();
+            let ctx = scopes.get(state.object.namespace.as_str());
             let is_visible = match (state.object.kind, ctx) {
                 // An administrator can grant any permission, and must not miss an alert for lack of one.
                 _ if is_administrator => true,
@@ -184,7 +189,8 @@ impl Admin {
             }
             let alert = Alert::of(&state, state.is_silenced(&silences, now_ms));
             let measure = 2 * alert.state as u64 + u64::from(alert.severity == AlertSeverity::Warning);
-            let (object, id) = (&state.object, alert.id.clone());
+            let object = &state.object;
+            let id = alert.id.clone();
             selector.offer(Key { namespace: &object.namespace, name: &object.name, detail: &id, measure }, alert);
         }
         Ok(selector.finish())
@@ -207,7 +213,8 @@ impl Admin {
         check_name(name)?;
         let documents = self.documents_of_alerts();
         let mut rules = store::rules(&documents);
-        let (old, created) = (rules.remove(name), documents.get(AlertRule::KIND, name).is_none());
+        let old = rules.remove(name);
+        let created = documents.get(AlertRule::KIND, name).is_none();
         check_room("rules", rules.len(), RULES_MAX)?;
         let new = || change.series.map(|series| AlertRule::new(name, series));
         let old = old.or_else(new).ok_or_else(|| AdminError::invalid("a new rule needs a series"))?;
@@ -245,7 +252,8 @@ impl Admin {
 
     pub fn alert_channels(&self, query: &Query) -> Result<Page<AlertChannel>> {
         self.require(Right::Administer)?;
-        let (documents, board) = (self.documents_of_alerts(), self.host.outlet().board().lock());
+        let documents = self.documents_of_alerts();
+        let board = self.host.outlet().board().lock();
         let rows = Channel::all(&documents).into_iter().map(|(name, channel)| {
             let deliveries = board.deliveries(&documents, &name, &channel);
             let row = AlertChannel {
@@ -275,7 +283,8 @@ impl Admin {
         if url.len() > URL_BYTES_MAX {
             return Err(AdminError::invalid(format!("the url has more than {URL_BYTES_MAX} bytes")));
         }
-        let (outlet, documents) = (self.host.outlet(), self.documents_of_alerts());
+        let outlet = self.host.outlet();
+        let documents = self.documents_of_alerts();
         let host = outlet.host_of(&url).map_err(AdminError::invalid)?;
         let given = checked("secret", secret)?.filter(|secret| !secret.is_empty());
         let made = (kind == ChannelKind::Webhook && given.is_none()).then(|| self.new_signing_secret());
@@ -318,7 +327,8 @@ impl Admin {
     /// Lists the silences that have not ended.
     pub fn alert_silences(&self, query: &Query) -> Result<Page<AlertSilence>> {
         self.require(Right::Administer)?;
-        let (all, now_ms) = (AlertSilence::all(&self.documents_of_alerts()), self.host.now().wall_ms);
+        let all = AlertSilence::all(&self.documents_of_alerts());
+        let now_ms = self.host.now().wall_ms;
         page(all.into_iter().filter(|(_, silence)| silence.until_ms > now_ms), query)
     }
 
@@ -328,7 +338,8 @@ impl Admin {
     /// `Invalid` for a bad field. `Conflict` at 200 silences.
     pub async fn add_alert_silence(&self, new: NewAlertSilence) -> Result<AlertSilence> {
         let author = self.require(Right::Administer)?.to_string();
-        let (documents, now_ms) = (self.documents_of_alerts(), self.host.now().wall_ms);
+        let documents = self.documents_of_alerts();
+        let now_ms = self.host.now().wall_ms;
         let given = |field, text| checked(field, text).map(|text| text.filter(|text| !text.is_empty()));
         let silence = AlertSilence {
             id: format!("{:012x}", u128::from_le_bytes(self.host.random_bytes()) >> 80),

@@ -180,7 +180,8 @@ impl Admin {
     pub async fn test_routing(&self, namespace: &str, exchange: &str, test: RoutingTest) -> Result<Destinations> {
         let scope = self.enter_routing(namespace).await?;
         let properties = test.headers.map(|headers| ("headers".to_owned(), headers.into())).into_iter().collect();
-        let (exchange, key) = (exchange.to_owned(), test.key.unwrap_or_default());
+        let exchange = exchange.to_owned();
+        let key = test.key.unwrap_or_default();
         let route =
             scope.dialect().encode_message(&scope, Envelope { exchange, key, properties, body: Bytes::new() })?;
         let index = scope.survey(Survey::Destinations(Box::new(route))).await?.index;

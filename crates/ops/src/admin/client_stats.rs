@@ -27,9 +27,12 @@ impl Question for JudgeClients {
     async fn answer(&self, admin: &Admin) -> Result<Self::Answer> {
         let scopes = admin.enter_each(self.0.as_deref())?;
         let names: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace, &scope.name)).collect();
-        let (sees_all, node, now_ms) = (admin.has(Right::Monitor), admin.node_id(), admin.host.now().wall_ms);
+        let sees_all = admin.has(Right::Monitor);
+        let node = admin.node_id();
+        let now_ms = admin.host.now().wall_ms;
         let may_see = |user: &Option<Arc<str>>| sees_all || user.as_ref() == Some(&admin.user);
-        let (mut labels, mut rows) = (admin.host.connections(), Vec::new());
+        let mut labels = admin.host.connections();
+        let mut rows = Vec::new();
         labels.retain(|label| may_see(&label.user) && names.contains_key(&label.namespace));
         for chunk in labels.chunks(VIEWS_AT_ONCE) {
             let views = admin.host.views(chunk.iter().map(|label| label.holder).collect()).await;
@@ -41,7 +44,8 @@ impl Question for JudgeClients {
         report.add(clients::habits(&rows, now_ms));
         let ended = admin.host.departures().recent(now_ms).into_iter().filter(|(it, _)| may_see(&it.user));
         let departed = ended.filter_map(|(Departure { namespace, user, protocol, manner }, count)| {
-            let (namespace, user) = (names.get(&namespace)?.to_string(), user.as_deref().map(str::to_owned));
+            let namespace = names.get(&namespace)?.to_string();
+            let user = user.as_deref().map(str::to_owned);
             Some((Departed { namespace, protocol: protocol.to_owned(), user, manner }, count))
         });
         Ok((report, departed.collect()))

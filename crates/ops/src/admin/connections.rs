@@ -334,10 +334,13 @@ impl Question for ListConnections {
     type Answer = Part<Connection>;
 
     async fn answer(&self, admin: &Admin) -> Result<Part<Connection>> {
-        let (namespace, protocol) = (self.namespace.as_deref(), self.protocol.as_deref());
+        let namespace = self.namespace.as_deref();
+        let protocol = self.protocol.as_deref();
         admin.require(Right::Manage)?;
         namespace.map(|name| admin.namespace(name)).transpose()?;
-        let (names, node, query) = (admin.namespace_names(), admin.node_id(), self.query.query()?);
+        let names = admin.namespace_names();
+        let node = admin.node_id();
+        let query = self.query.query()?;
         let mut selector = Selector::new(&query)?;
         let sees_all = admin.has(Right::Monitor);
         for label in admin.host.connections() {
@@ -405,7 +408,8 @@ impl Question for ListConsuming {
     async fn answer(&self, admin: &Admin) -> Result<Vec<Consuming>> {
         let scopes = admin.enter_each(self.0.as_deref())?;
         let scopes: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace, scope)).collect();
-        let (node, mut found) = (admin.node_id(), Vec::new());
+        let node = admin.node_id();
+        let mut found = Vec::new();
         let mut labels = admin.host.connections();
         labels.retain(|label| label.has_channels && scopes.contains_key(&label.namespace));
         for view in admin.host.views(labels.iter().map(|label| label.holder).collect()).await {
@@ -451,7 +455,8 @@ fn consumer_row(key: Key<'_>, (_, figures, settings): Found<'_>, known: Option<&
 }
 
 fn offer_consumer<'a>(selector: &mut Selector<'_, Found<'a>>, queue: &str, found: Found<'a>) {
-    let (scope, detail) = (found.0, format!("{:020}{:020}", found.1.holder.0, found.1.consumer.0));
+    let scope = found.0;
+    let detail = format!("{:020}{:020}", found.1.holder.0, found.1.consumer.0);
     selector.offer(Key { detail: &detail, ..Key::within(&scope.name, queue) }, found);
 }
 

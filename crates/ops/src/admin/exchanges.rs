@@ -126,7 +126,8 @@ pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
         return Ok(());
     }
     // Unchecked: every namespace has the built-in exchanges, whoever asks first.
-    let (system, commands) = (scope.acting_as(Principal::System), scope.dialect().built_in_exchanges());
+    let system = scope.acting_as(Principal::System);
+    let commands = scope.dialect().built_in_exchanges();
     if let Some(Command::DeclareRoutedTopic(last)) = commands.last()
         && optional(system.survey(Survey::Topic { name: last.name.clone() }).await)?.is_none()
     {

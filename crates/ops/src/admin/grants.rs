@@ -158,7 +158,9 @@ impl Admin {
             Basis::Key { ends_at_ms } => LIFETIME_MS.min(ends_at_ms.saturating_sub(now_ms)),
             Basis::Password | Basis::Job => LIFETIME_MS,
         };
-        let (user, namespace, expires_at_ms) = (user.to_owned(), namespace.to_owned(), now_ms + lifetime_ms);
+        let user = user.to_owned();
+        let namespace = namespace.to_owned();
+        let expires_at_ms = now_ms + lifetime_ms;
         let claim = Claim { user, namespace, namespace_id: id.0, address, expires_at_ms, basis };
         let token = Secret(self.host.sign_grant(&claim, account));
         Ok(Grant { user: claim.user, namespace: claim.namespace, token, lifetime_ms })

@@ -209,7 +209,8 @@ pub struct CommittedShape {
 impl GroupSummary {
     pub(crate) fn sample(&self) -> GroupSample<'_> {
         let GroupSummary { member_count, generation_id, progress, lag, .. } = *self;
-        let (protocol, id) = (self.protocol.as_str(), self.group_id.as_str());
+        let protocol = self.protocol.as_str();
+        let id = self.group_id.as_str();
         GroupSample { protocol, id, member_count, generation_id, progress: lag.map(|_| progress) }
     }
 }
@@ -252,7 +253,8 @@ impl Commit {
     ///
     /// Returns `None` if no record waits. Kafka's figure of the lag then still counts the markers of transactions.
     async fn age(&self, scope: &Scope, figures: &Described, reads_left: &mut usize) -> Option<Age> {
-        let (offsets, now_ms) = (self.offset.max(figures.start.0)..figures.high.0, scope.host.now().wall_ms);
+        let offsets = self.offset.max(figures.start.0)..figures.high.0;
+        let now_ms = scope.host.now().wall_ms;
         let oldest = (self.lag(scope, figures) > 0).then_some(offsets.start);
         let age = scope.host.history().lock().sample_age(self.placement.partition, offsets.end, oldest, now_ms);
         let is_empty =
@@ -264,7 +266,8 @@ impl Commit {
 impl Admin {
     pub async fn groups(&self, namespace: &str, protocol: Option<&str>, query: &Query) -> Result<Page<GroupSummary>> {
         let scope = self.enter(namespace)?;
-        let (usual, mut selector) = (self.host.log_dialect().protocol(), Selector::new(query)?);
+        let usual = self.host.log_dialect().protocol();
+        let mut selector = Selector::new(query)?;
         let mut groups = visible_groups(&scope, protocol).await?;
         let is_counted =
             query.sort == Sort::Lag && (groups.len() <= COUNTED_ORDER_GROUPS_MAX || !sees_all_topics(&scope));
@@ -295,7 +298,9 @@ impl Admin {
         let commits = visible_commits(&scope, dialect, name.id).await?;
         let placements: Vec<_> = commits.values().take(OFFSETS_MAX).map(|commit| commit.placement).collect();
         let figures = topics::describe(&scope, &placements).await?;
-        let (mut offsets, mut has_waiting, mut reads_left) = (Vec::new(), false, markers::READS_MAX);
+        let mut offsets = Vec::new();
+        let mut has_waiting = false;
+        let mut reads_left = markers::READS_MAX;
         for (((topic, partition), commit), figures) in commits.iter().zip(figures) {
             let age = match &figures {
                 Some(figures) => Some(commit.age(&scope, figures, &mut reads_left).await),
@@ -364,15 +369,16 @@ pub(crate) async fn visible_groups(scope: &Scope, protocol: Option<&str>) -> Res
 /// A sampled lag covers all topics, so only such a caller may learn of the sample.
 fn sees_all_topics(scope: &Scope) -> bool {
     // Unchecked: the caller learns nothing from the count of all topics.
-    let (catalog, system) = (scope.catalog(), scope.acting_as(Principal::System));
+    let catalog = scope.catalog();
+    let system = scope.acting_as(Principal::System);
     catalog.topics(&scope.ctx).count() == catalog.topics(&system.ctx).count()
 }
 
 /// Sets each `lag` to its last sample, without a question to a shard.
 fn recall_lags(scope: &Scope, groups: &mut [GroupSummary]) {
     for alike in groups.chunk_by_mut(|one, other| one.protocol == other.protocol) {
-        let (kind, recorder) =
-            (Kind::Group { protocol: alike[0].protocol.as_str().into() }, scope.host.history().lock());
+        let kind = Kind::Group { protocol: alike[0].protocol.as_str().into() };
+        let recorder = scope.host.history().lock();
         for group in alike {
             let key = history::Key::new(kind.clone(), scope.ctx.namespace, group.group_id.as_str());
             group.lag = Some(recorder.sampled_lag(&key));
@@ -393,7 +399,8 @@ pub(crate) async fn count_lags(
         for chunk in own.chunks(LAG_GROUPS_MAX) {
             let ids: Vec<&str> = chunk.iter().map(|at| groups[*at].group_id.as_str()).collect();
             for (&at, commits) in chunk.iter().zip(dialect.commits(&system, &ids).await?) {
-                let (id, room) = (Arc::<str>::from(groups[at].group_id.as_str()), LAG_OFFSETS_MAX - found.len());
+                let id = Arc::<str>::from(groups[at].group_id.as_str());
+                let room = LAG_OFFSETS_MAX - found.len();
                 groups[at].lag = commits.as_ref().is_ok_and(|commits| commits.len() <= room).then_some(0);
                 let commits = named(scope, commits.unwrap_or_default()).into_iter().take(room);
                 found.extend(commits.map(|((topic, _), commit)| ((id.clone(), topic), commit, at)));
@@ -403,7 +410,8 @@ pub(crate) async fn count_lags(
     found.sort_by_key(|(_, commit, _)| commit.placement.partition);
     let by_partition: Vec<_> = found.chunk_by(|one, other| one.1.placement == other.1.placement).collect();
     let placements: Vec<_> = by_partition.iter().map(|readers| readers[0].1.placement).collect();
-    let (mut records, mut ages) = (BTreeMap::new(), vec![Age::default(); groups.len()]);
+    let mut records = BTreeMap::new();
+    let mut ages = vec![Age::default(); groups.len()];
     let mut reads_left = markers::READS_MAX;
     for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
         let Some(figures) = figures else { continue };
@@ -443,11 +451,13 @@ pub(super) async fn find<'a>(
     name: GroupName<'_>,
 ) -> Result<(&'a dyn GroupDialect, Option<GroupAnswer>)> {
     let dialects = dialects(scope, name.protocol)?;
-    let (mut owner, mut found) = (dialects[0], None);
+    let mut owner = dialects[0];
+    let mut found = None;
     for dialect in dialects {
         let Some(group) = optional(dialect.group(scope, name.id).await)? else { continue };
         if found.is_some() {
-            let (one, other) = (owner.protocol(), dialect.protocol());
+            let one = owner.protocol();
+            let other = dialect.protocol();
             return Err(AdminError::conflict(format!("{one} and {other} each have this group: name the protocol")));
         }
         (owner, found) = (dialect, Some(group));

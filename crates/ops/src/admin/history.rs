@@ -112,7 +112,8 @@ impl Admin {
         if !(1..=RANGE_MS_MAX).contains(&query.range_ms) {
             return Err(AdminError::invalid(format!("range_ms must be between 1 and {RANGE_MS_MAX}")));
         }
-        let (mut level, mut is_hidden) = (None, false);
+        let mut level = None;
+        let mut is_hidden = false;
         let clients = |protocol: Option<&String>| ReadClients { protocol: protocol.cloned(), range_ms: query.range_ms };
         let key = match &query.subject {
             Subject::Node => return self.ask_all(&clients(None)).await.map(sum),
@@ -168,7 +169,8 @@ impl Admin {
                         BusyKind::Queue => Resource::Queue { namespace: scope.ctx.namespace, name: &name },
                     };
                     if scope.ctx.allows(resource, Action::Describe) {
-                        let (namespace, name) = (scope.name.to_string(), name.to_string());
+                        let namespace = scope.name.to_string();
+                        let name = name.to_string();
                         objects.push(BusyObject {
                             kind,
                             namespace,

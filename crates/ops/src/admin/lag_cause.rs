@@ -12,7 +12,9 @@ const TREND_MS: u64 = 120_000;
 impl Scope {
     /// The series of the lag covers all topics of the group, so only a caller who `sees_all` of them gets a trend.
     pub(super) fn explain_lag(&self, group: &GroupAnswer, sees_all: bool) -> Option<LagCause> {
-        let (now_ms, catalog, namespace) = (self.host.now().wall_ms, self.catalog(), self.ctx.namespace);
+        let now_ms = self.host.now().wall_ms;
+        let catalog = self.catalog();
+        let namespace = self.ctx.namespace;
         let mut progress = Progress::default();
         let behind = group.offsets.iter().filter_map(|it| {
             let placement = catalog.by_name(&self.ctx, &it.topic)?.partitions.get(it.partition as usize)?;
@@ -20,7 +22,9 @@ impl Scope {
         });
         let (lag, partition, worst) = behind.max_by_key(|(lag, partition, _)| (*lag, *partition))?;
         progress.add(lag, partition, worst.committed_offset);
-        let (protocol, id, member_count) = (&*group.protocol, &*group.group_id, group.members.len() as u32);
+        let protocol = &*group.protocol;
+        let id = &*group.group_id;
+        let member_count = group.members.len() as u32;
         let sample = GroupSample { protocol, id, member_count, generation_id: 0, progress: Some(progress) };
         let recorder = self.host.history().lock();
         let past = recorder.watch.group(now_ms, namespace, sample);

@@ -190,7 +190,8 @@ impl Admin {
 
 fn limits_of(access: &Access, subject: &Subject) -> Limits {
     let entry = |(measure, amount): (Measure, Amount)| {
-        let (value, whole) = (amount.get(), amount.get() as u64);
+        let value = amount.get();
+        let whole = amount.get() as u64;
         let number = if whole as f64 == value { whole.into() } else { Number::from_f64(value)? };
         Some((measure.name().to_owned(), number))
     };

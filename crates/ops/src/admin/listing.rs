@@ -152,7 +152,8 @@ impl<T: Row> JsonSchema for Page<T> {
             schema.insert("description".to_owned(), meaning.into());
             schema
         };
-        let (count, cursor) = (u64::json_schema(generator), Option::<String>::json_schema(generator));
+        let count = u64::json_schema(generator);
+        let cursor = Option::<String>::json_schema(generator);
         let mut schema = json_schema!({
             "type": "object",
             "description": "One page of a list.",
@@ -226,7 +227,8 @@ struct OwnedKey {
 impl OwnedKey {
     fn new(key: Key<'_>) -> OwnedKey {
         let Key { namespace, name, detail, measure } = key;
-        let (name_from, detail_from) = (namespace.len(), namespace.len() + name.len());
+        let name_from = namespace.len();
+        let detail_from = namespace.len() + name.len();
         OwnedKey { text: [namespace, name, detail].concat(), name_from, detail_from, measure }
     }
 
@@ -342,7 +344,8 @@ impl PartQuery {
             NameFilter::ContainsInAnyCase(part) => FilterText::ContainsInAnyCase(part.clone()),
             NameFilter::Matches(_, text) => FilterText::Matches(text.clone()),
         };
-        let (after, limit) = (query.after.clone(), query.skip.saturating_add(query.limit));
+        let after = query.after.clone();
+        let limit = query.skip.saturating_add(query.limit);
         PartQuery { filter, sorts_by_name: query.sort == Sort::Name, descending: query.descending, after, limit }
     }
 
@@ -373,7 +376,10 @@ pub(super) struct Answers<T> {
 
 /// Joins the nodes' parts into the page of `query`. `key` returns a row's namespace, name and detail.
 pub(super) fn join<T>(query: &Query, parts: Answers<Part<T>>, key: impl Fn(&T) -> [String; 3]) -> Result<Page<T>> {
-    let (mut selector, mut total, mut matched, mut has_more) = (Selector::new(query)?, 0, 0, false);
+    let mut selector = Selector::new(query)?;
+    let mut total = 0;
+    let mut matched = 0;
+    let mut has_more = false;
     for part in parts.given {
         (total, matched, has_more) = (total + part.total, matched + part.matched, has_more || part.has_more);
         for row in part.rows {
@@ -423,7 +429,8 @@ mod tests {
             if descending {
                 expected.reverse();
             }
-            let (filter, sort) = (NameFilter::Contains("1".into()), Sort::Measure(QueueMeasure::Ready));
+            let filter = NameFilter::Contains("1".into());
+            let sort = Sort::Measure(QueueMeasure::Ready);
             let mut query = Query { filter, sort, descending, limit, ..Query::default() };
             for (number, chunk) in expected.chunks(limit).enumerate() {
                 let found = page(&query);

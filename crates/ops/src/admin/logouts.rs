@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn no_ended_login_returns_when_the_list_is_full() {
-        let (mut account, login) = (Account::default(), |expires_at_ms| LoginId { expires_at_ms, id: "a" });
+        let mut account = Account::default();
+        let login = |expires_at_ms| LoginId { expires_at_ms, id: "a" };
         let expiries: Vec<u64> = (0..200).map(|step| 1 + step * 37 % 200).collect();
         for (index, expiry) in expiries.iter().enumerate() {
             login(*expiry).end(&mut account, 0);

@@ -36,7 +36,8 @@ pub(super) async fn hold_no_record(
         _ if *reads_left == 0 => return false,
         _ => *reads_left -= 1,
     }
-    let (from, isolation) = (Offset(offsets.start), Isolation::Committed);
+    let from = Offset(offsets.start);
+    let isolation = Isolation::Committed;
     let read = Read { partition: place.partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None };
     // Unchecked: the caller may describe the topic, and learns only whether a record waits.
     let reply = scope.acting_as(Principal::System).ask_shard(place.shard, Command::Read(read)).await;

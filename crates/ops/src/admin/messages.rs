@@ -309,7 +309,8 @@ impl Admin {
         let Some(figures) = queues::figures(&scope, queue).await? else { return Ok(None) };
         // Unchecked: the caller may describe the queue, and the time is a figure of the queue as in RabbitMQ.
         let scope = scope.acting_as(Principal::System);
-        let (mut holder, mut times_s) = (Leaseholder::new(&scope), Vec::new());
+        let mut holder = Leaseholder::new(&scope);
+        let mut times_s = Vec::new();
         for (state, count) in [(RecordState::Ready, figures.depth.ready), (RecordState::Leased, figures.depth.leased)] {
             let peek = Command::Peek(Peek { queue: queue.into(), state, after: None });
             if count > 0
@@ -339,8 +340,11 @@ impl Admin {
         let encoding = take.encoding.unwrap_or(Encoding::Text);
         let payload_bytes_max = take.payload_bytes_max.map_or(usize::MAX, |max| max as usize);
         let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
-        let (mut holder, mut decoder) = (Leaseholder::new(&scope), Decoder::new(&scope));
-        let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::<Lease>::new(), 0);
+        let mut holder = Leaseholder::new(&scope);
+        let mut decoder = Decoder::new(&scope);
+        let mut messages = Vec::new();
+        let mut leases = Vec::<Lease>::new();
+        let mut bytes = 0;
         for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
             let command = match how {
                 Some(_) => Command::Take { queue: queue.into(), no_ack: false },
@@ -359,7 +363,8 @@ impl Admin {
             if let Some(record) = batch::Record::of(&delivery.record, delivery.timestamp_ms) {
                 decoder.add(&record, [None, Some(&mut payload)], payload_bytes_max).await;
             }
-            let (offset, redelivered) = (delivery.lease.handle.key, delivery.redelivered);
+            let offset = delivery.lease.handle.key;
+            let redelivered = delivery.redelivered;
             let message = Message { offset, exchange, key, redelivered, remaining, properties, payload };
             bytes += json_bytes(&message);
             // A message without memory stays unsettled, and returns to its queue with the link.
@@ -409,7 +414,9 @@ impl Admin {
         let mut answer = Records { records: Vec::new(), next_offset: from, end_offset: from };
         // Aborted transactions yield no record, so the first reads may all be empty.
         for _ in 0..EMPTY_READS_MAX {
-            let (partition, from, isolation) = (placement.partition, Offset(answer.next_offset), Isolation::Committed);
+            let partition = placement.partition;
+            let from = Offset(answer.next_offset);
+            let isolation = Isolation::Committed;
             let read = Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch: None };
             let Reply::Read(read) = scope.ask_shard(placement.shard, Command::Read(read)).await? else {
                 return Err(AdminError::wrong_reply());

@@ -94,7 +94,8 @@ impl Admin {
     pub async fn trim_topic(&self, namespace: &str, name: &str, trim: Trim) -> Result<Moves> {
         let scope = self.enter_audited(namespace)?;
         let topic = topics::find(&scope, name)?;
-        let (mut moves, mut commands) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut commands = Vec::new();
         for partition in chosen(&topic, trim.partitions.unwrap_or_default()) {
             let placement = topics::placement(&topic, partition)?;
             let planned = plan(&scope, &topic, partition, &trim.before, |bounds| Some(bounds.start)).await?;
@@ -113,11 +114,13 @@ impl Admin {
 
     pub async fn reset_group(&self, namespace: &str, name: GroupName<'_>, reset: Reset) -> Result<Moves> {
         let scope = self.enter(namespace)?;
-        let (id, (dialect, group)) = (name.id, groups::find(&scope, name).await?);
+        let id = name.id;
+        let (dialect, group) = groups::find(&scope, name).await?;
         let mut wanted = reset.topics.unwrap_or_default();
         match group {
             Some(group) if !group.members.is_empty() => {
-                let (state, members) = (group.state, counted(group.members.len() as u64, "member"));
+                let state = group.state;
+                let members = counted(group.members.len() as u64, "member");
                 return Err(AdminError::conflict(format!(
                     "the group is in use ({state}, {members}): stop its members first"
                 )));
@@ -134,7 +137,8 @@ impl Admin {
         if wanted.is_empty() {
             return Err(AdminError::invalid("the group has no committed offsets: name a topic"));
         }
-        let (mut moves, mut offsets) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut offsets = Vec::new();
         for (name, partitions) in wanted {
             let topic = topics::find(&scope, &name)?;
             if !scope.ctx.may_topic(&name, Action::Read) {
@@ -185,7 +189,8 @@ async fn plan(
 ) -> Result<Move> {
     let placement = topics::placement(topic, partition)?;
     let bounds = bounds(scope, placement).await?;
-    let (from_offset, value) = (current(&bounds), position.value.unwrap_or(0));
+    let from_offset = current(&bounds);
+    let value = position.value.unwrap_or(0);
     let no_commit = || AdminError::invalid(format!("{}-{partition} has no committed offset to shift", topic.name));
     let (base, distance) = match position.anchor {
         Anchor::Start => (bounds.start, value),

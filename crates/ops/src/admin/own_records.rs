@@ -39,7 +39,8 @@ impl Admin {
         let mut scope = Scope::system(&self.host, DEFAULT_NAMESPACE)?;
         scope.ctx.namespace = system::NAMESPACE;
         let Some(place) = scope.catalog().own_topic(wanted.topic) else { return Ok(None) };
-        let (deadline_us, mut before) = (self.host.now().mono_us + WALK_US_MAX, wanted.before.map(Offset));
+        let deadline_us = self.host.now().mono_us + WALK_US_MAX;
+        let mut before = wanted.before.map(Offset);
         let mut records_max = FIRST_PIECE_RECORDS;
         loop {
             let find = Find {

@@ -73,7 +73,8 @@ impl Admin {
     fn envelope<Q: Question>(&self, question: &Q) -> Result<Vec<u8>> {
         let Admin { skips_permissions, observes, address, .. } = *self;
         let question = serde_json::value::to_raw_value(question).map_err(|_| unreadable())?;
-        let (user, name) = (self.user.to_string(), Q::NAME.to_owned());
+        let user = self.user.to_string();
+        let name = Q::NAME.to_owned();
         serde_json::to_vec(&Envelope { user, skips_permissions, observes, address, name, question })
             .map_err(|_| unreadable())
     }

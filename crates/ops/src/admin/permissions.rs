@@ -120,7 +120,8 @@ fn permission(
         None => [&rules.configure, &rules.write, &rules.read].map(Clone::clone),
     };
     let rules = access.rules_of(namespace, user).next().map(|_| rules);
-    let (namespace, user) = (key.namespace.to_owned(), key.name.to_owned());
+    let namespace = key.namespace.to_owned();
+    let user = key.name.to_owned();
     Permission { namespace, user, configure, write, read, stored: names.is_some(), rules }
 }
 
@@ -131,7 +132,8 @@ fn rules_as_permission(
     namespace: NamespaceId,
     user: &str,
 ) -> RulesAsPermission {
-    let (mut expressed, mut not_expressible) = (Vec::new(), Vec::new());
+    let mut expressed = Vec::new();
+    let mut not_expressible = Vec::new();
     for rule in access.rules_of(namespace, user) {
         match views::expressions_of(rule) {
             Some(expressions) => expressed.push(expressions),

@@ -39,7 +39,8 @@ impl Admin {
 
     /// Ends the shard's pin. The shard moves with all its topics and namespaces, after the answer.
     pub async fn set_shard_pool(&self, id: &str, change: &ShardPool) -> Result<()> {
-        let (shard, pool) = (self.shard_to_change(id)?, change.pool.as_deref().filter(|pool| !pool.is_empty()));
+        let shard = self.shard_to_change(id)?;
+        let pool = change.pool.as_deref().filter(|pool| !pool.is_empty());
         if let Some(name) = pool {
             if shard.id == 0 {
                 return Err(AdminError::conflict("shard 0 holds the users and the default vhost, and has no pool"));

@@ -191,7 +191,8 @@ async fn renew(scope: &Scope) -> Result<u64> {
     let mut queues = scope.queues();
     while let Some(piece) = queues.next().await? {
         let commands = piece.iter().filter_map(|figures| {
-            let (queue, settings) = (&figures.queue, Arc::new(dialect.renewed_queue(&figures.queue)?));
+            let queue = &figures.queue;
+            let settings = Arc::new(dialect.renewed_queue(&figures.queue)?);
             Some(Command::AlterQueue(Alter { name: queue.name.clone(), seen: queue.settings.clone(), settings }))
         });
         changed += alter(scope, commands.collect()).await?;

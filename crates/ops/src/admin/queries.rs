@@ -71,7 +71,9 @@ impl Admin {
     /// # Errors
     /// `NotFound` for a query that has ended or is another user's. `Conflict` for any page but the next one.
     pub async fn fetch_query(&self, id: &str, fetch: SqlFetch) -> Result<SqlPage> {
-        let (other_node, page, wait_ms) = (self.other_node_of(id)?, fetch.page, wait_ms(fetch.wait_ms));
+        let other_node = self.other_node_of(id)?;
+        let page = fetch.page;
+        let wait_ms = wait_ms(fetch.wait_ms);
         match other_node {
             None => FetchPage { id: id.to_owned(), page, wait_ms }.answer(self).await,
             Some(node) => {

@@ -236,8 +236,14 @@ impl Admin {
     }
 
     pub async fn totals(&self, namespace: Option<&str>) -> Result<Totals> {
-        let (mut topics, mut queues, mut exchanges, mut consumers, mut ready, mut unacknowledged) = (0, 0, 0, 0, 0, 0);
-        let (mut flow, mut received) = (Flow::default(), 0);
+        let mut topics = 0;
+        let mut queues = 0;
+        let mut exchanges = 0;
+        let mut consumers = 0;
+        let mut ready = 0;
+        let mut unacknowledged = 0;
+        let mut flow = Flow::default();
+        let mut received = 0;
         for scope in self.enter_each(namespace)? {
             topics += scope.catalog().topics(&scope.ctx).count() as u64;
             received += received_by(&scope, vec!["".into()]).await?;

@@ -64,7 +64,9 @@ impl Question for ReadUses {
 
     async fn answer(&self, admin: &Admin) -> Result<Uses> {
         admin.require(Right::Administer)?;
-        let (catalog, node, mut uses) = (admin.host.catalog(), admin.node_id(), Uses::new());
+        let catalog = admin.host.catalog();
+        let node = admin.node_id();
+        let mut uses = Uses::new();
         for Reading { allowance, used, share, factor, reason, throttled_for_ms } in admin.host.quota_readings() {
             let burst = catalog.access.quotas.get(&allowance.subject, Measure::Burst);
             let burst = burst.filter(|_| allowance.measure.is_rate()).map_or(1.0, |burst| burst.get());

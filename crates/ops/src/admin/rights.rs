@@ -111,7 +111,9 @@ impl Admin {
     }
 
     fn copy(&self) -> Admin {
-        let (host, user, proof) = (self.host.clone(), self.user.clone(), self.proof.clone());
+        let host = self.host.clone();
+        let user = self.user.clone();
+        let proof = self.proof.clone();
         Admin { host, user, proof, answer_memory: self.answer_memory.clone(), ..*self }
     }
 
@@ -193,7 +195,8 @@ impl Admin {
         if self.skips_permissions {
             return Some(scope);
         }
-        let (catalog, namespace) = (self.host.catalog(), scope.ctx.namespace);
+        let catalog = self.host.catalog();
+        let namespace = scope.ctx.namespace;
         let principal = match (self.observes, catalog.access.principal(namespace, &self.user)) {
             (Some(Observed::All), _) | (Some(Observed::Permitted), Some(_)) => {
                 catalog.access.observer(namespace, &self.user)

@@ -25,7 +25,8 @@ impl Admin {
     ///
     /// The namespace `/` has the name `default`, unless the caller has another namespace of that name.
     pub fn catalog_namespaces(&self) -> Result<BTreeMap<String, String>> {
-        let (user, catalog) = (self.require(Right::Connect)?, self.host.catalog());
+        let user = self.require(Right::Connect)?;
+        let catalog = self.host.catalog();
         let permitted = catalog.access.namespaces().filter(|(name, namespace)| {
             let is_granted = self.granted_namespace().is_none_or(|granted| *granted == ***name);
             is_granted && (self.is_operator() || catalog.access.principal(namespace.id, user).is_some())

@@ -189,13 +189,15 @@ impl Admin {
         let first = steps.first().filter(|first| offset.is_none() || first.event == "published");
         let gaps = self.gaps(first.map_or(0, |first| first.at_ms)).await?;
         let running = target.and_then(|(namespace, target)| self.running(namespace, &target).pop());
-        let (is_enabled, running_until_ms) = (self.host.is_tracing(), running.map(|(_, until_ms)| until_ms));
+        let is_enabled = self.host.is_tracing();
+        let running_until_ms = running.map(|(_, until_ms)| until_ms);
         Ok(Trace { steps, gaps, is_complete, is_enabled, running_until_ms })
     }
 
     /// Lists the running traces of the queues that the caller may read. An administrator also sees connections.
     pub fn traces(&self, namespace: Option<&str>) -> Result<RunningTraces> {
-        let (now_ms, mut traces) = (self.host.now().wall_ms, Vec::new());
+        let now_ms = self.host.now().wall_ms;
+        let mut traces = Vec::new();
         for scope in self.enter_each(namespace)? {
             for (target, until_ms) in Target::all(&scope.namespace.settings).filter(|(_, end)| now_ms < *end) {
                 let is_visible = match &target {
@@ -257,7 +259,9 @@ impl Admin {
 
     /// The namespaces that trace `target` now, each with the end of the trace.
     fn running(&self, only: Option<&str>, target: &Target) -> Vec<(String, u64)> {
-        let (catalog, now_ms, setting) = (self.host.catalog(), self.host.now().wall_ms, target.setting());
+        let catalog = self.host.catalog();
+        let now_ms = self.host.now().wall_ms;
+        let setting = target.setting();
         let all = catalog.access.namespaces().filter(|(name, _)| only.is_none_or(|only| only == &***name));
         let ends = all.filter_map(|(name, row)| Some((name.to_string(), row.settings.get(&setting)?.parse().ok()?)));
         ends.filter(|(_, until_ms)| now_ms < *until_ms).collect()
@@ -286,7 +290,8 @@ impl Admin {
 
     /// Returns the steps in their order, and whether the search has reached its natural end.
     async fn steps(&self, key: &str, offset: Option<u64>, limit: usize) -> Result<(Vec<TraceStep>, bool)> {
-        let (mut steps, mut published_us) = (Vec::new(), None);
+        let mut steps = Vec::new();
+        let mut published_us = None;
         let mut is_complete = false;
         let collect = |span: StoredSpan| {
             let StoredSpan { actor, event, name, partition, node, runs } = span;
@@ -304,7 +309,10 @@ impl Admin {
                     Some(_) => continue,
                     None => (first, count),
                 };
-                let (at_ms, event, name, by) = (at_us / 1_000, event.clone(), name.clone(), actor.clone());
+                let at_ms = at_us / 1_000;
+                let event = event.clone();
+                let name = name.clone();
+                let by = actor.clone();
                 steps.push((at_us, TraceStep { at_ms, event, name, partition, offset, count, message_id, node, by }));
             }
             if steps.len() < 2 * limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

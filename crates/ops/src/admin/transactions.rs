@@ -44,7 +44,8 @@ impl Row for Transaction {
 impl Admin {
     /// Lists the open transactions that the caller may describe, in one namespace or in all of the caller's.
     pub async fn transactions(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Transaction>> {
-        let (scopes, mut selector) = (self.enter_each(namespace)?, Selector::new(query)?);
+        let scopes = self.enter_each(namespace)?;
+        let mut selector = Selector::new(query)?;
         for (at, scope) in scopes.iter().enumerate() {
             for row in list(scope, Request::List(Selection::Open)).await? {
                 selector.offer(Key::within(&scope.name, &row.name), (at, row.clone()));
@@ -109,7 +110,8 @@ async fn list(scope: &Scope, request: Request) -> Result<Vec<WriterRow>> {
 }
 
 fn transaction(scope: &Scope, row: WriterRow, now_ms: u64) -> Transaction {
-    let (catalog, mut topics) = (scope.catalog(), BTreeMap::<String, Vec<u32>>::new());
+    let catalog = scope.catalog();
+    let mut topics = BTreeMap::<String, Vec<u32>>::new();
     for (topic, index) in row.partitions {
         if let Some(topic) = catalog.by_id(&scope.ctx, topic) {
             topics.entry(topic.name.to_string()).or_default().push(index);

@@ -51,7 +51,8 @@ impl Question for RefreshFormat {
 impl Admin {
     pub fn upgrade(&self) -> Result<Upgrade> {
         self.require(Right::Monitor)?;
-        let (format, nodes) = (self.host.catalog().format().get().0, self.host.node_versions());
+        let format = self.host.catalog().format().get().0;
+        let nodes = self.host.node_versions();
         let format_max = nodes.iter().map(|node| node.format_max).fold(format, u16::max);
         let state = match format_max {
             _ if format_max == format => UpgradeWord::Finalized,

@@ -45,7 +45,8 @@ pub fn habits(connections: &[Connection], now_ms: u64) -> impl Iterator<Item = F
 fn amounts(connection: &Connection, now_ms: u64) -> [(Code, Option<u64>); 4] {
     let habits = &connection.habits;
     let age_ms = now_ms.saturating_sub(connection.connected_at_ms).max(AGE_MS_MIN);
-    let (batches_per_s, polls_per_s) = (habits.batches * 1_000 / age_ms, habits.polls * 1_000 / age_ms);
+    let batches_per_s = habits.batches * 1_000 / age_ms;
+    let polls_per_s = habits.polls * 1_000 / age_ms;
     let is_tiny = batches_per_s > TINY_BATCHES_PER_S_MAX && habits.records < 2 * habits.batches;
     [
         (Code::NoAcks, (habits.acks == Some(0) && habits.records > 0).then_some(habits.records)),
@@ -120,7 +121,8 @@ pub fn departures(departed: &Departed, count: u64) -> Option<Finding> {
             let evidence = format!("Within 10 minutes, {count} connections published one or two messages and ended.");
             let remedy = "Keep one connection open. Until then, a quota on new connections protects the broker.";
             let command = command::line("quota set", &[("address", Some(&address))], &["connections_per_s=10"]);
-            let (code, figures) = (Code::ConnectionPerMessage, [("connections", count)]);
+            let code = Code::ConnectionPerMessage;
+            let figures = [("connections", count)];
             Some(
                 Finding::new(code, Severity::Warning, object(ObjectKind::Client, &address), &figures, evidence)
                     .mended(remedy, command),

@@ -57,8 +57,8 @@ pub fn no_backup(setup: &Setup) -> Option<Finding> {
 pub fn old_key(node: u32, rotated_at_ms: u64, now_ms: u64) -> Option<Finding> {
     const DAY_MS: u64 = 86_400_000;
     let days = now_ms.saturating_sub(rotated_at_ms) / DAY_MS;
-    let (object, evidence) =
-        (Object::global(ObjectKind::Node, node), format!("The encryption key is {days} days old."));
+    let object = Object::global(ObjectKind::Node, node);
+    let evidence = format!("The encryption key is {days} days old.");
     let finding = Finding::new(Code::OldKey, Severity::Notice, object, &[("days", days)], evidence);
     let remedy = "Put a new key into the first line of the key file on every node, and rotate.";
     (days > 365).then(|| finding.mended(remedy, command::line("encryption rotate", &[], &[])))

@@ -32,14 +32,18 @@ pub fn lag_near_retention(group: &Object, partitions: &[Unread]) -> Option<Findi
     };
     let (worst, figures, setting, evidence) = match by_age.max_by_key(|(it, _)| it.old_records) {
         Some((it, ms)) => {
-            let (number, count, time) = (it.partition, it.old_records, span(ms));
+            let number = it.partition;
+            let count = it.old_records;
+            let time = span(ms);
             let evidence =
                 format!("Unread records of partition {number} that have used 80 % of their {time}: {count}.");
             (it, [("old_records", count), ("retention_ms", ms)], "retention.ms", evidence)
         }
         None => {
             let (it, max) = by_size.filter(is_near).max_by_key(|(it, _)| it.bytes)?;
-            let (number, unread, kept) = (it.partition, bytes(it.bytes), bytes(max));
+            let number = it.partition;
+            let unread = bytes(it.bytes);
+            let kept = bytes(max);
             let evidence = format!("Partition {number} has about {unread} unread, and keeps only {kept}.");
             (it, [("unread_bytes", it.bytes), ("retention_bytes", max)], "retention.bytes", evidence)
         }
@@ -56,7 +60,8 @@ pub fn lag_near_retention(group: &Object, partitions: &[Unread]) -> Option<Findi
 ///
 /// `partitions` counts the partitions that the group can hand to different members.
 pub fn idle_members(group: &Object, members: u64, partitions: u64, largest: (&str, u64)) -> Option<Finding> {
-    let (idle, (topic, topic_partitions)) = (members.checked_sub(partitions).filter(|idle| *idle > 0)?, largest);
+    let idle = members.checked_sub(partitions).filter(|idle| *idle > 0)?;
+    let (topic, topic_partitions) = largest;
     let evidence = format!("The group has {members} members, and only {partitions} of them can get a partition.");
     let wanted = (topic_partitions + idle).to_string();
     let command = command::on(group, "topic alter", topic, &[("partitions", Some(&wanted))]);

@@ -71,7 +71,8 @@ impl LagCause {
             (at * step_ms as f64 / 1e3 / points.len() as f64, lag / points.len() as f64)
         };
         let trend = (early.len() >= 3).then(|| {
-            let ((early_s, early_lag), (late_s, late_lag)) = (mean(early), mean(late));
+            let (early_s, early_lag) = mean(early);
+            let (late_s, late_lag) = mean(late);
             let growth = late_lag - early_lag;
             // A large lag that moves by the same amount in every step is no noise.
             let is_even =
@@ -99,7 +100,8 @@ impl LagCause {
     /// The explanation in English.
     pub fn sentence(&self) -> String {
         let LagCause { topic, partition, .. } = self;
-        let (time, rate) = (crate::text::span(self.stuck_ms), self.growth_per_s.abs());
+        let time = crate::text::span(self.stuck_ms);
+        let rate = self.growth_per_s.abs();
         match self.reason {
             LagReason::NoMembers => "Records wait, and no consumer has joined the group.".to_owned(),
             LagReason::Rebalancing => "The members are dividing the partitions anew, which pauses reading.".to_owned(),

@@ -10,7 +10,8 @@ const LAG_S_MAX: u64 = 60;
 
 /// Finds a link whose target is not a current and complete copy of its source.
 pub fn link_trouble(link: &Link) -> Option<Finding> {
-    let (lag_s, is_split) = (link.lag_ms.unwrap_or(0) / 1000, link.state == LinkState::Split);
+    let lag_s = link.lag_ms.unwrap_or(0) / 1000;
+    let is_split = link.state == LinkState::Split;
     let (severity, evidence, remedy) = match link.state {
         LinkState::Split => (
             Severity::Serious,

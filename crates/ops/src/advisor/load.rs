@@ -21,8 +21,10 @@ pub struct NodeLoad {
 /// Finds the busiest node if it is 20 % above the mean, and if moving one of its shards lowers the peak.
 pub fn node_skew(nodes: &[NodeLoad]) -> Option<Finding> {
     let load = |node: &&NodeLoad| node.shards.iter().map(|(_, rate)| rate).sum::<u64>();
-    let (busiest, idlest) = (nodes.iter().max_by_key(load)?, nodes.iter().min_by_key(load)?);
-    let (peak, low) = (load(&busiest), load(&idlest));
+    let busiest = nodes.iter().max_by_key(load)?;
+    let idlest = nodes.iter().min_by_key(load)?;
+    let peak = load(&busiest);
+    let low = load(&idlest);
     let mean = nodes.iter().map(|node| load(&node)).sum::<u64>() / nodes.len() as u64;
     if peak <= BYTES_PER_S_MIN || peak * 100 <= mean * NODE_PERCENT_OF_MEAN_MAX {
         return None;
@@ -43,12 +45,14 @@ pub fn node_skew(nodes: &[NodeLoad]) -> Option<Finding> {
 /// `bytes_per_s` is the topic's intake, and `new_records` has each partition's growth over one period.
 pub fn partition_skew(namespace: &str, topic: &str, bytes_per_s: u64, new_records: &[u64]) -> Option<Finding> {
     let (partition, &most) = new_records.iter().enumerate().max_by_key(|(_, count)| **count)?;
-    let (all, count) = (new_records.iter().sum::<u64>(), new_records.len() as u64);
+    let all = new_records.iter().sum::<u64>();
+    let count = new_records.len() as u64;
     let rate = (u128::from(bytes_per_s) * u128::from(most) / u128::from(all.max(1))) as u64;
     if rate <= BYTES_PER_S_MIN || most * (count - 1) <= (all - most) * PARTITION_TIMES_OTHERS_MAX {
         return None;
     }
-    let (percent, shown) = (most * 100 / all, bytes(rate));
+    let percent = most * 100 / all;
+    let shown = bytes(rate);
     let evidence = format!("Partition {partition} of {count} gets {percent} % of the records, about {shown}/s.");
     let figures =
         [("bytes_per_s", rate), ("partition", partition as u64), ("partitions", count), ("share_percent", percent)];

@@ -6,7 +6,8 @@ use crate::log_stores::NodeLogStores;
 
 /// Finds a log whose newest records depend on fewer stores than they could.
 pub fn weak_log(node: &NodeLogStores) -> Option<Finding> {
-    let (all, failing) = (node.stores.len() as u64, node.failing_count() as u64);
+    let all = node.stores.len() as u64;
+    let failing = node.failing_count() as u64;
     let (severity, evidence, remedy) = match (all, failing) {
         (1, 0) if node.obstacle.is_none() => (
             Severity::Notice,
@@ -20,7 +21,8 @@ pub fn weak_log(node: &NodeLogStores) -> Option<Finding> {
             "Bring the store back, or replace its entry in bucket.log_url. An empty store joins by itself.",
         ),
     };
-    let (object, figures) = (Object::global(ObjectKind::Storage, "bucket"), [("failing", failing), ("stores", all)]);
+    let object = Object::global(ObjectKind::Storage, "bucket");
+    let figures = [("failing", failing), ("stores", all)];
     let finding = Finding::new(Code::WeakLog, severity, object, &figures, evidence);
     Some(finding.mended(remedy, command::line("log-store status", &[], &[])))
 }

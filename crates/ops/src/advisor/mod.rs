@@ -256,7 +256,8 @@ struct Kept {
 impl Report {
     pub fn add(&mut self, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
-            let (kept, weight) = (self.by_code.entry(finding.code).or_default(), finding.weight);
+            let kept = self.by_code.entry(finding.code).or_default();
+            let weight = finding.weight;
             kept.heaviest.insert(kept.heaviest.partition_point(|(known, _)| *known >= weight), (weight, finding));
             if kept.heaviest.len() > FINDINGS_PER_CODE_MAX {
                 kept.heaviest.pop();

@@ -86,7 +86,8 @@ impl State {
     /// Says in English what fired the alert.
     pub(super) fn sentence(&self) -> String {
         use AlertSeries::*;
-        let (object, value) = (&self.object, (self.value * 10.0).round() / 10.0);
+        let object = &self.object;
+        let value = (self.value * 10.0).round() / 10.0;
         let subject = match (object.kind, object.namespace.as_str(), self.duty) {
             (ObjectKind::Node | ObjectKind::Shard, ..) => format!("{} {}", object.kind.word(), object.name),
             (ObjectKind::Site, ..) => format!("vhost {:?}", object.name),

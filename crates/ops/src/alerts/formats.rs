@@ -71,7 +71,9 @@ impl Destination {
     /// A notice without alerts is a test or a heartbeat.
     pub(super) fn post(&self, notice: &Notice, sender: &Sender<'_>) -> Post {
         let Destination { kind, url, secret } = self;
-        let (mut url, mut headers, now_s) = (url.clone(), Vec::new(), sender.now_ms / 1000);
+        let mut url = url.clone();
+        let mut headers = Vec::new();
+        let now_s = sender.now_ms / 1000;
         let body = match kind {
             ChannelKind::Webhook => {
                 let body = event(notice, sender);
@@ -81,7 +83,8 @@ impl Destination {
             ChannelKind::Slack => json!({ "text": text(notice, sender) }),
             ChannelKind::DingTalk => {
                 if !secret.is_empty() {
-                    let (now_ms, mark) = (sender.now_ms, if url.contains('?') { '&' } else { '?' });
+                    let now_ms = sender.now_ms;
+                    let mark = if url.contains('?') { '&' } else { '?' };
                     let signature = sign(secret.as_bytes(), &format!("{now_ms}\n{secret}"));
                     url += &format!("{mark}timestamp={now_ms}&sign={}", encoded(&signature));
                 }

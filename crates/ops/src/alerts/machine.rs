@@ -278,7 +278,8 @@ impl Machine {
     }
 
     fn confirm(&mut self, rule: &AlertRule, object: &Object, value: f64) {
-        let (now_ms, key) = (self.now_ms, (rule.name.clone(), object.identity()));
+        let now_ms = self.now_ms;
+        let key = (rule.name.clone(), object.identity());
         if self.states.get(&key).is_some_and(|state| state.resolved_ms.is_none()) {
             self.kept.insert(key);
             return;
@@ -327,7 +328,8 @@ impl Machine {
 
     /// Ends the round: resolves or suppresses the alerts that got no confirmation.
     pub fn finish(&mut self, sight: impl Fn(&Object) -> Sight) {
-        let (rules, kept) = (&self.rules, &self.kept);
+        let rules = &self.rules;
+        let kept = &self.kept;
         // `None` stands for a confirmed alert.
         let verdict = |key: &Key| match rules.iter().any(|rule| rule.name == key.0) {
             true if kept.contains(key) => None,
@@ -355,7 +357,8 @@ impl Machine {
     ) -> Vec<(String, Notice)> {
         self.states.values_mut().for_each(|state| state.told.retain(|channel| channels.contains_key(channel)));
         self.drop_finished();
-        let (mut waiting, mut notices) = (std::mem::take(&mut self.deliveries), Vec::new());
+        let mut waiting = std::mem::take(&mut self.deliveries);
+        let mut notices = Vec::new();
         for (channel, severity_min) in channels {
             let is_news = |state: &&State| match (state.resolved_ms, state.told.contains(channel)) {
                 (Some(_), is_told) => is_told,

@@ -45,7 +45,8 @@ impl Readings {
         if !is_news || !FAMILIES.iter().any(|family| family.0 == series) {
             return;
         }
-        let (vhost, name) = (("vhost", object.namespace.clone()), object.name.clone());
+        let vhost = ("vhost", object.namespace.clone());
+        let name = object.name.clone();
         let labels = match object.kind {
             ObjectKind::Group => vec![vhost, ("group", name), ("protocol", object.protocol.clone())],
             ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Job | ObjectKind::Table => {

@@ -121,12 +121,15 @@ pub(super) async fn read_objects(
 ) -> BTreeSet<(ObjectKind, String)> {
     // Any shard may hold a partition of a topic or of a group's topic.
     let mut is_whole = cluster.shards.iter().all(|shard| is_served(cluster, ShardId(shard.id)));
-    let (catalog, mut hidden, mut silent) = (host.catalog(), BTreeSet::new(), BTreeSet::new());
+    let catalog = host.catalog();
+    let mut hidden = BTreeSet::new();
+    let mut silent = BTreeSet::new();
     let names: Vec<Arc<str>> = catalog.access.namespaces().map(|(name, _)| name.clone()).collect();
     for name in names {
         let Ok(scope) = Scope::system(host, &name) else { continue };
         // A shard that has let one question time out gets no further question in this round.
-        let (cell, began_us) = (catalog.cell(scope.ctx.namespace), host.now().mono_us);
+        let cell = catalog.cell(scope.ctx.namespace);
+        let began_us = host.now().mono_us;
         let has_waited = || host.now().mono_us > began_us + SILENCE_US;
         if !is_served(cluster, cell) || silent.contains(&cell) || read_cell(&scope, observe).await.is_err() {
             if has_waited() {
@@ -146,7 +149,8 @@ pub(super) async fn read_objects(
         }
         hidden.extend([ObjectKind::Topic, ObjectKind::Group, ObjectKind::Site].map(|kind| (kind, name.to_string())));
     }
-    let (cells, mut lost) = (Cells::of(host), BTreeSet::new());
+    let cells = Cells::of(host);
+    let mut lost = BTreeSet::new();
     for cell in cells.shards() {
         if !is_served(cluster, cell) || silent.contains(&cell) || read_jobs(&cells, cell, observe).await.is_err() {
             lost.insert(cell);
@@ -233,9 +237,11 @@ async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
 }
 
 fn read_topics(scope: &Scope, observe: Observer<'_>) {
-    let (catalog, arrivals) = (scope.catalog(), scope.host.history().lock().arrivals(Kind::Topic, scope.ctx.namespace));
+    let catalog = scope.catalog();
+    let arrivals = scope.host.history().lock().arrivals(Kind::Topic, scope.ctx.namespace);
     for topic in catalog.topics(&scope.ctx) {
-        let (object, arrivals) = (Object::new(ObjectKind::Topic, &scope.name, &topic.name), arrivals.of(&topic.name));
+        let object = Object::new(ObjectKind::Topic, &scope.name, &topic.name);
+        let arrivals = arrivals.of(&topic.name);
         read_traffic(&object, arrivals, observe);
         if names_dead_letters(&topic.name) {
             observe(Series::DeadLetters, &object, arrivals.map_or(Value::Unknown, |it| Value::Exactly(it.count)));
@@ -254,11 +260,15 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         let history = scope.host.history().lock();
         (history.arrivals(Kind::Queue, scope.ctx.namespace), history.busy(Kind::Queue, scope.ctx.namespace))
     };
-    let (mut pieces, mut candidates, mut has_source) = (scope.queues(), Vec::new(), false);
+    let mut pieces = scope.queues();
+    let mut candidates = Vec::new();
+    let mut has_source = false;
     while let Some(piece) = pieces.next().await? {
         for figures in piece {
-            let (name, depth) = (&figures.queue.name, &figures.depth);
-            let (object, arrivals) = (Object::new(ObjectKind::Queue, &scope.name, name), arrivals.of(name));
+            let name = &figures.queue.name;
+            let depth = &figures.depth;
+            let object = Object::new(ObjectKind::Queue, &scope.name, name);
+            let arrivals = arrivals.of(name);
             observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
             read_traffic(&object, arrivals, observe);
             let dead_letter = figures.queue.settings.dead_letter.as_ref();

@@ -55,7 +55,8 @@ impl World {
                 .alerts
                 .iter()
                 .map(|it| format!("{}{}", if it.resolved_ms.is_some() { '-' } else { '+' }, it.object.name));
-            let (words, fate) = (words.collect(), self.machine.settle(&channel, &notice, self.is_receiver_up));
+            let words = words.collect();
+            let fate = self.machine.settle(&channel, &notice, self.is_receiver_up);
             self.attempts.push((self.now_ms / 1000, notice.id, fate, words));
         }
     }

@@ -49,7 +49,8 @@ impl DiskTrend {
             half.iter().fold((0.0, 0.0), |sum, one| (sum.0 + one.0 as f64 / count, sum.1 + one.1 as f64 / count))
         };
         let (older, newer) = samples.split_at(samples.len() / 2);
-        let ((older_ms, older_bytes), (newer_ms, newer_bytes)) = (mean(older), mean(newer));
+        let (older_ms, older_bytes) = mean(older);
+        let (newer_ms, newer_bytes) = mean(newer);
         let bytes_per_hour = (older_bytes - newer_bytes) / (newer_ms - older_ms) * 3_600_000.0;
         Value::Exactly(if bytes_per_hour > 0.0 { HOURS_MAX.min(free_bytes as f64 / bytes_per_hour) } else { HOURS_MAX })
     }

@@ -60,8 +60,10 @@ impl Watch {
 
     /// Runs one round. Only the watch of a node reads `facts`. A family of metrics gets at most `samples_max` samples.
     pub async fn round(&mut self, facts: &NodeFacts, samples_max: usize) {
-        let (host, cluster) = (self.host.clone(), self.host.cluster());
-        let (now, documents) = (host.now(), host.catalog().access.documents.clone());
+        let host = self.host.clone();
+        let cluster = self.host.cluster();
+        let now = host.now();
+        let documents = host.catalog().access.documents.clone();
         let stored = || (Machine::new(self.duty, State::all(&documents).into_values()), now.wall_ms);
         let (mut machine, since_ms) = self.running.take().unwrap_or_else(stored);
         let is_orphan = |duty| match duty {
@@ -81,7 +83,8 @@ impl Watch {
             Duty::Node(id) => sources::read_node(id, facts, &cluster, (now.wall_ms, &mut self.disk), &mut observe),
             Duty::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
         }
-        let (left_out, mut hidden) = (machine.left_out, None);
+        let left_out = machine.left_out;
+        let mut hidden = None;
         self.walk.1 += 1;
         if self.duty == Duty::Cluster && (now.mono_us >= self.walk.0 || self.walk.1 > WALK_SKIPS_MAX) {
             let mut readings = Readings::default();
@@ -126,8 +129,10 @@ impl Watch {
     /// Posts to all channels at once, and returns the changes of their outcomes.
     async fn notify(&self, machine: &mut Machine) -> Vec<Change> {
         // A walk can take long, and a silence from that time must count.
-        let (host, documents) = (&*self.host, self.host.catalog().access.documents.clone());
-        let (channels, silences) = (Channel::all(&documents), AlertSilence::all(&documents));
+        let host = &*self.host;
+        let documents = self.host.catalog().access.documents.clone();
+        let channels = Channel::all(&documents);
+        let silences = AlertSilence::all(&documents);
         let (hearts, others): (Vec<_>, Vec<_>) = channels.iter().partition(|it| it.1.kind == ChannelKind::Heartbeat);
         let wanted = others.iter().map(|(name, channel)| ((*name).clone(), channel.severity_min)).collect();
         let mut notices = machine.notices(&wanted, &silences.into_values().collect::<Vec<_>>());
@@ -180,7 +185,8 @@ pub(crate) fn deliver<'a>(
             Some((destination, answer)) => answer.await.and_then(|(status, body)| destination.judge(status, &body)),
             None => Err("this master key cannot decrypt the channel: restore the key, or set the channel again".into()),
         };
-        let (mut board, now_ms) = (outlet.board().lock(), Some(host.now().wall_ms));
+        let mut board = outlet.board().lock();
+        let now_ms = Some(host.now().wall_ms);
         let mut deliveries = board.deliveries(&host.catalog().access.documents, name, channel);
         match &outcome {
             Ok(()) => deliveries.success_ms = now_ms,

@@ -17,7 +17,8 @@ const ABOUT: &str = "Administers one Polylog node. Every change needs a user wit
 /// # Panics
 /// A request and an answer are different shapes with one name.
 pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operation>) -> Value {
-    let (mut requests, mut answers) = (Schemas::of_requests(), Schemas::of_answers());
+    let mut requests = Schemas::of_requests();
+    let mut answers = Schemas::of_answers();
     let mut paths = json!({});
     for operation in operations {
         paths[operation.path][operation.method.to_ascii_lowercase()] = describe(operation, &mut requests, &mut answers);

@@ -103,7 +103,8 @@ fn arrival_ms(before: &Mark, after: &Mark, end: u64) -> u64 {
 /// Removes the inner mark whose loss changes an age by the smallest fraction.
 fn thin(marks: &mut Vec<Mark>, now_ms: u64) {
     let error = |at: &usize| {
-        let (mark, guess_ms) = (marks[*at], arrival_ms(&marks[at - 1], &marks[at + 1], marks[*at].end));
+        let mark = marks[*at];
+        let guess_ms = arrival_ms(&marks[at - 1], &marks[at + 1], marks[*at].end);
         let error_ms = guess_ms.abs_diff(mark.first_ms).max(guess_ms.abs_diff(mark.last_ms));
         // The width keeps some marks everywhere while the rate is steady.
         let width_ms = marks[at + 1].first_ms.saturating_sub(marks[at - 1].last_ms);
@@ -122,7 +123,9 @@ mod tests {
 
     #[test]
     fn ages_stay_close_through_a_week_of_days_and_quiet_nights() {
-        let (mut ends, mut end, mut arrivals) = (Ends::default(), 0, Vec::new());
+        let mut ends = Ends::default();
+        let mut end = 0;
+        let mut arrivals = Vec::new();
         let now_ms = 7 * 86_400_000;
         for at_ms in (0..=now_ms).step_by(60_000) {
             if at_ms % 86_400_000 > 30_000_000 || at_ms == now_ms {
@@ -132,7 +135,8 @@ mod tests {
             ends.sample(ONE, end, at_ms, usize::MAX);
         }
         for (offset, at_ms) in arrivals {
-            let (age, truth) = (ends.age(ONE, offset, now_ms), (now_ms - at_ms) / 1000);
+            let age = ends.age(ONE, offset, now_ms);
+            let truth = (now_ms - at_ms) / 1000;
             assert!(!age.is_minimum && age.seconds.abs_diff(truth) <= 60 + truth / 5, "{age:?} is not {truth}");
         }
         assert_eq!(ends.bytes, PARTITION_BYTES + MARKS_MAX * size_of::<Mark>());

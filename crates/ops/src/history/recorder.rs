@@ -348,7 +348,8 @@ impl Recorder {
     /// Returns the length of a point, the end of the last point, and each series with its oldest point first.
     pub(crate) fn read(&self, key: &Key, now_ms: u64, range_ms: u64) -> (u64, u64, Vec<(Series, Points)>) {
         let tier = Tier::covering(range_ms);
-        let (point_ms, last) = (tier.steps * STEP_MS, self.newest_step(now_ms) / tier.steps);
+        let point_ms = tier.steps * STEP_MS;
+        let last = self.newest_step(now_ms) / tier.steps;
         let slots = (last + 1).saturating_sub(range_ms.min(RANGE_MS_MAX).div_ceil(point_ms))..=last;
         let points = |&series: &Series| (series, self.points(key, series, tier, slots.clone()));
         (point_ms, (last + 1) * point_ms, key.kind.series().iter().map(points).collect())
@@ -422,8 +423,10 @@ impl Recorder {
 
     /// True if the samples reach back by `range_ms`, cover nine tenths of that time, and have lost no object.
     pub(crate) fn has_watched(&self, now_ms: u64, range_ms: u64) -> bool {
-        let (samples, tier) = (&self.past.samples[Coverage::Complete as usize], Tier::covering(range_ms));
-        let (last, step_count) = (self.newest_step(now_ms), range_ms.div_ceil(STEP_MS));
+        let samples = &self.past.samples[Coverage::Complete as usize];
+        let tier = Tier::covering(range_ms);
+        let last = self.newest_step(now_ms);
+        let step_count = range_ms.div_ceil(STEP_MS);
         let first = (last + 1).saturating_sub(step_count);
         let seen: f32 = (first / tier.steps..=last / tier.steps).filter_map(|slot| samples.get(tier, slot)).sum();
         // A coarse slot may have got its first sample after `first`, so the slot before must have one.
@@ -446,12 +449,14 @@ impl Recorder {
 
     /// The arrivals of one kind and namespace.
     pub(crate) fn arrivals(&self, kind: Kind, namespace: NamespaceId) -> AllArrivals {
-        let (tier, samples) = (Tier::covering(86_400_000), &self.past.samples[Coverage::Shards as usize]);
+        let tier = Tier::covering(86_400_000);
+        let samples = &self.past.samples[Coverage::Shards as usize];
         let minute = self.past.step / tier.steps;
         let sum = |rings: &Rings, slots: RangeInclusive<u64>| slots.filter_map(|at| rings.get(tier, at)).sum::<f32>();
         let now = || (minute + 1).saturating_sub(ARRIVAL_MINUTES)..=minute;
         let yesterday = || minute.saturating_sub(1_455)..=minute.saturating_sub(1_426);
-        let (now_count, yesterday_count) = (sum(samples, now()), sum(samples, yesterday()));
+        let now_count = sum(samples, now());
+        let yesterday_count = sum(samples, yesterday());
         let from = Key::new(kind, namespace, "");
         let tracks =
             self.past.tracks.range(&from..).take_while(|(key, _)| key.kind == from.kind && key.namespace == namespace);

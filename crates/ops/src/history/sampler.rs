@@ -93,7 +93,8 @@ impl Sampler {
 /// The first error of a namespace. The other namespaces have their lags, and the sum stays as it was.
 pub async fn sample_lags(host: &Arc<dyn Host>) -> Result<()> {
     watch_births(host);
-    let (mut sum, mut first_error) = (0, None);
+    let mut sum = 0;
+    let mut first_error = None;
     for (name, _) in host.catalog().access.namespaces() {
         match sample_lags_in(host, name).await {
             Ok(lag) => sum += lag,
@@ -133,7 +134,8 @@ async fn windows(host: &Arc<dyn Host>) -> Result<Vec<Window>> {
 impl Reading {
     fn of(protocol: &ProtocolMetrics) -> Reading {
         let counters = [&protocol.messages_in, &protocol.messages_out, &protocol.received, &protocol.sent];
-        let (publish_times, connections) = (protocol.publish_time.counts(), protocol.connections());
+        let publish_times = protocol.publish_time.counts();
+        let connections = protocol.connections();
         Reading { counts: counters.map(|counter| counter.get()), publish_times, connections }
     }
 

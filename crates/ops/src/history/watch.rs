@@ -162,7 +162,8 @@ impl Watch {
             }
             let GroupSample { generation_id, member_count, .. } = group;
             let progress = group.progress.unwrap_or_default();
-            let (used_ms, stands_since_ms) = (now_ms, now_ms);
+            let used_ms = now_ms;
+            let stands_since_ms = now_ms;
             let first =
                 GroupWatch { used_ms, stands_since_ms, rebalances: [0, 0], generation_id, member_count, progress };
             next.all.push((

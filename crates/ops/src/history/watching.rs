@@ -15,11 +15,13 @@ const BUSY_PARTITIONS_MAX: usize = 20_000;
 
 /// Notes the topics that are new since the last call. The first call only learns the present topics.
 pub fn watch_births(host: &Arc<dyn Host>) {
-    let (catalog, before) = (host.catalog(), host.history().lock().watch.catalog.clone());
+    let catalog = host.catalog();
+    let before = host.history().lock().watch.catalog.clone();
     if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &catalog)) {
         return;
     }
-    let (mut born, mut namespaces) = (Vec::new(), Vec::new());
+    let mut born = Vec::new();
+    let mut namespaces = Vec::new();
     for scope in catalog.access.namespaces().filter_map(|(name, _)| Scope::system(host, name).ok()) {
         namespaces.push(scope.ctx.namespace);
         if let Some(before) = &before {
@@ -38,8 +40,10 @@ pub fn watch_births(host: &Arc<dyn Host>) {
 
 /// Notes the end offsets of the topics that are busy enough for skew to matter.
 pub(super) async fn watch_ends(host: &Arc<dyn Host>) -> Result<()> {
-    let (catalog, heavy) = (host.catalog(), host.history().lock().heavy_topics(BYTES_PER_S_MIN));
-    let (mut all, mut room) = (Vec::new(), BUSY_PARTITIONS_MAX);
+    let catalog = host.catalog();
+    let heavy = host.history().lock().heavy_topics(BYTES_PER_S_MIN);
+    let mut all = Vec::new();
+    let mut room = BUSY_PARTITIONS_MAX;
     for (key, _) in heavy.into_iter().take(BUSY_TOPICS_MAX) {
         let Some(namespace) = catalog.access.namespace_name(key.namespace) else { continue };
         let scope = Scope::system(host, namespace)?;

@@ -102,7 +102,8 @@ impl BucketMetrics {
             RequestKind::Get => self.prices.million_gets_cents,
             RequestKind::Delete => 0,
         };
-        let (minute, mut minutes) = ((now - self.started).as_secs() / 60, lock(&self.minutes));
+        let minute = (now - self.started).as_secs() / 60;
+        let mut minutes = lock(&self.minutes);
         match minutes.back_mut() {
             Some((last, cost)) if *last >= minute => *cost += price,
             _ => minutes.push_back((minute, price)),

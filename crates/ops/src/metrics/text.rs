@@ -66,7 +66,8 @@ impl Scrape {
     }
 
     fn encryption(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let (levels, help) = (&self.levels, "Number of the data key for new data; 0 without encryption");
+        let levels = &self.levels;
+        let help = "Number of the data key for new data; 0 without encryption";
         page.levels("encryption_key_version", Measure::Count, help, one(levels.key_version.into()))?;
         page.levels("encryption_key_age", Measure::Seconds, "Time since the last rotation", one(levels.key_age_s))?;
         let help = "Reads of encrypted data that did not pass authentication";
@@ -74,7 +75,8 @@ impl Scrape {
     }
 
     fn cluster(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let (metrics, cluster) = (&self.metrics.cluster, &self.levels.cluster);
+        let metrics = &self.metrics.cluster;
+        let cluster = &self.levels.cluster;
         let nodes = cluster.nodes.iter().filter_map(|node| match node.state {
             NodeWord::Left => None,
             NodeWord::Dead => Some("dead"),
@@ -99,7 +101,8 @@ impl Scrape {
         let counts = [&metrics.opened, &metrics.released, &metrics.lost, &metrics.failed].map(Counter::get);
         let changes = labelled("change", ["opened", "released", "lost", "failed"].into_iter().zip(counts));
         page.counts("cluster_shard_changes", Measure::Count, "Shards that came to this node or went away", changes)?;
-        let (help, load) = ("Load a second of the shards on this node", &metrics.load);
+        let help = "Load a second of the shards on this node";
+        let load = &metrics.load;
         page.levels("cluster_load", Measure::Bytes, help, one(load.load(std::sync::atomic::Ordering::Relaxed)))?;
         let traffic = labelled("direction", [("sent", metrics.sent.get()), ("received", metrics.received.get())]);
         page.counts("cluster_link", Measure::Bytes, "Bytes exchanged with other nodes", traffic)?;
@@ -139,7 +142,8 @@ impl Scrape {
 
     fn requests(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let protocols = self.metrics.protocols();
-        let (mut durations, mut requests) = (Vec::new(), Vec::new());
+        let mut durations = Vec::new();
+        let mut requests = Vec::new();
         for (name, protocol) in &protocols {
             for api in protocol.apis() {
                 let labels = vec![("protocol", (*name).to_owned()), ("api", api.name.to_owned())];
@@ -186,7 +190,8 @@ impl Scrape {
     }
 
     fn memory(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let (metrics, levels) = (&*self.metrics, &self.levels);
+        let metrics = &*self.metrics;
+        let levels = &self.levels;
         let owners = [
             ("tail", levels.shards.values().map(|figures| figures.tail_bytes).sum()),
             ("mailbox", levels.mailbox_bytes),
@@ -282,7 +287,8 @@ impl Scrape {
         page.durations("bucket_request_duration", "Time until the object store has answered", durations)?;
         let moved = bucket().flat_map(|bucket| [("sent", bucket.sent.get()), ("received", bucket.received.get())]);
         page.counts("bucket_traffic", Measure::Bytes, "Bytes to and from the store", labelled("direction", moved))?;
-        let (now, stored_bytes) = (Instant::now(), self.levels.shards.values().map(|shard| shard.segment_bytes).sum());
+        let now = Instant::now();
+        let stored_bytes = self.levels.shards.values().map(|shard| shard.segment_bytes).sum();
         let costs = bucket().flat_map(|bucket| {
             [("requests", bucket.monthly_request_cents(now)), ("storage", bucket.monthly_storage_cents(stored_bytes))]
         });

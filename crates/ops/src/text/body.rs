@@ -52,7 +52,10 @@ fn is_printable(text: &str) -> bool {
 
 /// Indents valid JSON without parsing the values, so that the order of members and the digits of numbers stay.
 fn indented(json: &str) -> String {
-    let (mut out, mut depth, mut in_string, mut is_escaped) = (String::new(), 0_usize, false, false);
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
     let mut previous = ' ';
     for letter in json.chars() {
         if in_string {
@@ -63,7 +66,8 @@ fn indented(json: &str) -> String {
         if letter.is_whitespace() {
             continue;
         }
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
+        let has_opened = matches!(previous, '{' | '[');
+        let closes = matches!(letter, '}' | ']');
         depth = depth.saturating_sub(usize::from(closes));
         if previous == ',' || has_opened != closes {
             out.push('\n');
@@ -85,7 +89,8 @@ fn indented(json: &str) -> String {
 ///
 /// Source: the Protocol Buffers guide, "Encoding".
 fn protobuf(mut rest: &[u8], depth: usize) -> Option<String> {
-    let (mut out, indent) = (String::new(), "  ".repeat(depth));
+    let mut out = String::new();
+    let indent = "  ".repeat(depth);
     while !rest.is_empty() {
         let tag = varint::read_u32(&mut rest).filter(|tag| tag >> 3 > 0)?;
         let value = match tag & 7 {

@@ -119,8 +119,8 @@ impl Backup {
 impl Verb {
     fn run(&self) -> Result<(), CommandError> {
         let (Verb::List(kept) | Verb::Verify { kept, .. } | Verb::Prune { kept, .. }) = self;
-        let (target, format) =
-            (Target::open(&open_place(&kept.target, &kept.flags)?).map_err(cannot_run)?, &kept.format);
+        let target = Target::open(&open_place(&kept.target, &kept.flags)?).map_err(cannot_run)?;
+        let format = &kept.format;
         match self {
             Verb::List(_) => {
                 let rows = target.list().map_err(cannot_run)?;
@@ -211,7 +211,8 @@ fn open_store(url: &str, flags: &SettingFlags) -> Result<Store, CommandError> {
 
 /// Shows the progress of `work` on a terminal.
 fn with_bar<T>(work: impl FnOnce(&Progress) -> T) -> T {
-    let (progress, (alive, has_ended)) = (&Progress::default(), mpsc::channel::<()>());
+    let progress = &Progress::default();
+    let (alive, has_ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let mut line = cli::Progress::new(true);
@@ -227,6 +228,7 @@ fn with_bar<T>(work: impl FnOnce(&Progress) -> T) -> T {
 
 fn bar((copied_bytes, total_bytes): (u64, u64)) -> String {
     let Some(percent) = (100 * copied_bytes).checked_div(total_bytes) else { return "taking the instant".to_owned() };
-    let (done, width) = ("#".repeat((percent * BAR_CELLS / 100) as usize), BAR_CELLS as usize);
+    let done = "#".repeat((percent * BAR_CELLS / 100) as usize);
+    let width = BAR_CELLS as usize;
     format!("[{done:-<width$}] {percent:3}%  {} of {}", bytes(copied_bytes), bytes(total_bytes))
 }

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn every_help_wraps_and_explains_every_argument() {
-        let (mut waiting, mut findings) = (vec![built()], Vec::new());
+        let mut waiting = vec![built()];
+        let mut findings = Vec::new();
         while let Some(mut command) = waiting.pop() {
             let name = command.get_bin_name().unwrap_or_default().to_owned();
             let help = format!("{}{}", command.render_help(), command.render_long_help());

@@ -117,7 +117,8 @@ pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) {
 }
 
 fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<Bound>), String> {
-    let (mut sockets, mut skipped) = (Vec::new(), None);
+    let mut sockets = Vec::new();
+    let mut skipped = None;
     for listener in loaded.listeners_of(protocol.name) {
         let mut listener = listener.clone();
         if protocol.name == crate::heads::SQL_LINK {

@@ -17,7 +17,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Acts on the present settings, and then on each new revision until the runtime ends.
 pub fn follow(shared: &Arc<Shared>, room: ConnectionRoom) {
-    let (shared, runtime) = (shared.clone(), &shared.node.runtime);
+    let runtime = &shared.node.runtime;
+    let shared = shared.clone();
     let mut acted = shared.node.newest_settings();
     act(&shared, &room, &acted);
     if acted.report.ignores_central {
@@ -36,7 +37,9 @@ pub fn follow(shared: &Arc<Shared>, room: ConnectionRoom) {
 }
 
 fn act(shared: &Shared, room: &ConnectionRoom, current: &Current) {
-    let (node, settings, report) = (&shared.node, &current.loaded.settings, &current.report);
+    let node = &shared.node;
+    let settings = &current.loaded.settings;
+    let report = &current.report;
     logging::set_level(&settings.log_level);
     node.logins.set_failure_delay(Duration::from_millis(settings.auth_failure_delay_ms));
     let counts = room.counts(settings);

@@ -65,7 +65,8 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let open_files_max = machine::raise_open_files();
     let runtime = runtime()?;
     let _inside = runtime.enter();
-    let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
+    let mut signals = Signals::listen()?;
+    let hangups = stop::hangups()?;
     node::egress::check_authorities(&settings.egress_ca_file)?;
     let mut parts = parts(loaded, &runtime, notify.clone())?;
 

@@ -28,9 +28,11 @@ pub struct Started {
 /// # Errors
 /// The TLS settings are incomplete, or a thread cannot start.
 pub fn start(loaded: &Loaded, server: Arc<Server>, shared: Arc<Shared>) -> Result<Started, String> {
-    let (settings, node) = (&loaded.settings, shared.node.clone());
+    let settings = &loaded.settings;
+    let node = shared.node.clone();
     let file = |text: &String| (!text.is_empty()).then(|| PathBuf::from(text));
-    let (tls_certificate, tls_key) = (file(&settings.sql_tls_certificate), file(&settings.sql_tls_key));
+    let tls_certificate = file(&settings.sql_tls_certificate);
+    let tls_key = file(&settings.sql_tls_key);
     if tls_certificate.is_some() != tls_key.is_some() {
         return Err("sql.tls_certificate and sql.tls_key work only together".to_owned());
     }
@@ -55,7 +57,9 @@ pub fn start(loaded: &Loaded, server: Arc<Server>, shared: Arc<Shared>) -> Resul
     } else {
         std::env::temp_dir().join(format!("polylog-sql-{}", random::secret()))
     };
-    let (limits, values, mut doors) = (supervisor::limits(settings), loaded.values.clone(), None::<Addresses>);
+    let limits = supervisor::limits(settings);
+    let values = loaded.values.clone();
+    let mut doors = None::<Addresses>;
     node.sql_worker.start(move |socket| {
         let broker = match doors.clone() {
             Some(open) => open,

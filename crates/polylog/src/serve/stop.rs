@@ -40,7 +40,8 @@ pub fn wait(
     notify: &Notify,
     loaded: &Loaded,
 ) -> u8 {
-    let (node, runtime) = (&shared.node, &shared.node.runtime);
+    let node = &shared.node;
+    let runtime = &shared.node.runtime;
     let ending = runtime.block_on(signals.or_failure(node));
     let code = match ending {
         Ending::Asked(signal) => {
@@ -56,7 +57,8 @@ pub fn wait(
                 _ = runtime.block_on(signals.unless_stopped(node, outlast_routes(node, loaded)));
             }
             shared.stop.send_replace(true);
-            let (asked_at, drain) = (Instant::now(), Duration::from_millis(loaded.settings.shutdown_drain_ms));
+            let asked_at = Instant::now();
+            let drain = Duration::from_millis(loaded.settings.shutdown_drain_ms);
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
             drop(member);
             let lacks_backup = node.tiering.get().is_some_and(|tiering| !runtime.block_on(tiering.finish()));
@@ -125,7 +127,8 @@ async fn outlast_routes(node: &Node, loaded: &Loaded) {
     let began = Instant::now();
     for protocol in loaded.heads.protocols() {
         let Some(setting) = protocol.setting("stop_delay_ms") else { continue };
-        let (delay_ms, metrics) = (loaded.values.get(setting.name), node.metrics.protocol(protocol.name));
+        let delay_ms = loaded.values.get(setting.name);
+        let metrics = node.metrics.protocol(protocol.name);
         let is_needless = || metrics.connections() == 0 || !has_staying_peer(node.catalog.load().nodes());
         if delay_ms > 0 && !is_needless() {
             tracing::info!(delay_ms, "serving until {} clients have new routes ({})", protocol.title, setting.name);

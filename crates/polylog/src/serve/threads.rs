@@ -34,12 +34,15 @@ impl Threads {
         let mut wal = Vec::new();
         // Only a disk can write and sync at once.
         for number in 0..if storage.has_local_log() { wal_thread::THREADS } else { 1 } {
-            let (node, lanes, disk) = (node.clone(), lanes.clone(), storage.disk());
+            let node = node.clone();
+            let lanes = lanes.clone();
+            let disk = storage.disk();
             let body = move || guarded(&node, "log", |node| wal_thread::run(node, &lanes, number, disk));
             wal.push(spawn("polylog-wal", Box::new(body))?);
         }
         let for_background = node.clone();
-        let (mut blobs, disk) = (storage.blobs_for_writing(), storage.disk());
+        let mut blobs = storage.blobs_for_writing();
+        let disk = storage.disk();
         let background = spawn(
             "polylog-spill",
             Box::new(move || {
@@ -48,7 +51,8 @@ impl Threads {
         )?;
         let mut readers = Vec::new();
         for number in 0..cold_reads {
-            let (node, mut blobs) = (node.clone(), storage.blobs_for_reading());
+            let node = node.clone();
+            let mut blobs = storage.blobs_for_reading();
             readers.push(spawn(
                 &format!("polylog-read-{number}"),
                 Box::new(move || {
@@ -56,7 +60,8 @@ impl Threads {
                 }),
             )?);
         }
-        let (for_scans, mut blobs) = (node.clone(), storage.blobs_for_reading());
+        let for_scans = node.clone();
+        let mut blobs = storage.blobs_for_reading();
         let scans = spawn(
             "polylog-scan",
             Box::new(move || {

@@ -59,12 +59,15 @@ fn copy_encrypted(
     cipher: &Cipher,
     note_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
-    let (plain_bytes, mut held, mut is_intact) = (cipher.plain_bytes(length), Vec::new(), true);
+    let plain_bytes = cipher.plain_bytes(length);
+    let mut held = Vec::new();
+    let mut is_intact = true;
     for plain_at in (0..plain_bytes.max(1)).step_by(PIECE_BYTES as usize) {
         let (at, len) = cipher.stored_range(plain_at, PIECE_BYTES as u32);
         let is_last = plain_bytes - plain_at <= PIECE_BYTES;
         let len = if is_last { length - at } else { len.into() };
-        let (mut bytes, mut is_sound) = (Bytes::new(), false);
+        let mut bytes = Bytes::new();
+        let mut is_sound = false;
         for _ in 0..READS_MAX {
             bytes = get(from, name, at, len)?;
             // A truncated blob has more clear text than its length tells.
@@ -112,7 +115,8 @@ fn copy_segment(
     let blocks = blocks_of(from, name, length).map_err(CopyError::Read)?;
     let mut is_intact = blocks.is_some();
     for attempt in 1..=READS_MAX {
-        let (mut at, mut rest) = (0, blocks.as_deref().unwrap_or_default());
+        let mut at = 0;
+        let mut rest = blocks.as_deref().unwrap_or_default();
         while at < length {
             let inside;
             (inside, rest) = rest.split_at(rest.partition_point(|block| block.pos() < at + PIECE_BYTES));

@@ -74,7 +74,8 @@ impl Folder {
     }
 
     fn publish(&self, partial: &str, key: &str, existing: Existing) -> io::Result<Answer> {
-        let (from, to) = (self.0.join(partial), self.0.join(key));
+        let from = self.0.join(partial);
+        let to = self.0.join(key);
         File::open(&from)?.sync_all()?;
         DirBuilder::new().recursive(true).mode(0o700).create(to.parent().unwrap_or(&self.0))?;
         match (existing == Existing::Stays).then(|| fs::hard_link(&from, &to)) {

@@ -63,7 +63,8 @@ impl<'a> Nodes<'a> {
     }
 
     pub fn wait_for_cut(&self, id: u64, time_max: Duration) -> Result<Option<Cut<'a>>, CannotRun> {
-        let (bucket, key) = (self.bucket, objects::cut_key(id));
+        let bucket = self.bucket;
+        let key = objects::cut_key(id);
         let found = poll(time_max, || Ok(bucket.fetch(&key, |bytes| objects::decode(&bytes))?.intact()))?;
         let Some(objects::Cut { attempt, taken_ms, epochs }) = found else { return Ok(None) };
         let epochs: Vec<ShardEpoch> = epochs.into_iter().map(ShardEpoch).collect();

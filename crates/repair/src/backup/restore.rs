@@ -108,7 +108,9 @@ pub fn restore(
         Destination::Directory(path) => fsck::run(path, outer_keys, coordinators)?,
         Destination::Cluster(store, key) => fsck_bucket::run(store, key, outer_keys, coordinators)?,
     };
-    let (taken_ms, shard_count, bytes) = (moved.taken_ms, moved.ends.len(), moved.blobs.values().sum());
+    let taken_ms = moved.taken_ms;
+    let shard_count = moved.ends.len();
+    let bytes = moved.blobs.values().sum();
     Ok(Restored { origin, taken_ms, shard_count, bytes, start, check })
 }
 
@@ -190,7 +192,8 @@ fn fill_prefix(
 }
 
 fn identity_of(cluster_id: [u8; 16], moved: &Transferred, common: &Common, cipher: &Cipher) -> Bytes {
-    let (format, key_ring) = (Format(common.format), cipher.ring_id());
+    let format = Format(common.format);
+    let key_ring = cipher.ring_id();
     Identity { cluster_id, shard_count: moved.ends.len() as u32, made: true, format, key_ring }.encode()
 }
 
@@ -256,7 +259,8 @@ impl Sink for Prefix<'_> {
             let claim = Claim { cluster_id, shard, epoch, node: NO_NODE, nonce: 0, tiered_epoch: ShardEpoch(0) };
             self.place.put(names::claim(shard, epoch), vec![claim.encode()])?;
         }
-        let (mut next, mut seq) = (image.from, 0);
+        let mut next = image.from;
+        let mut seq = 0;
         let mut put = |kind, epoch, frames: &[Bytes]| {
             seq = if epoch == first { seq + 1 } else { 1 };
             let mut head = Head::marker(kind, cluster_id, shard, ShardEpoch(epoch), seq, next);

@@ -61,7 +61,8 @@ pub(super) fn add_instant(
 ) -> Result<Saved, CannotRun> {
     let place = &target.place;
     let newest = target.numbers()?.pop().unwrap_or(0);
-    let (before, listed) = (target.manifest(newest)?.intact(), place.list("")?);
+    let before = target.manifest(newest)?.intact();
+    let listed = place.list("")?;
     let writer = Writer { place, nonce: AtomicU64::new(0), images: Mutex::default() };
     let moved = transfer(source, &writer, blobs_among(&listed), progress)?;
     let ends: Vec<(u32, u64)> = moved.ends.iter().map(|(epoch, next)| (epoch.0, next.0)).collect();
@@ -70,7 +71,8 @@ pub(super) fn add_instant(
         let from = source.place();
         return Err(CannotRun(format!("{from} is older than instant {newest} in {place}. Choose a new target")));
     }
-    let (nonce, images) = (writer.nonce.load(Relaxed), writer.images.lock().unwrap_or_else(PoisonError::into_inner));
+    let nonce = writer.nonce.load(Relaxed);
+    let images = writer.images.lock().unwrap_or_else(PoisonError::into_inner);
     let own_images = (0..ends.len() as u32).map(|shard| target::image_key(nonce, ShardId(shard)));
     let mut objects: BTreeMap<String, u64> = own_images.map(|key| (key.clone(), images[&key])).collect();
     let copied_bytes = progress.bytes().0 + objects.values().sum::<u64>();
@@ -85,7 +87,8 @@ pub(super) fn add_instant(
     let pruned_count = target
         .collect(keep, dead)
         .map_err(|why| CannotRun(format!("instant {instant} is saved, but old objects remain: {why}")))?;
-    let (taken_ms, bytes) = (manifest.taken_ms, manifest.objects.values().sum());
+    let taken_ms = manifest.taken_ms;
+    let bytes = manifest.objects.values().sum();
     let finished = Finished { target: place.to_string(), instant, taken_ms, bytes };
     Ok(Saved { finished, shard_count: manifest.ends.len(), copied_bytes, pruned_count, findings: moved.findings })
 }
@@ -117,7 +120,8 @@ impl Sink for Writer<'_> {
     }
 
     fn keep_image(&self, shard: ShardId, _: ShardEpoch, image: ShardImage) -> Result<(), CannotRun> {
-        let (key, parts) = (target::image_key(self.nonce.load(Relaxed), shard), encode_image(&image));
+        let key = target::image_key(self.nonce.load(Relaxed), shard);
+        let parts = encode_image(&image);
         let length = parts.iter().map(|part| part.len() as u64).sum();
         self.images.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone(), length);
         self.place.put(key, parts).map_err(|why| self.cannot_write(&why))

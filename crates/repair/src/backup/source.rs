@@ -69,7 +69,8 @@ pub(super) fn common(store: &Store) -> Result<Common, CannotRun> {
         stored => Ok(stored.intact()),
     };
     let identity = identity(store)?;
-    let (master_key, key_print) = (value(names::MASTER_KEY)?, value(names::KEY_PRINT)?);
+    let master_key = value(names::MASTER_KEY)?;
+    let key_print = value(names::KEY_PRINT)?;
     let is_intact = |stored: &bytes::Bytes| RingHead::read(stored).is_ok();
     let lost = || CannotRun(format!("{store} has lost its key ring. Let a running node put the ring back"));
     let ring =

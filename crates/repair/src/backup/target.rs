@@ -128,7 +128,8 @@ impl Target {
         let row = |instant| {
             let manifest = self.manifest(instant)?.intact();
             let manifest = manifest.as_ref();
-            let (taken, shards) = (manifest.map(|it| time_text(it.taken_ms)), manifest.map(|it| it.ends.len()));
+            let taken = manifest.map(|it| time_text(it.taken_ms));
+            let shards = manifest.map(|it| it.ends.len());
             Ok(Listed { instant, taken, shards, bytes: manifest.map(|it| it.objects.values().sum()) })
         };
         self.numbers()?.into_iter().map(row).collect()
@@ -237,7 +238,8 @@ impl Source for Kept<'_> {
 
     fn cut(&self) -> Result<Cut<'_>, CannotRun> {
         let images = move |shard: ShardId| {
-            let (stored, key) = (self.image(shard)?, image_key(self.manifest.nonce, shard));
+            let stored = self.image(shard)?;
+            let key = image_key(self.manifest.nonce, shard);
             let why = format!("{}: {key}: {}. Choose another instant", self.target.place, stored.fault());
             stored.intact().ok_or(CannotRun(why)).map(Some)
         };

@@ -74,8 +74,8 @@ impl Source for Cluster<'_> {
 
 fn back_up(states: &[State], target: &Target, keep: usize) -> Result<Saved, CannotRun> {
     let place = Place::new(Memory::with(states.last().unwrap().blobs.clone()));
-    let (source, common) =
-        (Cluster(place, states, AtomicUsize::new(0), Cipher::default()), Common { format: 4, ..Common::default() });
+    let source = Cluster(place, states, AtomicUsize::new(0), Cipher::default());
+    let common = Common { format: 4, ..Common::default() };
     add_instant(&source, &|| Ok(common.clone()), target, NonZeroUsize::new(keep), &Progress::default())
 }
 
@@ -93,13 +93,15 @@ fn a_segment(state: &State) -> String {
 
 #[test]
 fn a_folder_gives_back_each_instant_and_a_later_backup_copies_only_the_difference() {
-    let (dir, states) = (Scratch::new(), two_states());
+    let dir = Scratch::new();
+    let states = two_states();
     let target = Target::claim(&Place::new(Folder(dir.join("backups"))), "ours".to_owned()).unwrap();
     let [first, second] = [0, 1].map(|at| back_up(&states[at..=at], &target, 0).unwrap());
     assert_eq!(first.copied_bytes, first.finished.bytes);
     assert!(second.copied_bytes < second.finished.bytes);
     for (instant, count) in [(Some(1), 10), (None, 20)] {
-        let (origin, path) = (Origin::Backup(&target, instant), dir.join(&count.to_string()));
+        let origin = Origin::Backup(&target, instant);
+        let path = dir.join(&count.to_string());
         let restored =
             restore(origin, Destination::Directory(&path), &Default::default(), &Progress::default(), coordinators)
                 .unwrap();
@@ -111,7 +113,8 @@ fn a_folder_gives_back_each_instant_and_a_later_backup_copies_only_the_differenc
 
 #[test]
 fn a_failure_at_any_request_leaves_whole_instants_and_the_next_backup_tidies_up() {
-    let (states, first) = (two_states(), Memory::with([]));
+    let states = two_states();
+    let first = Memory::with([]);
     back_up(&states[..1], &first.target(), 1).unwrap();
     for requests in 0.. {
         let memory = Memory::with(first.objects());
@@ -138,10 +141,13 @@ fn a_failure_at_any_request_leaves_whole_instants_and_the_next_backup_tidies_up(
 fn a_vanished_blob_means_another_round_and_a_lost_or_damaged_segment_is_reported() {
     let [mut first, second] = two_states();
     first.images[0].1.blobs[0].number += 1000;
-    let (saved, key) = (back_up(&[first, second.clone()], &Memory::with([]).target(), 0).unwrap(), a_segment(&second));
+    let saved = back_up(&[first, second.clone()], &Memory::with([]).target(), 0).unwrap();
+    let key = a_segment(&second);
     assert_eq!(saved.exit_code(), 0);
 
-    let (mut lacking, mut damaged, mut bytes) = (second.clone(), second.clone(), second.blobs[&key].to_vec());
+    let mut lacking = second.clone();
+    let mut damaged = second.clone();
+    let mut bytes = second.blobs[&key].to_vec();
     bytes[100] ^= 1;
     lacking.blobs.remove(&key);
     damaged.blobs.insert(key.clone(), bytes.into());
@@ -155,7 +161,8 @@ fn a_vanished_blob_means_another_round_and_a_lost_or_damaged_segment_is_reported
 
 #[test]
 fn a_foreign_target_is_refused_and_stays_untouched() {
-    let (stranger, other) = (Memory::with([("notes.txt".to_owned(), "mine".into())]), Memory::with([]));
+    let stranger = Memory::with([("notes.txt".to_owned(), "mine".into())]);
+    let other = Memory::with([]);
     Target::claim(&Place::new(other.clone()), "theirs".to_owned()).unwrap();
     for (memory, why) in [(stranger, "holds other data"), (other, "the cluster theirs")] {
         let refusal = Target::claim(&Place::new(memory.clone()), "ours".to_owned()).err().unwrap();

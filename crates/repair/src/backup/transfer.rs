@@ -80,7 +80,9 @@ pub(super) fn transfer(
     mut stored: BTreeMap<BlobName, u64>,
     progress: &Progress,
 ) -> Result<Transferred, CannotRun> {
-    let (from, mut absent_before, mut damaged) = (source.place(), BTreeSet::new(), BTreeSet::new());
+    let from = source.place();
+    let mut absent_before = BTreeSet::new();
+    let mut damaged = BTreeSet::new();
     let cipher = source.cipher();
     for _ in 0..ROUNDS_MAX {
         sink.begin_round()?;
@@ -129,7 +131,8 @@ pub(super) fn transfer(
 type Needs = (Lsn, Vec<(BlobName, Option<u64>)>);
 
 fn keep_images(from: &Place, cut: &Cut, sink: &dyn Sink) -> Result<Option<Vec<Needs>>, CannotRun> {
-    let (shards, is_spoiled): (Vec<_>, _) = ((0..).map(ShardId).zip(&cut.epochs).collect(), AtomicBool::new(false));
+    let shards: Vec<_> = (0..).map(ShardId).zip(&cut.epochs).collect();
+    let is_spoiled = AtomicBool::new(false);
     let needs = in_parallel(&shards, |&(shard, epoch)| {
         let image = if is_spoiled.load(Relaxed) { None } else { (cut.images)(shard)? };
         let Some(image) = image else {

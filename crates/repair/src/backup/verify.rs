@@ -24,7 +24,8 @@ pub fn verify(
         FsckReport { directory: format!("{}, instant {}", target.place, kept.number), ..Default::default() };
     for shard in (0..kept.manifest.ends.len() as u32).map(ShardId) {
         report.looked_at.shards += 1;
-        let (key, stored) = (image_key(kept.manifest.nonce, shard), kept.image(shard)?);
+        let key = image_key(kept.manifest.nonce, shard);
+        let stored = kept.image(shard)?;
         let fault = stored.fault();
         let Some(image) = stored.intact() else {
             report.add(Finding::damage(key, None, fault, UNUSABLE));

@@ -87,7 +87,8 @@ fn find_claim(
     let file = if newest == 0 { formats::CLAIMS } else { &key };
     report.findings.push(Finding::damage(file, None, fault, "the time of the backup is unknown"));
     let epochs = (0..identity.shard_count).map(|shard| objects::highest_epoch(store, ShardId(shard)));
-    let (cluster_id, epochs) = (identity.cluster_id, epochs.collect::<Result<_, _>>()?);
+    let cluster_id = identity.cluster_id;
+    let epochs = epochs.collect::<Result<_, _>>()?;
     Ok(Claim { cluster_id, number: newest + 1, nonce: random::seed(), backup: None, epochs })
 }
 

@@ -49,7 +49,9 @@ pub(super) fn read(
     // Every frame before this frame was durable.
     let mut proven = markers.chain(mark).map(|head| head.next()).fold(from.max(heartbeat.next()), Lsn::max);
 
-    let (mut frames, mut fences, mut next) = (BTreeMap::new(), Vec::new(), Lsn(1));
+    let mut frames = BTreeMap::new();
+    let mut fences = Vec::new();
+    let mut next = Lsn(1);
     // The key at which the log goes on, by the frame that is due there.
     let mut keys = BTreeMap::from([(Lsn(0), names::wals(shard))]);
     'epochs: for epoch in (start.epoch.0.max(1)..end.0).map(ShardEpoch) {
@@ -77,7 +79,8 @@ pub(super) fn read(
         fences.push(Head::marker(Kind::Fence, identity.cluster_id, shard, epoch, seq_next, next));
     }
 
-    let (mut found, mut due) = (Salvaged::default(), from);
+    let mut found = Salvaged::default();
+    let mut due = from;
     for lsn in frames.range(from..).map(|(lsn, _)| *lsn).chain([proven]) {
         if lsn > due {
             let name = keys.range(..=due).next_back().map(|(_, key)| key.clone()).unwrap_or_default();
@@ -97,7 +100,8 @@ fn read_everywhere(
     identity: Identity,
     start: LogStart<'_>,
 ) -> Result<BTreeMap<(ShardEpoch, u64), Object>, CannotRun> {
-    let (mut all, mut spare_count) = (BTreeMap::new(), store.logs().len() / 2);
+    let mut all = BTreeMap::new();
+    let mut spare_count = store.logs().len() / 2;
     for log in store.logs() {
         match read_objects(log, identity, start) {
             Ok(objects) => {

@@ -56,7 +56,8 @@ pub fn run(
             "{store} holds the backup of a tiered node: run `polylog restore --accept-loss`"
         )));
     }
-    let (identity, cipher) = (values.identity, values.cipher);
+    let identity = values.identity;
+    let cipher = values.cipher;
     let disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
     let mut cluster =
         Cluster { store, identity, cipher, disk, coordinators, verdicts: BTreeMap::new(), sealed: BTreeMap::new() };
@@ -99,7 +100,8 @@ impl Cluster<'_> {
         let mut report = SalvageReport::default();
         let Reading { shards, mut damaged } = self.read(&mut report)?;
         for mut one in shards {
-            let (finding_count, lost_count) = (report.findings.len(), report.lost.len());
+            let finding_count = report.findings.len();
+            let lost_count = report.lost.len();
             let unused = ShardEpoch(one.epoch.0 + 1);
             one.write(&mut self.disk, Output::Beside(unused), &mut |_, _| Ok(()), &mut report)?;
             self.check_disk(one.shard)?;
@@ -126,7 +128,8 @@ impl Cluster<'_> {
         if let Some(shard) = now_damaged.into_iter().find(|shard| !damaged.contains(shard)) {
             return Err(changed(shard));
         }
-        let (mut blobs, mut all_saved) = (EncryptedBlobs::new(self.store.blobs(PATIENCE_US), &self.cipher), Vec::new());
+        let mut blobs = EncryptedBlobs::new(self.store.blobs(PATIENCE_US), &self.cipher);
+        let mut all_saved = Vec::new();
         for mut one in shards.into_iter().filter(|one| damaged.contains(&one.shard)) {
             let output = Output::Beside(self.sealed[&one.shard]);
             let saved =
@@ -137,7 +140,8 @@ impl Cluster<'_> {
             all_saved.push(saved);
         }
         for Saved { checkpoint, parts, next, .. } in all_saved {
-            let (shard, cluster_id) = (checkpoint.shard, self.identity.cluster_id);
+            let shard = checkpoint.shard;
+            let cluster_id = self.identity.cluster_id;
             // Unlike a release, an open object makes the next owner wait for every older lease.
             let open = Head::marker(Kind::Open, cluster_id, shard, self.sealed[&shard], 2, next);
             if !self.put_marker(open)? {
@@ -150,7 +154,8 @@ impl Cluster<'_> {
     }
 
     fn read(&mut self, report: &mut SalvageReport) -> Result<Reading, CannotRun> {
-        let (mut shards, mut damaged) = (Vec::new(), Vec::new());
+        let mut shards = Vec::new();
+        let mut damaged = Vec::new();
         for shard in (0..self.identity.shard_count).map(ShardId) {
             let (one, findings) = self.read_shard(shard)?;
             if !findings.is_empty() || self.verdicts.contains_key(&shard) {
@@ -173,7 +178,8 @@ impl Cluster<'_> {
     fn read_shard(&mut self, shard: ShardId) -> Result<(ShardSalvage, Vec<Finding>), CannotRun> {
         for _ in 0..ATTEMPTS_MAX {
             self.disk.pin(shard, |_| true)?;
-            let (mut report, coordinators) = (SalvageReport::default(), self.coordinators);
+            let mut report = SalvageReport::default();
+            let coordinators = self.coordinators;
             let one = ShardSalvage::read(self, shard, coordinators, &mut report)?;
             if self.disk.is_current(shard)? {
                 return Ok((one, report.findings));
@@ -189,11 +195,13 @@ impl Cluster<'_> {
 
     /// Claims the next epoch, and stops every take-over there. Also replaces a lost first claim.
     fn seal(&self, shard: ShardId) -> Result<ShardEpoch, CannotRun> {
-        let (store, cluster_id) = (self.store, self.identity.cluster_id);
+        let store = self.store;
+        let cluster_id = self.identity.cluster_id;
         let tiered_epoch = objects::newest_claim(store, shard)?.map_or(ShardEpoch(0), |claim| claim.tiered_epoch);
         let claim = |epoch| Claim { cluster_id, shard, epoch, node: NO_NODE, nonce: random::seed(), tiered_epoch };
         for _ in 0..ATTEMPTS_MAX {
-            let (first, epoch) = (ShardEpoch(1), ShardEpoch(objects::highest_epoch(store, shard)?.0 + 1));
+            let first = ShardEpoch(1);
+            let epoch = ShardEpoch(objects::highest_epoch(store, shard)?.0 + 1);
             if objects::create(store, &names::claim(shard, epoch), claim(epoch).encode())?
                 && self.put_marker(Head::marker(Kind::Open, cluster_id, shard, epoch, 1, Lsn(0)))?
             {

@@ -79,12 +79,14 @@ pub fn run(
 /// The gaps among a shard's WAL files. If the log ended in such a file, no remaining frame reveals the loss.
 fn missing_slots(disk: &mut dyn Disk, shard: ShardId) -> Result<Vec<Finding>, CannotRun> {
     let dir = DirName::Wal(shard);
-    let (mut findings, mut expected) = (Vec::new(), 0);
+    let mut findings = Vec::new();
+    let mut expected = 0;
     for (file, bytes) in list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
         let FileName::WalSlot { slot, .. } = file else { continue };
         // An empty file behind a gap comes from an interrupted preparation.
         if slot > expected && bytes > 0 {
-            let (missing, what) = (FileName::WalSlot { shard, slot: expected }, "the file is missing");
+            let missing = FileName::WalSlot { shard, slot: expected };
+            let what = "the file is missing";
             findings.push(Finding::damage(missing, None, what, "the newest changes may have been in this file"));
         }
         expected = slot.saturating_add(1);
@@ -111,7 +113,8 @@ impl Source for Files<'_> {
     }
 
     fn log(&mut self, LogStart { shard, lent, .. }: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun> {
-        let (dir, mut epoch) = (DirName::Wal(shard), ShardEpoch(0));
+        let dir = DirName::Wal(shard);
+        let mut epoch = ShardEpoch(0);
         for (file, _) in list(&mut self.disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
             if let Ok(page) = read_all(&mut self.disk, file, 0, PAGE_BYTES as u64)
                 && let SlotPage::Header(header, _) = slot::decode(&page)
@@ -126,7 +129,8 @@ impl Source for Files<'_> {
     }
 
     fn is_log_enough(&mut self, LogStart { shard, from, lent, .. }: LogStart<'_>) -> bool {
-        let (cluster_id, may_be_new) = (self.directory.cluster_id, !self.directory.made && from == Lsn(1));
+        let cluster_id = self.directory.cluster_id;
+        let may_be_new = !self.directory.made && from == Lsn(1);
         survey(&mut self.disk, SurveyRequest { shard, cluster_id, from, may_be_new, lent }).is_ok()
     }
 }

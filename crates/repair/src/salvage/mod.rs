@@ -263,7 +263,8 @@ impl ShardSalvage {
                 ));
             }
         }
-        let (mut bases_seen, disk) = (!certain.is_empty(), source.disk());
+        let mut bases_seen = !certain.is_empty();
+        let disk = source.disk();
         for (name, length) in blobs_of(disk, self.shard, BlobKind::Checkpoint)? {
             self.checkpoint_highest = self.checkpoint_highest.max(name.number);
             if certain.contains(&name.number) || name.number < certain_highest {
@@ -428,7 +429,9 @@ impl ShardSalvage {
 
     /// Replays the intact WAL frames and collects their batches.
     fn read_log(&mut self, source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
-        let (shard, dir, lent) = (self.shard, DirName::Wal(self.shard), self.lent(source.disk())?);
+        let shard = self.shard;
+        let dir = DirName::Wal(self.shard);
+        let lent = self.lent(source.disk())?;
         let (mut found, epoch) = source.log(self.log_start(&lent))?;
         let opened = open_frames(source.cipher(), shard, std::mem::take(&mut found.frames))?;
         found.frames = opened.frames;
@@ -479,7 +482,8 @@ impl ShardSalvage {
                     };
                     // Queues that share the batch get the same slice.
                     let bytes = body.slice(pos..end);
-                    let (base, end) = (append.header.base_offset, append.header.next_offset());
+                    let base = append.header.base_offset;
+                    let end = append.header.next_offset();
                     let max_timestamp_ms = append.header.max_timestamp_ms;
                     self.from_log
                         .insert((append.partition, base), IntactBatch { pos: 0, bytes, base, end, max_timestamp_ms });
@@ -529,7 +533,8 @@ impl ShardSalvage {
         if let Output::Beside(epoch) = output {
             self.epoch = epoch;
         }
-        let (shard, mut kept) = (self.shard, Vec::new());
+        let shard = self.shard;
+        let mut kept = Vec::new();
         // A copy keeps the number that its source had.
         let name_of = |kind, copied: u64, written_count: usize| match output {
             Output::Copy => BlobName { shard, kind, number: copied },
@@ -598,7 +603,10 @@ impl ShardSalvage {
             objects.extend(rows.map(|(id, row)| (key_compacted(*id), Some(encode_compacted(row)))));
             lsn = self.log_end;
         }
-        let (shard, epoch, base_number, previous) = (self.shard, self.epoch, number, None);
+        let shard = self.shard;
+        let epoch = self.epoch;
+        let base_number = number;
+        let previous = None;
         let plan =
             CheckpointPlan { shard, number, is_base: true, base_number, previous, epoch, lsn, segments, objects };
         let WorkDone::Checkpoint { parts, .. } = Work::EncodeCheckpoint(plan).run() else {
@@ -790,8 +798,11 @@ impl ShardSalvage {
             };
             pieces.last_mut().expect("a piece was pushed above").batches.push(batch);
         }
-        let (shard, number, lent) = (name.shard, name.number, BTreeMap::new());
-        let (epoch, shared_bytes_min) = (self.epoch, SHARED_BYTES_MIN);
+        let shard = name.shard;
+        let number = name.number;
+        let lent = BTreeMap::new();
+        let epoch = self.epoch;
+        let shared_bytes_min = SHARED_BYTES_MIN;
         let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
         let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, pieces, lent, shared_bytes_min, indexed });
         if let WorkDone::Segment { parts, .. } = work.run() {
@@ -873,7 +884,8 @@ impl OffsetCoverage {
             .flat_map(|ranges| ranges.iter().map(|(from, to)| (*from, *to)))
             .collect();
         ranges.sort_unstable();
-        let (mut missing, mut at) = (Vec::new(), from);
+        let mut missing = Vec::new();
+        let mut at = from;
         for (range_from, range_to) in ranges {
             if range_from > at {
                 missing.push((at, range_from.min(to)));

@@ -71,8 +71,8 @@ pub(super) fn mend_cells(shards: &mut [ShardSalvage], report: &mut SalvageReport
 /// An abort marker for this offset.
 fn abort_at(partition: &Partition, producer: Identity, offset: Offset) -> (Header, IntactBatch) {
     let marker = Marker::Abort.batch(producer.id, producer.epoch, -1);
-    let (mut bytes, leader_epoch) =
-        (marker.bytes().to_vec(), partition.epochs.last().map_or(LeaderEpoch(0), |of| of.0));
+    let mut bytes = marker.bytes().to_vec();
+    let leader_epoch = partition.epochs.last().map_or(LeaderEpoch(0), |of| of.0);
     batch::patch(&mut bytes, offset, leader_epoch);
     let batch = IntactBatch { pos: 0, bytes: bytes.into(), base: offset, end: offset.plus(1), max_timestamp_ms: -1 };
     (Header { base_offset: offset, leader_epoch, ..*marker.header() }, batch)
@@ -82,7 +82,8 @@ impl ShardSalvage {
     pub(super) fn note_transactions(&mut self, batches: &Batches) {
         for (id, kept) in batches.iter().filter(|_| self.state_is_damaged) {
             if let Some(header) = Header::read(&kept.bytes).filter(Header::transactional) {
-                let (marker, header) = (Marker::of(&kept.bytes, &header), Header { base_offset: kept.base, ..header });
+                let marker = Marker::of(&kept.bytes, &header);
+                let header = Header { base_offset: kept.base, ..header };
                 self.outcomes.saved.insert((*id, kept.base), (header, marker));
             }
         }
@@ -93,7 +94,8 @@ impl ShardSalvage {
         let mut markers = Vec::new();
         for partition in self.state.partitions.iter() {
             for aborted in partition.transactions.iter().flat_map(|lists| lists.aborted()) {
-                let (id, at) = (partition.id, aborted.marker);
+                let id = partition.id;
+                let at = aborted.marker;
                 let is_lost = at >= partition.start && !covered.missing(id, at, at.plus(1)).is_empty();
                 if is_lost && covered.take(id, at, at.plus(1)) {
                     let producer = Identity { id: aborted.producer, epoch: ProducerEpoch(0) };
@@ -112,7 +114,8 @@ impl ShardSalvage {
             let mut batches: BTreeMap<_, _> =
                 saved.range((id, Offset(0))..=(id, Offset(u64::MAX))).map(|((_, at), of)| (*at, *of)).collect();
             let (first, end) = covered.bounds(id).unwrap_or_default();
-            let (gaps, mut last) = (covered.missing(id, first, end), BTreeMap::new());
+            let gaps = covered.missing(id, first, end);
+            let mut last = BTreeMap::new();
             for (header, marker) in batches.values().copied().collect::<Vec<_>>() {
                 let previous = match marker {
                     Some(_) => last.remove(&header.producer_id),

@@ -69,7 +69,8 @@ impl Drop for TestDir {
 fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if from.is_dir() { copy_dir(&from, &to) } else { assert!(std::fs::copy(from, to).is_ok()) }
     }
 }
@@ -147,7 +148,8 @@ impl Broker {
         loop {
             let mut moved = false;
             for number in 0..self.shards.len() {
-                let (mut messages, mut reads) = (Vec::new(), Vec::new());
+                let mut messages = Vec::new();
+                let mut reads = Vec::new();
                 let one = &mut self.shards[number];
                 if one.shard.poll_timeout().is_some_and(|due_us| due_us <= NOW.mono_us) {
                     one.shard.handle_timeout(NOW);
@@ -748,7 +750,9 @@ fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
     use kernel::auth::entries::{Fact, FactKey, Namespace};
     use kernel::auth::registry;
-    let (dir, namespace, cell) = (filled(2), NamespaceId(1), ShardId(1));
+    let dir = filled(2);
+    let namespace = NamespaceId(1);
+    let cell = ShardId(1);
     let declare = |broker: &mut Broker| {
         let declare = DeclareQueue { name: "q".into(), settings: Some(Arc::default()), by_policy: false };
         let reply = broker.ask_in(namespace, cell, Command::DeclareQueue(declare));

@@ -29,7 +29,8 @@ impl Writer {
             let batch =
                 transactional(&build(&[NewRecord { value: Some(value.into()), ..NewRecord::default() }], numbering));
             let writer = Some(Box::new(InTransaction { name: self.0.into(), joins: true }));
-            let ((partition, shard), origin) = (broker.placement("t", index), Origin::VERBATIM);
+            let (partition, shard) = broker.placement("t", index);
+            let origin = Origin::VERBATIM;
             let publish = Publish {
                 partition,
                 leader_epoch: None,
@@ -74,7 +75,8 @@ fn committed(broker: &mut Broker, index: usize) -> (Vec<Bytes>, bool) {
 }
 
 fn committed_at(broker: &mut Broker, (partition, shard): (PartitionId, ShardId)) -> (Vec<Bytes>, bool) {
-    let (mut found, mut from) = (BTreeMap::new(), Offset(0));
+    let mut found = BTreeMap::new();
+    let mut from = Offset(0);
     loop {
         let isolation = Isolation::Committed;
         let read = Read { partition, from, bytes_max: 100_000, isolation, leader_epoch: None, watch: None };

@@ -69,7 +69,9 @@ pub fn take_longest(partitions: &mut [Partition<'_>]) -> f64 {
 impl Partition<'_> {
     /// Sends `batches` requests of `records` records at once, and waits for all acknowledgements.
     pub fn append(&mut self, batches: i64, records: i64) -> Outcome {
-        let (topic, index, began) = (self.topic, self.index, Instant::now());
+        let topic = self.topic;
+        let index = self.index;
+        let began = Instant::now();
         let offsets = (0..batches).map(|batch| self.end + batch * records);
         let mut open: VecDeque<(i64, Batch)> = offsets.map(|first| (first, self.batch(first, records))).collect();
         self.ask_leader(|leader| {
@@ -97,13 +99,16 @@ impl Partition<'_> {
             .map(|offset| value::payload(number(self.index, offset), RECORD_BYTES))
             .map(|payload| NewRecord { value: Some(payload.into()), timestamp_ms, ..NewRecord::default() })
             .collect();
-        let (producer_id, producer_epoch) = (ProducerId(self.producer.0), ProducerEpoch(self.producer.1));
+        let producer_id = ProducerId(self.producer.0);
+        let producer_epoch = ProducerEpoch(self.producer.1);
         batch::build(&records, Numbering { producer_id, producer_epoch, base_sequence: first as i32 })
     }
 
     /// Fetches and checks at least one record at `from`, and returns the next offset.
     pub fn read(&mut self, from: i64) -> Outcome<i64> {
-        let (topic, index, end) = (self.topic, self.index, self.end);
+        let topic = self.topic;
+        let index = self.index;
+        let end = self.end;
         self.ask_leader(|leader| {
             let bounds = FetchBounds { wait_ms_max: 10_000, ..FetchBounds::default() };
             leader.send_fetch(topic, &[(index, from)], bounds)?;
@@ -160,7 +165,8 @@ fn wrong(api: Api, why: &'static str) -> WireError {
 }
 
 fn check_records(records: &[u8], partition: i32, from: i64) -> Result<i64, &'static str> {
-    let (mut next, mut is_intact) = (from, true);
+    let mut next = from;
+    let mut is_intact = true;
     kafka::records(records, from, |offset, payload| {
         is_intact &= offset == next && payload.and_then(value::number_of) == Some(number(partition, offset));
         next += 1;

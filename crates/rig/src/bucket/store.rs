@@ -196,7 +196,8 @@ impl BareClient {
 
     fn next_request(&mut self, bytes: usize) -> String {
         self.count += 1;
-        let (number, body) = (self.count, "x".repeat(bytes));
+        let number = self.count;
+        let body = "x".repeat(bytes);
         let headers = format!("Host: localhost\r\nIf-None-Match: *\r\nContent-Length: {bytes}");
         format!("PUT /{BUCKET}/bare/{number} HTTP/1.1\r\n{headers}\r\n\r\n{body}")
     }

@@ -49,7 +49,8 @@ impl Consumer {
 impl Connection {
     /// Joins or stays, and returns the interval that the broker asks for.
     pub fn consumer_heartbeat(&mut self, member: &mut Consumer) -> Result<Duration, WireError> {
-        let (api, mut request) = (Api::ConsumerGroupHeartbeat, member.request(member.epoch));
+        let api = Api::ConsumerGroupHeartbeat;
+        let mut request = member.request(member.epoch);
         let is_full = !std::mem::take(&mut member.is_in_step);
         if is_full {
             request.rebalance_timeout_ms = REBALANCE_MS;

@@ -372,7 +372,8 @@ impl Connection {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
-        let (stream, request) = (BufReader::new(stream), Encoder::default());
+        let stream = BufReader::new(stream);
+        let request = Encoder::default();
         Ok(Connection { stream, next_number: 0, oldest_number: 0, answer: Vec::new(), request, queued_bytes: 0 })
     }
 
@@ -600,7 +601,8 @@ impl Connection {
             }
             answer.i32()?;
             let code = Code(answer.i16()?);
-            let (timestamp, offset) = (answer.i64()?, answer.i64()?);
+            let timestamp = answer.i64()?;
+            let offset = answer.i64()?;
             Ok(if code == Code::NONE { Ok((offset, timestamp)) } else { Err(code) })
         })
     }
@@ -632,7 +634,9 @@ impl Connection {
             for _ in 0..answer.count()? {
                 answer.string()?;
                 for _ in 0..answer.count()? {
-                    let (partition, error, base_offset) = (answer.i32()?, Code(answer.i16()?), answer.i64()?);
+                    let partition = answer.i32()?;
+                    let error = Code(answer.i16()?);
+                    let base_offset = answer.i64()?;
                     let appended_ms = answer.i64()?;
                     answer.i64()?;
                     produced.push(Produced { partition, error, base_offset, appended_ms });
@@ -682,8 +686,11 @@ impl Connection {
             for _ in 0..answer.count()? {
                 answer.string()?;
                 for _ in 0..answer.count()? {
-                    let (partition, error) = (answer.i32()?, Code(answer.i16()?));
-                    let (high_watermark, _stable, log_start) = (answer.i64()?, answer.i64()?, answer.i64()?);
+                    let partition = answer.i32()?;
+                    let error = Code(answer.i16()?);
+                    let high_watermark = answer.i64()?;
+                    let _stable = answer.i64()?;
+                    let log_start = answer.i64()?;
                     for _ in 0..answer.count()? {
                         answer.i64()?;
                         answer.i64()?;
@@ -716,7 +723,9 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
     answer.i32()?;
     let mut brokers = BTreeMap::new();
     for _ in 0..answer.compact_count()? {
-        let (id, host, port) = (answer.i32()?, answer.compact_string()?.unwrap_or_default().parse(), answer.i32()?);
+        let id = answer.i32()?;
+        let host = answer.compact_string()?.unwrap_or_default().parse();
+        let port = answer.i32()?;
         brokers.extend(host.map(|host| (id, SocketAddr::new(host, port as u16))));
         answer.compact_string()?;
         answer.tags()?;
@@ -729,9 +738,13 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
         let name = answer.compact_string()?.unwrap_or_default().to_owned();
         let id = answer.uuid()?;
         answer.i8()?;
-        let (mut partitions, mut leaders, mut first_epoch) = (Vec::new(), BTreeMap::new(), -1);
+        let mut partitions = Vec::new();
+        let mut leaders = BTreeMap::new();
+        let mut first_epoch = -1;
         for _ in 0..answer.compact_count()? {
-            let (error, partition, leader) = (answer.i16()?, answer.i32()?, answer.i32()?);
+            let error = answer.i16()?;
+            let partition = answer.i32()?;
+            let leader = answer.i32()?;
             let leader_epoch = answer.i32()?;
             for _ in 0..3 {
                 for _ in 0..answer.compact_count()? {

@@ -94,7 +94,8 @@ impl Connection {
 
     /// The ids of a share group's members.
     pub fn share_members(&mut self, group: &str) -> Result<Vec<String>, WireError> {
-        let (api, request) = (Api::ShareGroupDescribe, ShareGroupDescribeRequest::default());
+        let api = Api::ShareGroupDescribe;
+        let request = ShareGroupDescribeRequest::default();
         let group = api.only(self.call(api, &request.with_group_ids(vec![text(group)]))?.groups)?;
         api.check(group.error_code).map(|()| group.members.iter().map(|member| member.member_id.to_string()).collect())
     }
@@ -116,7 +117,9 @@ impl Connection {
         who.write_partitions(request, &accepted.keys().copied().collect::<Vec<_>>(), accepted);
         request.tags();
         self.ask(Api::ShareAcknowledge, |answer| {
-            let (_, mut code, _) = (answer.i32()?, answer.i16()?, answer.compact_string()?);
+            let _ = answer.i32()?;
+            let mut code = answer.i16()?;
+            let _ = answer.compact_string()?;
             if code == 0 {
                 (_, _, _, _, code) =
                     (answer.compact_count()?, answer.uuid()?, answer.compact_count()?, answer.i32()?, answer.i16()?);
@@ -163,8 +166,12 @@ impl Connection {
 }
 
 fn read_fetch(answer: &mut Decoder<'_>) -> Result<Result<Acquired, Code>, Malformed> {
-    let (_, code, _, _) = (answer.i32()?, answer.i16()?, answer.compact_string()?, answer.i32()?);
-    let (mut codes, mut acquired) = (vec![code], Acquired::default());
+    let _ = answer.i32()?;
+    let code = answer.i16()?;
+    let _ = answer.compact_string()?;
+    let _ = answer.i32()?;
+    let mut codes = vec![code];
+    let mut acquired = Acquired::default();
     for _ in 0..answer.compact_count()? {
         answer.uuid()?;
         for _ in 0..answer.compact_count()? {

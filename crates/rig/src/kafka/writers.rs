@@ -48,7 +48,9 @@ impl Connection {
     /// Joins partition 0 of `topic` explicitly, and stages the group's offset for that partition.
     pub fn stage_offset(&mut self, writer: &Writer, group: &str, topic: &str, offset: i64) -> Result<(), WireError> {
         use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
-        let (name, id, epoch) = (&writer.name, writer.producer.0.into(), writer.producer.1);
+        let name = &writer.name;
+        let id = writer.producer.0.into();
+        let epoch = writer.producer.1;
         let api = Api::AddPartitionsToTxn;
         let joined = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_name(text(topic));
         let request = AddPartitionsToTxnRequest::default()

@@ -94,7 +94,9 @@ impl Fleet {
         greet: impl Fn(usize, &mut Output),
         handle: impl Fn(Packet<'_>) -> io::Result<Progress>,
     ) -> io::Result<usize> {
-        let (mut opened, mut joined, mut leavers) = (0, 0, Vec::new());
+        let mut opened = 0;
+        let mut joined = 0;
+        let mut leavers = Vec::new();
         loop {
             for client in clients.by_ref().take(JOINING_MAX + joined - opened) {
                 greet(client, self.open(client)?);
@@ -141,7 +143,8 @@ impl Fleet {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Ok(_) | Err(_) => ended.push(index),
             }
-            let (mut rest, was_idle) = (&client.input[..], client.output.0.is_empty());
+            let mut rest = &client.input[..];
+            let was_idle = client.output.0.is_empty();
             while let Some(packet) = packets::take(&mut rest)? {
                 handle(index, packet, &mut client.output)?;
             }

@@ -39,7 +39,8 @@ fn read(page: &Path) -> Result<String, String> {
 
 fn replace(page: &str, command: &str, tables: &str) -> Option<String> {
     let mark = |what: &str| format!("<!-- made by `{command}`: {what} -->");
-    let (begin, end) = (mark("begin"), mark("end"));
+    let begin = mark("begin");
+    let end = mark("end");
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
     let tables = tables.split('\n').map(wrap).collect::<Vec<_>>().join("\n");

@@ -87,7 +87,8 @@ impl Grpc {
     /// Waits for the answer to any call.
     pub fn answer(&mut self) -> Result<Answer> {
         let (stream, data) = self.http.response()?;
-        let (mut rest, mut fields) = (&data[..], Vec::with_capacity(data.len()));
+        let mut rest = &data[..];
+        let mut fields = Vec::with_capacity(data.len());
         while let Some(prefix) = rest.split_off(..5) {
             let message = rest.split_off(..big_endian(&prefix[1..]));
             fields.extend_from_slice(message.ok_or_else(|| wrong("a gRPC message is truncated"))?);

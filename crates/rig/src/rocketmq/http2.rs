@@ -79,7 +79,8 @@ impl Http2 {
         while self.credit_bytes < body.len() {
             self.read_frame()?;
         }
-        let (stream, mut block) = (self.next_stream, Vec::with_capacity(512));
+        let stream = self.next_stream;
+        let mut block = Vec::with_capacity(512);
         self.credit_bytes -= body.len();
         self.next_stream += 2;
         for (name, value) in headers {
@@ -104,7 +105,10 @@ impl Http2 {
         let bytes = 9 + big_endian(&self.link.input[..3]);
         self.link.fill(bytes)?;
         let frame = self.link.input.split_to(bytes);
-        let (kind, flags, stream, payload) = (frame[3], frame[4], big_endian(&frame[5..9]) as u32, &frame[9..]);
+        let kind = frame[3];
+        let flags = frame[4];
+        let stream = big_endian(&frame[5..9]) as u32;
+        let payload = &frame[9..];
         match kind {
             DATA => self.take_data(stream, payload),
             HEADERS if flags & END_STREAM != 0 => {

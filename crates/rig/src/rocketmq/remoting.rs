@@ -76,7 +76,8 @@ impl Remoting {
 
     /// Queues a request. `fields` is a JSON object.
     pub fn put(&mut self, code: i32, opaque: u64, fields: impl Display, body: &[u8]) {
-        let (start, out) = (self.link.out.len(), &mut self.link.out);
+        let start = self.link.out.len();
+        let out = &mut self.link.out;
         out.extend_from_slice(&[0; 8]);
         write!(out, r#"{{"code":{code},"extFields":{fields},"language":"JAVA","opaque":{opaque},"version":513}}"#)
             .expect("a vector accepts every write");
@@ -92,7 +93,8 @@ impl Remoting {
             Timing::At { due_ms } => (0, format!(r"\u0002TIMER_DELIVER_MS\u0001{due_ms}")),
             Timing::AtCommit => (4, format!(r"\u0002TRAN_MSG\u0001true\u0002PGROUP\u0001{topic}")),
         };
-        let (id, born_ms) = (message_id(number), now_ms());
+        let id = message_id(number);
+        let born_ms = now_ms();
         let target = format_args!(r#""a":"{GROUP}","b":"{topic}","c":"TBW102","d":"4","e":"{queue}""#);
         let properties = format_args!(r"UNIQ_KEY\u0001{id}\u0002WAIT\u0001true{timing}");
         let fields = format_args!(r#"{{{target},"f":"{flags}","g":"{born_ms}","h":"0","i":"{properties}","j":"0"}}"#);
@@ -121,7 +123,8 @@ impl Remoting {
     /// Reads a response, or a request of the broker.
     pub fn frame(&mut self) -> Result<Frame> {
         self.link.fill(8)?;
-        let (bytes, body_at) = (4 + big_endian(&self.link.input[..4]), 8 + big_endian(&self.link.input[4..8]));
+        let bytes = 4 + big_endian(&self.link.input[..4]);
+        let body_at = 8 + big_endian(&self.link.input[4..8]);
         if body_at > bytes {
             return Err(wrong("a header exceeds its frame"));
         }
@@ -170,7 +173,8 @@ impl Frame {
 
     /// The bodies of the stored messages in this frame.
     pub fn bodies(&self) -> Result<Vec<Bytes>> {
-        let (mut rest, mut bodies) = (&self.body[..], Vec::new());
+        let mut rest = &self.body[..];
+        let mut bodies = Vec::new();
         while !rest.is_empty() {
             let body = take_body(&mut rest).ok_or_else(|| wrong("a stored message is truncated"))?;
             bodies.push(self.body.slice_ref(body));

@@ -230,7 +230,10 @@ impl Client {
 
     /// Returns the data of a stream that this frame ends.
     fn handle_http2(&mut self, frame: &[u8]) -> Option<Bytes> {
-        let (kind, flags, stream, payload) = (frame[3], frame[4], big_endian(&frame[5..9]) as u32, &frame[9..]);
+        let kind = frame[3];
+        let flags = frame[4];
+        let stream = big_endian(&frame[5..9]) as u32;
+        let payload = &frame[9..];
         let streams = &mut self.streams;
         match kind {
             DATA => streams.arriving.entry(stream).or_default().extend_from_slice(payload),

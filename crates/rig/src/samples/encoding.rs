@@ -55,7 +55,8 @@ pub(super) enum Piece {
 impl Request {
     pub(super) fn encode(wire: Wire, user: Option<&str>, text: &str) -> Request {
         let words: Vec<&str> = text.split(' ').filter(|word| !word.is_empty()).collect();
-        let (mut pieces, mut plain) = (Vec::new(), Vec::new());
+        let mut pieces = Vec::new();
+        let mut plain = Vec::new();
         for words in words.split(|word| *word == "&") {
             match (wire, words) {
                 (_, []) => {}
@@ -98,7 +99,8 @@ enum Layout {
 impl Layout {
     /// Encodes the words up to the closing bracket. Also returns the number of items.
     fn fields(self, words: &mut Words<'_>) -> (Vec<u8>, usize) {
-        let (mut out, mut count) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut count = 0;
         while let Some(&word) = words.next() {
             match (word, word.split_at(1)) {
                 (")" | "]", _) => break,
@@ -166,7 +168,8 @@ fn sign(parts: &[&[u8]]) -> hmac::Tag {
 
 /// The correlation id is the API's key, so that an answer names its layout.
 fn kafka(out: &mut Vec<u8>, words: &[&str]) {
-    let (key, mut header) = (number(words[0]), Vec::new());
+    let key = number(words[0]);
+    let mut header = Vec::new();
     header.put_i16(key);
     header.put_i16(number(words[1].trim_start_matches('v')));
     header.put_i32(key.into());
@@ -199,7 +202,8 @@ fn amqp(out: &mut Vec<u8>, words: &[&str]) {
 
 /// In a value, `^A` and `^B` stand for the separators of properties, and `^S` for a space.
 fn remoting(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
-    let (mut fields, mut body) = (BTreeMap::new(), Vec::new());
+    let mut fields = BTreeMap::new();
+    let mut body = Vec::new();
     for word in USUAL.split(' ').chain(words[1..].iter().copied()) {
         match word.split_once('=').filter(|_| !word.starts_with('{')) {
             None => body = word.into(),
@@ -235,7 +239,9 @@ fn remoting(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
 fn http(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
     let is_header = |word: &&&str| word.starts_with("X-") || word.starts_with("Content-");
     let (given, body) = words[2..].split_at(words[2..].iter().take_while(is_header).count());
-    let (method, path, body) = (words[0], words[1], body.join(" "));
+    let method = words[0];
+    let path = words[1];
+    let body = body.join(" ");
     let usual =
         (!given.iter().any(|header| header.starts_with("Content-"))).then_some("Content-Type: application/json");
     let headers: String = given.iter().copied().chain(usual).flat_map(|header| [header, "\r\n"]).collect();
@@ -284,7 +290,8 @@ fn protobuf(words: &mut Words<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     while let Some(word) = words.next().filter(|word| **word != ")") {
         let (field, rest) = word.split_at(word.find([':', '=', '(']).expect("a field has a number and a value"));
-        let (key, (kind, value)) = (number::<u64>(field) << 3, rest.split_at(1));
+        let key = number::<u64>(field) << 3;
+        let (kind, value) = rest.split_at(1);
         varint::write_u64(&mut out, if kind == ":" { key } else { key | LENGTH_DELIMITED });
         match kind {
             ":" => varint::write_u64(&mut out, number::<i64>(value) as u64),

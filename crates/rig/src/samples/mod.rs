@@ -147,7 +147,8 @@ fn rows() -> impl Iterator<Item = Vec<&'static str>> {
 /// # Panics
 /// A row is malformed.
 pub fn sections() -> Vec<Section> {
-    let (mut sections, mut wire) = (Vec::new(), Wire::Kafka);
+    let mut sections = Vec::new();
+    let mut wire = Wire::Kafka;
     for row in rows() {
         match row[..] {
             ["given", ..] => {}

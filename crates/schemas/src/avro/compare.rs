@@ -22,7 +22,8 @@ struct Sides<'a> {
 
 impl Sides<'_> {
     fn compare(self, reader: usize, writer: usize, findings: &mut Findings) {
-        let (reading, written) = (&self.reader[reader], &self.writer[writer]);
+        let reading = &self.reader[reader];
+        let written = &self.writer[writer];
         if !findings.proceed(2) || reads_primitive(reading, written) {
             return;
         }
@@ -37,7 +38,8 @@ impl Sides<'_> {
             }
             (Node::Union(branches), _) => self.union(branches, writer, findings),
             _ if std::mem::discriminant(reading) != std::mem::discriminant(written) => {
-                let (reading, written) = (reading.label(), written.label());
+                let reading = reading.label();
+                let written = written.label();
                 findings
                     .report("TYPE_MISMATCH", format_args!("the reader's {reading} cannot read the writer's {written}"));
             }
@@ -72,7 +74,8 @@ impl Sides<'_> {
         if let (Some(reading), Some(written)) = (reading.name(), written.name())
             && !reads_name(reading, written)
         {
-            let (reading, written) = (&reading.full, &written.full);
+            let reading = &reading.full;
+            let written = &written.full;
             findings.report(
                 "NAME_MISMATCH",
                 format_args!("the reader's {reading} has no alias for the writer's {written}"),

@@ -47,7 +47,8 @@ type Evaluated = [bool];
 
 impl Json {
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Invalid> {
-        let (document, mut steps) = (read(body)?, Steps(self.allowance.steps(body.len())));
+        let document = read(body)?;
+        let mut steps = Steps(self.allowance.steps(body.len()));
         match Checker::new(self, &mut steps).check(self.root, document.root(), &mut []) {
             Ok(()) => Ok(()),
             Err(Refusal::Mismatch(Some(reason)) | Refusal::Bound(reason)) => Err(reason),
@@ -76,7 +77,8 @@ impl<'a> Checker<'a> {
     /// Whether `value` matches. Only a match adds to `evaluated`.
     pub(super) fn trial(&mut self, node: usize, value: Item, evaluated: &mut Evaluated) -> Result<bool, Invalid> {
         self.steps.spend(evaluated.len() / 8)?;
-        let (mut own, open_marks) = (vec![false; evaluated.len()], self.present.len());
+        let mut own = vec![false; evaluated.len()];
+        let open_marks = self.present.len();
         let outer = std::mem::replace(&mut self.in_trial, true);
         let checked = self.check(node, value, &mut own);
         self.in_trial = outer;
@@ -179,7 +181,8 @@ impl<'a> Checker<'a> {
 
     fn union(&mut self, branches: &[usize], is_exclusive: bool, value: Item, evaluated: &mut Evaluated) -> Checked {
         self.steps.spend(branches.len())?;
-        let (nodes, types) = (&self.schema.nodes, type_of(value));
+        let nodes = &self.schema.nodes;
+        let types = type_of(value);
         let candidates = || branches.iter().copied().filter(|branch| nodes[*branch].types & types != 0);
         // The reason inside the only branch of this type says more than a reason about the union.
         if let (Some(only), None) = (candidates().next(), candidates().nth(1)) {

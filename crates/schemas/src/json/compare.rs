@@ -48,7 +48,8 @@ impl<'a> Sides<'a> {
     }
 
     fn narrow(self, written: &Written, more: impl IntoIterator<Item = usize>, findings: &mut Findings) -> Written {
-        let (mut written, mut pending) = (written.clone(), Vec::from_iter(more));
+        let mut written = written.clone();
+        let mut pending = Vec::from_iter(more);
         findings.proceed(written.nodes.len());
         while let Some(index) = pending.pop() {
             let node = &self.writer.nodes[index];
@@ -418,7 +419,8 @@ fn applying(schema: &Json, objects: &Objects, name: &str, findings: &mut Finding
 
 /// The keywords, with their arguments, by which a node and its subschemas in place evaluate items and properties.
 fn evaluating(schema: &Json, start: usize, findings: &mut Findings) -> BTreeSet<(&'static str, String)> {
-    let (mut found, mut pending) = (BTreeSet::new(), vec![start]);
+    let mut found = BTreeSet::new();
+    let mut pending = vec![start];
     while let Some(node) = pending.pop().map(|node| &schema.nodes[node]) {
         let mut own = Vec::new();
         if let Some(objects) = &node.objects {

@@ -225,7 +225,8 @@ impl Json {
     /// The first nodes that describe a value other than null: through `allOf`, `$ref`, and unions with null.
     fn describing(&self, node: usize) -> Vec<usize> {
         const NODES_MAX: usize = 64;
-        let (mut found, mut at) = (vec![node], 0);
+        let mut found = vec![node];
+        let mut at = 0;
         while let Some(node) = found.get(at).map(|node| &self.nodes[*node]) {
             let branches = node.branches().filter(|branches| branches.len() <= NODES_MAX).unwrap_or_default();
             let valued: Vec<_> = branches.iter().filter(|branch| self.nodes[**branch].types & !NULL != 0).collect();
@@ -272,7 +273,8 @@ impl Json {
         let members = objects.iter().flat_map(|objects| &objects.members);
         let parts = members.map(|(name, member)| rows::field_parts(name.len() + default(member).map_or(0, str::len)));
         expansion.record(node, parts, |inner| {
-            let (mut fields, mut seen) = (Vec::new(), BTreeSet::new());
+            let mut fields = Vec::new();
+            let mut seen = BTreeSet::new();
             for objects in &objects {
                 let mut members: Vec<_> = objects.members.iter().collect();
                 members.sort_by_key(|(_, member)| member.position);

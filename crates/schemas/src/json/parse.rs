@@ -30,7 +30,8 @@ const ENTRY_BYTES: usize = 96;
 pub(crate) fn parse(text: &str, references: &[Source]) -> Result<(Json, String), ParseError> {
     let read = |text| Document::parse(text).map_err(|error| malformed(format!("the schema is not JSON: {error}")));
     let referenced = references.iter().map(|source| read(source.text).map_err(|error| error.within(source.name)));
-    let (referenced, document) = (referenced.collect::<Result<Vec<_>, _>>()?, read(text)?);
+    let referenced = referenced.collect::<Result<Vec<_>, _>>()?;
+    let document = read(text)?;
     let mut parser = Parser {
         index: Index::default(),
         nodes: vec![Node::of_types(ALL_TYPES), Node::of_types(0)],
@@ -282,7 +283,8 @@ impl<'a> Parser<'a> {
     }
 
     fn restrict(&mut self, node: &mut Node, values: impl Iterator<Item = Item<'a>>) -> Result<(), ParseError> {
-        let (mut allowed, mut types) = (BTreeSet::new(), 0);
+        let mut allowed = BTreeSet::new();
+        let mut types = 0;
         for value in values {
             let identity = self.keep(value.to_text(Style::Identity))?;
             if node.values.as_ref().is_none_or(|earlier| earlier.contains(&identity)) {
@@ -307,7 +309,8 @@ fn settle(nodes: &mut [Node]) -> Result<u64, ParseError> {
     }
     let mut waiting: Vec<_> = children.iter().map(Vec::len).collect();
     let mut ready: Vec<_> = (0..nodes.len()).filter(|node| waiting[*node] == 0).collect();
-    let (mut counts, mut depths) = (vec![0_u64; nodes.len()], vec![0; nodes.len()]);
+    let mut counts = vec![0_u64; nodes.len()];
+    let mut depths = vec![0; nodes.len()];
     while let Some(node) = ready.pop() {
         counts[node] = 1 + children[node].iter().map(|child| counts[*child]).sum::<u64>();
         depths[node] = 1 + children[node].iter().map(|child| depths[*child]).max().unwrap_or(0);

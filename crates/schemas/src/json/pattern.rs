@@ -146,9 +146,13 @@ type Inner = (String, bool, bool);
 
 fn translate(text: &str) -> Result<(String, Vec<Inner>), ParseError> {
     let flags = if text.starts_with("(?i)") { "(?i)" } else { "" };
-    let (mut out, mut inner) = (String::new(), Vec::new());
+    let mut out = String::new();
+    let mut inner = Vec::new();
     // The open look-around: its start in `out`, the depth around it, and its kind.
-    let (mut open, mut depth, mut in_class, mut rest) = (None, 0_usize, false, text.chars());
+    let mut open = None;
+    let mut depth = 0_usize;
+    let mut in_class = false;
+    let mut rest = text.chars();
     loop {
         let opening = OPENINGS.into_iter().find(|kind| rest.as_str().starts_with(kind.0));
         let Some(letter) = rest.next() else { return Ok((out + if open.is_some() { "(" } else { "" }, inner)) };

@@ -13,9 +13,11 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use std::collections::VecDeque;
 
 pub(crate) fn compare(reader: &Protobuf, writer: &Protobuf, findings: &mut Findings) {
-    let (reader, writer) = (&reader.file, &writer.file);
+    let reader = &reader.file;
+    let writer = &writer.file;
     if reader.package_name() != writer.package_name() {
-        let (reader, writer) = (reader.package_name(), writer.package_name());
+        let reader = reader.package_name();
+        let writer = writer.package_name();
         findings.report(
             "PACKAGE_CHANGED",
             format_args!("the reader has the package \"{reader}\", the writer \"{writer}\""),
@@ -132,7 +134,8 @@ fn kinds(reader: &Kind, writer: &Kind, queue: &mut Queue, findings: &mut Finding
         _ if family(reader) == family(writer) => return,
         _ => "FIELD_SCALAR_KIND_CHANGED",
     };
-    let (reader, writer) = (type_name(reader), type_name(writer));
+    let reader = type_name(reader);
+    let writer = type_name(writer);
     findings.report(code, format_args!("the reader's {reader} cannot read the writer's {writer}"));
 }
 

@@ -318,6 +318,7 @@ fn digits(field: &FieldDescriptor) -> Option<(u8, i8)> {
     let parameters = meta.as_message()?.get_field_by_name("params")?;
     let parameter =
         |name: &str| parameters.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str()?.parse::<u8>().ok();
-    let (precision, scale) = (parameter("precision")?, parameter("scale")?);
+    let precision = parameter("precision")?;
+    let scale = parameter("scale")?;
     ((1..=38).contains(&precision) && scale <= precision).then_some((precision, scale as i8))
 }

@@ -191,7 +191,8 @@ impl Printer {
     }
 
     fn message_body(&mut self, message: &MessageDescriptor) -> fmt::Result {
-        let (proto, scope) = (message.descriptor_proto(), message.full_name());
+        let proto = message.descriptor_proto();
+        let scope = message.full_name();
         self.option_statements(&message.options())?;
         let last = |start: i32, end: i32| (i64::from(start), i64::from(end) - 1);
         let reserved = proto.reserved_range.iter().map(|range| last(range.start(), range.end()));
@@ -240,7 +241,8 @@ impl Printer {
         match (group, defined) {
             (Some(group), _) => write!(self, "{label}group {}", group.name())?,
             (None, Some(entry)) => {
-                let (key, value) = (entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind());
+                let key = entry.map_entry_key_field().kind();
+                let value = entry.map_entry_value_field().kind();
                 write!(self, "map<{}, {}> {}", type_name(&key), type_name(&value), proto.name())?;
             }
             (None, None) => write!(self, "{label}{} {}", type_name(&member.kind), proto.name())?,
@@ -290,7 +292,8 @@ impl Printer {
             printer.option_statements(&service.options())?;
             for method in service.methods() {
                 let stream = |is_streaming| if is_streaming { "stream " } else { "" };
-                let (input, output) = (method.input(), method.output());
+                let input = method.input();
+                let output = method.output();
                 write!(
                     printer,
                     "rpc {}({}.{})",

@@ -60,7 +60,8 @@ impl Protobuf {
         if depth == VALUE_DEPTH_MAX {
             return Err(too_deep());
         }
-        let (mut input, mut required) = (Input(bytes), Vec::new());
+        let mut input = Input(bytes);
+        let mut required = Vec::new();
         while !input.0.is_empty() {
             let before = bytes.len() - input.0.len();
             let Some((index, raw)) = next_field(message, &mut input, depth, steps)? else { continue };
@@ -123,7 +124,8 @@ fn unpack<'a>(
     steps: &mut Steps,
     mut each: impl FnMut(Raw<'a>) -> Result<(), Invalid>,
 ) -> Result<(), Invalid> {
-    let (mut input, tag) = (Input(bytes), (field.number, field.kind.wire_type()));
+    let mut input = Input(bytes);
+    let tag = (field.number, field.kind.wire_type());
     while !input.0.is_empty() {
         each(wire::value(&mut input, tag, 0, steps)?)?;
     }
@@ -137,7 +139,9 @@ fn in_occurrence(bad: Invalid, field: &Field, earlier: &[u8]) -> Invalid {
     if !matches!(field.label, Label::Repeated | Label::Map) || !is_unpacked {
         return bad.in_field(&field.name);
     }
-    let (mut input, mut steps, mut index) = (Input(earlier), Steps(u64::MAX), 0);
+    let mut input = Input(earlier);
+    let mut steps = Steps(u64::MAX);
+    let mut index = 0;
     while let Ok(tag) = wire::tag(&mut input)
         && wire::value(&mut input, tag, 0, &mut steps).is_ok()
     {
@@ -167,7 +171,8 @@ struct Decoder<'a, 'v> {
 impl<'a> Decoder<'a, '_> {
     /// Pushes the fields inside `parts`, which together are one message, in the order of the message's fields.
     fn list_fields(&mut self, message: &Message, parts: Range<usize>, depth: usize) -> Result<Range<usize>, Invalid> {
-        let (start, mut oneof_count) = (self.stack.len(), 0);
+        let start = self.stack.len();
+        let mut oneof_count = 0;
         for part in parts {
             let mut input = Input(self.stack[part].raw.bytes);
             while !input.0.is_empty() {
@@ -196,7 +201,9 @@ impl<'a> Decoder<'a, '_> {
     fn drop_replaced(&mut self, message: &Message, start: usize) {
         let oneof = |one: &Occurrence| message.fields[one.field].oneof;
         self.stack[start..].sort_unstable_by_key(|one| (oneof(one), std::cmp::Reverse(one.position)));
-        let (mut kept, mut current, mut winner) = (start, None, None);
+        let mut kept = start;
+        let mut current = None;
+        let mut winner = None;
         for at in start..self.stack.len() {
             let one = self.stack[at];
             if oneof(&one) != current {
@@ -304,7 +311,9 @@ impl<'a> Decoder<'a, '_> {
 
     /// Gives the entries in the order of their keys. The last entry of a key wins.
     fn map(&mut self, entry: &'a Message, entries: Range<usize>, depth: usize) -> Result<(), Invalid> {
-        let (key_field, value_field, start) = (&entry.fields[0], &entry.fields[1], self.stack.len());
+        let key_field = &entry.fields[0];
+        let value_field = &entry.fields[1];
+        let start = self.stack.len();
         // Each key is pushed with its entry's place on the stack in place of a field.
         for at in entries {
             let mut listed = self.list_fields(entry, at..at + 1, depth)?;

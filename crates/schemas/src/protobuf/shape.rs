@@ -53,7 +53,10 @@ impl Room {
 
     /// Checks a `.proto` text before the parser sees the text.
     pub(super) fn check_text(&mut self, text: &str) -> Result<(), ParseError> {
-        let (mut depth, mut name_bytes, mut name_parts, mut previous) = (0_usize, 0, 0, ";");
+        let mut depth = 0_usize;
+        let mut name_bytes = 0;
+        let mut name_parts = 0;
+        let mut previous = ";";
         let mut extension_commas = None;
         for token in tokens(text) {
             self.take_token()?;

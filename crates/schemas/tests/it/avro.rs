@@ -98,7 +98,8 @@ fn a_value_is_decoded_with_its_logical_types() {
 
 #[test]
 fn an_invalid_value_names_its_field() {
-    let (schema, good) = (parse(Format::Avro, ORDER), order());
+    let schema = parse(Format::Avro, ORDER);
+    let good = order();
     let changed = |at: usize, byte| [&good[..at], &[byte], &good[at + 1..]].concat();
     assert_eq!(verdict(&schema, &good), "valid");
     assert_eq!(verdict(&schema, changed(8, 4)), "state: the enum has no symbol 2");

@@ -112,7 +112,8 @@ fn json_fan_out_through_a_value_runs_out_of_steps() {
 
     let wrapped =
         nest(r#"{"not":{"not":"#, r##"{"properties":{"a":{"$ref":"#"}},"unevaluatedProperties":false}"##, "}}", 7);
-    let (schema, deep) = (parse(Format::Json, &wrapped), nest(r#"{"a":"#, "1", "}", 126));
+    let schema = parse(Format::Json, &wrapped);
+    let deep = nest(r#"{"a":"#, "1", "}", 126);
     assert_ends(&verdict(&schema, &deep), "nested too deeply");
     assert!(schema.incompatibilities(&schema).len() <= 1);
     assert_eq!(verdict(&parse(Format::Json, r##"{"properties":{"a":{"$ref":"#"}}}"##), &deep), "valid");

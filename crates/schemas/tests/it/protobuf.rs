@@ -130,7 +130,8 @@ fn layout_comments_and_javas_spelling_of_maps_do_not_count() {
 
 #[test]
 fn a_map_in_an_option_may_be_a_list_in_any_order() {
-    let (precision, scale) = (r#"{ key: "precision", value: "9" }"#, r#"{ key: "scale", value: "2" }"#);
+    let precision = r#"{ key: "precision", value: "9" }"#;
+    let scale = r#"{ key: "scale", value: "2" }"#;
     let listed = ORDER.replace(&format!("{precision}, params: {scale}"), &format!("[{scale}, {precision}]"));
     assert_ne!(listed, ORDER);
     assert_eq!(parse(Format::Protobuf, &listed).canonical(), ORDER);
@@ -140,7 +141,8 @@ fn a_map_in_an_option_may_be_a_list_in_any_order() {
 fn normalizing_sorts_fields_and_keeps_the_indexes_of_messages() {
     let one = "syntax='proto3'; message A { map<bool,bool> y = 2; message N { bool n = 1; } map<bool,bool> x = 1; }";
     let other = "syntax='proto3'; message A { map<bool,bool> x = 1; message N { bool n = 1; } map<bool,bool> y = 2; }";
-    let (one, other) = (parse(Format::Protobuf, one), parse(Format::Protobuf, other));
+    let one = parse(Format::Protobuf, one);
+    let other = parse(Format::Protobuf, other);
     assert_ne!(one.canonical(), other.canonical());
     assert_eq!(one.normalized(), other.normalized());
     let normalized = parse(Format::Protobuf, &one.normalized());

@@ -55,7 +55,8 @@ impl Followers {
         let mut decision = Decision::default();
         for ((holder, _), follower) in self.0.iter_mut().filter(|(_, follower)| !follower.changed.is_empty()) {
             let Some(ticket) = follower.waiting.take() else { continue };
-            let (mut updates, mut bytes) = (Vec::new(), 0);
+            let mut updates = Vec::new();
+            let mut bytes = 0;
             while bytes < PAGE_BYTES
                 && let Some(id) = follower.changed.pop_first()
             {
@@ -72,10 +73,12 @@ impl Followers {
 }
 
 fn active(store: &Store, entry: &Entry) -> Active {
-    let (owner, revision) = (entry.definition.owner.clone(), entry.definition.revision);
+    let owner = entry.definition.owner.clone();
+    let revision = entry.definition.revision;
     match &entry.definition.body {
         Body::Trigger(trigger, run) => {
-            let (topic, cursors) = (TopicId(run.topic), store.cursors(run));
+            let topic = TopicId(run.topic);
+            let cursors = store.cursors(run);
             Active::Trigger(ActiveTrigger { trigger: trigger.clone(), owner, revision, topic, cursors })
         }
         Body::Webhook(webhook, secrets) => {

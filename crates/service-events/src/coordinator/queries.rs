@@ -78,7 +78,8 @@ impl Events {
         for report in reports {
             let id = Id { namespace: call.ctx.namespace, kind: Kind::Webhook, name: report.name };
             let Some(entry) = self.store.entries.get_mut(&id) else { continue };
-            let (counts, more) = (&mut entry.webhook_counts, report.counts);
+            let counts = &mut entry.webhook_counts;
+            let more = report.counts;
             counts.delivered += more.delivered;
             counts.failed += more.failed;
             counts.dead += more.dead;
@@ -101,7 +102,8 @@ impl Events {
         status: impl FnOnce(&Entry) -> Option<T>,
     ) -> Result<T, EventsError> {
         let id = Id { namespace: call.ctx.namespace, kind, name };
-        let (entry, name) = (self.store.entries.get(&id), &kind.queue(&id.name));
+        let entry = self.store.entries.get(&id);
+        let name = &kind.queue(&id.name);
         // The second question writes the log line of the refusal.
         if !may_see(&call.ctx, &id, entry)
             && !call.ctx.may(Resource::Queue { namespace: id.namespace, name }, Action::Read)
@@ -118,7 +120,8 @@ impl Events {
         after: Option<&str>,
         status: impl Fn(&Entry) -> Option<T>,
     ) -> Page<T> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (id, entry) in self.store.starting_at(call.ctx.namespace, kind, after.unwrap_or_default()) {
             if Some(&*id.name) == after || !may_see(&call.ctx, id, Some(entry)) {
                 continue;
@@ -135,7 +138,8 @@ impl Events {
 
     fn trigger_status(&self, entry: &Entry) -> Option<TriggerStatus> {
         let (trigger, run) = entry.definition.trigger()?;
-        let (topic, offsets) = (TopicId(run.topic), self.store.cursors(run).iter().map(|it| it.offset).collect());
+        let topic = TopicId(run.topic);
+        let offsets = self.store.cursors(run).iter().map(|it| it.offset).collect();
         let cursors = Offsets { topic, offsets };
         Some(TriggerStatus {
             trigger: trigger.clone(),

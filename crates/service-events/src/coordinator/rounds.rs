@@ -73,14 +73,16 @@ fn outcome_of(reply: Reply) -> (Outcome, Option<String>) {
 
 impl Events {
     pub(super) fn begin_round(&mut self, call: &Call, Round { topic, partition, steps }: Round) -> Decision {
-        let (mut round, mut acts) = (OpenRound { call: call.clone(), topic, partition, steps: Vec::new() }, Vec::new());
+        let mut round = OpenRound { call: call.clone(), topic, partition, steps: Vec::new() };
+        let mut acts = Vec::new();
         for mut step in steps {
             let parcels = std::mem::take(&mut step.parcels);
             let count = |is_dead: bool| {
                 let chosen = parcels.iter().filter(|parcel| parcel.target.is_none() == is_dead);
                 chosen.map(|parcel| parcel.batch.header().record_count as u64).sum()
             };
-            let (delivered_count, dead_count) = (count(false), count(true));
+            let delivered_count = count(false);
+            let dead_count = count(true);
             let outcome = self.add_acts(&round, &step, parcels, &mut acts).unwrap_or(Outcome::Outdated);
             round.steps.push(OpenStep { step, outcome, delivered_count, dead_count });
         }
@@ -94,7 +96,8 @@ impl Events {
     /// Returns the step's outcome so far, or `None` if the step's trigger does not work under this revision.
     fn add_acts(&self, round: &OpenRound, step: &Step, parcels: Vec<Parcel>, acts: &mut Vec<Act>) -> Option<Outcome> {
         let (id, entry) = self.trigger_of(round, step.revision)?;
-        let (owner, (trigger, run)) = (entry.working_ctx()?, entry.definition.trigger()?);
+        let owner = entry.working_ctx()?;
+        let (trigger, run) = entry.definition.trigger()?;
         match step.advance {
             Advance::Cursor { from, .. }
                 if from != self.store.cursor(run, round.partition) && !planted(Bug::CursorNotCompared) =>
@@ -136,7 +139,9 @@ impl Events {
             let (outcome, error) = outcome_of(acted.reply);
             (open.outcome, open.step.error) = (outcome, error.or(open.step.error.take()));
         }
-        let (mut decision, mut moved, mut outcomes) = (Decision::default(), BTreeMap::new(), Vec::new());
+        let mut decision = Decision::default();
+        let mut moved = BTreeMap::new();
+        let mut outcomes = Vec::new();
         for mut open in std::mem::take(&mut round.steps) {
             self.count(&round.call, &mut open);
             match open.step.advance {
@@ -164,7 +169,8 @@ impl Events {
     fn count(&mut self, call: &Call, open: &mut OpenStep) {
         let id = self.store.by_revision.get(&(call.ctx.namespace, open.step.revision));
         let Some(entry) = id.and_then(|id| self.store.entries.get_mut(id)) else { return };
-        let (figures, now_ms) = (&mut entry.trigger_figures, call.now.wall_ms);
+        let figures = &mut entry.trigger_figures;
+        let now_ms = call.now.wall_ms;
         if let Some(error) = open.step.error.take() {
             figures.last_error = Some((now_ms, cut(error)));
         }

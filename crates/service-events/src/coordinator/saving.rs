@@ -75,7 +75,8 @@ impl Saving {
         let own = queues_of(&self.id, &self.definition.body).map(|(name, _)| declare(name, None));
         let targets = self.hidden_targets().map(|to| match to {
             Destination::Exchange { name, .. } => {
-                let (id, name) = (TopicId::NONE, name.as_str().into());
+                let id = TopicId::NONE;
+                let name = name.as_str().into();
                 let lookup = DeclareRoutedTopic { id, name, settings: None, by_policy: false, is_given: false };
                 Command::DeclareRoutedTopic(lookup)
             }
@@ -90,7 +91,8 @@ impl Saving {
         for (to, found) in self.hidden_targets().zip(found.iter().skip(own.len())) {
             error_of(&found.reply).map_or(Ok(()), |error| Err(refusal(to, error)))?;
         }
-        let (mut declares, mut changes) = (Vec::new(), Vec::new());
+        let mut declares = Vec::new();
+        let mut changes = Vec::new();
         for ((name, settings), found) in own.into_iter().zip(found) {
             match &found.reply {
                 Reply::Queue(Ok(found)) if found.object.settings == settings => {}
@@ -109,7 +111,8 @@ impl Saving {
 
 impl Events {
     pub(super) fn begin_saving(&mut self, call: &Call, id: Id, before: Option<Definition>, body: Body) -> Decided {
-        let (is_created, now_ms) = (before.is_none(), call.now.wall_ms);
+        let is_created = before.is_none();
+        let now_ms = call.now.wall_ms;
         let (created_ms, pause) = before.map_or((now_ms, None), |before| (before.created_ms, before.pause));
         let pause = pause.filter(|pause| pause.cause != Cause::OwnerDeleted);
         let definition =

@@ -137,7 +137,8 @@ impl Key {
             _ => return None,
         };
         let (namespace, name) = rest.split_first_chunk()?;
-        let (namespace, name) = (NamespaceId(u64::from_be_bytes(*namespace)), str::from_utf8(name).ok()?.to_owned());
+        let namespace = NamespaceId(u64::from_be_bytes(*namespace));
+        let name = str::from_utf8(name).ok()?.to_owned();
         Some(Key::Definition(Id { namespace, kind, name }))
     }
 }
@@ -147,7 +148,8 @@ pub(super) fn cursors_key(topic: TopicId, partition: u32) -> Bytes {
 }
 
 pub(super) fn cursors_note(topic: TopicId, partition: u32, cursors: &BTreeMap<u64, Position>) -> Note {
-    let (mut value, mut last) = (Vec::new(), (0, 0));
+    let mut value = Vec::new();
+    let mut last = (0, 0);
     write_u64(&mut value, cursors.len() as u64);
     for (run, Position { offset, target }) in cursors {
         for number in [run - last.0, offset.wrapping_sub(last.1), u64::from(*target)] {
@@ -159,7 +161,9 @@ pub(super) fn cursors_note(topic: TopicId, partition: u32, cursors: &BTreeMap<u6
 }
 
 fn read_cursors(mut value: &[u8]) -> Option<Vec<(u64, Position)>> {
-    let (mut cursors, mut run, mut offset) = (Vec::new(), 0u64, 0u64);
+    let mut cursors = Vec::new();
+    let mut run = 0u64;
+    let mut offset = 0u64;
     for _ in 0..read_u64(&mut value)? {
         run = run.checked_add(read_u64(&mut value)?)?;
         offset = offset.wrapping_add(read_u64(&mut value)?);

@@ -66,7 +66,8 @@ fn add_members(node: &mut Node, object: &Map<String, Value>, path: &[&str]) -> R
 fn alternatives(value: &Value, path: &[&str]) -> Result<Vec<Node>, PatternError> {
     let wrong = || invalid(path, "$or takes an array of at least two patterns, each with a field");
     let alternative = |value: &Value| {
-        let (object, mut node) = (value.as_object().filter(|object| !object.is_empty()), Node::default());
+        let object = value.as_object().filter(|object| !object.is_empty());
+        let mut node = Node::default();
         add_members(&mut node, object.ok_or_else(wrong)?, path).map(|()| node)
     };
     value.as_array().filter(|list| list.len() >= 2).ok_or_else(wrong)?.iter().map(alternative).collect()
@@ -120,7 +121,9 @@ fn exclusions(argument: &Value) -> Result<Vec<Comparison>, String> {
 }
 
 fn wildcard(text: &str) -> Result<Vec<String>, String> {
-    let (mut parts, mut part, mut characters) = (Vec::new(), String::new(), text.chars());
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match character {
             '*' if part.is_empty() && !parts.is_empty() => return Err("a wildcard has no two * in a row".to_owned()),
@@ -137,7 +140,8 @@ fn wildcard(text: &str) -> Result<Vec<String>, String> {
 }
 
 fn range(argument: &Value) -> Option<Comparison> {
-    let (mut low, mut high) = (Bound::Unbounded, Bound::Unbounded);
+    let mut low = Bound::Unbounded;
+    let mut high = Bound::Unbounded;
     for pair in argument.as_array().filter(|list| !list.is_empty())?.chunks(2) {
         let number = pair.get(1)?.as_f64()?;
         match (pair[0].as_str()?, low, high) {

@@ -100,7 +100,8 @@ fn a_refusal_names_the_field_and_the_remedy() {
 
 #[test]
 fn hostile_events_and_patterns_end_undecided_and_spare_other_patterns() {
-    let (nested, long) = ("[".repeat(200_000) + &"]".repeat(200_000), format!("[{}0]", "0,".repeat(70_000)));
+    let nested = "[".repeat(200_000) + &"]".repeat(200_000);
+    let long = format!("[{}0]", "0,".repeat(70_000));
     for data in [nested, long] {
         let event = Event::sample(&data);
         let verdict = |pattern| Pattern::parse(pattern).unwrap().matches(&event);

@@ -111,7 +111,8 @@ impl Rule {
             targets.push((target.to.clone(), target.transform.as_ref().map(|text| text.compile()).transpose().ok()?));
         }
         let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
-        let (name, owner) = (active.trigger.name.clone(), active.owner.clone());
+        let name = active.trigger.name.clone();
+        let owner = active.owner.clone();
         Some(Rule { name, revision: active.revision, namespace, owner, pattern, targets, memory })
     }
 
@@ -189,11 +190,14 @@ impl<'a> Original<'a> {
     }
 
     fn content_with(&self, output: Option<Output>) -> Content {
-        let (event, record) = (&self.event, &self.record);
+        let event = &self.event;
+        let record = &self.record;
         let kind = || event.attribute("type").filter(|_| event.is_cloud_event()).map(str::as_bytes);
         let routing_key = header(record, SUBJECT).or(record.key).or_else(kind).unwrap_or_default();
-        let (key, routing_key) = (record.key.map(Bytes::copy_from_slice), Bytes::copy_from_slice(routing_key));
-        let (mut headers, mut header_count) = (Vec::with_capacity(256 + record.headers.len()), 0);
+        let key = record.key.map(Bytes::copy_from_slice);
+        let routing_key = Bytes::copy_from_slice(routing_key);
+        let mut headers = Vec::with_capacity(256 + record.headers.len());
+        let mut header_count = 0;
         let mut put = |name: &[u8], value: Option<&[u8]>| {
             batch::write_header(&mut headers, name, value);
             header_count += 1;

@@ -71,7 +71,8 @@ impl Lane {
             if *room_bytes == 0 {
                 return false;
             }
-            let (source, target) = (Source::Log(self.scanned), Some(self.scanned.target));
+            let source = Source::Log(self.scanned);
+            let target = Some(self.scanned.target);
             let copy = original.copy(&self.pending.rule, source, target, failure.cloned());
             *room_bytes = room_bytes.saturating_sub(copy.cost_bytes());
             if self.pending.push(copy).is_err() {

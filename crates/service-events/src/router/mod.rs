@@ -145,7 +145,8 @@ impl Router {
     fn start_trigger(&mut self, catalog: &Catalog, namespace: NamespaceId, active: &ActiveTrigger) {
         let memory = self.memory_of(catalog, namespace, &active.owner);
         let Some(rule) = Rule::compile(namespace, active, memory) else { return };
-        let (rule, ctx) = (Arc::new(rule), system_ctx(namespace, self.ctx.holder));
+        let rule = Arc::new(rule);
+        let ctx = system_ctx(namespace, self.ctx.holder);
         let bus = self.buses.entry(active.topic).or_insert_with(|| Bus::new(ctx.clone(), active.trigger.topic.clone()));
         bus.insert(&rule, &active.cursors);
         self.consumer_count += 1;
@@ -244,9 +245,11 @@ impl Router {
     }
 
     fn advance_partition(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
-        let (job, (topic, partition)) = (Job::Partition(key), key);
+        let job = Job::Partition(key);
+        let (topic, partition) = key;
         let Some(bus) = self.buses.get_mut(&topic) else { return };
-        let (ctx, next) = (bus.ctx.clone(), bus.advance(now, catalog, partition, &mut self.debts));
+        let ctx = bus.ctx.clone();
+        let next = bus.advance(now, catalog, partition, &mut self.debts);
         if !bus.partitions.get(partition as usize).is_some_and(Partition::is_busy) {
             self.readers.remove(&key);
             // A bus outlasts its commands, so that no reply reaches a later bus of the same topic.
@@ -268,7 +271,8 @@ impl Router {
     }
 
     fn read(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
-        let (job, (topic, index)) = (Job::Partition(key), key);
+        let job = Job::Partition(key);
+        let (topic, index) = key;
         let Some(bus) = self.buses.get_mut(&topic) else { return };
         let Some(partition) = bus.partitions.get_mut(index as usize) else { return };
         let Some(from) = partition.begin_read(now) else { return self.agenda.wake(job) };
@@ -278,8 +282,11 @@ impl Router {
             partition.handle_reply(now, Reply::Read(Err(ReadError::NotFound)), &self.scan_memory);
             return self.agenda.wake(job);
         };
-        let (partition, ctx) = (placement.partition, bus.ctx.clone());
-        let (from, isolation, watch) = (Offset(from), Isolation::Committed, Some(partition.0));
+        let partition = placement.partition;
+        let ctx = bus.ctx.clone();
+        let from = Offset(from);
+        let isolation = Isolation::Committed;
+        let watch = Some(partition.0);
         self.readers.insert(key, ctx.namespace);
         self.watches.insert(partition.0, (placement.shard, key));
         let read = Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch };
@@ -288,7 +295,8 @@ impl Router {
 
     fn advance_redrive(&mut self, now: Now, catalog: &Catalog, consumer: ConsumerId) {
         let Some((ctx, redrive)) = self.redrives.get_mut(&consumer) else { return };
-        let (job, ctx) = (Job::Redrive(consumer), ctx.clone());
+        let job = Job::Redrive(consumer);
+        let ctx = ctx.clone();
         if self.retired.contains(&consumer) {
             if !redrive.is_busy() {
                 self.retired.remove(&consumer);

@@ -88,13 +88,15 @@ pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: Place<'_>) -> P
     let shapes: Vec<Shape> = rule.targets.iter().map(|(to, _)| Shape::of(to, place)).collect();
     // One open parcel for each target, and the last one for the dead letters.
     let mut open: Vec<Option<OpenParcel>> = (0..=shapes.len()).map(|_| None).collect();
-    let (mut packed, mut headers) = (Packed::default(), Vec::new());
+    let mut packed = Packed::default();
+    let mut headers = Vec::new();
     for (member, copy) in copies.iter_mut().enumerate() {
         check_size(rule, copy, &shapes, &mut headers);
         let mut routing_key = copy.content().routing_key.clone();
         let (slot, way, bytes_max) = match (copy.target, &copy.failure) {
             (Some(index), None) => {
-                let (to, shape) = (&rule.targets[usize::from(index)].0, &shapes[usize::from(index)]);
+                let to = &rule.targets[usize::from(index)].0;
+                let shape = &shapes[usize::from(index)];
                 routing_key = shape.fixed_key.clone().unwrap_or(routing_key);
                 let (key, bytes_max) = match to {
                     Destination::Topic(_) => (routing_key.clone(), shape.batch_bytes_max.min(BATCH_BYTES)),
@@ -134,7 +136,8 @@ fn check_size(rule: &Rule, copy: &mut EventCopy, shapes: &[Shape], headers: &mut
     let mut alone = Builder::default();
     copy.write(rule, &copy.content().routing_key, headers, &mut alone);
     if alone.bytes() > bytes_max {
-        let (to, bytes) = (&rule.targets[index].0, alone.bytes());
+        let to = &rule.targets[index].0;
+        let bytes = alone.bytes();
         copy.failure =
             Some(Failure::rejected(format_args!("the {to} takes {bytes_max} bytes, and the event has {bytes}")));
     }

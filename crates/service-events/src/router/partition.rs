@@ -85,7 +85,8 @@ impl Partition {
         let has_leftovers = self.lanes.iter().any(|lane| lane.is_held && lane.is_due(now));
         let mut sliced = None;
         if let Some(scan) = self.scan.as_mut().filter(|_| !has_leftovers) {
-            let (lanes, room_bytes) = (&mut self.lanes[..], &mut ROUND_BYTES.saturating_sub(self.fresh_bytes));
+            let lanes = &mut self.lanes[..];
+            let room_bytes = &mut ROUND_BYTES.saturating_sub(self.fresh_bytes);
             sliced = Some(scan.advance(Slice { now, topic, partition: place.partition, index, lanes, room_bytes }));
             self.fresh_bytes = ROUND_BYTES - *room_bytes;
         }
@@ -126,7 +127,9 @@ impl Partition {
             self.trail_due_us = due().any(Lane::trails).then_some(due_us);
             self.trail_due_us.filter(|due_us| *due_us <= now.mono_us)?;
         }
-        let (mut steps, mut rules, mut round_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut rules = Vec::new();
+        let mut round_bytes = 0;
         for lane in self.lanes.iter_mut().filter(|lane| lane.is_due(now) && (lane.has_news() || lane.trails())) {
             let bytes: usize = lane.pending.next().iter().map(EventCopy::record_bytes).sum();
             lane.is_held = bytes > 0;

@@ -40,7 +40,9 @@ pub(super) struct Pending {
 
 impl Pending {
     pub fn new(rule: Arc<Rule>) -> Pending {
-        let (charge, copies, sent) = (rule.memory.charge(), Vec::new(), Vec::new());
+        let charge = rule.memory.charge();
+        let copies = Vec::new();
+        let sent = Vec::new();
         Pending { rule, copies, charge, count_max: usize::MAX, sent, busy_count: 0, due_us: 0, error: None }
     }
 
@@ -82,7 +84,8 @@ impl Pending {
 
     /// Takes the outcome of the step from [`Pending::pack`]. `Moved` and `Outdated` are the caller's concern.
     pub fn take(&mut self, now: Now, outcome: &Outcome) {
-        let (sent, count) = (std::mem::take(&mut self.sent), self.next().len());
+        let sent = std::mem::take(&mut self.sent);
+        let count = self.next().len();
         match outcome {
             Outcome::Done => {
                 self.copies.drain(..count);

@@ -63,7 +63,9 @@ fn leases_of(copies: &[EventCopy]) -> impl Iterator<Item = Lease> {
 
 impl Redrive {
     pub fn new(rule: Arc<Rule>, topic: TopicId, consumer: ConsumerId) -> Redrive {
-        let (charge, pending, arrived) = (rule.memory.charge(), Pending::new(rule), VecDeque::new());
+        let charge = rule.memory.charge();
+        let pending = Pending::new(rule);
+        let arrived = VecDeque::new();
         Redrive { topic, consumer, pending, arrived, charge, used_bytes: 0, attach_due_us: Some(0), flight: None }
     }
 
@@ -109,7 +111,8 @@ impl Redrive {
         if leases.is_empty() {
             return None;
         }
-        let ((parcels, error), revision) = (self.pending.pack(place), self.pending.rule.revision);
+        let (parcels, error) = self.pending.pack(place);
+        let revision = self.pending.rule.revision;
         let step =
             Step { revision, advance: Advance::Letters(leases), parcels, matched_count: 0, lost_count: 0, error };
         self.flight = Some(Flight::Round);
@@ -166,7 +169,9 @@ impl Redrive {
     }
 
     fn copy_of(&self, now: Now, delivery: &Delivery) -> EventCopy {
-        let (rule, timestamp_ms, nothing) = (&self.pending.rule, delivery.timestamp_ms, &[][..]);
+        let rule = &self.pending.rule;
+        let timestamp_ms = delivery.timestamp_ms;
+        let nothing = &[][..];
         let empty = Record {
             offset_delta: 0,
             timestamp_ms,
@@ -177,7 +182,8 @@ impl Redrive {
             fields: nothing,
         };
         let record = Record::of(&delivery.record, timestamp_ms).unwrap_or(empty);
-        let (topic, offset) = (&Kind::Trigger.queue(&rule.name), delivery.lease.handle.key);
+        let topic = &Kind::Trigger.queue(&rule.name);
+        let offset = delivery.lease.handle.key;
         let event = Event::read(&record, event::Position { topic, partition: 0, offset, timestamp_ms });
         let target = rule.target_of(&record, delivery.origin);
         let failure = target.is_none().then(|| Failure::rejected("the message names no target of the trigger"));

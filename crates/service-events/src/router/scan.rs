@@ -77,9 +77,11 @@ pub(super) struct Slice<'a> {
 
 impl Scan {
     pub fn new(from: u64, read: ReadReply, memory: &ScanMemory) -> Scan {
-        let (mut charge, inflated) = (memory.read.charge(), memory.inflated.charge());
+        let mut charge = memory.read.charge();
+        let inflated = memory.inflated.charge();
         charge.resize(read.bytes);
-        let (pieces, end) = (read.pieces.into(), read.next.0);
+        let pieces = read.pieces.into();
+        let end = read.next.0;
         Scan { pieces, open: None, front: from, end, slice_count: 0, _read: charge, inflated }
     }
 
@@ -96,7 +98,8 @@ impl Scan {
             return Sliced::Finished;
         }
         self.slice_count += 1;
-        let (mut work, mut matched) = (0, Vec::new());
+        let mut work = 0;
+        let mut matched = Vec::new();
         let sliced = loop {
             let ended = match self.open.take() {
                 Some(open) => self.match_batch(open, &mut slice, &mut work, &mut matched),
@@ -158,7 +161,8 @@ impl Scan {
         work: &mut usize,
         matched: &mut Vec<usize>,
     ) -> Option<Sliced> {
-        let (header, (mut number, at)) = (open.header, open.next);
+        let header = open.header;
+        let (mut number, at) = open.next;
         let mut records = Records::of(&open.records, &header);
         records.resume(number, at);
         loop {
@@ -188,7 +192,8 @@ impl Scan {
 
     /// Passes over the rest of a batch that does not decode.
     fn lose(&mut self, header: &Header, slice: &mut Slice<'_>) {
-        let (first, end) = (self.front.max(header.base_offset.0), header.next_offset().0);
+        let first = self.front.max(header.base_offset.0);
+        let end = header.next_offset().0;
         for lane in slice.lanes.iter_mut().filter(|lane| lane.is_scanning) {
             lane.lose(first, end, "a malformed batch");
         }
@@ -205,7 +210,9 @@ impl Slice<'_> {
         work: &mut usize,
         matched: &mut Vec<usize>,
     ) -> Option<Sliced> {
-        let (topic, partition, timestamp_ms) = (self.topic, self.partition, record.timestamp_ms);
+        let topic = self.topic;
+        let partition = self.partition;
+        let timestamp_ms = record.timestamp_ms;
         let event = Event::read(&record, event::Position { topic, partition, offset, timestamp_ms });
         let matching = self.index.matching(&event, matched);
         *work += RECORD_WORK + record.fields.len() + matching.steps as usize;

@@ -98,7 +98,8 @@ impl Endpoint {
 
     /// `None` if the stored record is malformed.
     pub fn read<'a>(&self, leased: &'a Leased) -> Option<(Identity, Event<'a>)> {
-        let (record, timestamp_ms) = (Record::of(&leased.record, leased.timestamp_ms)?, leased.timestamp_ms);
+        let record = Record::of(&leased.record, leased.timestamp_ms)?;
+        let timestamp_ms = leased.timestamp_ms;
         let stated = record.headers().find(|(name, _)| *name == FIRST_OFFSET.as_bytes());
         let stated = stated.and_then(|(_, value)| str::from_utf8(value?).ok()?.parse().ok());
         let offset = stated.unwrap_or(leased.receipt.offset.0);
@@ -125,7 +126,9 @@ impl Endpoint {
     /// The attributes do not fit into the head of a request.
     pub fn request(&self, id: &str, event: &Event<'_>, now_ms: u64) -> Result<HttpRequest, EventError> {
         // A later header replaces an earlier one, so no configured header hides an attribute or the signature.
-        let (event, mut headers, mut body) = (event.cloud_event(), self.headers.clone(), Vec::new());
+        let event = event.cloud_event();
+        let mut headers = self.headers.clone();
+        let mut body = Vec::new();
         match self.webhook.mode {
             Mode::Binary if event.check() == Err(EventError::TooManyAttributes) => {
                 return Err(EventError::TooManyAttributes);
@@ -142,7 +145,9 @@ impl Endpoint {
         let previous = self.previous_key.iter().filter(|(_, until_ms)| now_ms < *until_ms).map(|(key, _)| key);
         let signed = signature::headers([&self.key].into_iter().chain(previous), id, now_ms / 1_000, &body);
         headers.extend(signed.map(|(name, value)| (name.to_owned(), value)));
-        let (url, timeout_ms, answer_bytes_max) = (self.url.clone(), self.webhook.timeout_ms, self.answer_bytes_max());
+        let url = self.url.clone();
+        let timeout_ms = self.webhook.timeout_ms;
+        let answer_bytes_max = self.answer_bytes_max();
         Ok(HttpRequest { url, headers, body: body.into(), timeout_ms, answer_bytes_max })
     }
 

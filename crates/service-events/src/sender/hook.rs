@@ -221,7 +221,8 @@ impl Hook {
     }
 
     fn start(&mut self, now: Now, record: AtHand, slot: Slot, calls: &mut Calls, out: &mut Outbox) {
-        let (AtHand { leased, mut charge, .. }, endpoint) = (record, self.endpoint.clone());
+        let AtHand { leased, mut charge, .. } = record;
+        let endpoint = self.endpoint.clone();
         let Some((identity, event)) = endpoint.read(&leased) else {
             return self.give_up(now, &leased, "the stored record is malformed", out);
         };
@@ -253,7 +254,8 @@ impl Hook {
 
     /// Returns the time of a poll that must wait.
     fn poll(&mut self, now: Now, out: &mut Outbox) -> Option<u64> {
-        let (ctx, webhook) = (self.ctx.as_ref().filter(|_| !self.is_polling)?, &self.endpoint.webhook);
+        let ctx = self.ctx.as_ref().filter(|_| !self.is_polling)?;
+        let webhook = &self.endpoint.webhook;
         let held_count = self.open_count + self.at_hand.len();
         let count = self.pace.wanted_count(webhook, self.open_count).saturating_sub(held_count);
         let held_bytes: usize = self.at_hand.iter().map(|record| record.leased.record.len()).sum();

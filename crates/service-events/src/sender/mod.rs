@@ -231,8 +231,10 @@ impl Sender {
         } else {
             news.counts.failed += 1;
         }
-        let (Answer { status, took_us, .. }, at_ms) = (answer, call.started.wall_ms);
-        let (id, event_id) = (call.identity.id, call.identity.event_id);
+        let Answer { status, took_us, .. } = answer;
+        let at_ms = call.started.wall_ms;
+        let id = call.identity.id;
+        let event_id = call.identity.event_id;
         let attempt = Attempt { at_ms, id, event_id, number: call.number, status, error, took_us, outcome };
         self.out.note_attempt(&call.endpoint, attempt);
     }
@@ -336,7 +338,8 @@ impl Service for Sender {
         self.observe(now, catalog);
         let Some(call) = self.calls.open.get_mut(&id) else { return };
         call.slot = None;
-        let (status, took_us) = (outcome.as_ref().ok().map(|it| it.status), now.mono_us - call.started.mono_us);
+        let status = outcome.as_ref().ok().map(|it| it.status);
+        let took_us = now.mono_us - call.started.mono_us;
         let answer = Answer { status, took_us, reply_count: 0 };
         let verdict = match (Verdict::of(&outcome, now.wall_ms), &outcome) {
             (Verdict::Delivered, Ok(response)) => self.store(catalog, id, response, answer),

@@ -67,13 +67,15 @@ impl Outbox {
 
     /// `None` stands for the session's own shard.
     pub fn ask(&mut self, shard: Option<ShardId>, ctx: Arc<Ctx>, asked: Asked, command: Command) {
-        let (shard, ticket) = (shard.unwrap_or(self.shard), self.tickets.put(asked));
+        let shard = shard.unwrap_or(self.shard);
+        let ticket = self.tickets.put(asked);
         self.commands.push_back(Submission { shard, ctx, ticket, command });
     }
 
     /// Sends a command in the broker's name, and ignores any reply.
     pub fn tell(&mut self, namespace: NamespaceId, command: Command) {
-        let (ctx, ticket) = (system_ctx(namespace, self.holder), Tickets::<()>::NONE);
+        let ctx = system_ctx(namespace, self.holder);
+        let ticket = Tickets::<()>::NONE;
         self.commands.push_back(Submission { shard: self.shard, ctx, ticket, command });
     }
 
@@ -136,7 +138,8 @@ impl Outbox {
     pub fn poll_command(&mut self) -> Option<Submission> {
         let Some(((namespace, _), runs)) = self.resolutions.pop_first() else { return self.commands.pop_front() };
         let command = Command::Resolve(Box::new(Resolve { group: self.group.clone(), runs, is_whole: false }));
-        let (ctx, ticket) = (system_ctx(namespace, self.holder), Tickets::<()>::NONE);
+        let ctx = system_ctx(namespace, self.holder);
+        let ticket = Tickets::<()>::NONE;
         Some(Submission { shard: self.shard, ctx, ticket, command })
     }
 }

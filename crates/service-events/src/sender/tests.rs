@@ -42,7 +42,8 @@ fn active(webhook: Webhook) -> Update {
         headers: vec![("authorization".into(), Sealed("Bearer x".into()))],
         headers_giver: None,
     };
-    let (namespace, name) = (NamespaceId::DEFAULT, webhook.name.clone());
+    let namespace = NamespaceId::DEFAULT;
+    let name = webhook.name.clone();
     let active = ActiveWebhook { webhook, secrets, owner: Owner::default(), revision: 7 };
     Update { namespace, name, active: Some(Active::Webhook(active)) }
 }
@@ -75,7 +76,9 @@ impl Rig {
         let now = Now { mono_us: 1_000_000, wall_ms: START_MS };
         let sender = open(&Opening { memory, ..Opening::plain(ShardId::META, HolderId(1), 1, now) });
         let partitions = [Placement { partition: PartitionId(9), shard: ShardId(1), epoch_base: 0 }].into();
-        let (id, namespace, settings) = (TopicId([1; 16]), NamespaceId::DEFAULT, TopicSettings::default());
+        let id = TopicId([1; 16]);
+        let namespace = NamespaceId::DEFAULT;
+        let settings = TopicSettings::default();
         let topic = Topic { id, namespace, name: "replies".into(), partitions, settings, owner: None };
         let catalog = Catalog::default().with(Arc::new(topic));
         let (polls, requests, resolutions, others) = Default::default();
@@ -236,9 +239,11 @@ fn a_record_that_is_too_old_becomes_a_dead_letter() {
 #[test]
 fn an_id_survives_retries_restarts_and_redrives_and_fits_no_other_record() {
     let mut rig = Rig::new([webhook("a")]);
-    let (record, twin) = (rig.record(&[]), rig.record(&[]));
+    let record = rig.record(&[]);
+    let twin = rig.record(&[]);
     let (first, letter) = rig.attempt(record.clone(), answer(400, &[]));
-    let (id, letter) = (header(&first, "webhook-id"), letter_headers(&letter.unwrap()));
+    let id = header(&first, "webhook-id");
+    let letter = letter_headers(&letter.unwrap());
     let mut restarted = Rig::new([webhook("a")]);
     restarted.offset = 50;
     let retry = Leased { deliveries: 2, receipt: Receipt { stamp: 99, ..record.receipt }, ..record };
@@ -305,7 +310,8 @@ fn after_ten_failures_one_request_probes_until_a_success() {
 
 #[test]
 fn a_rate_spaces_the_requests() {
-    let (mut rig, mut count) = (Rig::new([Webhook { rate_max: Some(10), ..webhook("a") }]), 0);
+    let mut rig = Rig::new([Webhook { rate_max: Some(10), ..webhook("a") }]);
+    let mut count = 0;
     for _ in 0..300 {
         rig.fill("a");
         while !rig.requests.is_empty() {
@@ -387,7 +393,8 @@ fn a_paused_webhook_gives_late_records_back_and_still_acknowledges() {
 #[test]
 fn a_webhook_without_its_owner_or_its_secret_leases_nothing() {
     let changed = |change: fn(&mut ActiveWebhook)| {
-        let (mut rig, mut update) = (Rig::new([]), active(webhook("a")));
+        let mut rig = Rig::new([]);
+        let mut update = active(webhook("a"));
         let Some(Active::Webhook(active)) = &mut update.active else { unreachable!() };
         change(active);
         rig.update(vec![update]);

@@ -97,7 +97,8 @@ pub fn replies(response: &HttpResponse, hops: u32, now_ms: u64) -> Result<Vec<Ne
 
 /// One publish for each partition that gets records. Records without a key go to the partition `spare`.
 pub fn publishes(topic: &Topic, records: Vec<NewRecord>, spare: usize) -> Vec<(ShardId, Publish)> {
-    let (count, mut parts) = (topic.partitions.len().max(1), BTreeMap::<usize, Vec<NewRecord>>::new());
+    let count = topic.partitions.len().max(1);
+    let mut parts = BTreeMap::<usize, Vec<NewRecord>>::new();
     for record in records {
         parts.entry(record.key.as_ref().map_or(spare % count, |key| place_of(key, count))).or_default().push(record);
     }

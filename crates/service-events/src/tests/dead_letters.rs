@@ -29,11 +29,13 @@ fn world_with(targets: impl FnOnce(&mut World) -> Target) -> World {
 }
 
 fn add_exchange(world: &mut World, name: &str, bound: impl IntoIterator<Item = BindTo>) -> Target {
-    let (id, settings) = (TopicId([9; 16]), Some(RoutedTopicSettings::plain(Kind::Direct).into()));
+    let id = TopicId([9; 16]);
+    let settings = Some(RoutedTopicSettings::plain(Kind::Direct).into());
     let declare = DeclareRoutedTopic { id, name: name.into(), settings, by_policy: false, is_given: false };
     world.ask(ShardId::META, Command::DeclareRoutedTopic(declare));
     for destination in bound {
-        let (key, arguments) = (b"k"[..].into(), Default::default());
+        let key = b"k"[..].into();
+        let arguments = Default::default();
         world.change(Command::Bind(Bind { source: name.into(), destination, key, arguments }));
     }
     Target { to: Destination::Exchange { name: name.to_owned(), key: Some("k".to_owned()) }, transform: None }
@@ -105,7 +107,8 @@ fn a_deleted_target_and_deleted_queues_of_the_trigger_block_nothing() {
 #[test]
 fn a_topic_refuses_only_its_invalid_large_and_keyless_events() {
     let mut world = world_with(|world| {
-        let (stored, compaction) = ([(VALIDATION.into(), "full".into())].into(), Some(Compaction::default()));
+        let stored = [(VALIDATION.into(), "full".into())].into();
+        let compaction = Some(Compaction::default());
         world.add_topic(
             "strict",
             1,

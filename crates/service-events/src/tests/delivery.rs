@@ -56,13 +56,16 @@ fn a_mirror_pauses_its_triggers_and_a_promotion_continues_them() {
 #[test]
 fn crashes_lost_answers_and_a_second_router_neither_lose_nor_repeat_nor_reorder() {
     for seed in 0..12 {
-        let (mut world, mut random, mut counts) = (plain_world(3, 3), Random::new(seed), [0; 3]);
+        let mut world = plain_world(3, 3);
+        let mut random = Random::new(seed);
+        let mut counts = [0; 3];
         let mut below = |bound: usize| usize::from(random.bytes()[0]) % bound;
         world.add_topic("copy", 3, TopicSettings::default());
         world.add_queue("evens", QueueSettings::default());
         world.put(trigger("even", "bus", EVEN, [to_topic("copy"), to_queue("evens")]));
         for _ in 0..30 {
-            let (partition, more) = (below(3), 1 + below(4));
+            let partition = below(3);
+            let more = 1 + below(4);
             world.publish("bus", partition, (counts[partition]..).take(more).map(|number| event(partition, number)));
             counts[partition] += more;
             (0..below(12)).for_each(|_| _ = world.step());
@@ -80,7 +83,8 @@ fn crashes_lost_answers_and_a_second_router_neither_lose_nor_repeat_nor_reorder(
             }
         }
         world.pass(5_000);
-        let (all, evens) = (world.take("out"), world.take("evens"));
+        let all = world.take("out");
+        let evens = world.take("evens");
         for (partition, count) in counts.into_iter().enumerate() {
             let expected = |step| Vec::from_iter((0..count).step_by(step).map(|number| event(partition, number)));
             let start = format!(r#"{{"p":{partition}"#);
@@ -102,7 +106,8 @@ fn a_copy_is_an_event_that_keeps_key_and_headers() {
     let headers = headers.map(|(name, value)| (name.into(), Some(value.into()))).into();
     let record = NewRecord { key: Some("k".into()), headers, ..record(r#"{"n":[7]}"#) };
     world.append("bus", 0, batch::build(&[record], Numbering::NONE));
-    let (whole, cut) = (world.take("out").remove(0), world.read("copy", place_of(b"k", 4)).remove(0));
+    let whole = world.take("out").remove(0);
+    let cut = world.read("copy", place_of(b"k", 4)).remove(0);
     assert_eq!((&*whole.body, &*cut.body), (r#"{"n":[7]}"#, "[7]"));
     for copy in [whole, cut] {
         let values = ["colour", "subject", "ce_hops", "ce_source", "content-type"].map(|name| &*copy.headers[name]);
@@ -120,7 +125,8 @@ fn a_trigger_starts_at_the_end_and_reads_a_new_partition_from_its_start() {
     world.publish("bus", 0, ["after"]);
     world.settle();
     world.routers.clear();
-    let (topic, settings) = (world.topic("bus").id, TopicSettings::default());
+    let topic = world.topic("bus").id;
+    let settings = TopicSettings::default();
     let seen = settings.clone();
     let alter = AlterTopic { topic, seen, seen_partition_count: 1, settings, partition_count: 2, validate_only: false };
     assert!(matches!(world.ask(ShardId::META, Command::AlterTopic(alter)), Reply::Altered(Ok(_))));
@@ -149,7 +155,8 @@ fn a_pause_loses_nothing_and_a_replay_sends_again_and_both_fall_into_step() {
     world.request(&Replay { name: "all".to_owned(), from }).unwrap();
     world.crash();
     assert_eq!(bodies(&world.take("out")), ["2", "3"]);
-    let (reads, rounds) = (world.read_count, world.round_count);
+    let reads = world.read_count;
+    let rounds = world.round_count;
     world.publish("bus", 0, ["4"]);
     assert_eq!(bodies(&world.take("other")), ["1", "2", "3", "4"]);
     assert_eq!(bodies(&world.take("out")), ["4"]);
@@ -163,7 +170,8 @@ fn an_idle_bus_does_nothing_and_events_without_a_match_cost_one_note_a_second() 
     world.add_queue("out", QueueSettings::default());
     (0..20).for_each(|number| world.put(trigger(&format!("t{number}"), "bus", EVEN, [to_queue("out")])));
     world.settle();
-    let (frames, reads) = (world.frame_count(), world.read_count);
+    let frames = world.frame_count();
+    let reads = world.read_count;
     assert_eq!(world.routers[0].poll_timeout(), None);
     world.pass(60_000);
     assert_eq!((world.frame_count(), world.read_count, world.round_count), (frames, reads, 0));
@@ -263,7 +271,8 @@ fn copies_wait_for_their_owners_rate_and_hold_no_other_owner_back() {
 #[test]
 fn a_costly_transform_ends_its_turn_even_within_one_event() {
     let mut world = plain_world(1, 1);
-    let (paths, template) = (vec![("a".to_owned(), "$.none".to_owned())], "<a>".repeat(2_000));
+    let paths = vec![("a".to_owned(), "$.none".to_owned())];
+    let template = "<a>".repeat(2_000);
     let costly = Target { transform: Some(TransformText::Template { paths, template }), ..to_queue("out") };
     world.put(trigger("all", "bus", "{}", [costly.clone(), costly]));
     world.publish("bus", 0, ["x".repeat(20_000)]);

@@ -152,10 +152,12 @@ pub fn trigger(name: &str, topic: &str, pattern: &str, targets: impl Into<Vec<Ta
 }
 
 fn open(index: usize, shard_count: usize, epoch: u32, frames: &[(Lsn, Bytes)], now: Now) -> Shard {
-    let (shard, shard_count) = (ShardId(index as u32), shard_count as u32);
+    let shard = ShardId(index as u32);
+    let shard_count = shard_count as u32;
     let config = ShardConfig { shard, shard_count, validator: Some(Arc::new(Slow)), ..ShardConfig::default() };
     let loaded = Loaded::load(&config, &mut NoBlobs::default()).unwrap();
-    let (epoch, next) = (ShardEpoch(epoch), Lsn(frames.len() as u64 + 1));
+    let epoch = ShardEpoch(epoch);
+    let next = Lsn(frames.len() as u64 + 1);
     let wal = WalOpened { epoch, frames: frames.to_vec(), next, copied_forward: 0, torn_at: None };
     Shard::open(config, loaded, wal, vec![crate::coordinator()], now).unwrap()
 }
@@ -284,7 +286,8 @@ impl World {
 
     /// Lets every party make one move. Returns false if no party had one.
     pub fn step(&mut self) -> bool {
-        let (now, mut has_moved) = (self.now, false);
+        let now = self.now;
+        let mut has_moved = false;
         for index in 0..self.members.len() {
             let member = &mut self.members[index];
             if member.durable_count < member.frames.len() {
@@ -440,7 +443,8 @@ impl World {
 
     pub fn append(&mut self, topic: &str, index: usize, batch: Batch) {
         let placement = self.topic(topic).partitions[index];
-        let (partition, origin) = (placement.partition, Origin::VERBATIM);
+        let partition = placement.partition;
+        let origin = Origin::VERBATIM;
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -464,7 +468,8 @@ impl World {
     pub fn read(&mut self, topic: &str, index: usize) -> Vec<Message> {
         self.settle();
         let placement = self.topic(topic).partitions[index];
-        let (partition, isolation) = (placement.partition, Isolation::Committed);
+        let partition = placement.partition;
+        let isolation = Isolation::Committed;
         let read = Read { partition, from: Offset(0), bytes_max: u32::MAX, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(read)) = self.ask(placement.shard, Command::Read(read)) else { panic!("no records") };
         read.pieces.iter().flat_map(|piece| messages_of(piece)).collect()

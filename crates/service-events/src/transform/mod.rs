@@ -104,7 +104,8 @@ impl Transform {
     pub fn template(paths: &[(String, String)], template: &str) -> Result<Transform, TransformError> {
         check_length(template.len())?;
         check_length(paths.iter().map(|(name, path)| name.len() + path.len()).sum())?;
-        let (mut names, mut parsed) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut parsed = Vec::new();
         for (name, path) in paths {
             if !is_name(name) || names.contains(&name.as_str()) {
                 return Err(TransformError::BadName(name.clone()));
@@ -180,7 +181,9 @@ impl Place {
 
 /// Splits a template at its placeholders. A `<` that starts no name in angle brackets is text.
 fn pieces(template: &str, names: &[&str], mut place: Place) -> Result<Vec<Piece>, TransformError> {
-    let (mut pieces, mut start, mut is_escaped) = (Vec::new(), 0, false);
+    let mut pieces = Vec::new();
+    let mut start = 0;
+    let mut is_escaped = false;
     for (at, character) in template.char_indices() {
         match (character, place) {
             ('"', Place::Json) => place = Place::JsonString,

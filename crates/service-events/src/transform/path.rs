@@ -23,7 +23,8 @@ impl Path {
 
     pub(super) fn parse(text: &str) -> Result<Path, TransformError> {
         let wrong = || TransformError::BadPath(text.to_owned());
-        let (mut rest, mut steps) = (text.strip_prefix('$').ok_or_else(wrong)?, Vec::new());
+        let mut rest = text.strip_prefix('$').ok_or_else(wrong)?;
+        let mut steps = Vec::new();
         while !rest.is_empty() {
             let (step, after) = first_step(rest).filter(|_| steps.len() < DEPTH_MAX).ok_or_else(wrong)?;
             steps.push(step);

@@ -73,7 +73,8 @@ impl Hearing {
 
     pub fn status(&self, now: Now, link: &Link) -> Status {
         let age_us = |then_us: Option<u64>| now.mono_us.saturating_sub(then_us.unwrap_or(now.mono_us));
-        let (mut report, mut state_us) = (self.report.clone(), age_us(self.since_us));
+        let mut report = self.report.clone();
+        let mut state_us = age_us(self.since_us);
         let silent_us = age_us(self.heard_us.max(self.since_us));
         let awaits_report = report.state.is_working() || (report.state == State::Connecting && link.is_accepted());
         if link.is_paused {

@@ -63,7 +63,8 @@ impl Turn<'_> {
 
 impl Links {
     fn decide(&mut self, turn: &mut Turn<'_>, request: Request) -> Result<Answer, Refusal> {
-        let (now, namespace) = (turn.now, turn.ctx.namespace);
+        let now = turn.now;
+        let namespace = turn.ctx.namespace;
         let is_open = matches!(request, Request::Run { .. } | Request::Accept { .. });
         if !is_open && !turn.ctx.may(Resource::Node, Action::Write) {
             return Err(Refusal::Denied);
@@ -197,10 +198,12 @@ impl Links {
             Change::Report(report) => entry.hearing.hear(turn.now, turn.ctx.holder, *report),
             Change::Progress => return Ok(Answer::Progress(entry.progress.clone())),
             Change::Note(values) => {
-                let (mut new_bytes, mut freed_bytes) = (0, 0);
+                let mut new_bytes = 0;
+                let mut freed_bytes = 0;
                 // The last value of a key wins, and counts once.
                 for (name, value) in values.into_iter().collect::<std::collections::BTreeMap<_, _>>() {
-                    let (before, note) = (entry.progress.get(&name), key.put_progress(&name, value.as_deref()));
+                    let before = entry.progress.get(&name);
+                    let note = key.put_progress(&name, value.as_deref());
                     if before != value.as_ref() {
                         freed_bytes += before.map_or(0, |before| store::price(&note.key, before.as_bytes()));
                         new_bytes += note.value.as_ref().map_or(0, |value| store::price(&note.key, value));

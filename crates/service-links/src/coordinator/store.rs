@@ -49,7 +49,8 @@ pub(super) struct Store {
 
 impl Key {
     fn encode(&self, progress: Option<&str>) -> Bytes {
-        let (namespace, name) = (&self.namespace.0.to_be_bytes()[..], self.name.as_bytes());
+        let namespace = &self.namespace.0.to_be_bytes()[..];
+        let name = self.name.as_bytes();
         match progress {
             None => [&[LINK][..], namespace, name].concat().into(),
             Some(key) => [&[PROGRESS][..], namespace, name, &[0], key.as_bytes()].concat().into(),

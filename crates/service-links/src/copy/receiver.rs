@@ -144,7 +144,8 @@ impl Receiver {
 
     /// Finds the offer's target, after creating it or adding partitions if need be.
     async fn target(&self, offer: &Offer) -> Result<Arc<Topic>, String> {
-        let (line, Offer { target: name, partition_count, .. }) = (&self.line, offer);
+        let line = &self.line;
+        let Offer { target: name, partition_count, .. } = offer;
         let find = || line.catalog().by_name(&line.ctx(), name).cloned();
         let is_wide = |topic: &Arc<Topic>| topic.partitions.len() >= *partition_count as usize;
         let command = match find() {
@@ -191,7 +192,8 @@ impl Receiver {
 
     /// Appends the records of consecutive calls, and answers the calls.
     async fn copy(&self, calls: Vec<Call>) -> Result<(), Halt> {
-        let (mut wave, call_count) = (Wave::default(), calls.len());
+        let mut wave = Wave::default();
+        let call_count = calls.len();
         for call in calls {
             let Call::Copy(stretches) = call else { return Err(Halt::unfitting()) };
             for stretch in stretches {
@@ -220,7 +222,8 @@ impl Receiver {
             return Ok(());
         };
         let source = Source { topic: address.topic, index: address.index };
-        let (mut batches, mut singles) = (bundle::batches(&pieces).peekable(), Vec::new().into_iter());
+        let mut batches = bundle::batches(&pieces).peekable();
+        let mut singles = Vec::new().into_iter();
         while from < next && !wave.stalls.contains_key(&address) {
             let (batch, to) = if let Some((single, to)) = singles.next() {
                 (Some(single), to)

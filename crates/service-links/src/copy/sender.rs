@@ -82,7 +82,8 @@ pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<I
     let receiver = SiteTag::of(&sites.other.id.0);
     let mut sender = Sender { line: line.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
     let mut bundle = Bundle::new(Call::Copy);
-    let (mut upkeep_us, mut charge) = (0, line.memory.charge());
+    let mut upkeep_us = 0;
+    let mut charge = line.memory.charge();
     loop {
         sender.note_events();
         if line.now().mono_us >= upkeep_us {
@@ -107,7 +108,8 @@ impl Sender {
     fn note_events(&mut self) {
         let now = self.line.now();
         let mut common = self.line.common.lock();
-        let (woken, stalls) = (std::mem::take(&mut common.woken), std::mem::take(&mut common.exchange.stalls));
+        let woken = std::mem::take(&mut common.woken);
+        let stalls = std::mem::take(&mut common.exchange.stalls);
         drop(common);
         for id in woken.into_iter().map(PartitionId) {
             if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.state == LaneState::Level) {
@@ -127,7 +129,8 @@ impl Sender {
     }
 
     fn choose_topics(&mut self) {
-        let (catalog, ctx) = (self.line.catalog(), self.line.ctx());
+        let catalog = self.line.catalog();
+        let ctx = self.line.ctx();
         let is_same =
             |(edition, before): &(Edition, Arc<Ctx>)| edition == catalog.edition() && Arc::ptr_eq(before, &ctx);
         if self.chosen_under.as_ref().is_some_and(is_same) {
@@ -137,7 +140,8 @@ impl Sender {
         let chosen =
             |topic: &Arc<Topic>| Some((topic.id, (topic.clone(), self.copying.remote_name(&topic.name)?.into())));
         self.topics = catalog.topics(&ctx).filter_map(chosen).collect();
-        let (mut before, now_us) = (std::mem::take(&mut self.lanes), self.line.now().mono_us);
+        let mut before = std::mem::take(&mut self.lanes);
+        let now_us = self.line.now().mono_us;
         for (topic, _) in self.topics.values() {
             for (index, placement) in (0..).zip(topic.partitions.iter()) {
                 let lane = before.remove(&placement.partition).unwrap_or(Lane {
@@ -170,7 +174,8 @@ impl Sender {
         due.sort_unstable();
         due.dedup();
         while !due.is_empty() {
-            let (mut offers, mut partition_count) = (Vec::new(), 0);
+            let mut offers = Vec::new();
+            let mut partition_count = 0;
             while let Some((topic, target)) =
                 due.pop_if(|_| partition_count < OFFERED_MAX).and_then(|id| self.topics.get(&id))
             {
@@ -214,12 +219,14 @@ impl Sender {
         let mut wave: Vec<PartitionId> = self.turns.drain(..READS_MAX.min(self.turns.len())).collect();
         wave.sort_unstable();
         wave.dedup();
-        let (began_us, mut reads) = (self.line.now().mono_us, Vec::new());
+        let began_us = self.line.now().mono_us;
+        let mut reads = Vec::new();
         for &partition in &wave {
             if let Some(lane) = self.lanes.get(&partition).filter(|lane| lane.state == LaneState::Due) {
                 let bytes_max = if lane.trouble.is_some() { 1 } else { bundle::read_bytes_max(wave.len()) };
                 let from = lane.next.max(lane.start);
-                let (isolation, watch) = (Isolation::Committed, Some(partition.0));
+                let isolation = Isolation::Committed;
+                let watch = Some(partition.0);
                 let read = Read { partition, from, bytes_max, isolation, leader_epoch: None, watch };
                 reads.push((partition, self.line.ask(lane.shard, Command::Read(read))));
             }
@@ -234,7 +241,8 @@ impl Sender {
     }
 
     fn take_read(&mut self, id: PartitionId, read: Result<ReadReply, ReadError>, began_us: u64) -> Option<Stretch> {
-        let (lane, now_us) = (self.lanes.get_mut(&id)?, self.line.now().mono_us);
+        let lane = self.lanes.get_mut(&id)?;
+        let now_us = self.line.now().mono_us;
         let name = &self.topics.get(&lane.address.topic)?.0.name;
         let ReadReply { pieces, next, start, stable, .. } = match read {
             Ok(read) => read,
@@ -276,7 +284,9 @@ impl Sender {
 
     /// Publishes the backlog and the troubles, and notes the time for which everything has left.
     fn measure(&self) {
-        let (catalog, namespace, now_us) = (self.line.catalog(), self.line.ctx().namespace, self.line.now().mono_us);
+        let catalog = self.line.catalog();
+        let namespace = self.line.ctx().namespace;
+        let now_us = self.line.now().mono_us;
         let name = |lane: &Lane| self.topics.get(&lane.address.topic).map_or("", |(topic, _)| &*topic.name);
         let behind = || self.lanes.iter().filter(|(_, lane)| lane.state != LaneState::Level);
         let lags = behind().map(|(id, lane)| {

@@ -96,7 +96,8 @@ impl Common {
     pub fn new(ctx: Arc<Ctx>) -> Common {
         let (exchange, phase, warnings, woken) = Default::default();
         let (greeting, link, theirs, stance, follower, backlog) = Default::default();
-        let (theirs_us, lane_count_max) = (0, 0);
+        let theirs_us = 0;
+        let lane_count_max = 0;
         Common {
             ctx,
             exchange,

@@ -108,7 +108,8 @@ impl End {
     }
 
     fn spawn<F: Future<Output = Done> + Send + 'static>(&mut self, start: impl FnOnce(Line) -> F) {
-        let (common, memory) = (self.common.clone(), self.memory.clone());
+        let common = self.common.clone();
+        let memory = self.memory.clone();
         self.tasks.spawn(self.ctx.clone(), |task| start(Line { task, common, memory }));
     }
 
@@ -116,7 +117,8 @@ impl End {
         self.stage = Stage::Open(Pulses::default());
         self.view.software = view::software("polylog", &sites.other.version);
         self.view.name = self.common.lock().link.as_ref().map(|link| link.definition.name.clone()).unwrap_or_default();
-        let (reported_sites, reported) = (sites.clone(), purpose.clone());
+        let reported_sites = sites.clone();
+        let reported = purpose.clone();
         self.spawn(|line| async move { Done::Ended(reporter::run(line, reported_sites, reported).await) });
         let senders_sites = sites.clone();
         match purpose {

@@ -61,7 +61,8 @@ impl Pulses {
         let pressing = (common.stance, common.exchange.level_us.is_some());
         if now.mono_us >= self.due_us || pressing != self.last {
             (self.due_us, self.last) = (now.mono_us_after_ms(PULSE_MS), pressing);
-            let (sending, warning) = (sending(now, common), own_warning(common));
+            let sending = sending(now, common);
+            let warning = own_warning(common);
             let missed_records = common.exchange.counts.missed_records;
             common.exchange.send_pulse(Pulse { stance: common.stance, sending, warning, missed_records });
         }
@@ -70,7 +71,8 @@ impl Pulses {
 
 /// The totals of both ends, as this site reports them.
 pub(super) fn counts(common: &Common) -> Counts {
-    let (own, theirs) = (common.exchange.counts, common.theirs.as_ref().map_or(0, |pulse| pulse.missed_records));
+    let own = common.exchange.counts;
+    let theirs = common.theirs.as_ref().map_or(0, |pulse| pulse.missed_records);
     Counts { missed_records: own.missed_records.saturating_add(theirs), ..own }
 }
 

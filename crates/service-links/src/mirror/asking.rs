@@ -139,7 +139,9 @@ fn shard_of(catalog: &Catalog, ctx: &Ctx, place: state::Place) -> Option<ShardId
 ///
 /// Drops a piece whose partition this site lacks: the topic is deleted, or will arrive with all its pieces.
 pub(super) fn by_shard(line: &Line, pieces: Vec<state::Piece>) -> Vec<(ShardId, Vec<Bytes>)> {
-    let (catalog, ctx, cell) = (line.catalog(), line.ctx(), line.cell());
+    let catalog = line.catalog();
+    let ctx = line.ctx();
+    let cell = line.cell();
     let mut sorted = BTreeMap::<_, Vec<_>>::new();
     for state::Piece { place, bytes } in pieces {
         if let Some(shard) = shard_of(&catalog, &ctx, place) {

@@ -105,7 +105,8 @@ impl Partitions {
         let first = |shard| (shard, ask(shard, self.cursors.get(&shard).copied(), None));
         let asked: Vec<_> = shards.into_iter().map(first).collect();
         for (shard, mut pending) in asked {
-            let (since, mut first_cursor) = (self.cursors.get(&shard).copied(), None);
+            let since = self.cursors.get(&shard).copied();
+            let mut first_cursor = None;
             loop {
                 let logs::Answer::Ends { ends, cursor } = pending.logs_answer(line).await? else {
                     return Err(Halt::unfitting());
@@ -151,7 +152,8 @@ impl Partitions {
 
     /// Drops the rows that the catalog lacks, unless their records are due. A read tells about those rows.
     fn forget_deleted(&mut self, line: &Line) {
-        let (catalog, ctx) = (line.catalog(), line.ctx());
+        let catalog = line.catalog();
+        let ctx = line.ctx();
         let is_unknown = |row: &Row| placement(&catalog, &ctx, row.address).is_none();
         if self.edition != *catalog.edition() {
             (self.edition, self.topic_count) = (catalog.edition().clone(), catalog.topics(&ctx).count());
@@ -180,7 +182,8 @@ impl Partitions {
                 Some(read) => Some(read.await),
                 None => None,
             };
-            let (catalog, ctx) = (line.catalog(), line.ctx());
+            let catalog = line.catalog();
+            let ctx = line.ctx();
             // A promotion at this site adds gaps, of which the mirror must first learn in the new term.
             if catalog.standing(ctx.namespace).term > self.term {
                 return Err(Halt::Outdated);
@@ -203,7 +206,8 @@ impl Partitions {
                 }
                 Some(_) => return Err(Halt::unfitting()),
             };
-            let (before, start) = (row.next.unwrap_or_default(), row.lineage.start);
+            let before = row.next.unwrap_or_default();
+            let start = row.lineage.start;
             if before < from {
                 let missed_count = catalog.offsets_between(ctx.namespace, id, before, from);
                 line.miss(&row.name(&catalog, &ctx), row.address.index, missed_count);
@@ -222,7 +226,8 @@ impl Partitions {
     }
 
     fn count_backlog(&mut self, line: &Line) {
-        let (catalog, ctx) = (line.catalog(), line.ctx());
+        let catalog = line.catalog();
+        let ctx = line.ctx();
         let lags = self.due.iter().filter_map(|id| {
             let Row { address, lineage, next, .. } = &self.rows[id];
             let from = next.unwrap_or_default().max(lineage.start);

@@ -164,7 +164,9 @@ impl Follower<'_> {
         lineage: Lineage,
         has_orphans: bool,
     ) -> Result<Offset, Halt> {
-        let (line, patience, start) = (self.line, Patience::new(self.line), lineage.start);
+        let line = self.line;
+        let patience = Patience::new(self.line);
+        let start = lineage.start;
         ask_logs(line, line.cell(), logs::Request::Recopy { topic: address.topic, partition: old, has_orphans })
             .await?;
         let Placement { partition, shard, .. } = loop {
@@ -210,7 +212,8 @@ impl Follower<'_> {
     }
 
     async fn apply(&mut self, pieces: Vec<Piece>, records: u64) -> Result<(), Halt> {
-        let (line, bytes) = (self.line, pieces.iter().map(|piece| piece.bytes.len() as u64).sum());
+        let line = self.line;
+        let bytes = pieces.iter().map(|piece| piece.bytes.len() as u64).sum();
         let mut pending = Vec::new();
         for (shard, pieces) in by_shard(line, pieces) {
             // A shard that has got its first partition since the comparison has nothing to compare.
@@ -232,7 +235,9 @@ impl Follower<'_> {
 
     /// Stores the records of several calls at once.
     async fn append(&self, calls: Vec<Call>) -> Result<(), Halt> {
-        let (line, mut requests, mut load) = (self.line, Vec::new(), Load::default());
+        let line = self.line;
+        let mut requests = Vec::new();
+        let mut load = Load::default();
         for call in calls {
             let Call::Append(stretches) = call else { return Err(Halt::unfitting()) };
             let mut by_shard = BTreeMap::<ShardId, Vec<Append>>::new();
@@ -284,7 +289,8 @@ impl Follower<'_> {
 
     /// Ends only when the catalog shows the piece, because the next piece is compared with the catalog.
     async fn store_users(&mut self, piece: &[u8]) -> Result<(), String> {
-        let (line, mut refusal) = (self.line, "the users' shard is not available".to_owned());
+        let line = self.line;
+        let mut refusal = "the users' shard is not available".to_owned();
         for _ in 0..USER_ATTEMPTS_MAX {
             let access = line.catalog().access.clone();
             let imported = mirrored::import(&line.ctx(), &access, &self.sites.own.id.0, piece);

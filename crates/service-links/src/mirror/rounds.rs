@@ -66,7 +66,8 @@ pub(super) async fn lead(line: &Line, sites: &Sites, standing: Standing, followe
         common.follower = Some(follower);
     });
     super::receiver::WARNINGS.into_iter().for_each(|subject| line.warn(subject, None));
-    let (partitions, users) = (Partitions::new(standing.term), mirrored::Export::default());
+    let partitions = Partitions::new(standing.term);
+    let users = mirrored::Export::default();
     let outcome = Leader { line, sites, standing, begun: BTreeSet::new(), partitions, users }.run().await;
     line.change(|common| (common.follower, common.backlog, common.exchange.level_us) = (None, None, None));
     [EXPORTED_USERS, OBJECTS, SWITCH].into_iter().for_each(|subject| line.warn(subject, None));
@@ -114,7 +115,8 @@ impl Leader<'_> {
     }
 
     fn is_time_to_stop(&self) -> bool {
-        let (now_us, is_stopped) = (self.line.now().mono_us, self.standing.role == SiteRole::Stopped);
+        let now_us = self.line.now().mono_us;
+        let is_stopped = self.standing.role == SiteRole::Stopped;
         let common = self.line.common.lock();
         let mut stances = common.stance.into_iter().chain(common.their_stance());
         let is_wished = stances.any(|stance| stance.switch_term == Some(self.standing.term));
@@ -165,7 +167,9 @@ impl Leader<'_> {
     }
 
     async fn round(&mut self) -> Result<Round, Halt> {
-        let (line, cell, known) = (self.line, self.line.cell(), self.line.catalog());
+        let line = self.line;
+        let cell = self.line.cell();
+        let known = self.line.catalog();
         self.send_users().await?;
         self.begin_shards().await?;
         let follow = |shard: &ShardId| (*shard, Pending::state(line, *shard, state::Request::Follow));
@@ -224,7 +228,8 @@ impl Leader<'_> {
 async fn send_pieces(line: &Line, pieces: Vec<Piece>, record_count: u64) -> Result<(), Halt> {
     let mut pieces = pieces.into_iter().peekable();
     while pieces.peek().is_some() {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         while let Some(piece) =
             pieces.next_if(|next| page.is_empty() || bytes + page.len() * PIECE_BYTES + next.bytes.len() <= PAGE_BYTES)
         {

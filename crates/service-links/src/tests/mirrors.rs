@@ -70,14 +70,16 @@ fn a_mirror_holds_new_topics_at_the_same_offsets_whichever_site_dials() {
     for (home, mirror) in [(A, B), (B, A)] {
         let mut world = mirrored(home);
         world.declare(home, "later", 2, TopicSettings::default());
-        let (body, before_bytes) = ("x".repeat(20_000), world.crossed_bytes);
+        let body = "x".repeat(20_000);
+        let before_bytes = world.crossed_bytes;
         (0..50).for_each(|_| assert!(world.publish(home, "later", 1, &body).is_some()));
         world.pass(2_000);
         assert_eq!(world.records(mirror, "later", 1, 0), world.records(home, "later", 1, 0));
         assert!(world.crossed_bytes - before_bytes < 1_050_000);
         assert_eq!(world.publish(mirror, "orders", 0, "refused"), None);
         assert_level(&mut world);
-        let (frame_count, before_bytes) = (world.sites[mirror].frame_count(), world.crossed_bytes);
+        let frame_count = world.sites[mirror].frame_count();
+        let before_bytes = world.crossed_bytes;
         world.crash(home);
         world.pass(5_000);
         assert_level(&mut world);
@@ -91,7 +93,8 @@ fn a_switch_at_either_site_moves_the_home_and_leaves_no_gap() {
     let mut world = mirrored(A);
     for (term, ordering, from, to) in [(2, A, A, B), (3, A, B, A), (4, B, A, B)] {
         order_switch(&mut world, ordering);
-        let (began_us, mut last) = (world.now.mono_us, 0);
+        let began_us = world.now.mono_us;
+        let mut last = 0;
         while let Some(offset) = world.publish(from, "orders", 1, "busy") {
             last = offset;
             world.pass(30);

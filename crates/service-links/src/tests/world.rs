@@ -80,12 +80,14 @@ pub fn client() -> Ctx {
 
 impl Place {
     fn open(id: SiteId, epoch: u32, logs: Vec<Vec<(Lsn, Bytes)>>, now: Now) -> Place {
-        let (shard_count, epoch) = (logs.len() as u32, ShardEpoch(epoch));
+        let shard_count = logs.len() as u32;
+        let epoch = ShardEpoch(epoch);
         let member = |(index, frames): (u32, Vec<(Lsn, Bytes)>)| {
-            let (shard, producer_prefix) = (ShardId(index), id.0[0].into());
+            let shard = ShardId(index);
+            let producer_prefix = id.0[0].into();
             let config = ShardConfig { shard, shard_count, producer_prefix, ..ShardConfig::default() };
-            let (loaded, next) =
-                (Loaded::load(&config, &mut NoBlobs::default()).unwrap(), Lsn(frames.len() as u64 + 1));
+            let loaded = Loaded::load(&config, &mut NoBlobs::default()).unwrap();
+            let next = Lsn(frames.len() as u64 + 1);
             let wal = WalOpened { epoch, frames: frames.clone(), next, copied_forward: 0, torn_at: None };
             let shard = Shard::open(config, loaded, wal, vec![crate::coordinator()], now).unwrap();
             Member { shard, durable_count: frames.len(), frames }
@@ -184,8 +186,8 @@ impl Place {
             end.handle_event(now, &self.catalog, Event::Verdict(login::trust(&question, end.ctx(), &self.catalog)));
         }
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));
-        let (commands, is_closed): (Vec<_>, _) =
-            (std::iter::from_fn(|| end.poll_command()).collect(), end.poll_close().is_some());
+        let commands: Vec<_> = std::iter::from_fn(|| end.poll_command()).collect();
+        let is_closed = end.poll_close().is_some();
         commands.into_iter().for_each(|submission| self.submit(now, submission));
         if is_closed {
             leaving.push(None);
@@ -247,7 +249,8 @@ impl World {
         for (site, place) in self.sites.iter_mut().enumerate().filter(|_| link.needs_runner()) {
             self.number += 1;
             let peer = Peer::local(HolderId(self.number), self.number, self.now);
-            let (own, ctx) = (Site { id: place.id, ..Site::default() }, Ctx { holder: peer.holder, ..client() });
+            let own = Site { id: place.id, ..Site::default() };
+            let ctx = Ctx { holder: peer.holder, ..client() };
             (place.arriving, place.input) = Default::default();
             place.end = Some(match site {
                 A => End::dial(&peer, own, Arc::new(ctx), link.clone(), None),
@@ -258,7 +261,8 @@ impl World {
 
     /// Lets every party make one move, or else lets time pass up to `end_us`.
     pub fn step(&mut self, end_us: u64) {
-        let (now, mut has_moved) = (self.now, false);
+        let now = self.now;
+        let mut has_moved = false;
         for site in [A, B] {
             let mut leaving = Vec::new();
             has_moved |= self.sites[site].step_shards(now) | self.sites[site].step_end(now, &mut leaving);
@@ -324,7 +328,8 @@ impl World {
         let record =
             |body: &str| NewRecord { value: Some(body.to_owned().into()), timestamp_ms, ..NewRecord::default() };
         let batch = batch::build(&Vec::from_iter(bodies.iter().copied().map(record)), Numbering::NONE);
-        let (partition, origin) = (at.partition, Origin(0));
+        let partition = at.partition;
+        let origin = Origin(0);
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -344,7 +349,9 @@ impl World {
     /// The offset and the body of each record from `from` on.
     pub fn records(&mut self, site: usize, topic: &str, index: usize, from: u64) -> Vec<(u64, String)> {
         let Some(at) = self.placement(site, topic, index) else { return Vec::new() };
-        let (partition, from, isolation) = (at.partition, Offset(from), Isolation::Committed);
+        let partition = at.partition;
+        let from = Offset(from);
+        let isolation = Isolation::Committed;
         let read = Read { partition, from, bytes_max: 64 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(read) = self.ask(site, at.shard, Command::Read(read)) else { panic!("no read") };
         let mut found = Vec::new();

@@ -5,12 +5,15 @@ use super::*;
 use proptest::prelude::*;
 
 fn samples() -> Vec<Frame> {
-    let (id, text) = ([7; 16], || "t".to_owned());
+    let id = [7; 16];
+    let text = || "t".to_owned();
     let site = Site { id: SiteId(id), key_fingerprint: [8; 16], version: "1.2".into() };
     let address = Address { topic: TopicId(id), index: 300 };
     let piece = |place| Piece { place, bytes: Bytes::from_static(b"piece") };
     let pieces = vec![piece(Place::Cell), piece(Place::Partition(TopicId(id), 2))];
-    let (from, next, start) = (Offset(5), Offset(9), Offset(1));
+    let from = Offset(5);
+    let next = Offset(9);
+    let start = Offset(1);
     let stretch = Stretch { address, from, next, start, pieces: vec![vec![1; 3].into(), vec![2; 3000].into()] };
     let topics = vec![NamePair { local: "a*".into(), remote: "b*".into() }];
     let open = |purpose| Frame::Open(Open { site: site.clone(), namespace: "/".into(), name: text(), purpose });
@@ -74,7 +77,8 @@ fn stream() -> Vec<u8> {
 
 #[test]
 fn every_frame_arrives_whole_at_the_price_that_its_sender_counted() {
-    let (mut input, mut arrived) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut arrived = Vec::new();
     for byte in stream() {
         input.extend_from_slice(&[byte]);
         arrived.extend(Frame::decode(&mut input, FRAME_BYTES_MAX).unwrap());

@@ -91,7 +91,8 @@ impl<T> Default for RequestPipeline<T> {
 
 /// Picks a random request version, at least `lowest`.
 pub fn version_of<R: Message>(rng: &mut Rng, lowest: i16) -> i16 {
-    let (min, max) = (R::VERSIONS.min.max(lowest), R::VERSIONS.max);
+    let min = R::VERSIONS.min.max(lowest);
+    let max = R::VERSIONS.max;
     min + rng.below((max - min + 1) as u64) as i16
 }
 

@@ -88,7 +88,8 @@ impl Terms {
     pub fn read(&self, input: &mut BytesMut) -> Result<Option<Packet>, String> {
         let mut reader = Reader(input);
         let (Ok(first), Ok(body)) = (reader.u8(), reader.block()) else { return Ok(None) };
-        let (packet, bytes) = (self.decode(first, Reader(body)), input.len() - reader.0.len());
+        let packet = self.decode(first, Reader(body));
+        let bytes = input.len() - reader.0.len();
         let bytes = input.split_to(bytes);
         packet.map(Some).map_err(|fault| format!("the broker sent a malformed packet: {}: {bytes:?}", fault.text))
     }
@@ -101,7 +102,8 @@ impl Terms {
         Ok(match first {
             0x20 => Packet::Connack { is_present: body.flag()?, code: body.u8()? },
             0x30..=0x3f => {
-                let (topic, qos) = (body.text()?.to_owned(), Qos::from_bits(first >> 1)?);
+                let topic = body.text()?.to_owned();
+                let qos = Qos::from_bits(first >> 1)?;
                 let packet_id = if qos == Qos::AtMostOnce { 0 } else { body.u16()? };
                 let payload = self.behind_properties(body)?.to_vec();
                 Packet::Publish(Publish { topic, qos, retain: first & 1 != 0, dup: first & 8 != 0, packet_id, payload })

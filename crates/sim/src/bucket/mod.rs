@@ -180,8 +180,11 @@ impl Port {
 
     /// Sends a request, which gets exactly one outcome.
     pub fn send(&mut self, id: RequestId, request: Request) {
-        let (clock, node, mut store) = (&self.bucket.clock, self.node, self.bucket.store());
-        let (now_us, serial) = (clock.us(), store.serial);
+        let clock = &self.bucket.clock;
+        let node = self.node;
+        let mut store = self.bucket.store();
+        let now_us = clock.us();
+        let serial = store.serial;
         store.serial += 1;
         clock.note(60, [node as u64, serial, 0], format_args!("r{serial} from node {node}: {}", Brief(&request)));
         let is_cut = store.cut_until_us.get(&node).is_some_and(|until_us| now_us < *until_us);
@@ -215,9 +218,11 @@ impl Port {
 
 impl Store {
     fn draw_fate(&mut self, request: &Request, is_cut: bool) -> Fate {
-        let (there_us, back_us) = (self.travel_us(), self.travel_us());
+        let there_us = self.travel_us();
+        let back_us = self.travel_us();
         if is_cut || self.rng.once_in(self.knobs.timeout_one_in) {
-            let (answered_us, late_us) = (1 + self.rng.below(TIMEOUT_US_MAX), self.late_us());
+            let answered_us = 1 + self.rng.below(TIMEOUT_US_MAX);
+            let late_us = self.late_us();
             let lands_us = self.rng.pick(&[None, Some(there_us), Some(answered_us + late_us)]).filter(|_| !is_cut);
             self.sightings.saw_if(lands_us > Some(answered_us), "request landed after its timeout");
             return Fate { lands_us, answered_us, error: Some(StoreError::Unavailable("timeout".into())) };
@@ -275,7 +280,8 @@ impl Store {
             && !bytes.is_empty()
         {
             self.sightings.saw("object misread");
-            let (mut damaged, at) = (bytes.to_vec(), self.rng.below(bytes.len() as u64) as usize);
+            let mut damaged = bytes.to_vec();
+            let at = self.rng.below(bytes.len() as u64) as usize;
             if self.rng.percent(50) {
                 damaged.truncate(at);
             } else {

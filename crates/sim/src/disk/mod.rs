@@ -459,7 +459,8 @@ impl State {
                 self.figures.syncs += 1;
                 if self.rng.once_in(self.knobs.sync_error_one_in) {
                     self.figures.failed_syncs += 1;
-                    let (tear, mut rng) = (self.knobs.tear, self.rng.clone());
+                    let tear = self.knobs.tear;
+                    let mut rng = self.rng.clone();
                     let file = &mut self.files[index];
                     for pending in extract(&mut file.pending, |pending| pending.sequence <= submitted) {
                         survive(&mut file.durable, &pending, tear, &mut rng, &mut self.figures);
@@ -492,7 +493,8 @@ impl State {
                     && let Some(earlier) = self.earlier.get(&file)
                 {
                     let page = (start + self.rng.below((end - start).max(1) as u64) as usize) / PAGE * PAGE;
-                    let (from, to) = (page.max(start), (page + PAGE).min(end).min(earlier.len()));
+                    let from = page.max(start);
+                    let to = (page + PAGE).min(end).min(earlier.len());
                     if from < to && bytes[from - start..to - start] != earlier[from..to] {
                         bytes[from - start..to - start].copy_from_slice(&earlier[from..to]);
                         self.figures.stale_reads += 1;
@@ -683,7 +685,8 @@ fn slice(parts: &[Bytes], from: usize, to: usize) -> Vec<Bytes> {
     let mut at = 0;
     let mut out = Vec::new();
     for part in parts {
-        let (begin, end) = (from.max(at), to.min(at + part.len()));
+        let begin = from.max(at);
+        let end = to.min(at + part.len());
         if begin < end {
             out.push(part.slice(begin - at..end - at));
         }

@@ -40,7 +40,9 @@ fn synced_bytes_and_names_survive_a_loss_of_power() {
 
 #[test]
 fn unsynced_bytes_survive_a_kill_always_and_a_loss_of_power_sometimes_in_part() {
-    let (mut whole, mut none, mut part) = (0, 0, 0);
+    let mut whole = 0;
+    let mut none = 0;
+    let mut part = 0;
     for seed in 0..300 {
         let (disk, mut handle) = disk(seed);
         made(&mut handle);
@@ -96,7 +98,8 @@ fn a_failed_sync_reads_fine_and_a_second_sync_proves_nothing() {
 #[test]
 fn an_unsynced_rename_may_be_undone_by_a_loss_of_power() {
     let to = FileName::WalSlot { shard: ShardId(0), slot: 1 };
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for seed in 0..100 {
         let (disk, mut handle) = disk(seed);
         made(&mut handle);

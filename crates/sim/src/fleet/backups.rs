@@ -104,7 +104,8 @@ impl Records {
     }
 
     fn judge(&self, found: &[(ShardEpoch, ShardImage)]) -> Result<(), Violation> {
-        let (mut latest, mut earliest) = ((0, ShardId(0)), (u64::MAX, ShardId(0)));
+        let mut latest = (0, ShardId(0));
+        let mut earliest = (u64::MAX, ShardId(0));
         for (shard, (epoch, image)) in (0..).map(ShardId).zip(found) {
             let last = last_frame(image);
             let landed = self.landed.get(&shard).into_iter().flatten().find(|it| it.1 == *epoch && it.2 >= last);
@@ -131,8 +132,8 @@ impl Round {
 impl Backups {
     /// Every second cluster gets backups.
     pub fn draw(seed: u64, layout: Layout) -> Option<Backups> {
-        let (mut rng, (agents, questions, serial, order, order_count, restore_count)) =
-            (Rng::of(seed, 131), Default::default());
+        let mut rng = Rng::of(seed, 131);
+        let (agents, questions, serial, order, order_count, restore_count) = Default::default();
         let tick_us = Some(TICK_US);
         (layout == Layout::Cluster && rng.percent(50)).then_some(Backups {
             rng,
@@ -164,8 +165,8 @@ impl Backups {
             if seat != self.agents.get(&index).map(|hosted| hosted.seat) {
                 self.agents.remove(&index);
                 around.backups.restraints.remove(&index);
-                let (agent, port) =
-                    (Agent::new(self.rng.bits()).with_cipher(&around.settings.cipher), around.bucket.port(index));
+                let agent = Agent::new(self.rng.bits()).with_cipher(&around.settings.cipher);
+                let port = around.bucket.port(index);
                 self.agents.extend(seat.map(|seat| (index, Hosted { seat, agent, port, round: None })));
             }
         }
@@ -214,7 +215,8 @@ impl Backups {
             node.wake();
         }
         let Some(question) = hosted.agent.poll_question().map(Bytes::from) else { return };
-        let (number, answers) = (self.rng.bits(), seats.iter().map(|seat| (seat.node, None)).collect());
+        let number = self.rng.bits();
+        let answers = seats.iter().map(|seat| (seat.node, None)).collect();
         hosted.round = Some(Round { number, deadline_us: now_us + ANSWER_US_MAX, answers });
         for seat in seats {
             self.serial += 1;
@@ -230,7 +232,8 @@ impl Backups {
     }
 
     fn operate(&mut self, around: &mut Surroundings) -> Result<(), Violation> {
-        let (now_us, bucket) = (around.clock.us(), around.bucket.clone());
+        let now_us = around.clock.us();
+        let bucket = around.bucket.clone();
         if let Some(order) = self.order.as_mut().filter(|order| order.found.is_none()) {
             order.found = read_cut(&bucket, order.id);
             if let Some(found) = &order.found {
@@ -315,9 +318,10 @@ fn has_blobs(bucket: &SimBucket, found: &[(ShardEpoch, ShardImage)]) -> Result<b
 
 /// Uses a snapshot of the bucket, a new disk and its own clock, so the run goes on undisturbed.
 fn restore(around: &mut Surroundings, found: Vec<(ShardEpoch, ShardImage)>) -> Result<(), Violation> {
-    let (clock, (epochs, images)): (_, (Vec<_>, Vec<_>)) = (Clock::default(), found.into_iter().unzip());
-    let (disk, frames) =
-        (SimDisk::new(clock.clone(), Rng::new(0), Knobs::calm()), Vec::from_iter(images.iter().map(last_frame)));
+    let clock = Clock::default();
+    let (epochs, images): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    let disk = SimDisk::new(clock.clone(), Rng::new(0), Knobs::calm());
+    let frames = Vec::from_iter(images.iter().map(last_frame));
     let claim = Claim { cluster_id: CLUSTER_ID, number: 1, nonce: 0, backup: None, epochs: epochs.clone() };
     let cipher = around.settings.cipher.clone();
     let options = RestoreOptions { is_detached: true, find_index: segment_index::start_of_index, cipher, seed: 0 };

@@ -91,7 +91,8 @@ impl Fleet {
 
     /// Waits until the shard is at its pin, and then asks the new owner for the shard's weight.
     fn check_weight_travels(&mut self, layout: &Layout, rates: &Rates, shard: ShardId) -> Result<(), Violation> {
-        let (at, end_us) = (shard.0 as usize, self.around.clock.us() + CALM_US);
+        let at = shard.0 as usize;
+        let end_us = self.around.clock.us() + CALM_US;
         let node = layout.shards[at].pin.expect("the shard has a pin").0 as usize;
         while self.owner(shard).is_none_or(|owner| owner.seat.node != node) {
             if self.around.clock.us() > end_us {

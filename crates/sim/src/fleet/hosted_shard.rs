@@ -82,7 +82,8 @@ pub const QUIESCE_US_MAX: u64 = 10_000_000;
 
 impl Cell {
     pub fn claim(around: &mut Surroundings, node: usize, shard: ShardId, after: ShardEpoch) -> Cell {
-        let (nonce, tuning) = (around.rng.bits(), around.options.tuning);
+        let nonce = around.rng.bits();
+        let tuning = around.options.tuning;
         Cell {
             mailbox: VecDeque::new(),
             has_opened: false,
@@ -163,7 +164,8 @@ impl Cell {
 
     /// The true time of the next event.
     pub fn next_due_us(&self, time: &Timepiece) -> Option<u64> {
-        let (window, now_us) = (self.owner.answer_window(), time.now().mono_us);
+        let window = self.owner.answer_window();
+        let now_us = time.now().mono_us;
         let timers = [
             self.shard().filter(|_| window.contains(&now_us)).and_then(Shard::poll_timeout),
             (now_us < window.start).then_some(window.start),
@@ -224,7 +226,9 @@ impl Cell {
         let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else {
             unreachable!("a log opens after its checkpoint has loaded")
         };
-        let (id, epoch, recovered) = (self.config.shard, log.epoch, Lsn(log.next.0 - 1));
+        let id = self.config.shard;
+        let epoch = log.epoch;
+        let recovered = Lsn(log.next.0 - 1);
         around.sightings.saw_if(loaded.wal_from() > Lsn(1), "take-over from a checkpoint");
         let text = format_args!("shard {id} opens epoch {epoch} at frame {recovered}");
         around.clock.note(70, [id.0.into(), epoch.0.into(), recovered.0], text);
@@ -244,7 +248,8 @@ impl Cell {
     /// Runs the shard on its mail and timers, unless the shard must stand still.
     fn run(&mut self, now: Now, around: &mut Surroundings, router: &mut Router) -> bool {
         let Stage::Open(shard) = &mut self.stage else { return false };
-        let (id, window) = (self.config.shard, self.owner.answer_window());
+        let id = self.config.shard;
+        let window = self.owner.answer_window();
         let is_due = shard.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us);
         if !window.contains(&now.mono_us) || (self.mailbox.is_empty() && !is_due) {
             return false;

@@ -70,7 +70,8 @@ impl Kind {
 impl Fleet {
     /// The time that passes after an operation of the plan, so that the plan keeps pace with the store.
     pub fn gap_after(&self, operation: usize) -> u64 {
-        let (mut rng, now_us) = (Rng::of(self.seed, GAPS + operation as u64), self.around.clock.us());
+        let mut rng = Rng::of(self.seed, GAPS + operation as u64);
+        let now_us = self.around.clock.us();
         let round_trip_us = 3 * self.around.options.store.latency_us;
         // About ten operations then span a take-over.
         let outage_gap_us = self.around.options.tuning.successor_wait_us / 2 + 8 * round_trip_us;
@@ -85,14 +86,17 @@ impl Fleet {
     pub fn strike_after(&mut self, operation: usize) {
         self.upgrade_after(operation);
         self.grow_after(operation);
-        let (options, rng) = (&self.around.options, &mut Rng::of(self.seed, STRIKES + operation as u64));
+        let options = &self.around.options;
+        let rng = &mut Rng::of(self.seed, STRIKES + operation as u64);
         if options.mishaps.is_empty() || !rng.percent(options.mishap_percent) {
             return;
         }
-        let (kind, is_rivalry, count) =
-            (rng.pick(&options.mishaps), options.layout == Layout::Rivals, self.slots.len() as u64);
+        let kind = rng.pick(&options.mishaps);
+        let is_rivalry = options.layout == Layout::Rivals;
+        let count = self.slots.len() as u64;
         let shard = ShardId(rng.below(self.around.audits.len() as u64) as u32);
-        let (anyone, is_aimed) = (rng.below(count) as usize, rng.percent(75));
+        let anyone = rng.below(count) as usize;
+        let is_aimed = rng.percent(75);
         let victim = self.owner(shard).filter(|_| is_aimed).map_or(anyone, |owner| owner.seat.node);
         let peer = (victim + rng.within(1..count) as usize) % count as usize;
         let us = rng.pick(&[30_000, 500_000, 2_500_000, 4_000_000]) * rng.within(100..200) / 100;
@@ -125,7 +129,8 @@ impl Fleet {
     }
 
     fn strike(&mut self, kind: Kind, (victim, peer): (usize, usize), shard: ShardId, us: u64) {
-        let (around, nodes) = (&mut self.around, 0..self.slots.len());
+        let around = &mut self.around;
+        let nodes = 0..self.slots.len();
         let until_us = around.clock.us() + us;
         if !matches!(kind, Kind::HandOver | Kind::BrokenLink | Kind::Seizure | Kind::Restart)
             && around.options.has_leases
@@ -166,7 +171,8 @@ impl Fleet {
 
     /// The claims lie a few round trips apart, so each rival meets another step of an earlier rival's take-over.
     fn send_rivals(&mut self, rng: &mut Rng, shard: ShardId) {
-        let (after, spread_us) = (self.around.epoch(shard), 20 * self.around.options.store.latency_us);
+        let after = self.around.epoch(shard);
+        let spread_us = 20 * self.around.options.store.latency_us;
         let mut left = rng.within(1..4);
         for node in self.slots.iter_mut().filter_map(|slot| slot.node.as_mut()) {
             left -= u64::from(left > 0 && node.seize(shard, after, rng.below(spread_us)));

@@ -299,7 +299,8 @@ impl Fleet {
     }
 
     fn pump_slot(&mut self, index: usize, now_us: u64) {
-        let (slot, around) = (&mut self.slots[index], &mut self.around);
+        let slot = &mut self.slots[index];
+        let around = &mut self.around;
         if slot.node.is_none() && slot.boot_at_us <= now_us {
             slot.life += 1;
             around.clock.note(76, [index as u64, slot.life, 0], format_args!("node {index} starts"));

@@ -65,7 +65,8 @@ impl Timepiece {
 impl Node {
     /// Only a node's first process probes the store, which saves time.
     pub fn boot(around: &mut Surroundings, seat: Seat) -> Node {
-        let (shard_count, percent) = (around.settings.shard_count, around.options.clock_percents[seat.node]);
+        let shard_count = around.settings.shard_count;
+        let percent = around.options.clock_percents[seat.node];
         let format = FormatGate::new(around.stored_format());
         let mut node = Node {
             seat,
@@ -202,7 +203,8 @@ impl Node {
     }
 
     fn receive(&mut self, now: Now, around: &mut Surroundings, peer: usize, packet: Packet) {
-        let (node, id) = (self.seat.node, NodeId(peer as u32));
+        let node = self.seat.node;
+        let id = NodeId(peer as u32);
         match packet {
             Packet::Up(link) => {
                 around.clock.note(72, [node as u64, link, 0], format_args!("node {node} has a link to node {peer}"));
@@ -286,7 +288,8 @@ impl Node {
         let mut busy = self.route(around);
         for shard in around.shards() {
             let Some(cell) = self.cells.get_mut(&shard) else { continue };
-            let (outcome, epoch) = (cell.pump(now, around, &mut self.router), cell.epoch());
+            let outcome = cell.pump(now, around, &mut self.router);
+            let epoch = cell.epoch();
             if std::mem::take(&mut cell.has_opened) {
                 self.tell(|members, now_us| members.handle_serving(now_us, shard, epoch));
             }
@@ -301,7 +304,8 @@ impl Node {
 
     fn close(&mut self, now: Now, around: &mut Surroundings, shard: ShardId, end: End) {
         let Some(cell) = self.cells.remove(&shard) else { return };
-        let (node, epoch) = (self.seat.node, cell.epoch());
+        let node = self.seat.node;
+        let epoch = cell.epoch();
         let text = format_args!("node {node} ends epoch {epoch} of shard {shard}: {end:?}");
         around.clock.note(74, [shard.0.into(), epoch.0.into(), 0], text);
         if end == End::Lost && around.bucket.list(&names::claim(shard, ShardEpoch(epoch.0 + 1))).is_empty() {
@@ -325,7 +329,8 @@ impl Node {
 
     /// Carries out the router's outputs. Returns whether a shard got mail.
     fn route(&mut self, around: &mut Surroundings) -> bool {
-        let (node, mut has_mail) = (self.seat.node, false);
+        let node = self.seat.node;
+        let mut has_mail = false;
         while let Some(output) = self.router.poll_output() {
             match output {
                 forward::Output::Shard(shard, input) => {

@@ -45,7 +45,8 @@ fn take(fleet: &mut Fleet, holder: u64) -> Option<Lease> {
 
 #[test]
 fn a_lease_from_the_previous_owner_does_not_end_the_lease_of_another_holder() {
-    let (fleet, origin) = (&mut started(), Origin::of_head(255));
+    let fleet = &mut started();
+    let origin = Origin::of_head(255);
     let declare = DeclareQueue { name: "queue".into(), settings: Some(Default::default()), by_policy: false };
     submit(fleet, 1, 0, Command::DeclareQueue(declare));
     let batch = build(&[NewRecord::default()], origin.numbering());
@@ -64,7 +65,9 @@ fn a_lease_from_the_previous_owner_does_not_end_the_lease_of_another_holder() {
 
 #[test]
 fn a_partition_whose_placement_has_not_arrived_does_not_count_as_deleted() {
-    let (partition, from, isolation) = (PartitionId(7), Offset(0), Isolation::High);
+    let partition = PartitionId(7);
+    let from = Offset(0);
+    let isolation = Isolation::High;
     let read = Command::Read(Read { partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None });
     assert_eq!(submit(&mut started(), 1, 1, read), Some(Reply::Read(Err(ReadError::NotOwner))));
 }

@@ -8,12 +8,13 @@ use crate::fleet::{BALANCE_SHARD_COUNT, Fleet, Options};
 use crate::rng::Rng;
 
 pub fn run(setup: &Setup) -> Outcome {
-    let (mut rng, clock) = (Rng::of(setup.seed, 37), Clock::default());
+    let mut rng = Rng::of(setup.seed, 37);
+    let clock = Clock::default();
     if setup.trace {
         clock.trace_lines();
     }
-    let (options, settings) =
-        (Options::for_balance(&mut rng), draw_options(setup.seed, BALANCE_SHARD_COUNT).0.settings);
+    let options = Options::for_balance(&mut rng);
+    let settings = draw_options(setup.seed, BALANCE_SHARD_COUNT).0.settings;
     let mut fleet = Fleet::new(setup.seed, options, clock.clone(), settings, setup.clients_alone);
     Outcome {
         failure: fleet.judge_balance(&mut rng).err().map(Failure::new),

@@ -105,7 +105,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let sites = sites::Options::draw(setup, rng, if shape == Shape::Pair { 2 } else { 3 });
     let options = Rc::new(Options { shape, partition_count: rng.pick(&[1, 1, 3]), sites });
     let plan = (0..rng.within(50..100)).map(|_| Planned { gap_us: rng.magnitude(18), step: draw(rng, &options) });
-    let (plan, shared) = (plan.collect(), options.clone());
+    let plan = plan.collect();
+    let shared = options.clone();
     sites::play(setup, (&options.sites, &options), plan, async move |stage, plan| {
         Run { stage, options: shared, book: Rc::default() }.whole(plan).await
     })
@@ -115,10 +116,12 @@ fn draw(rng: &mut Rng, options: &Options) -> Step {
     if let Some(mishap) = options.sites.mishap(rng) {
         return Step::Mishap(mishap);
     }
-    let (site, count) = (rng.below(options.sites.shard_counts.len() as u64) as usize, rng.pick(&[1, 1, 2, 5]));
+    let site = rng.below(options.sites.shard_counts.len() as u64) as usize;
+    let count = rng.pick(&[1, 1, 2, 5]);
     match rng.below(100) {
         0..70 => {
-            let (index, bytes) = (rng.below(6) as usize, rng.magnitude(options.sites.around.payload_bits) as usize);
+            let index = rng.below(6) as usize;
+            let bytes = rng.magnitude(options.sites.around.payload_bits) as usize;
             let writer = rng.pick(&[Writer::Head, Writer::Head, Writer::Head, Writer::Compressing, Writer::Forger]);
             Step::Publish { site, index, count, bytes, writer }
         }
@@ -141,7 +144,8 @@ impl Run {
     }
 
     async fn whole(self, plan: Vec<(usize, Planned<Step>)>) -> Checked {
-        let (stage, is_chain) = (&self.stage, self.options.shape == Shape::Chain);
+        let stage = &self.stage;
+        let is_chain = self.options.shape == Shape::Chain;
         for site in 0..stage.site_count() {
             let id = |number: u8| TopicId([1 + number + 10 * site as u8; 16]);
             let mut commands = vec![
@@ -175,7 +179,8 @@ impl Run {
     }
 
     async fn step(self, step: Step) -> Checked {
-        let (stage, now_ms) = (&self.stage, self.stage.now_ms());
+        let stage = &self.stage;
+        let now_ms = self.stage.now_ms();
         let (numbers, fate) = match step {
             Step::Publish { site, index, count, bytes, writer } => {
                 let numbers = self.take_numbers(site, count);
@@ -183,13 +188,15 @@ impl Run {
                 (numbers, self.send(site, ("orders", index), &records, writer).await?)
             }
             Step::Put { site, first_key, count } => {
-                let (numbers, key) = (self.take_numbers(site, count), |at| format!("{site}.{}", (first_key + at) % 6));
+                let numbers = self.take_numbers(site, count);
+                let key = |at| format!("{site}.{}", (first_key + at) % 6);
                 let records = (0..count).map(|at| record(numbers.start + at, &key(at), 40, now_ms)).collect::<Vec<_>>();
                 self.book.borrow_mut().supersedable.extend(numbers.clone());
                 (numbers, self.send(site, ("table", 0), &records, Writer::Compressing).await?)
             }
             Step::Transact { site, count, pause_ms, marker } => {
-                let (numbers, client) = (self.take_numbers(site, count), stage.connect(site));
+                let numbers = self.take_numbers(site, count);
+                let client = stage.connect(site);
                 let placed =
                     |number| Some((client.placement("orders", number as usize)?.1, record(number, "k", 0, now_ms)));
                 let Some(records) = numbers.clone().map(placed).collect() else { return Ok(()) };
@@ -237,13 +244,16 @@ impl Run {
 
     /// Fails while the links have work left, and for ever after a violation.
     async fn judge(&self) -> Checked {
-        let (stage, mut contents) = (&self.stage, Vec::new());
+        let stage = &self.stage;
+        let mut contents = Vec::new();
         for site in 0..stage.site_count() {
             sites::level_links(stage, site, self.links().iter().filter(|both| both.contains(&site)).count()).await?;
         }
         for site in 0..stage.site_count() {
-            let (orders, table) = (stage.read_topic(site, "orders").await?, stage.read_topic(site, "table").await?);
-            let (echo, fed) = (stage.read_topic(site, "echo").await?, stage.read_queue(site, "fed").await?);
+            let orders = stage.read_topic(site, "orders").await?;
+            let table = stage.read_topic(site, "table").await?;
+            let echo = stage.read_topic(site, "echo").await?;
+            let fed = stage.read_queue(site, "fed").await?;
             contents.push(Contents { orders, table: table.concat(), echo: echo.concat(), fed });
         }
         let book = self.book.borrow();
@@ -277,9 +287,11 @@ impl Book {
             }
         }
         let stored = counted(own.orders.iter().flatten().map(|seen| seen.number));
-        let (fed, echoed) = (counted(own.fed.iter().copied()), counted(own.echo.iter().map(|seen| seen.number)));
+        let fed = counted(own.fed.iter().copied());
+        let echoed = counted(own.echo.iter().map(|seen| seen.number));
         let last_of_keys = |it: &Contents| it.table.iter().map(|seen| (seen.key.clone(), seen.number)).collect();
-        let (table, first_table): (BTreeMap<_, _>, BTreeMap<_, _>) = (last_of_keys(own), last_of_keys(&all[0]));
+        let table: BTreeMap<_, _> = last_of_keys(own);
+        let first_table: BTreeMap<_, _> = last_of_keys(&all[0]);
         if table != first_table {
             return Err(format!("a compacted copy differs: site {site} has {table:?}, and site 0 {first_table:?}"));
         }

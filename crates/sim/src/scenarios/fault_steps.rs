@@ -171,8 +171,10 @@ impl Odds {
     /// Draws the odds for one seed.
     pub fn draw(rng: &mut Rng) -> Odds {
         let swarm = Swarm::draw(rng);
-        let (death_percent, power_percent) = (rng.pick(&[1, 3, 6]), rng.pick(&[20, 50, 80]));
-        let (kill, power) = (swarm.has(Fault::Kill), swarm.has(Fault::Power));
+        let death_percent = rng.pick(&[1, 3, 6]);
+        let power_percent = rng.pick(&[20, 50, 80]);
+        let kill = swarm.has(Fault::Kill);
+        let power = swarm.has(Fault::Power);
         Odds {
             swarm,
             death_percent: if kill || power { death_percent } else { 0 },
@@ -191,8 +193,10 @@ impl Odds {
             return Some(Trouble::Die { death, after_operations: rng.magnitude(7) });
         }
         // Always draw all values, so disabling one fault leaves the other faults unchanged.
-        let (which, part) = (rng.below(100), rng.below(1000) as i64);
-        let (pause_ms, full_ms) = (rng.magnitude(self.pause_ms_bits), rng.magnitude(self.full_ms_bits));
+        let which = rng.below(100);
+        let part = rng.below(1000) as i64;
+        let pause_ms = rng.magnitude(self.pause_ms_bits);
+        let full_ms = rng.magnitude(self.full_ms_bits);
         let (start, end) = self.jump_ms;
         match which {
             0 if self.swarm.has(Fault::NoSpace) => Some(Trouble::Full { ms: full_ms }),

@@ -27,7 +27,8 @@ pub fn run(setup: &Setup) -> Outcome {
 }
 
 fn twice(run: Run, setup: &Setup) -> Outcome {
-    let (mut first, second) = (run(setup), run(setup));
+    let mut first = run(setup);
+    let second = run(setup);
     if first.trace_hash != second.trace_hash || first.failure != second.failure {
         let text = format!(
             "two runs of one seed differ: traces {:016x} and {:016x}, ends {:?} and {:?}",

@@ -73,7 +73,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let (options, _) = draw_options(setup.seed, setup.shard_count);
     let mut rng = Rng::of(setup.seed, 13);
     let plan = (0..200).map(|_| {
-        let (client, queue) = (rng.below(CLIENT_COUNT as u64) as usize, rng.below(CLIENT_COUNT as u64 + 6) as usize);
+        let client = rng.below(CLIENT_COUNT as u64) as usize;
+        let queue = rng.below(CLIENT_COUNT as u64 + 6) as usize;
         let step = match rng.below(100) {
             0..50 => Step::Send { client, queue, bytes: rng.magnitude(12) as usize },
             50..90 => Step::Ack { client },
@@ -158,7 +159,8 @@ impl Run {
 
     /// Adds a client with an exclusive queue.
     fn connect(&mut self) {
-        let (client, seat) = (self.clients.len(), self.rng.pick(&self.world.seats()));
+        let client = self.clients.len();
+        let seat = self.rng.pick(&self.world.seats());
         self.clients.push(Client { seat, leases: VecDeque::new() });
         self.submit(client, declare(&own_queue(client), Some(Lifetime::Holder(ctx(client).holder))));
     }
@@ -231,7 +233,8 @@ impl Drive for Run {
                     ..CLIENT_COUNT => own_queue(queue),
                     _ => [WORK, BACKLOG][queue % 2].to_owned(),
                 };
-                let (number, origin) = (self.ticket + 1, Origin::of_head(255));
+                let number = self.ticket + 1;
+                let origin = Origin::of_head(255);
                 let value = Some(vec![0; bytes].into());
                 let record = NewRecord { timestamp_ms: number as i64, value, ..NewRecord::default() };
                 let route = Route::plain("".into(), vec![name.into()], build(&[record], origin.numbering()), origin);

@@ -97,7 +97,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let mut rng = Rng::of(setup.seed, 13);
     let declare_percent = if setup.layout == Some(Layout::Cluster) { 8 } else { 1 };
     let plan = (0..150).map(|_| {
-        let (pick, bytes) = (rng.below(1000) as usize, rng.magnitude(10) as usize);
+        let pick = rng.below(1000) as usize;
+        let bytes = rng.magnitude(10) as usize;
         let step = match rng.below(100) {
             _ if rng.percent(declare_percent) => Step::Declare,
             0..45 => Step::Send { pick, bytes },
@@ -203,7 +204,8 @@ impl Run {
     }
 
     fn publish(&mut self, holder: HolderId, at: usize, errand: Errand, batch: Batch) {
-        let (Placement { partition, shard, .. }, origin) = (self.partitions[at].placement, Origin::VERBATIM);
+        let Placement { partition, shard, .. } = self.partitions[at].placement;
+        let origin = Origin::VERBATIM;
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -219,7 +221,8 @@ impl Run {
 
     /// A send without a number may land at any later time, so each such send counts as a client of its own.
     fn invoke_send(&mut self, at: usize, bytes: usize, numbering: Option<Numbering>) -> PendingBatch {
-        let (op, partition) = (self.history.next_op(), self.partitions[at].placement.partition.0);
+        let op = self.history.next_op();
+        let partition = self.partitions[at].placement.partition.0;
         let client = if numbering.is_some() { 0 } else { op as u32 };
         let first = value::first_of_client(client) + op;
         let producer = numbering.map(|own| Sender {
@@ -235,9 +238,11 @@ impl Run {
 
     fn read(&mut self, at: usize, back: u64) {
         let Partition { placement: Placement { partition, shard, .. }, read_to, .. } = self.partitions[at];
-        let (from, isolation) = (Offset(read_to.saturating_sub(back)), Isolation::High);
+        let from = Offset(read_to.saturating_sub(back));
+        let isolation = Isolation::High;
         for seat in self.seats_for(shard) {
-            let (op, holder) = (self.history.next_op(), self.connect(seat));
+            let op = self.history.next_op();
+            let holder = self.connect(seat);
             self.note(Event::Read { op, client: READER, partition: partition.0, from: from.0 });
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             self.submit(holder, shard, Errand::Read { at, op, from: from.0 }, Command::Read(read));
@@ -377,7 +382,8 @@ impl Drive for Run {
     }
 
     fn step(&mut self, step: Step) -> Checked {
-        let (now_us, count) = (self.world.clock.us(), self.partitions.len());
+        let now_us = self.world.clock.us();
+        let count = self.partitions.len();
         match step {
             Step::Declare => {
                 self.topic_count += 1;
@@ -385,7 +391,8 @@ impl Drive for Run {
             }
             Step::Send { pick, bytes } => {
                 for seat in self.seats_for(self.partitions[pick % count].placement.shard) {
-                    let (holder, send) = (self.connect(seat), self.invoke_send(pick % count, bytes, None));
+                    let holder = self.connect(seat);
+                    let send = self.invoke_send(pick % count, bytes, None);
                     self.publish(holder, pick % count, Errand::Send { op: send.op, sent_us: now_us }, send.batch);
                 }
             }
@@ -417,7 +424,8 @@ impl Drive for Run {
     }
 
     fn act(&mut self) -> Result<bool, String> {
-        let (now_us, ticket_before) = (self.world.clock.us(), self.ticket);
+        let now_us = self.world.clock.us();
+        let ticket_before = self.ticket;
         let is_orphan = |_: &Ticket, (holder, _): &mut (HolderId, Errand)| {
             self.world.broker(self.sessions[holder.0 as usize - 1]).is_none()
         };

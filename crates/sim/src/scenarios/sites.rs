@@ -106,7 +106,8 @@ impl Options {
 
     fn sites(&self, setup: &Setup, clock: &Clock) -> Sites {
         let site = |(index, shard_count): (usize, &u32)| {
-            let (seed, mut settings) = (Rng::of(setup.seed, 150 + index as u64).bits(), self.around.settings.clone());
+            let seed = Rng::of(setup.seed, 150 + index as u64).bits();
+            let mut settings = self.around.settings.clone();
             (settings.shard_count, settings.producer_prefix) = (*shard_count, 1 + index as u16);
             let mut world = World::on_clock(clock.clone(), seed, settings, self.around.knobs.clone());
             (world.clients_alone, world.storm_one_in) = (setup.clients_alone, self.around.storm_one_in);
@@ -133,7 +134,9 @@ pub fn play<S: Copy + Debug + 'static>(
         clock.trace_lines();
     }
     let shared = Rc::new(RefCell::new(sites.sites(setup, &clock)));
-    let (stage, steps, has_namespaces) = (Stage(shared.clone()), plan.clone(), sites.has_namespaces);
+    let stage = Stage(shared.clone());
+    let steps = plan.clone();
+    let has_namespaces = sites.has_namespaces;
     let whole = async move {
         for (site, name) in ["shop", "standby", "shop"].into_iter().enumerate().take(stage.site_count()) {
             if has_namespaces {
@@ -227,7 +230,8 @@ pub fn fan_out(id: TopicId, source: &str, destinations: &[&str]) -> Vec<Command>
     let settings = Some(Arc::new(RoutedTopicSettings::plain(routing::Kind::Fanout)));
     let declare = DeclareRoutedTopic { id, name: source.into(), settings, by_policy: false, is_given: false };
     let bind = |name: &&str| {
-        let (source, destination) = (source.into(), BindTo::Queue((*name).into()));
+        let source = source.into();
+        let destination = BindTo::Queue((*name).into());
         Command::Bind(Bind { source, destination, key: Arc::from([]), arguments: Arguments::default() })
     };
     [Command::DeclareRoutedTopic(declare)].into_iter().chain(destinations.iter().map(bind)).collect()

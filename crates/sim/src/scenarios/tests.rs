@@ -160,7 +160,8 @@ fn a_seed_does_the_same_things_at_the_same_times_every_time() {
 #[test]
 fn a_run_without_some_operations_is_the_same_run_without_them() {
     let setup = Setup { keep: Some(vec![0, 1, 2]), trace: true, ..Setup::of(5, 1) };
-    let (first, second) = (kernel::run(&setup), kernel::run(&setup));
+    let first = kernel::run(&setup);
+    let second = kernel::run(&setup);
     assert_eq!(first.trace_hash, second.trace_hash);
     assert!(!first.trace.is_empty());
     assert_ne!(first.trace_hash, kernel::run(&Setup { keep: None, ..setup }).trace_hash);

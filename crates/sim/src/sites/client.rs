@@ -70,7 +70,8 @@ pub fn records_in(pieces: &[Bytes], from: Offset) -> Result<Vec<Seen>, Violation
             let inner = inflate(&piece.slice(at..at + header.bytes), &header).map_err(|_| "a batch is damaged")?;
             for record in Records::of(&inner, &header).filter(|_| !header.control()) {
                 let record = record.map_err(|_| "a record is damaged")?;
-                let (offset, key) = (header.base_offset.0 + record.offset_delta as u64, record.key.unwrap_or_default());
+                let offset = header.base_offset.0 + record.offset_delta as u64;
+                let key = record.key.unwrap_or_default();
                 if offset >= from.0 {
                     seen.push(Seen { offset, key: key.to_vec(), number: number_in(record.fields)?, header });
                 }
@@ -190,7 +191,9 @@ impl Stage {
         site: usize,
         (shard, partition): (ShardId, PartitionId),
     ) -> Result<Vec<Seen>, Violation> {
-        let (mut seen, mut from, isolation) = (Vec::new(), Offset(0), Isolation::Committed);
+        let mut seen = Vec::new();
+        let mut from = Offset(0);
+        let isolation = Isolation::Committed;
         loop {
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             let got = self.insist(async || match self.connect(site).ask(shard, Command::Read(read.clone())).await {
@@ -223,7 +226,8 @@ impl Stage {
 
     /// The numbers of a queue's unsettled records, in the order of their arrival for each priority.
     pub async fn read_queue(&self, site: usize, name: &str) -> Result<Vec<u64>, Violation> {
-        let (mut numbers, mut from) = (Vec::new(), 0);
+        let mut numbers = Vec::new();
+        let mut from = 0;
         loop {
             let browse = Command::Browse(Browse { queue: name.into(), from, records_max: RECORDS_MAX });
             let accept = |reply: &Reply| if let Reply::Browsed(Ok(got)) = reply { Some(got.clone()) } else { None };

@@ -205,8 +205,10 @@ pub fn run(
     shared: &Rc<RefCell<Sites>>,
     scenario: impl Future<Output = Result<(), Violation>> + 'static,
 ) -> Result<(), Violation> {
-    let (mut scenario, mut tasks) = (Box::pin(scenario), Vec::<Task>::new());
-    let (mut context, mut turn_count) = (Context::from_waker(Waker::noop()), 0);
+    let mut scenario = Box::pin(scenario);
+    let mut tasks = Vec::<Task>::new();
+    let mut context = Context::from_waker(Waker::noop());
+    let mut turn_count = 0;
     loop {
         turn_count += 1;
         assert!(turn_count < TURNS_MAX, "livelock: the sites keep working without any time");

@@ -139,7 +139,8 @@ impl Wires {
         if output.holder().0 < FIRST_HOLDER {
             return Some(output);
         }
-        let (now, (holder, event)) = (site.world.clock.now(), event(output));
+        let now = site.world.clock.now();
+        let (holder, event) = event(output);
         let (side, broker) = self.sides.get_mut(&holder).zip(site.broker())?;
         if let Event::ShardLost(shard) = event {
             // The commands that the end has ready must not overtake the failed commands.
@@ -182,7 +183,8 @@ impl Wires {
             *dials_at_us = clock.us() + REDIAL_US_MIN + self.rng.magnitude(REDIAL_BITS);
             return;
         }
-        let (holders, profile) = ([1, 2].map(|more| HolderId(self.last_holder + more)), self.rng.pick(&self.profiles));
+        let holders = [1, 2].map(|more| HolderId(self.last_holder + more));
+        let profile = self.rng.pick(&self.profiles);
         (self.last_holder, *end) = (holders[1].0, Some(holders[0]));
         clock.note(52, [holders[0].0, 0, 0], format_args!("sites {both:?} connect as {holders:?}"));
         for (at, site) in both.iter().copied().enumerate() {
@@ -192,7 +194,8 @@ impl Wires {
                 0 => End::dial(&peer, facts, Arc::new(sites[site].ctx(peer.holder)), link.clone(), None),
                 _ => End::accept(&peer, facts),
             };
-            let ((flow, input, inbox), other) = (Default::default(), holders[1 - at]);
+            let (flow, input, inbox) = Default::default();
+            let other = holders[1 - at];
             let side = Side { site, end, flow, input, inbox, held_until_us: 0, other, profile, is_fresh: true };
             self.sides.insert(peer.holder, side);
         }
@@ -219,7 +222,8 @@ impl Wires {
         }
         let mut output = Vec::new();
         loop {
-            let (has_commands, count) = (drive(now, broker, &mut side.end, &mut side.flow), output.len());
+            let has_commands = drive(now, broker, &mut side.end, &mut side.flow);
+            let count = output.len();
             output.extend(std::iter::from_fn(|| side.end.poll_output(now)));
             if !has_commands && output.len() == count {
                 break;
@@ -227,7 +231,8 @@ impl Wires {
         }
         side.end.handle_sent(0);
         side.is_fresh = false;
-        let (is_open, other) = (is_open && side.end.poll_close().is_none(), side.other);
+        let is_open = is_open && side.end.poll_close().is_none();
+        let other = side.other;
         if let Some(other) = self.sides.get_mut(&other).filter(|_| !output.is_empty()) {
             let bytes = output.concat();
             clock.note(53, [holder.0, bytes.len() as u64, 0], format_args!("end {holder} sends {} bytes", bytes.len()));

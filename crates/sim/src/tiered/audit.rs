@@ -49,7 +49,8 @@ impl Audit {
 /// May start an outage or a trial after an operation of the plan. Returns the pause before the next operation.
 pub fn after_step(world: &mut World, index: usize) -> Result<u64, Violation> {
     let Some(audit) = &mut world.audit else { return Ok(0) };
-    let (tiering, mut rng) = (audit.tiering.clone(), Rng::of(audit.seed ^ (index as u64) << 40, 122));
+    let tiering = audit.tiering.clone();
+    let mut rng = Rng::of(audit.seed ^ (index as u64) << 40, 122);
     if rng.once_in(tiering.options.outage_one_in) {
         tiering.bucket.cut_until(0, world.clock.us() + rng.below(OUTAGE_US_MAX));
     }
@@ -104,7 +105,8 @@ fn wait(world: &mut World, failure: &str, is_done: impl Fn(&mut World) -> bool) 
 
 /// Returns each shard's last restored frame, or `None` before the first backup.
 fn try_restore(world: &mut World, tiering: &Tiering, is_detached: bool) -> Result<Option<Vec<Lsn>>, Violation> {
-    let (clock, bucket) = (Clock::default(), tiering.bucket.snapshot());
+    let clock = Clock::default();
+    let bucket = tiering.bucket.snapshot();
     let disk = SimDisk::new(clock.clone(), Rng::new(0), Knobs::calm());
     let cipher = world.settings().cipher.clone();
     let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, cipher, seed: 0 };

@@ -175,7 +175,8 @@ impl DrivenTier {
         self.cache_port.pump(now_us, &mut self.cache);
         let event = self.tier.poll_event().or_else(|| {
             let (BlobTag(tag), done) = self.cache.poll_done()?;
-            let (shard, tag) = (ShardId((tag >> SHARD_SHIFT) as u32), BlobTag(tag % (1 << SHARD_SHIFT)));
+            let shard = ShardId((tag >> SHARD_SHIFT) as u32);
+            let tag = BlobTag(tag % (1 << SHARD_SHIFT));
             Some(Event::Done { shard, tag, done })
         });
         self.seen.borrow_mut().is_finished |= event == Some(Event::Finished);

@@ -96,7 +96,8 @@ impl ReadCache {
             return self.done.push_back((tag, BlobDone::Got(Ok(Bytes::new()))));
         }
         self.read_count += 1;
-        let (read, wanted) = (self.read_count, (name, at, len));
+        let read = self.read_count;
+        let wanted = (name, at, len);
         let (at, len) = self.cipher.stored_range(at, len);
         self.reads.insert(read, Read { tag, wanted, at, buffer: vec![0; len as usize], missing_bytes: len as usize });
         for piece in self.pieces(name, at..at + u64::from(len)) {
@@ -153,9 +154,11 @@ impl ReadCache {
     /// Copies a piece's share into a read, and answers the read once it is complete.
     fn fill(&mut self, number: u64, (name, piece_at): Piece, bytes: &[u8]) {
         let Some(read) = self.reads.get_mut(&number) else { return };
-        let (from, to) = (read.at.max(piece_at), (read.at + read.buffer.len() as u64).min(piece_at + self.piece_bytes));
+        let from = read.at.max(piece_at);
+        let to = (read.at + read.buffer.len() as u64).min(piece_at + self.piece_bytes);
         let Some(share) = bytes.get((from - piece_at) as usize..(to - piece_at) as usize) else {
-            let (at, why) = (piece_at + bytes.len() as u64, "the object ends inside a read".to_owned());
+            let at = piece_at + bytes.len() as u64;
+            let why = "the object ends inside a read".to_owned();
             return self.answer(number, Err(StorageError::Corrupt(Corrupt { name: names::blob(name), at, why })));
         };
         read.buffer[(from - read.at) as usize..][..share.len()].copy_from_slice(share);
@@ -195,7 +198,8 @@ impl StoreClient for ReadCache {
 
     fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
         let Some(settled) = self.downloads.handle_outcome(now_us, id, outcome) else { return };
-        let (piece, name) = (settled.tag, settled.request.key().to_owned());
+        let piece = settled.tag;
+        let name = settled.request.key().to_owned();
         let reads = self.wanted.remove(&piece).unwrap_or_default();
         let error = match settled.outcome {
             Ok(Answer::Object { bytes, .. }) => {

@@ -128,7 +128,8 @@ impl Constant {
 
     /// The put that mends the object, given the answer to [`Constant::read`]. An intact object is never replaced.
     pub fn mend(&self, found: &Answer) -> Option<Request> {
-        let (key, parts) = (self.key.to_owned(), vec![self.bytes.clone()]);
+        let key = self.key.to_owned();
+        let parts = vec![self.bytes.clone()];
         match found {
             Answer::Missing => Some(Request::Create { key, parts }),
             Answer::Object { bytes, .. } if !is_intact(bytes) => Some(Request::Overwrite { key, parts }),
@@ -289,7 +290,9 @@ mod tests {
     #[test]
     fn two_nodes_agree_wherever_one_overtakes_the_other() {
         for overtaken_at in 0..6 {
-            let (mut store, mut steps, mut rival) = (MemoryStore::new(), 0.., None);
+            let mut store = MemoryStore::new();
+            let mut steps = 0..;
+            let mut rival = None;
             let mine = agree(Some(cluster(1)), |request| {
                 if steps.next() == Some(overtaken_at) {
                     rival = agree(Some(cluster(2)), |request| Ok(store.apply(request))).ok();
@@ -304,7 +307,8 @@ mod tests {
     #[test]
     fn the_first_master_key_survives_lost_answers_and_damaged_reads() {
         for seed in 0..100 {
-            let (mut store, mut random) = (MemoryStore::new(), Random::new(seed));
+            let mut store = MemoryStore::new();
+            let mut random = Random::new(seed);
             let mut agree = |proposal| agree(proposal, |request| store.apply_unreliably(request, &mut random));
             assert_eq!(agree(None), Err(SetupError::Absent));
             for proposal in [Some([1; 32]), Some([2; 32]), None] {

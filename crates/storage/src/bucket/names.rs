@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn keys_have_their_stored_spelling_and_parse_back() {
-        let (shard, epoch) = (ShardId(10), ShardEpoch(255));
+        let shard = ShardId(10);
+        let epoch = ShardEpoch(255);
         let segment = BlobName { shard, kind: BlobKind::Segment, number: blob_number(epoch, 17) };
         let checkpoint = BlobName { kind: BlobKind::Checkpoint, ..segment };
         for (key, text, name) in [

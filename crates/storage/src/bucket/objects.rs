@@ -264,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_claim_has_the_documented_layout() {
-        let (epoch, tiered_epoch) = (ShardEpoch(4), ShardEpoch(2));
+        let epoch = ShardEpoch(4);
+        let tiered_epoch = ShardEpoch(2);
         let claim = Claim { cluster_id: CLUSTER, shard: ShardId(3), epoch, node: 6, nonce: 5, tiered_epoch };
         let fields = b"PLCL\x01\0\0\x000123456789abcdef\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\x02";
         assert!(claim.encode().starts_with(fields));

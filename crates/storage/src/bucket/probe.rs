@@ -169,7 +169,8 @@ mod tests {
     #[test]
     fn a_sound_store_passes_despite_lost_answers_and_keeps_no_object() {
         for seed in 0..100 {
-            let (mut store, mut random) = (MemoryStore::new(), Random::new(seed));
+            let mut store = MemoryStore::new();
+            let mut random = Random::new(seed);
             assert_eq!(verdict(|request| store.apply_unreliably(request, &mut random)), Ok(()), "seed {seed}");
             assert!(store.objects.is_empty());
         }
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_store_that_checks_and_then_writes_is_broken() {
-        let (mut store, mut probe) = (MemoryStore::new(), Probe::new(7, 0));
+        let mut store = MemoryStore::new();
+        let mut probe = Probe::new(7, 0);
         while probe.poll_timeout().is_some() {
             let before = store.clone();
             for (id, request) in std::iter::from_fn(|| probe.poll_request(0)).collect::<Vec<_>>() {
@@ -206,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_cache_that_remembers_a_missing_key_is_broken() {
-        let (mut store, mut cache) = (MemoryStore::new(), BTreeMap::new());
+        let mut store = MemoryStore::new();
+        let mut cache = BTreeMap::new();
         let verdict = verdict(|request| match &request {
             Request::Get { key, .. } => Ok(cache.entry(key.clone()).or_insert_with(|| store.apply(request)).clone()),
             _ => Ok(store.apply(request)),

@@ -173,7 +173,8 @@ impl StoreClient for Calls {
 fn complete(request: &Request, answer: Answer) -> Outcome {
     if let (Request::Get { key, span }, Answer::Object { bytes, object_len }) = (request, &answer) {
         let range = span.within(*object_len);
-        let (got, expected) = (bytes.len() as u64, range.end - range.start);
+        let got = bytes.len() as u64;
+        let expected = range.end - range.start;
         if got != expected {
             return Err(StoreError::Unavailable(format!("the store sent {got} of {expected} bytes of {key}")));
         }

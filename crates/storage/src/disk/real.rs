@@ -628,10 +628,12 @@ mod tests {
     fn a_data_directory_below_a_dangling_symlink_is_an_error() {
         let dir = TempDir::new();
         std::fs::create_dir_all(dir.path()).unwrap();
-        let (target, link) = (dir.path().join("unmounted"), dir.path().join("link"));
+        let target = dir.path().join("unmounted");
+        let link = dir.path().join("link");
         std::os::unix::fs::symlink(&target, &link).unwrap();
         let root = link.join("polylog/data");
-        let (locked, opened) = (DirLock::take(&root).err().unwrap(), RealDisk::open(&root).err().unwrap());
+        let locked = DirLock::take(&root).err().unwrap();
+        let opened = RealDisk::open(&root).err().unwrap();
         for told in [locked.to_string(), opened.to_string()] {
             assert!(told.contains(&root.display().to_string()), "{told}");
         }

@@ -102,7 +102,8 @@ impl BlobSealer {
     }
 
     fn read(&mut self, tag: BlobTag, read: Read) -> BlobOp {
-        let (name, (at, len)) = (read.name, self.cipher.stored_range(read.at, read.len));
+        let name = read.name;
+        let (at, len) = self.cipher.stored_range(read.at, read.len);
         self.reads.insert(tag, read);
         BlobOp::Get { name, at, len }
     }

@@ -48,7 +48,8 @@ impl Row {
         parts.push_front(std::mem::take(&mut self.rest));
         let total: usize = parts.iter().map(Bytes::len).sum();
         let mut left = if is_last { total } else { total - total % PIECE_BYTES as usize };
-        let (mut sealer, mut stored) = (Sealer::new(keys, subject), Vec::new());
+        let mut sealer = Sealer::new(keys, subject);
+        let mut stored = Vec::new();
         while left > 0 {
             let count = left.div_ceil(PIECE_BYTES as usize).min(PIECES_A_BUFFER);
             let mut out = Vec::with_capacity(count * STRIDE_BYTES as usize);
@@ -111,7 +112,8 @@ impl Cipher {
     /// `Corrupt` names the first damaged piece. `Io` names a data key that the ring lacks.
     pub fn open_range(&self, file: FileName, at: u64, len: u32, stored: Bytes) -> Result<Bytes, StorageError> {
         let Some((keys, subject)) = self.0.as_deref().zip(subject_of(file)) else { return Ok(stored) };
-        let (mut opener, mut out) = (Opener::new(keys, subject), Vec::with_capacity(stored.len()));
+        let mut opener = Opener::new(keys, subject);
+        let mut out = Vec::with_capacity(stored.len());
         for (index, piece) in (at / PIECE_BYTES..).zip(stored.chunks(STRIDE_BYTES as usize)) {
             if ZEROS.starts_with(piece) {
                 break;

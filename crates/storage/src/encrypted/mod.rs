@@ -47,7 +47,8 @@ struct Keys {
 impl Cipher {
     /// `nonces` must return fresh random bytes. A counter would repeat in a copied directory.
     pub fn new(ring: KeyRing, nonces: impl Fn() -> [u8; 12] + Send + Sync + 'static) -> Cipher {
-        let (ring, nonces) = (RwLock::new(Arc::new(ring)), Box::new(nonces));
+        let ring = RwLock::new(Arc::new(ring));
+        let nonces = Box::new(nonces);
         Cipher(Some(Arc::new(Keys { ring, nonces, failure_count: AtomicU64::new(0) })))
     }
 

@@ -123,7 +123,8 @@ impl KeyRing {
         let outer = outer.ok_or(RingError::NeedsKey(head.fingerprint))?;
         let mut rest = wrapped.get(HEAD_BYTES..wrapped.len() - 4).ok_or(RingError::Damaged)?.to_vec();
         let (nonce, sealed) = rest.split_first_chunk_mut::<NONCE_LEN>().ok_or(RingError::Damaged)?;
-        let (nonce, covered) = (Nonce::assume_unique_for_key(*nonce), Aad::from(&wrapped[..HEAD_BYTES]));
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let covered = Aad::from(&wrapped[..HEAD_BYTES]);
         let plain = outer.wrapper().open_in_place(nonce, covered, sealed).map_err(|_| RingError::Damaged)?;
         match plain.as_chunks::<32>() {
             ([master_key, data_keys @ ..], []) if head.version > 0 && data_keys.len() == usize::from(head.version) => {

@@ -72,7 +72,8 @@ impl Subject<'_> {
             // No shard has this number, so no name can meet another subject.
             Subject::Named(name) => (name, ShardId(u32::MAX), 0),
         };
-        let (shard, number) = (shard.0.to_le_bytes(), number.to_le_bytes());
+        let shard = shard.0.to_le_bytes();
+        let number = number.to_le_bytes();
         let info = [&shard[..], &number[..], purpose.as_bytes()];
         // A data key is uniformly random, so HKDF needs no extraction.
         let data_key = Prk::new_less_safe(HKDF_SHA256, ring.data_key(version)?);
@@ -83,7 +84,8 @@ impl Subject<'_> {
 
 impl Sealer {
     pub fn new(keys: &Keys, subject: Subject<'_>) -> Sealer {
-        let (ring, mut start) = (keys.ring(), [0; 16]);
+        let ring = keys.ring();
+        let mut start = [0; 16];
         start[..NONCE_LEN].copy_from_slice(&(keys.nonces)());
         let version = ring.head.version;
         let key = subject.key(&ring, version).expect("a ring has its newest key");
@@ -99,7 +101,8 @@ impl Sealer {
         out.extend_from_slice(&nonce);
         let from = out.len();
         fill(out);
-        let (nonce, covered) = (Nonce::assume_unique_for_key(nonce), Aad::from(number.to_le_bytes()));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let covered = Aad::from(number.to_le_bytes());
         let tag = self.key.seal_in_place_separate_tag(nonce, covered, &mut out[from..]);
         out.extend_from_slice(tag.expect("AES-GCM takes up to 64 GiB").as_ref());
     }
@@ -146,7 +149,8 @@ impl<'a> Opener<'a> {
         };
         let from = out.len();
         out.extend_from_slice(rest);
-        let (nonce, covered) = (Nonce::assume_unique_for_key(nonce), Aad::from(number.to_le_bytes()));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let covered = Aad::from(number.to_le_bytes());
         let plain_bytes = key.open_in_place(nonce, covered, &mut out[from..]).map_err(|_| Fault::Forged)?.len();
         out.truncate(from + plain_bytes);
         Ok(())

@@ -111,7 +111,9 @@ proptest! {
 
 #[test]
 fn a_changed_moved_or_truncated_piece_is_named_and_spares_the_other_pieces() {
-    let (cipher, name, plain) = (seeded_cipher(4), segment(1), text(3 * 4096 + 10));
+    let cipher = seeded_cipher(4);
+    let name = segment(1);
+    let plain = text(3 * 4096 + 10);
     let good = stored(&cipher, name, &plain);
     let second = |stored: &[u8]| read(&cipher, name, stored, 4096, 4096);
     assert_eq!(second(&good).unwrap(), plain[4096..8192]);
@@ -134,7 +136,8 @@ fn a_changed_moved_or_truncated_piece_is_named_and_spares_the_other_pieces() {
 
 #[test]
 fn a_frame_opens_only_at_its_own_place_and_no_nonce_repeats() {
-    let (cipher, body) = (seeded_cipher(6), text(100));
+    let cipher = seeded_cipher(6);
+    let body = text(100);
     let sealed = cipher.seal_frame(SHARD, Lsn(5), body.clone());
     assert_ne!(sealed, cipher.seal_frame(SHARD, Lsn(5), body.clone()));
     assert_eq!(cipher.open_frame(SHARD, Lsn(5), sealed.clone()), Ok(body));
@@ -147,11 +150,15 @@ fn a_frame_opens_only_at_its_own_place_and_no_nonce_repeats() {
 
 #[test]
 fn a_rotation_keeps_old_data_readable_and_shuts_the_old_keys_out() {
-    let (old_key, new_key, name) = (OuterKey([1; 32]), OuterKey([2; 32]), segment(1));
+    let old_key = OuterKey([1; 32]);
+    let new_key = OuterKey([2; 32]);
+    let name = segment(1);
     let first = KeyRing::first(&old_key, 10, || [3; 32]);
     let stale = Cipher::new(KeyRing::open(&first.wrapped, std::slice::from_ref(&old_key)).unwrap(), || [0; 12]);
-    let (second, rival) = (first.rotated(&new_key, 20, || [4; 32]), first.rotated(&new_key, 20, || [5; 32]));
-    let (cipher, second) = (Cipher::new(first, || [0; 12]), second.unwrap());
+    let second = first.rotated(&new_key, 20, || [4; 32]);
+    let rival = first.rotated(&new_key, 20, || [5; 32]);
+    let cipher = Cipher::new(first, || [0; 12]);
+    let second = second.unwrap();
     let before = stored(&cipher, name, &text(9));
     let needed = KeyRing::open(&second.wrapped, std::slice::from_ref(&old_key)).err();
     assert_eq!(needed, Some(RingError::NeedsKey(new_key.fingerprint())));

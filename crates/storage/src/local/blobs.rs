@@ -243,7 +243,8 @@ impl<D: Disk> LocalBlobs<D> {
         match again {
             RetryStep::Create => self.start(tag, Step::Create(put), DiskOp::Create { file }),
             RetryStep::Write => {
-                let (at, parts) = (put.written, put.step.clone());
+                let at = put.written;
+                let parts = put.step.clone();
                 let at = at - parts.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 self.start(tag, Step::Write(put), DiskOp::WriteAt { file, at, parts });
             }

@@ -172,7 +172,8 @@ impl TestDisk {
     pub fn copy(&self) -> TestDisk {
         let copy = TestDisk::new();
         {
-            let (from, mut to) = (self.lock(), copy.lock());
+            let from = self.lock();
+            let mut to = copy.lock();
             for (name, file) in &from.names {
                 let Some(file_bytes) = from.files.get(file).map(|file| file.bytes.clone()) else { continue };
                 to.files.insert(*file, File { synced: file_bytes.clone(), bytes: file_bytes, ..File::default() });

@@ -329,7 +329,9 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalBackEnd>(back_end: &mut
             }
         }
     };
-    let (mut last, mut durable, mut room) = (0, 0, true);
+    let mut last = 0;
+    let mut durable = 0;
+    let mut room = true;
     for _ in 0..3 {
         for _ in 0..100 {
             // Let the WAL try to prepare slots, as its driver does between frames.

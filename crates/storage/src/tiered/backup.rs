@@ -48,12 +48,15 @@ impl Shared {
             self.give_up(refusal).await;
         }
         self.check_bucket(&mut None).await;
-        let (mut stored, mut refresh_us, mut check_us) = (None, self.io.now_us() + REFRESH_US, 0);
+        let mut stored = None;
+        let mut refresh_us = self.io.now_us() + REFRESH_US;
+        let mut check_us = 0;
         loop {
             if refresh_us <= self.io.now_us() {
                 (stored, refresh_us) = (None, self.io.now_us() + REFRESH_US);
             }
-            let (began_us, is_last) = (self.io.now_us(), self.state().is_finishing);
+            let began_us = self.io.now_us();
+            let is_last = self.state().is_finishing;
             let mut is_done = self.back_up(&mut stored).await;
             self.state().pinned.clear();
             let is_spilled = stored.as_ref().is_some_and(|(_, kept)| kept.frames.iter().all(|(_, count)| *count == 0));
@@ -117,7 +120,8 @@ impl Shared {
     /// Mends the objects that never change. A lifecycle rule deletes such old objects first.
     async fn put_constants(&self, is_first: bool) -> Result<(), Refusal> {
         let identity = Constant { key: names::IDENTITY, bytes: self.identity() };
-        let (key, print) = (self.config.master_key.map(Constant::of), self.config.key_print.map(Constant::of));
+        let key = self.config.master_key.map(Constant::of);
+        let print = self.config.key_print.map(Constant::of);
         for value in [Some(identity), key, print].into_iter().flatten() {
             let mut found = self.io.store(value.read()).await;
             let is_own = |found: &Answer| matches!(found, Answer::Object { bytes, .. } if *bytes == value.bytes);
@@ -248,7 +252,8 @@ impl Shared {
     async fn put_backup(&self, images: Vec<ShardImage>) -> u64 {
         let seal = |(shard, image)| self.config.cipher.seal_image(shard, image);
         let images: Vec<ShardImage> = self.config.shards().zip(images).map(seal).collect();
-        let (id, parts) = (self.io.random().max(1), formats::encode_backup(&images));
+        let id = self.io.random().max(1);
+        let parts = formats::encode_backup(&images);
         self.io.store(Request::Overwrite { key: formats::backup_key(id), parts }).await;
         id
     }

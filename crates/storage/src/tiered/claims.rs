@@ -56,7 +56,8 @@ impl Shared {
         }
         self.io.create(names::IDENTITY, self.identity()).await;
         let number = self.state().claim.as_ref().map_or(newest, |own| own.number.max(newest));
-        let (cluster_id, epochs) = (self.config.cluster_id, self.config.epochs.clone());
+        let cluster_id = self.config.cluster_id;
+        let epochs = self.config.epochs.clone();
         self.state().claim = Some(Claim { cluster_id, number, nonce: 0, backup: None, epochs });
         self.warn("took the bucket back, and deleted the data of any other directory there".to_owned());
         Ok(())
@@ -87,8 +88,10 @@ impl Shared {
     }
 
     pub(super) fn identity(&self) -> Bytes {
-        let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
-        let (format, key_ring) = (self.config.format.get(), self.config.cipher.ring_id());
+        let cluster_id = self.config.cluster_id;
+        let shard_count = self.config.epochs.len() as u32;
+        let format = self.config.format.get();
+        let key_ring = self.config.cipher.ring_id();
         identity::encode(Identity { cluster_id, shard_count, made: true, format, key_ring })
     }
 
@@ -127,7 +130,8 @@ impl Shared {
     pub(super) async fn renew_claim(&self, backup: Option<BackupRef>) -> Vec<String> {
         self.io.until(|| !self.state().is_claiming).await;
         self.state().is_claiming = true;
-        let (previous, arrivals) = (self.state().claim.clone(), self.inventory().arrival_count);
+        let previous = self.state().claim.clone();
+        let arrivals = self.inventory().arrival_count;
         let claim = Claim {
             cluster_id: self.config.cluster_id,
             number: previous.as_ref().map_or(1, |previous| previous.number + 1),

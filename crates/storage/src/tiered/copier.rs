@@ -34,7 +34,8 @@ impl Shared {
 
     /// Returns false if the store has forgotten the upload, so that the copy must start again.
     async fn copy(&self, name: BlobName, length: u64) -> Result<bool, StorageError> {
-        let (file, key) = (FileName::Blob(name), names::blob(name));
+        let file = FileName::Blob(name);
+        let key = names::blob(name);
         let part_bytes = self.config.part_bytes.max(length.div_ceil(PART_COUNT_MAX));
         if length <= part_bytes {
             let parts = vec![self.io.read(file, 0, length).await?];

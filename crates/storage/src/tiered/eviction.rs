@@ -69,7 +69,8 @@ impl Shared {
     }
 
     async fn read_back(&self, name: BlobName, length: u64, at: u64, len: u64) -> Result<(), StorageError> {
-        let (key, expected) = (names::blob(name), self.io.read(FileName::Blob(name), at, len).await?);
+        let key = names::blob(name);
+        let expected = self.io.read(FileName::Blob(name), at, len).await?;
         for _ in 0..DOWNLOADS_MAX {
             let got = self.io.get(&key, Span::Range { at, len: len as u32 }).await;
             let Some((bytes, _)) = got.filter(|(_, object_len)| *object_len == length) else {

@@ -82,7 +82,10 @@ impl Claim {
         let mut fields = unseal(bytes, CLAIM_MAGIC)?;
         let cluster_id = fields.try_get_u128_le().ok()?.to_le_bytes();
         let mut next = || fields.try_get_u64_le().ok();
-        let (number, nonce, id, taken_ms) = (next()?, next()?, next()?, next()?);
+        let number = next()?;
+        let nonce = next()?;
+        let id = next()?;
+        let taken_ms = next()?;
         let epochs = counted(&mut fields, |fields, _| fields.try_get_u32_le().ok().map(ShardEpoch))?;
         Some(Claim { cluster_id, number, nonce, backup: (id != 0).then_some(BackupRef { id, taken_ms }), epochs })
     }

@@ -39,7 +39,8 @@ async fn check_tiered(io: &Io, key: String) -> Result<(), Refusal> {
 impl Shared {
     /// Claims the shard's epoch, and fills the gaps that a lifecycle rule or a start without the bucket has left.
     pub(super) async fn claim_shard(&self, shard: ShardId) -> Result<(), Refusal> {
-        let (claimed, own) = (tiered_epochs(&self.io, shard).await?, self.config.epochs[shard.0 as usize]);
+        let claimed = tiered_epochs(&self.io, shard).await?;
+        let own = self.config.epochs[shard.0 as usize];
         for epoch in (1..=own.0).map(ShardEpoch).filter(|epoch| !claimed.contains(epoch)) {
             let key = names::claim(shard, epoch);
             if !self.io.create(&key, self.shard_claim(shard, epoch)).await {

@@ -59,7 +59,8 @@ impl Inventory {
         shards: impl Iterator<Item = ShardId>,
         cipher: &Cipher,
     ) -> Result<Inventory, StorageError> {
-        let (mut inventory, mut blobs) = (Inventory::default(), Vec::new());
+        let mut inventory = Inventory::default();
+        let mut blobs = Vec::new();
         let dirs_of = |shard| [BlobKind::Segment, BlobKind::Checkpoint].map(|kind| DirName::Blobs(shard, kind));
         for dir in shards.flat_map(dirs_of) {
             let files: BTreeMap<_, _> = list(disk, dir).map_err(|error| error.on(dir))?.into_iter().collect();
@@ -125,7 +126,8 @@ impl Inventory {
 
     /// Puts an idle blob into the line for its next step.
     pub fn schedule(&mut self, name: BlobName) {
-        let (is_segment, is_copied) = (name.kind == BlobKind::Segment, self.is_copied(name));
+        let is_segment = name.kind == BlobKind::Segment;
+        let is_copied = self.is_copied(name);
         let Some(local) = self.local.get_mut(&name).filter(|local| local.stage != Stage::Deleting) else { return };
         let is_idle = local.stage == Stage::Resting || self.to_evict.remove(&local.arrival).is_some();
         if is_idle && (is_segment || !is_copied) {

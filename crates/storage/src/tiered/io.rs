@@ -74,7 +74,8 @@ impl Tasks {
     }
 
     fn run(&mut self, now_us: u64) {
-        let (io, mut context) = (&self.io, Context::from_waker(Waker::noop()));
+        let io = &self.io;
+        let mut context = Context::from_waker(Waker::noop());
         io.now_us.set(now_us);
         io.has_moved.set(true);
         while io.has_moved.take() {
@@ -143,7 +144,9 @@ impl Io {
 
     /// Repeats a request until the store gives a definite answer.
     pub async fn store(&self, request: Request) -> Answer {
-        let (ticket, mut failures, mut since_us) = (self.ticket(), 0u32, None);
+        let ticket = self.ticket();
+        let mut failures = 0u32;
+        let mut since_us = None;
         loop {
             self.attempts.borrow_mut().send(ticket, request.clone());
             let outcome = self.wait_for(|| self.store_outcomes.borrow_mut().remove(&ticket)).await;

@@ -278,7 +278,8 @@ impl Tier {
 
     /// Takes time in proportion to the number of blobs.
     pub fn figures(&self) -> TierFigures {
-        let (inventory, state) = (self.shared.inventory(), self.shared.state());
+        let inventory = self.shared.inventory();
+        let state = self.shared.state();
         let backlog = inventory.local.iter().filter(|(name, _)| inventory.awaits_copy(**name));
         TierFigures {
             local_bytes: self.shared.budget().used_bytes(),

@@ -83,7 +83,8 @@ impl Restore {
     /// Restores `backup` in place of the bucket's newest backup, if given.
     pub fn of(disk: Box<dyn Disk>, options: RestoreOptions, backup: Option<Backup>) -> Restore {
         let mut machine = Restore { tasks: Tasks::new(disk, options.seed), result: Rc::default() };
-        let (io, result) = (machine.tasks.io.clone(), machine.result.clone());
+        let io = machine.tasks.io.clone();
+        let result = machine.result.clone();
         machine.tasks.spawn(async move { result.set(Some(restore(&io, options, backup).await)) });
         machine
     }
@@ -165,7 +166,8 @@ async fn fetch<T>(io: &Io, key: String, decode: fn(Bytes) -> Option<T>) -> Resul
 }
 
 async fn restore_blob(io: &Io, options: &RestoreOptions, name: BlobName, length: u64) -> Result<(), StorageError> {
-    let (key, tmp) = (names::blob(name), FileName::BlobTmp(name));
+    let key = names::blob(name);
+    let tmp = FileName::BlobTmp(name);
     let read = async |at, len: u64| match io.get(&key, Span::Range { at, len: len as u32 }).await {
         Some((bytes, _)) => Ok(bytes),
         None => Err(StorageError::Missing { name: key.clone() }),

@@ -84,7 +84,8 @@ impl Rig {
         };
         change(&mut config);
         let tier = Tier::open(Box::new(disk.clone()), config).unwrap();
-        let (network, in_flight) = (Network::Healthy, VecDeque::new());
+        let network = Network::Healthy;
+        let in_flight = VecDeque::new();
         Rig { tier, disk, bucket, network, now_us: 0, in_flight, image, answer: None, reports: Vec::new() }
     }
 
@@ -444,7 +445,8 @@ fn only_a_stop_without_unspilled_frames_releases_the_bucket_to_a_cluster() {
     rig.wait(5 * SECOND);
     assert!(rig.reports.contains(&Event::Finished) && is_released(&rig));
 
-    let (epoch, tiered_epoch) = (ShardEpoch(2), ShardEpoch(1));
+    let epoch = ShardEpoch(2);
+    let tiered_epoch = ShardEpoch(1);
     let claim = objects::Claim { cluster_id: CLUSTER_ID, shard: SHARD, epoch, node: 0, nonce: 1, tiered_epoch };
     rig.bucket.borrow_mut().objects.insert(names::claim(SHARD, epoch), claim.encode());
     assert!(rig.start(&rig.disk, 5).is_refused(Refusal::Clustered));

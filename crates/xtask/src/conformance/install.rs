@@ -89,7 +89,8 @@ fn pinned(pins: &Path, folder: &Path, install: impl FnOnce() -> Result<(), Missi
 /// Creates a virtual environment with pinned packages, and returns its interpreter.
 pub fn python(place: &SuiteDirs, name: &str) -> InstallResult {
     let system = PYTHON_VENV.find(place.workspace)?;
-    let (pins, folder) = (place.source.join(format!("{name}.txt")), place.built.join(name));
+    let pins = place.source.join(format!("{name}.txt"));
+    let folder = place.built.join(name);
     let inside = folder.join("bin").join("python");
     missing::once(&format!("python {} {name}", place.name), || {
         pinned(&pins, &folder, || {
@@ -128,8 +129,10 @@ fn source_distribution(place: &SuiteDirs, pins: &str, package: &str, inside: &st
 /// Downloads the dependencies of a `pom.xml` into `jars` and compiles `sources` into `classes`. Returns the parent of
 /// both.
 fn java(place: &SuiteDirs, from: &str, name: &str, sources: &[&str]) -> InstallResult {
-    let (source, folder) = (place.source.join(from), place.built.join(name));
-    let (pom, jars) = (source.join("pom.xml"), folder.join("jars"));
+    let source = place.source.join(from);
+    let folder = place.built.join(name);
+    let pom = source.join("pom.xml");
+    let jars = folder.join("jars");
     pinned(&pom, &folder, || {
         let mut fetch = Command::new("mvn");
         fetch.args(["--batch-mode", "--quiet", "dependency:copy-dependencies", "-DincludeScope=runtime"]);
@@ -149,7 +152,8 @@ fn java(place: &SuiteDirs, from: &str, name: &str, sources: &[&str]) -> InstallR
 
 /// Builds the driver for a Go client, which is a package in the suite's Go module.
 fn go(place: &SuiteDirs, package: &str) -> InstallResult {
-    let (program, path) = (place.built.join(format!("{package}-client")), format!("./{package}"));
+    let program = place.built.join(format!("{package}-client"));
+    let path = format!("./{package}");
     download(place, package, go_command(place, "list").args(["-deps", &path]))?;
     compile(place, package, go_command(place, "build").arg("-o").arg(&program).arg(&path))?;
     Ok(program)
@@ -172,7 +176,8 @@ fn go_command(place: &SuiteDirs, verb: &str) -> Command {
 
 /// Builds the driver for a Rust client from the suite's separate `rust` workspace.
 fn rust(place: &SuiteDirs, program: &str) -> InstallResult {
-    let (manifest, target) = (place.source.join("rust").join("Cargo.toml"), place.built.join("rust"));
+    let manifest = place.source.join("rust").join("Cargo.toml");
+    let target = place.built.join("rust");
     let cargo = |verb| place.workspace.cargo(&[verb, "--locked", "--manifest-path"]);
     download(place, program, cargo("fetch").arg(&manifest))?;
     compile(place, program, cargo("build").arg(&manifest).arg("--target-dir").arg(&target))?;
@@ -181,7 +186,8 @@ fn rust(place: &SuiteDirs, program: &str) -> InstallResult {
 
 /// Installs the `package.json` of a suite's folder next to a copy of the driver, where Node looks for modules.
 fn node(place: &SuiteDirs, name: &str) -> InstallResult {
-    let (source, folder) = (place.source.join(name), place.built.join(name));
+    let source = place.source.join(name);
+    let folder = place.built.join(name);
     let copy = |file: &str| std::fs::copy(source.join(file), folder.join(file)).map_err(broken_file(&source));
     pinned(&source.join("package.json"), &folder, || {
         copy("package.json")?;

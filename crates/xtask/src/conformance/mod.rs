@@ -202,7 +202,8 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, whole: &mut Repo
 }
 
 fn run_cases(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
-    let (prefix, flag) = (options.prefix(), if options.cluster { " --cluster" } else { "" });
+    let prefix = options.prefix();
+    let flag = if options.cluster { " --cluster" } else { "" };
     let step = format!("conformance {}{flag}", suite.name);
     let place = SuiteDirs::new(workspace, &suite.name);
     let Some(store) = report.needs(&step, options.cluster.then(|| MINIO.program(workspace)).transpose()) else {

@@ -21,7 +21,8 @@ pub fn command(test: &TestProgram) -> Command {
 
 pub fn run(workspace: &Workspace, test: &TestProgram, command: &mut Command, whole: &mut Report) {
     let name = format!("test {} {}", test.package(), test.target);
-    let (mut done, mut all) = (0, String::new());
+    let mut done = 0;
+    let mut all = String::new();
     let kept = process::watch(command, &workspace.log(&name), |line| {
         match line.split_once(' ')? {
             ("running", count) if all.is_empty() => all = count.to_owned(),
@@ -39,7 +40,9 @@ pub fn run(workspace: &Workspace, test: &TestProgram, command: &mut Command, who
 }
 
 fn count(package: &str, output: &str, report: &mut Report) {
-    let (mut passed, mut skipped, mut speaker) = (0, 0, "a test");
+    let mut passed = 0;
+    let mut skipped = 0;
+    let mut speaker = "a test";
     for line in output.lines() {
         if let Some(counts) = line.strip_prefix("test result: ") {
             let before = counts.split_once(" passed").map_or("", |(before, _)| before);

@@ -179,7 +179,8 @@ impl<'a> Run<'a> {
         let mut whole = Report::new(self.workspace.policy);
         for step in STEPS.iter().filter(|step| step.lane == lane && self.plan.has(step.name)) {
             progress::say(&format!("{:12} begins: {}", step.name, step.about));
-            let (began, mut report) = (Instant::now(), Report::new(self.workspace.policy));
+            let began = Instant::now();
+            let mut report = Report::new(self.workspace.policy);
             (step.run)(self, &mut report);
             progress::say(&format!("{:12} took {}: {}", step.name, minutes(began.elapsed()), report.last_line()));
             whole.absorb(report);

@@ -34,7 +34,8 @@ pub fn check(texts: &[Text]) -> Findings {
     let mut findings = Vec::new();
     for root in roots {
         for circle in circles(&root, texts) {
-            let (count, files) = (circle.len(), circle.join(" "));
+            let count = circle.len();
+            let files = circle.join(" ");
             if count > CIRCLE_FILES_MAX {
                 findings
                     .push(format!("{root}: {count} files import each other, at most {CIRCLE_FILES_MAX} may: {files}"));
@@ -71,7 +72,8 @@ fn circles(root: &str, texts: &[Text]) -> BTreeSet<Vec<String>> {
 }
 
 fn reachable<'a>(edges: &BTreeMap<&'a str, BTreeSet<&'a str>>, from: &'a str) -> BTreeSet<&'a str> {
-    let (mut reached, mut next) = (BTreeSet::new(), vec![from]);
+    let mut reached = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(file) = next.pop() {
         next.extend(edges[file].iter().filter(|target| reached.insert(**target)));
     }
@@ -118,7 +120,8 @@ fn resolve<'a>(
 fn parse<'a>(file: &'a str, code: &'a str) -> Module<'a> {
     let mut module = Module { file, ..Module::default() };
     let tokens = tokens(code);
-    let (mut rest, mut is_public) = (&tokens[..], false);
+    let mut rest = &tokens[..];
+    let mut is_public = false;
     loop {
         match rest {
             [] => return module,

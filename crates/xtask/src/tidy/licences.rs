@@ -32,7 +32,8 @@ pub fn check(metadata: &Value) -> Result<Findings, String> {
     for package in list(metadata, "packages")? {
         let licence = package["license"].as_str().unwrap_or("");
         if !allowed(licence) {
-            let (name, version) = (text(package, "name")?, text(package, "version")?);
+            let name = text(package, "name")?;
+            let version = text(package, "version")?;
             findings.push(format!("{name} {version}: licence {licence:?} is not on the list"));
         }
     }

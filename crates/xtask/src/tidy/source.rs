@@ -98,7 +98,8 @@ fn line_comment(bytes: &[u8]) -> usize {
 }
 
 fn block_comment(bytes: &[u8]) -> usize {
-    let (mut at, mut depth) = (0, 0);
+    let mut at = 0;
+    let mut depth = 0;
     while at < bytes.len() {
         if bytes[at..].starts_with(b"/*") {
             depth += 1;

@@ -47,7 +47,8 @@ impl Lookup {
         record: [Expression; 2],
         right: SchemaRef,
     ) -> Result<Lookup, Refusal> {
-        let (keys, values) = (Codec::new(schema_of([("key", &stream_key.kind)]))?, Codec::new(right)?);
+        let keys = Codec::new(schema_of([("key", &stream_key.kind)]))?;
+        let values = Codec::new(right)?;
         Ok(Lookup {
             pairing,
             stream_key,
@@ -108,7 +109,8 @@ impl Operator for Lookup {
         }
         let (flow, key) = next.context.evaluate(std::slice::from_ref(&self.stream_key), flow)?;
         let keys = self.keys.encode(&key, flow.tags.len())?;
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (row, key) in keys.iter().enumerate() {
             let value = self.table.get(key).map(AsRef::as_ref);
             bytes += value.map_or(0, <[u8]>::len);

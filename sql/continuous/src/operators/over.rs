@@ -124,7 +124,8 @@ impl Over {
     fn emit(&mut self, rows: &RecordBatch, next: &mut Next) -> Result<(), Stop> {
         let [own, keys, order, inputs, tag] = self.places().map(|place| &rows.columns()[place]);
         let count = rows.num_rows();
-        let (keys, inputs) = (self.keys.encode(keys, count)?, self.inputs.encode(inputs, count)?);
+        let keys = self.keys.encode(keys, count)?;
+        let inputs = self.inputs.encode(inputs, count)?;
         let peers = partition(&[&[rows.column(self.frame.time.index).clone()], order].concat())?.ranges();
         let mut by_key: BTreeMap<&[u8], Vec<Turn>> = BTreeMap::new();
         let times = RowLog::times(rows);
@@ -164,7 +165,8 @@ impl Over {
     }
 
     fn slide(&mut self, key: &[u8], turns: &[Turn], due: i64, results: &mut [ScalarValue]) -> Result<(), Stop> {
-        let (mut counter, mut rows): (i64, Vec<(&[u8], i64)>) = (0, Vec::new());
+        let mut counter: i64 = 0;
+        let mut rows: Vec<(&[u8], i64)> = Vec::new();
         for (entry, value) in self.frames.with_prefix(key) {
             counter = split_time(entry).1 + 1;
             rows.push(split_time(value));

@@ -34,7 +34,8 @@ struct Span {
 
 impl Sessions {
     pub fn new(grouping: Grouping, time: TimeColumn, gap: i64) -> Result<Sessions, Refusal> {
-        let (keys, states) = (Codec::new(grouping.keys.clone())?, Codec::new(grouping.aggregates.state.clone())?);
+        let keys = Codec::new(grouping.keys.clone())?;
+        let states = Codec::new(grouping.aggregates.state.clone())?;
         Ok(Sessions { grouping, time, gap, keys, states, open: Keyed::default() })
     }
 }
@@ -55,7 +56,8 @@ impl Operator for Sessions {
         // The sessions that this batch changes, and the session of each row and of each old state.
         let mut sessions: Vec<(&[u8], i64, i64)> = Vec::new();
         let mut of_row = vec![0; times.len()];
-        let (mut old_states, mut of_old) = (Vec::new(), Vec::new());
+        let mut old_states = Vec::new();
+        let mut of_old = Vec::new();
         for (key, mut spans) in spans {
             let span = |(key, value): (&std::sync::Arc<[u8]>, &[u8])| Span {
                 first: split_time(key).1,

@@ -67,7 +67,8 @@ impl Operator for Unnest {
         }
         let repeated: Vec<usize> = (0..flow.batch.num_columns()).filter(|at| !lists.contains_key(at)).collect();
         let rows_max = rows_at_once(bytes_of(&flow.batch.project(&repeated)?) / flow.tags.len());
-        let (mut rows, mut positions) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut positions = Vec::new();
         for row in 0..flow.tags.len() {
             for position in 0..lists.values().map(|list| length(list, row)).max().unwrap_or(1) {
                 rows.push(row as u32);

@@ -26,7 +26,8 @@ pub(crate) struct Updating {
 
 impl Updating {
     pub fn new(grouping: Grouping, ttl: Option<i64>) -> Result<Updating, Refusal> {
-        let (keys, states) = (Codec::new(grouping.keys.clone())?, Codec::new(grouping.aggregates.state.clone())?);
+        let keys = Codec::new(grouping.keys.clone())?;
+        let states = Codec::new(grouping.aggregates.state.clone())?;
         Ok(Updating { grouping, ttl, keys, states, fresh: None, known: Keyed::default() })
     }
 

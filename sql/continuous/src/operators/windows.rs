@@ -72,7 +72,8 @@ impl Windows {
 impl Operator for Windows {
     fn push(&mut self, _: usize, flow: Flow, next: &mut Next) -> Result<(), Stop> {
         let flow = next.context.in_time(flow, self.time)?;
-        let (times, columns) = (times_of(flow.batch.column(0)), &flow.batch.columns()[1..]);
+        let times = times_of(flow.batch.column(0));
+        let columns = &flow.batch.columns()[1..];
         if let Some(&first) = times.first()
             && times.iter().all(|time| *time == first)
         {

@@ -71,7 +71,9 @@ impl<'a> Compiler<'a> {
         let schema = plan.input.schema();
         let ending = ending(&plan.group_expr, schema, &input.times)?;
         let mut times = vec![None; plan.schema.fields().len()];
-        let (mut keys, mut groups, mut key_parts) = (Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut groups = Vec::new();
+        let mut key_parts = Vec::new();
         let mut window = KeyPart { name: "window_start or window_end".to_owned(), columns: Vec::new() };
         for (at, group) in plan.group_expr.iter().enumerate() {
             groups.push(match (&ending, time_of(group, schema, &input.times)) {

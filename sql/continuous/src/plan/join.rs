@@ -122,7 +122,8 @@ struct Interval {
 impl Interval {
     /// A result has a new row or a kept one on each side, and a row is kept until the other side's watermark frees it.
     fn times_after(&self, times: &[Option<Time>], width: usize, is_left: bool) -> Vec<Option<Time>> {
-        let (left, right) = (self.left.1, self.right.1);
+        let left = self.left.1;
+        let right = self.right.1;
         let after = |(at, time): (usize, &Option<Time>)| {
             let time = (*time)?;
             let (joined, lowest) = match at < width {

@@ -389,7 +389,8 @@ impl<'a> Compiler<'a> {
             None => input.times[*source].filter(|_| !lists.contains(source)),
         };
         let times = unnest.dependency_indices.iter().map(time_of).collect();
-        let (structs, schema) = (unnest.struct_type_columns.clone(), plain_schema(&unnest.schema));
+        let structs = unnest.struct_type_columns.clone();
+        let schema = plain_schema(&unnest.schema);
         let node = self.add(Unnest { lists, structs, slide: hop.map_or(0, |(slide, _)| slide), schema }, &[input.node]);
         Ok(Stream { node, times, inputs: input.inputs, ..Stream::default() })
     }

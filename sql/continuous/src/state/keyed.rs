@@ -97,7 +97,8 @@ impl Keyed {
             (self.stored_bytes, self.next_sequence) = (0, 0);
             keys = self.entries.keys().cloned().collect();
         }
-        let (mut rows, mut bytes) = (Vec::new(), CHUNK_HEAD_BYTES);
+        let mut rows = Vec::new();
+        let mut bytes = CHUNK_HEAD_BYTES;
         for (at, key) in keys.iter().enumerate() {
             let entry = self.entries.get(key);
             bytes += key.len() + entry.map_or(0, |entry| entry.value.len()) + ENTRY_STORED_BYTES;

@@ -101,7 +101,8 @@ impl RowLog {
 
     /// Copies at least one row.
     pub fn gather(&self, numbers: &[u64]) -> Result<RecordBatch, Stop> {
-        let (mut batches, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut batches = Vec::new();
+        let mut positions = BTreeMap::new();
         let mut places = Vec::with_capacity(numbers.len());
         for &number in numbers {
             let chunk = self.chunks.range(..=number).next_back();

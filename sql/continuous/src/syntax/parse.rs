@@ -54,7 +54,8 @@ fn plain_tokens(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let is_window = |token: &Token| KINDS.iter().any(|kind| token.to_string().eq_ignore_ascii_case(kind));
     let mut plain: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     // Positions in `plain` of the last two tokens that are no whitespace.
-    let (mut last, mut before_last) = (0, 0);
+    let mut last = 0;
+    let mut before_last = 0;
     let mut is_in_table_argument = false;
     for mut token in tokens {
         if let Token::Word(word) = &mut token.token

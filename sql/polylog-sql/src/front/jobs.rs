@@ -58,13 +58,16 @@ pub async fn beat(worker: Arc<Worker>) -> Result<(), String> {
     // JSON readers keep 53 bits of a number.
     let instance = u64::from_be_bytes(super::random()) >> 11;
     let path = format!("/v1/sql/workers/{}/heartbeat", topics::escape(&worker.launch.name));
-    let (mut jobs, mut was_accepted, mut last_complaint) = (Jobs::default(), false, None);
+    let mut jobs = Jobs::default();
+    let mut was_accepted = false;
+    let mut last_complaint = None;
     loop {
         let reports = jobs.reports();
         let limit = worker.launch.limits.jobs_max;
         let jobs_max = if worker.places.has_memory() { limit } else { limit.min(reports.len() as u32) };
         let heartbeat = Heartbeat { instance, jobs_max, is_local: worker.is_local, jobs: reports };
-        let (broker, path) = (worker.broker.clone(), path.clone());
+        let broker = worker.broker.clone();
+        let path = path.clone();
         let answer = tokio::task::spawn_blocking(move || broker.send::<Assignments>("POST", &path, &heartbeat));
         match answer.await.map_err(|error| format!("a heartbeat failed: {error}"))? {
             Ok(assignments) => {
@@ -115,7 +118,8 @@ impl Jobs {
             } else if self.running.len() < worker.launch.limits.jobs_max as usize {
                 let (token, tokens) = watch::channel(assignment.grant.token.clone());
                 let (reporter, progress) = watch::channel(Progress::default());
-                let (worker, ended) = (worker.clone(), self.ended.clone());
+                let worker = worker.clone();
+                let ended = self.ended.clone();
                 tokio::spawn(async move {
                     if let Some(outcome) = run(&worker, assignment, tokens, &reporter).await {
                         reporter.send_modify(|progress| progress.outcome = Some(outcome));

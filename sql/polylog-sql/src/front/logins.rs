@@ -94,13 +94,16 @@ impl Listener {
     }
 
     pub async fn accept(self, worker: Arc<Worker>) {
-        let (listener, mut lobby) = (Arc::new(self), Lobby::default());
+        let listener = Arc::new(self);
+        let mut lobby = Lobby::default();
         loop {
             let Ok((stream, peer)) = listener.socket.accept().await else {
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             };
-            let (address, listener, worker) = (peer.ip().to_canonical(), listener.clone(), worker.clone());
+            let address = peer.ip().to_canonical();
+            let listener = listener.clone();
+            let worker = worker.clone();
             let ticket = lobby.enter(address);
             tokio::spawn(async move {
                 let admitted = tokio::select! {
@@ -202,7 +205,8 @@ async fn read_startup(worker: &Worker, client: &mut Client, packet: &[u8]) -> Re
     if version >> 16 != 3 {
         return Err(Failure::new("0A000", "This port speaks version 3 of PostgreSQL's protocol.").into());
     }
-    let (mut settings, mut extensions) = (Vec::new(), Vec::new());
+    let mut settings = Vec::new();
+    let mut extensions = Vec::new();
     loop {
         let name = fields.text()?;
         if name.is_empty() {
@@ -234,7 +238,8 @@ async fn read_packet(client: &mut Client) -> Result<Vec<u8>, Stop> {
         let message = format!("This port speaks PostgreSQL's protocol, in which no login has {length} bytes.");
         return Err(violation(message).into());
     }
-    let (mut body, body_bytes) = (Vec::new(), length as usize - 4);
+    let mut body = Vec::new();
+    let body_bytes = length as usize - 4;
     if client.take(body_bytes as u64).read_to_end(&mut body).await? < body_bytes {
         return Err(Stop::Disconnected);
     }

@@ -83,7 +83,8 @@ fn run(launch: Launch, credentials: Credentials, input_ended: Option<oneshot::Re
 
 async fn serve(worker: Arc<Worker>, input_ended: Option<oneshot::Receiver<()>>) -> Result<(), String> {
     let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
-    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
     if worker.is_local {
         tokio::spawn(queries::accept(worker.clone(), queries::bind(&worker.launch.socket)?));
     }

@@ -118,7 +118,8 @@ impl Places {
         }
         let table = self.table();
         let users = || table.entries.values().filter_map(|entry| entry.session_user.as_deref());
-        let (all, held) = (self.limits.sessions_max as usize, users().filter(|other| *other == user).count());
+        let all = self.limits.sessions_max as usize;
+        let held = users().filter(|other| *other == user).count();
         let message = match all.checked_sub(users().count() + 1) {
             None => format!("The SQL worker runs its limit of {all} sessions. Try again later."),
             // One user thus gets three quarters of the sessions, and the next user three quarters of the rest.
@@ -180,6 +181,7 @@ impl Drop for Place {
 fn private_memory_bytes(process_id: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process_id}/statm")).ok()?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
-    let (resident, shared) = (pages.next()??, pages.next()??);
+    let resident = pages.next()??;
+    let shared = pages.next()??;
     Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }

@@ -83,7 +83,8 @@ impl Child {
         place.measure(process.id());
         let log = tokio::spawn(forward_log(process.stderr.take().expect("the command has a pipe")));
         let scratch = worker.launch.scratch.join(place.number.to_string());
-        let (broker, limits) = (worker.launch.broker.clone(), worker.launch.limits);
+        let broker = worker.launch.broker.clone();
+        let limits = worker.launch.limits;
         let start = Start { role, broker, grant, limits, scratch: scratch.clone() };
         let (news, mut orders) = control.into_split();
         orders.write_all(&link::line(&start)).await?;
@@ -184,7 +185,9 @@ async fn forward_log(log: ChildStderr) -> Option<Death> {
         "failed to spawn thread",
         "spawn worker thread",
     ];
-    let (mut log, mut line, mut death) = (BufReader::new(log), Vec::new(), None);
+    let mut log = BufReader::new(log);
+    let mut line = Vec::new();
+    let mut death = None;
     while (&mut log).take(LOG_LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|count| count > 0) {
         let text = String::from_utf8_lossy(&line);
         if text.contains("has overflowed its stack") {

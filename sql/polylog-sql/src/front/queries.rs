@@ -56,7 +56,8 @@ async fn serve(worker: Arc<Worker>, mut client: Client) {
 }
 
 async fn read_request(client: &mut Client) -> Result<Request, Failure> {
-    let (mut lines, mut line) = (BufReader::new(client.take(LINE_BYTES_MAX as u64)), Vec::new());
+    let mut lines = BufReader::new(client.take(LINE_BYTES_MAX as u64));
+    let mut line = Vec::new();
     let read = tokio::time::timeout(REQUEST_WAIT, lines.read_until(b'\n', &mut line)).await;
     let request = read.ok().and_then(|_| serde_json::from_slice(&line).ok());
     request.ok_or_else(|| violation("The SQL worker cannot read the request. Use programs of one version."))

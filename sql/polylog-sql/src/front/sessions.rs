@@ -42,7 +42,8 @@ enum Ending {
 /// Serves a client that has logged in, until either side ends.
 pub async fn run(worker: &Worker, place: Place, role: Role, grant: Grant, mut client: Client) {
     let framing = if matches!(role, Role::Query { .. }) { Framing::Lines } else { Framing::Postgres };
-    let (user, limits) = (grant.user.clone(), &worker.launch.limits);
+    let user = grant.user.clone();
+    let limits = &worker.launch.limits;
     let (mut child, data) = match Child::start(worker, place, role, grant).await {
         Ok(started) => started,
         Err(error) => {

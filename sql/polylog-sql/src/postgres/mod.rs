@@ -58,7 +58,8 @@ pub fn serve(session: &mut Session, settings: &[(String, String)], client: UnixS
         let _ = session.settings.set(name, Some(value));
     }
     let mut input = BufReader::new(client.try_clone()?);
-    let (statements, portals) = (HashMap::new(), HashMap::new());
+    let statements = HashMap::new();
+    let portals = HashMap::new();
     let mut connection =
         Connection { session, output: Output::new(client), statements, portals, is_in_transaction: false };
     connection.announce();
@@ -105,7 +106,8 @@ fn read_message(input: &mut impl Read) -> io::Result<(u8, Result<Vec<u8>, Failur
     let mut header = [0; HEADER_BYTES];
     input.read_exact(&mut header)?;
     let Some(body_bytes) = wire::body_bytes(header) else { return Ok((0, Ok(Vec::new()))) };
-    let (mut rest, mut body) = (input.take(body_bytes as u64), Vec::new());
+    let mut rest = input.take(body_bytes as u64);
+    let mut body = Vec::new();
     let body = if body_bytes > MESSAGE_BYTES_MAX {
         io::copy(&mut rest, &mut io::sink())?;
         Err(Failure::new("54000", format!("A message may have at most {}.", size(MESSAGE_BYTES_MAX as u64))))
@@ -147,7 +149,8 @@ impl Connection<'_> {
     }
 
     fn parse(&mut self, mut fields: Fields) -> Result<(), Failure> {
-        let (name, text) = (fields.text()?, fields.text()?);
+        let name = fields.text()?;
+        let text = fields.text()?;
         let oids = fields.list(|fields| fields.array().map(u32::from_be_bytes))?;
         check_room(&self.statements, name, STATEMENTS_MAX, "prepared statement", "42P05")?;
         let mut texts = split::statements(text);
@@ -161,7 +164,8 @@ impl Connection<'_> {
     }
 
     fn bind(&mut self, mut fields: Fields) -> Result<(), Failure> {
-        let (name, statement) = (fields.text()?, fields.text()?);
+        let name = fields.text()?;
+        let statement = fields.text()?;
         let formats = fields.list(rows::Format::read)?;
         let values = fields.list(Fields::value)?;
         let result_formats = fields.list(rows::Format::read)?;

@@ -18,7 +18,8 @@ const PLACES_MAX: i32 = 80;
 pub fn put(out: &mut Vec<u8>, text: &str) {
     let (sign, text) = text.strip_prefix('-').map_or((0, text), |rest| (NEGATIVE, rest));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let (whole_width, fraction_width) = (whole.len().next_multiple_of(4), fraction.len().next_multiple_of(4));
+    let whole_width = whole.len().next_multiple_of(4);
+    let fraction_width = fraction.len().next_multiple_of(4);
     let padded = format!("{whole:0>whole_width$}{fraction:0<fraction_width$}");
     out.put_u16((padded.len() / 4) as u16);
     out.put_i16((whole_width / 4) as i16 - 1);
@@ -30,8 +31,10 @@ pub fn put(out: &mut Vec<u8>, text: &str) {
 }
 
 pub fn read(fields: &mut Fields) -> Result<String, Failure> {
-    let (count, weight) = (fields.u16()?, i32::from(fields.u16()? as i16));
-    let (sign, scale) = (fields.u16()?, i32::from(fields.u16()?));
+    let count = fields.u16()?;
+    let weight = i32::from(fields.u16()? as i16);
+    let sign = fields.u16()?;
+    let scale = i32::from(fields.u16()?);
     let digits: Vec<u16> = (0..count).map(|_| fields.u16()).collect::<Result<_, _>>()?;
     if sign & !NEGATIVE != 0
         || weight * 4 > PLACES_MAX
@@ -43,6 +46,7 @@ pub fn read(fields: &mut Fields) -> Result<String, Failure> {
     let digit = |power: i32| usize::try_from(weight - power).ok().and_then(|at| digits.get(at)).unwrap_or(&0);
     let whole: String = (0..=weight.max(0)).rev().map(|power| format!("{:04}", digit(power))).collect();
     let fraction: String = (1..=(scale + 3) / 4).map(|power| format!("{:04}", digit(-power))).collect();
-    let (sign, point) = (if sign == NEGATIVE { "-" } else { "" }, if scale > 0 { "." } else { "" });
+    let sign = if sign == NEGATIVE { "-" } else { "" };
+    let point = if scale > 0 { "." } else { "" };
     Ok(format!("{sign}{whole}{point}{}", &fraction[..scale as usize]))
 }

@@ -35,7 +35,8 @@ pub struct Prepared {
 impl Prepared {
     pub fn new(statement: Statement, mut oids: Vec<u32>) -> Result<Prepared, Failure> {
         if let Statement::Query(query) = &statement {
-            let (mut lists, mut oid_lists) = (Vec::new(), Vec::new());
+            let mut lists = Vec::new();
+            let mut oid_lists = Vec::new();
             let flow = ast::visit_expressions(&**query, |expr| {
                 if let Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } = expr {
                     lists.extend(placeholder(right).and_then(position_of));
@@ -281,7 +282,9 @@ fn binary_as_text(scalar: Scalar, bytes: &[u8]) -> Result<String, Failure> {
             rows::timestamp_text(micros.ok_or_else(rows::out_of_range)?)?
         }
         Scalar::Interval => {
-            let (micros, days, months) = (i64::from_be_bytes(fields.array()?), fields.i32()?, fields.i32()?);
+            let micros = i64::from_be_bytes(fields.array()?);
+            let days = fields.i32()?;
+            let months = fields.i32()?;
             format!("{months} months {days} days {micros} microseconds")
         }
     };
@@ -294,7 +297,8 @@ fn binary_as_text(scalar: Scalar, bytes: &[u8]) -> Result<String, Failure> {
 
 fn binary_items(scalar: Scalar, bytes: &[u8]) -> Result<Vec<Option<String>>, Failure> {
     let mut fields = Fields(bytes);
-    let (dimensions, _flags_and_type) = (fields.i32()?, fields.bytes(8)?);
+    let dimensions = fields.i32()?;
+    let _flags_and_type = fields.bytes(8)?;
     let count = match dimensions {
         0 => 0,
         1 => (fields.i32()?, fields.i32()?).0,
@@ -309,7 +313,9 @@ fn text_items(text: &str) -> Result<Vec<Option<String>>, Failure> {
     if inside.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let (mut items, mut item, mut quote_count) = (Vec::new(), String::new(), 0);
+    let mut items = Vec::new();
+    let mut item = String::new();
+    let mut quote_count = 0;
     let mut letters = inside.chars().chain([',']);
     while let Some(letter) = letters.next() {
         match letter {
@@ -318,7 +324,8 @@ fn text_items(text: &str) -> Result<Vec<Option<String>>, Failure> {
             _ if quote_count % 2 == 1 => item.push(letter),
             '{' | '}' => return Err(bad_array()),
             ',' => {
-                let (item, is_quoted) = (std::mem::take(&mut item), std::mem::take(&mut quote_count) > 0);
+                let item = std::mem::take(&mut item);
+                let is_quoted = std::mem::take(&mut quote_count) > 0;
                 let item = if is_quoted { item } else { item.trim().to_owned() };
                 items.push((is_quoted || !item.eq_ignore_ascii_case("null")).then_some(item));
             }

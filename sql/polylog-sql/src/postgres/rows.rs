@@ -89,7 +89,8 @@ pub fn send(batch: &RecordBatch, columns: &[Column], output: &mut Output) -> Res
     let arrays = batch.columns().iter().zip(columns).map(|(array, column)| normalize(array, column.kind));
     let arrays: Vec<ArrayRef> = arrays.collect::<Result<_, _>>().map_err(|error| failure_of_arrow(&error))?;
     for row in 0..batch.num_rows() {
-        let (start, mut outcome) = (output.bytes.len(), Ok(()));
+        let start = output.bytes.len();
+        let mut outcome = Ok(());
         put_message(&mut output.bytes, b'D', |body| {
             body.put_u16(columns.len() as u16);
             outcome = arrays.iter().zip(columns).try_for_each(|(array, column)| {
@@ -117,7 +118,8 @@ pub fn date_text(days: i64) -> Result<String, Failure> {
 }
 
 pub fn time_text(micros: u64) -> String {
-    let (seconds, fraction) = (micros / 1_000_000, format!(".{:06}", micros % 1_000_000));
+    let seconds = micros / 1_000_000;
+    let fraction = format!(".{:06}", micros % 1_000_000);
     let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
     format!("{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }

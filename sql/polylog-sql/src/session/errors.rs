@@ -61,7 +61,8 @@ pub fn failure_of(error: &DataFusionError, limits: &Limits) -> Failure {
             return Failure::new("53100", format!("The query needed more than its limit of {limit} for spill files."));
         }
         DataFusionError::ResourcesExhausted(_) => {
-            let (pool, all) = (size(limits.child_memory_bytes_max / 2), size(limits.child_memory_bytes_max));
+            let pool = size(limits.child_memory_bytes_max / 2);
+            let all = size(limits.child_memory_bytes_max);
             let message =
                 format!("The query's sorts, joins and groups need over {pool}, half its memory limit of {all}.");
             return Failure::new("53200", message);

@@ -88,7 +88,8 @@ pub struct Running {
 
 impl Session {
     pub fn open(start: &Start, broker: Broker, front: Front) -> Result<Session, Failure> {
-        let (limits, namespace) = (start.limits, start.grant.namespace.as_str());
+        let limits = start.limits;
+        let namespace = start.grant.namespace.as_str();
         let failure = |error| errors::failure_of(&error, &limits);
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
         let runtime = tokio::runtime::Builder::new_multi_thread()

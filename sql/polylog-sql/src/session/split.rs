@@ -8,7 +8,8 @@
 pub fn statements(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
-        let (mut start, mut position) = (None, 0);
+        let mut start = None;
+        let mut position = 0;
         while position < rest.len() {
             let tail = &rest.as_bytes()[position..];
             if tail[0] == b';' && start.is_some() {
@@ -31,7 +32,8 @@ fn blank_bytes(text: &[u8]) -> Option<usize> {
     match text {
         [b'-', b'-', ..] => Some(end_of(text, 2, b"\n")),
         [b'/', b'*', ..] => {
-            let (mut depth, mut position) = (1, 2);
+            let mut depth = 1;
+            let mut position = 2;
             while depth > 0 {
                 (depth, position) = match text[position..] {
                     // The parser reports the open comment.

@@ -361,7 +361,8 @@ fn write_decimal(out: &mut Vec<u8>, unscaled: i128, scale: i8) {
     if unscaled < 0 {
         out.push(b'-');
     }
-    let (start, scale) = (out.len(), scale as usize);
+    let start = out.len();
+    let scale = scale as usize;
     write_serde(out, &unscaled.unsigned_abs());
     while out.len() - start <= scale {
         out.insert(start, b'0');
@@ -392,7 +393,8 @@ fn write_date(out: &mut Vec<u8>, days: i32) {
 }
 
 fn write_time(out: &mut Vec<u8>, micros: i64) {
-    let (seconds, fraction) = ((micros / 1_000_000) as u32, (micros % 1_000_000) as u32);
+    let seconds = (micros / 1_000_000) as u32;
+    let fraction = (micros % 1_000_000) as u32;
     write_digits(out, seconds / 3600, 2);
     for part in [seconds / 60 % 60, seconds % 60] {
         out.push(b':');

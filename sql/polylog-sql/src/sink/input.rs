@@ -131,7 +131,9 @@ impl Input {
         match reset.filter(|_| !self.is_lookup) {
             None => Ok(fetched),
             Some(jump) => {
-                let (topic, partition, offset) = (jump.topic, jump.partition, jump.from_offset);
+                let topic = jump.topic;
+                let partition = jump.partition;
+                let offset = jump.from_offset;
                 let message = format!(
                     "The job needs offset {offset} of {topic}-{partition}, which the topic no longer has. \
                      A replay of the job starts again at the oldest record."
@@ -185,8 +187,11 @@ impl Input {
             let is_new = offset >= checked_offset;
             if let Some(reason) = decoder.last_error() {
                 bad_rows.push(offsets.len());
-                let (key, value) = (record.key.map(quoted), record.value.map(quoted));
-                let (topic, partition, offset) = (Some(topic.name.as_str()), Some(partition), Some(offset));
+                let key = record.key.map(quoted);
+                let value = record.value.map(quoted);
+                let topic = Some(topic.name.as_str());
+                let partition = Some(partition);
+                let offset = Some(offset);
                 if is_new {
                     output
                         .reject(&Rejection { reason, is_late: false, topic, partition, offset, key, value })
@@ -218,7 +223,8 @@ impl Input {
 
     /// Tells the job which partitions are idle. Returns true if all are, and no clock moves the watermark.
     pub fn mark_idle(&mut self, job: &mut Job) -> bool {
-        let (now, mut are_all_idle) = (Instant::now(), true);
+        let now = Instant::now();
+        let mut are_all_idle = true;
         for (partition, next) in self.fetcher.positions() {
             let busy_at = self.busy_at.entry(partition).or_insert(now);
             // An open transaction may yet bring old records, so its partition is not idle.

@@ -118,12 +118,15 @@ impl Driver {
             inputs.push(input);
         }
         let key = job.key_columns().map(<[usize]>::to_vec).or(Some(recipe.key).filter(|key| !key.is_empty()));
-        let (epoch, committed) = (Duration::from_millis(recipe.epoch_ms), stored.progress);
+        let epoch = Duration::from_millis(recipe.epoch_ms);
+        let committed = stored.progress;
         Ok(Driver { job, key, epoch, client, inputs, output, committed, committed_at_ms: None, are_all_idle: false })
     }
 
     fn run(&mut self, report: &mut dyn FnMut(&Status)) -> Result<Infallible, Failure> {
-        let (mut began, mut reported, mut refreshed) = (Instant::now(), None::<Instant>, Instant::now());
+        let mut began = Instant::now();
+        let mut reported = None::<Instant>;
+        let mut refreshed = Instant::now();
         let report_every = Duration::from_millis(HEARTBEAT_MS / 2);
         // The first epoch is short, so that a new job shows results at once.
         let mut length = self.epoch / 10;

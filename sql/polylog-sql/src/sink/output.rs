@@ -67,14 +67,16 @@ pub fn quoted(bytes: &[u8]) -> Cow<'_, str> {
 impl Output {
     /// Fences every earlier process of this job.
     pub fn begin(broker: &Broker, object: &Object, recipe: &Recipe) -> Result<Output, Failure> {
-        let (mut client, group) = (broker.kafka()?, format!("{}.job", object.name));
+        let mut client = broker.kafka()?;
+        let group = format!("{}.job", object.name);
         let mut producer =
             TransactionalProducer::begin(&mut client, &group, TRANSACTION_TIMEOUT).map_err(failure_of)?;
         let mut topic = client.topic(&object.definition.topic).map_err(failure_of)?;
         topic.partitions.truncate(recipe.partition_count.unwrap_or(usize::MAX));
         let results = producer.target(topic);
         let mut target = |name: &str| client.topic(name).map(|topic| producer.target(topic)).map_err(failure_of);
-        let (errors, state) = (target(&format!("{}.errors", object.name))?, target(&format!("{}.state", object.name))?);
+        let errors = target(&format!("{}.errors", object.name))?;
+        let state = target(&format!("{}.state", object.name))?;
         Ok(Output {
             client,
             producer,
@@ -101,7 +103,8 @@ impl Output {
     pub fn rows(&mut self, rows: &continuous::Rows, key: Option<&[usize]>) -> Result<(), Failure> {
         let encoder = Encoder::new(&rows.batch, key, self.encoding)?;
         // With its event time, a result from old records could fall to retention before anybody has read it.
-        let (mut parts, now_ms) = (std::mem::take(&mut self.parts), now_ms());
+        let mut parts = std::mem::take(&mut self.parts);
+        let now_ms = now_ms();
         for row in 0..rows.batch.num_rows() {
             encoder.encode(row, &mut parts);
             let record = Outgoing {
@@ -114,7 +117,8 @@ impl Output {
             let bytes = parts.key.len() + record.value.map_or(0, <[u8]>::len) + parts.headers.len();
             if bytes > RECORD_BYTES_MAX {
                 let reason = &format!("The result has {bytes} bytes, and a record holds {RECORD_BYTES_MAX}.");
-                let (key, value) = (record.key.map(quoted), record.value.map(quoted));
+                let key = record.key.map(quoted);
+                let value = record.value.map(quoted);
                 self.reject(&Rejection { reason, key, value, ..Rejection::default() })?;
                 continue;
             }

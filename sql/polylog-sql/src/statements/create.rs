@@ -96,7 +96,8 @@ impl NewSource {
             }
         };
         event_time.advances_when_idle = self.options.choice("idle_advance", &["false", "true"])? == "true";
-        let (plan, statement) = (json(&Declared { columns, event_time }), self.statement);
+        let plan = json(&Declared { columns, event_time });
+        let statement = self.statement;
         store(broker, &self.name, &Definition { kind: Kind::Source, statement, topic, inputs: Vec::new(), plan })
     }
 }
@@ -142,7 +143,9 @@ impl NewJob {
     pub async fn create(self, catalog: &Catalog) -> Result<Kind, Failure> {
         let known = ["topic", "key", "format", "partitions", "start", "state_ttl", "on_error", "epoch"];
         self.options.allow_only(&known)?;
-        let (kind, name, if_not_exists) = (self.kind, self.name.clone(), self.if_not_exists);
+        let kind = self.kind;
+        let name = self.name.clone();
+        let if_not_exists = self.if_not_exists;
         if !catalog.ask(move |broker, _| is_free(broker, &name, if_not_exists)).await? {
             return Ok(kind);
         }
@@ -150,7 +153,8 @@ impl NewJob {
         let mut recipe = self.recipe(&relations)?;
         let job = recipe.compile(u64::MAX).await?;
         let schema = job.output_schema();
-        let (columns, is_updating) = (output_columns(&schema)?, job.key_columns().is_some());
+        let columns = output_columns(&schema)?;
+        let is_updating = job.key_columns().is_some();
         if let Some(key) = job.key_columns() {
             check_keyed(&schema, key, &columns)?;
         }
@@ -203,8 +207,10 @@ impl NewJob {
         columns: Columns,
         is_updating: bool,
     ) -> Result<(), Failure> {
-        let (name, topic) = (&self.name, self.options.text("topic").unwrap_or(&self.name).to_owned());
-        let (errors, state) = (format!("{name}.errors"), format!("{name}.state"));
+        let name = &self.name;
+        let topic = self.options.text("topic").unwrap_or(&self.name).to_owned();
+        let errors = format!("{name}.errors");
+        let state = format!("{name}.state");
         let inputs: Vec<String> = recipe.inputs.iter().map(|input| input.topic.clone()).collect();
         if let Some(both) = inputs.iter().find(|input| [&topic, &errors, &state].contains(input)) {
             return Err(invalid(format!("a job cannot read the topic {both:?}, which it writes; choose another name")));

@@ -104,8 +104,11 @@ impl Tokens<'_> {
     }
 
     fn source(&mut self) -> Parsed<NewSource> {
-        let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.name()?);
-        let (mut fields, mut watermark, mut keeps_inferred) = (Vec::new(), None, false);
+        let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
+        let name = self.name()?;
+        let mut fields = Vec::new();
+        let mut watermark = None;
+        let mut keeps_inferred = false;
         if self.take(&Token::LParen) {
             self.list(&Token::RParen, |tokens| {
                 if tokens.words(&["WATERMARK", "FOR"]) {
@@ -118,7 +121,8 @@ impl Tokens<'_> {
                 Ok(())
             })?;
         }
-        let (options, statement) = (self.options()?, self.text.trim().to_owned());
+        let options = self.options()?;
+        let statement = self.text.trim().to_owned();
         keeps_inferred |= fields.is_empty();
         Ok(NewSource { name, if_not_exists, fields, keeps_inferred, watermark, options, statement })
     }
@@ -232,7 +236,8 @@ impl Tokens<'_> {
     }
 
     fn job(&mut self, kind: Kind) -> Parsed<NewJob> {
-        let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.name()?);
+        let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
+        let name = self.name()?;
         let mut options = self.options()?;
         if !self.words(&["AS"]) {
             return Err(self.expected("AS and a query"));
@@ -246,7 +251,8 @@ impl Tokens<'_> {
         }
         let query = self.byte_at(self.tokens[start].span.start)..self.byte_at(self.tokens[self.at - 1].span.end);
         options.0.extend(self.options()?.0);
-        let (query, statement) = (self.text[query].to_owned(), self.text.trim().to_owned());
+        let query = self.text[query].to_owned();
+        let statement = self.text.trim().to_owned();
         Ok(NewJob { kind, name, if_not_exists, options, query, statement })
     }
 

@@ -57,7 +57,8 @@ impl ColumnsTable {
         filters: &'a [Expr],
     ) -> BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>> {
         let plan = async move {
-            let (topics, mut rows) = (self.namespace.topics().await?, Vec::new());
+            let topics = self.namespace.topics().await?;
+            let mut rows = Vec::new();
             let chosen = self.choose(state, &topics, filters)?;
             for ((topic, oid), is_chosen) in topics.iter().zip(chosen) {
                 if !is_chosen {
@@ -99,7 +100,8 @@ fn column_row(field: &Field, position: i32) -> Row {
         ("udt_name", text(&format!("{}{}", if kind.is_array { "_" } else { "" }, entry.short_name))),
     ];
     if let DataType::Decimal128(precision, scale @ 0..) = *field.data_type() {
-        let (precision, scale) = (i32::from(precision), i32::from(scale));
+        let precision = i32::from(precision);
+        let scale = i32::from(scale);
         row.extend([("numeric_precision", number(precision)), ("numeric_scale", number(scale))]);
         // PostgreSQL packs both numbers, and adds the size of a length field.
         row.push(("atttypmod", number((precision << 16) + scale + 4)));

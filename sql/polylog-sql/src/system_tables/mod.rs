@@ -60,7 +60,8 @@ pub fn register(context: &SessionContext, grant: &Grant, catalog: Arc<Catalog>) 
     let database = context.catalog(&grant.namespace).ok_or_else(missing)?;
     let fixed = database.schema("pg_catalog").ok_or_else(missing)?;
     database.register_schema("public", catalog.clone())?;
-    let (name, user) = (grant.namespace.clone(), grant.user.clone());
+    let name = grant.namespace.clone();
+    let user = grant.user.clone();
     let namespace = Arc::new(Namespace { name, user, catalog, oids: Mutex::default() });
     database.register_schema("pg_catalog", Arc::new(PgCatalog { namespace: namespace.clone(), fixed }))?;
     database.register_schema("information_schema", Arc::new(InformationSchema(namespace)))?;
@@ -95,12 +96,14 @@ impl std::fmt::Debug for Namespace {
 impl PgCatalog {
     async fn find(&self, name: &str) -> Result<Table> {
         let Some(fixed) = self.fixed.table(name).await? else { return Ok(None) };
-        let (namespace, yes) = (&self.namespace, ScalarValue::from(true));
+        let namespace = &self.namespace;
+        let yes = ScalarValue::from(true);
         let rows = match name {
             "pg_attribute" => {
                 let mut fields = fixed.schema().fields().to_vec();
                 fields.push(Arc::new(Field::new(columns::TABLE_NAME, DataType::Utf8, false)));
-                let (namespace, schema) = (namespace.clone(), Arc::new(Schema::new(fields)));
+                let namespace = namespace.clone();
+                let schema = Arc::new(Schema::new(fields));
                 return Ok(Some(Arc::new(ColumnsTable { namespace, schema })));
             }
             "pg_class" => {
@@ -117,7 +120,8 @@ impl PgCatalog {
                 return table(Arc::new(Schema::new(fields)), &rows);
             }
             "pg_tables" => {
-                let (schema, owner) = (("schemaname", text("public")), ("tableowner", text(&namespace.user)));
+                let schema = ("schemaname", text("public"));
+                let owner = ("tableowner", text(&namespace.user));
                 namespace
                     .for_each_topic(&|topic, _| vec![schema.clone(), ("tablename", text(topic)), owner.clone()])
                     .await?
@@ -147,7 +151,8 @@ impl PgCatalog {
 
 impl InformationSchema {
     async fn find(&self, name: &str) -> Result<Table> {
-        let (namespace, database) = (&self.0, text(&self.0.name));
+        let namespace = &self.0;
+        let database = text(&self.0.name);
         match name {
             "schemata" => {
                 let row = |(name, _)| {

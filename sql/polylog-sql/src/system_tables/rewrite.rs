@@ -68,7 +68,8 @@ pub fn rewrite(mut statement: Statement) -> Statement {
 
 /// `psql` asks about policies, statistics and publications in SQL that DataFusion cannot plan. No row can match.
 fn answer_if_empty(query: &mut Query) {
-    let (mut bodies, mut first) = (vec![&*query.body], None);
+    let mut bodies = vec![&*query.body];
+    let mut first = None;
     while let Some(body) = bodies.pop() {
         match body {
             SetExpr::SetOperation { left, right, .. } => bodies.extend([&**right, &**left]),
@@ -193,12 +194,14 @@ impl VisitorMut for Shortcuts {
         let (Some(class), Some(attribute)) = (alias_of("pg_class"), alias_of("pg_attribute")) else {
             return ControlFlow::Continue(());
         };
-        let (whole, name) = (select.to_string(), format!("{class}.relname"));
+        let whole = select.to_string();
+        let name = format!("{class}.relname");
         let joins = [format!("{attribute}.attrelid = {class}.oid"), format!("{class}.oid = {attribute}.attrelid")];
         if let Some(filter) = &mut select.selection
             && joins.iter().any(|join| whole.contains(join))
         {
-            let (mut conditions, mut copies) = (vec![&*filter], Vec::new());
+            let mut conditions = vec![&*filter];
+            let mut copies = Vec::new();
             while let Some(condition) = conditions.pop() {
                 if let Expr::BinaryOp { left, op: BinaryOperator::And, right } = condition {
                     conditions.extend([&**left, &**right]);

@@ -83,7 +83,8 @@ impl Running {
     /// Logs in as `guest` over PostgreSQL's protocol, as soon as the worker listens.
     pub fn connect(&self) -> postgres::Client {
         let (host, port) = self.ready["sql"].as_str().and_then(|address| address.rsplit_once(':')).unwrap();
-        let (settings, began) = (format!("host={host} port={port} user=guest password=guest"), Instant::now());
+        let settings = format!("host={host} port={port} user=guest password=guest");
+        let began = Instant::now();
         loop {
             match postgres::Client::connect(&settings, postgres::NoTls) {
                 Ok(client) => return client,
@@ -96,7 +97,8 @@ impl Running {
     /// Runs a shell line in which `polylog` reaches this broker, and `$API` is the URL of its HTTP port.
     pub fn shell(&self, line: &str, input: &str) -> Result<String, String> {
         let path = format!("{}:{}", program().parent().unwrap().display(), std::env::var("PATH").unwrap());
-        let (kafka, api) = (self.ready["kafka"][0]["address"].as_str().unwrap(), self.ready["http"].as_str().unwrap());
+        let kafka = self.ready["kafka"][0]["address"].as_str().unwrap();
+        let api = self.ready["http"].as_str().unwrap();
         let mut command = Command::new("bash");
         command.args(["-euo", "pipefail", "-c", line]).env("PATH", path).env("API", format!("http://{api}"));
         command.env("POLYLOG_SERVER", kafka).env("POLYLOG_API", api).env("POLYLOG_DATA_DIR", self.folder.join("data"));

@@ -127,7 +127,8 @@ impl Cells {
             (Cells::Doubles(cells), _) => array::<Float64Type>(cells, kind, nulls),
             (Cells::Decimals(cells), _) => array::<Decimal128Type>(cells, kind, nulls),
             (Cells::Bytes(ends, bytes), _) => {
-                let (ends, bytes) = (OffsetBuffer::new(std::mem::replace(ends, vec![0]).into()), take(bytes).into());
+                let ends = OffsetBuffer::new(std::mem::replace(ends, vec![0]).into());
+                let bytes = take(bytes).into();
                 match kind {
                     Type::Bytes => Arc::new(BinaryArray::new(ends, bytes, nulls)),
                     _ => Arc::new(StringArray::new(ends, bytes, nulls)),

@@ -76,7 +76,8 @@ enum Open {
 
 impl Rows {
     pub fn new(columns: &Columns, wanted: &[bool]) -> Rows {
-        let (is_scalar, ignores_case) = (columns.is_scalar, columns.origin == Origin::Declared);
+        let is_scalar = columns.is_scalar;
+        let ignores_case = columns.origin == Origin::Declared;
         let mut rows = Rows {
             columns: Vec::new(),
             is_scalar,
@@ -185,11 +186,14 @@ impl Rows {
         match (shape, arrow_type(kind)) {
             (Shape::Plain(cells), _) => cells.finish(kind, nulls),
             (Shape::List { ends, items }, DataType::List(field)) => {
-                let (offsets, items) = (offsets(ends), *items);
+                let offsets = offsets(ends);
+                let items = *items;
                 std::sync::Arc::new(ListArray::new(field, offsets, self.array(items), nulls))
             }
             (Shape::Map { ends, keys, values }, DataType::Map(field, _)) => {
-                let (offsets, keys, values) = (offsets(ends), *keys, *values);
+                let offsets = offsets(ends);
+                let keys = *keys;
+                let values = *values;
                 let DataType::Struct(pair) = field.data_type() else { unreachable!("a map's entries are structs") };
                 let entries = StructArray::new(pair.clone(), vec![self.array(keys), self.array(values)], None);
                 std::sync::Arc::new(MapArray::new(field, offsets, entries, nulls, false))
@@ -274,7 +278,8 @@ impl Rows {
                 None => self.push_null(child),
                 Some(default) => {
                     // The record is sound even if its schema's default does not fit.
-                    let (open, error) = (std::mem::take(&mut self.open), self.error.take());
+                    let open = std::mem::take(&mut self.open);
+                    let error = self.error.take();
                     self.keyed = child;
                     self.visit_default(&default);
                     (self.open, self.error) = (open, error);

@@ -187,7 +187,8 @@ impl Channel {
         count(frames::BASIC_PUBLISH);
         let properties = Properties { persistent: true, delay_ms, ..Properties::default() };
         let body = value::payload(number, body_bytes);
-        let (exchange, key) = (exchange.as_bytes(), key.as_bytes());
+        let exchange = exchange.as_bytes();
+        let key = key.as_bytes();
         frames::put_message_with(&mut self.connection.out, frames::MANDATORY, exchange, key, properties, &body);
         if self.mode == Some(Mode::Confirms) {
             self.published += 1;
@@ -197,7 +198,8 @@ impl Channel {
 
     /// Waits for all confirms. Returns the number of messages returned as unroutable.
     pub fn confirmed(&mut self) -> Result<u64, LinkError> {
-        let (mut returned, unconfirmed) = (0, &mut self.unconfirmed);
+        let mut returned = 0;
+        let unconfirmed = &mut self.unconfirmed;
         if unconfirmed.is_empty() {
             return Ok(0);
         }

@@ -45,7 +45,8 @@ impl Consumers {
 
     pub fn change(&mut self, connection: &mut Connection, shared: &Shared, rng: &mut Rng) -> Result<(), WireError> {
         let at = rng.below(self.members.len() as u64) as usize;
-        let ((member, contact), begin) = (&mut self.members[at], Instant::now());
+        let (member, contact) = &mut self.members[at];
+        let begin = Instant::now();
         let result = match member.epoch > 0 && rng.once_in(LEAVE_ONE_IN) {
             true => connection.consumer_leave(member),
             false => connection.consumer_heartbeat(member).map(drop),

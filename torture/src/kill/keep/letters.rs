@@ -55,7 +55,8 @@ pub struct Letters {
 
 impl Letters {
     pub fn new(named: u32) -> Letters {
-        let (queue, dead) = (format!("letters-{named}"), format!("letters-{named}-dead"));
+        let queue = format!("letters-{named}");
+        let dead = format!("letters-{named}-dead");
         Letters { queue, dead, is_made: false, next: 1, letters: BTreeMap::new() }
     }
 

@@ -136,7 +136,9 @@ pub fn start_amqp<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shar
 }
 
 fn run<K: Keeper>(keeper: &mut K, shared: &Shared, mut rng: Rng) {
-    let (mut seen, mut broke, mut last_looks) = (0, false, 0);
+    let mut seen = 0;
+    let mut broke = false;
+    let mut last_looks = 0;
     while let Some((mut link, life)) = K::Link::connect(shared, seen) {
         if life == seen && broke && !shared.ending() {
             // This broker may still be processing the request. Its outcome is final only once the broker has died.
@@ -224,7 +226,8 @@ struct Read {
 
 /// Reads a partition from one offset to another.
 fn read(connection: &mut Connection, topic: &str, partition: i32, from: i64, end: i64) -> Result<Vec<Read>, WireError> {
-    let (mut read, mut next) = (Vec::new(), from);
+    let mut read = Vec::new();
+    let mut next = from;
     while next < end {
         let bounds = FetchBounds { wait_ms_max: 0, ..FetchBounds::default() };
         connection.send_fetch(topic, &[(partition, next)], bounds)?;

@@ -68,7 +68,8 @@ impl Topology {
 
     /// Routes a message in the model. Returns the number of queues that received it.
     fn lead(&mut self, from: usize, key: u64) -> usize {
-        let (mut exchanges, mut queues) = (vec![from], BTreeSet::new());
+        let mut exchanges = vec![from];
+        let mut queues = BTreeSet::new();
         let mut at = 0;
         while let Some(from) = exchanges.get(at).copied() {
             at += 1;
@@ -269,8 +270,10 @@ impl Keeper for Routes {
     }
 
     fn change(&mut self, channel: &mut Channel, shared: &Shared, rng: &mut Rng) -> Result<(), LinkError> {
-        let (exchange, queue) = (rng.below(KINDS.len() as u64) as usize, rng.below(QUEUES as u64) as usize);
-        let (from, key) = (rng.below(KINDS.len() as u64) as usize, rng.below(KEYS));
+        let exchange = rng.below(KINDS.len() as u64) as usize;
+        let queue = rng.below(QUEUES as u64) as usize;
+        let from = rng.below(KINDS.len() as u64) as usize;
+        let key = rng.below(KEYS);
         let to = if rng.once_in(4) { End::Exchange(exchange) } else { End::Queue(queue) };
         let binding = Binding { from, to, key };
         let both = self.there.shown.exchanges[from] && self.there.has(to);

@@ -46,7 +46,8 @@ pub struct Shares {
 
 impl Shares {
     pub fn new(named: u32) -> Shares {
-        let (name, (accepted, in_doubt)) = (format!("shares-{named}"), Default::default());
+        let name = format!("shares-{named}");
+        let (accepted, in_doubt) = Default::default();
         Shares {
             writer: Writer::new(&name, &[]),
             name,

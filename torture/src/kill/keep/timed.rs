@@ -45,7 +45,8 @@ pub struct Timed {
 
 impl Timed {
     pub fn new(named: u32) -> Timed {
-        let (queue, short) = (format!("timed-{named}"), format!("timed-{named}-short"));
+        let queue = format!("timed-{named}");
+        let short = format!("timed-{named}-short");
         Timed { queue, short, is_made: false, next: 1, messages: BTreeMap::new() }
     }
 

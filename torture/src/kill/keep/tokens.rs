@@ -128,7 +128,8 @@ impl Keeper for Tokens {
 
     fn change(&mut self, channel: &mut Channel, shared: &Shared, rng: &mut Rng) -> Result<(), LinkError> {
         let count: usize = self.there.iter().map(Vec::len).sum();
-        let (from, to) = (rng.below(QUEUES as u64) as usize, rng.below(QUEUES as u64) as usize);
+        let from = rng.below(QUEUES as u64) as usize;
+        let to = rng.below(QUEUES as u64) as usize;
         let taken = (rng.within(1..8) as usize).min(self.there[from].len());
         let mut then = self.there.clone();
         match rng.below(100) {
@@ -137,7 +138,8 @@ impl Keeper for Tokens {
                 self.or = Some(then);
                 let purge = Arguments::default().u16(0).short(&self.queues[from]).u8(0);
                 let answer = channel.call(frames::QUEUE_PURGE, &purge, frames::QUEUE_PURGE_OK)?;
-                let (gone, there) = (messages_in(&answer)?, self.there[from].len());
+                let gone = messages_in(&answer)?;
+                let there = self.there[from].len();
                 if gone as usize != there {
                     shared.broken(format!("{gone} tokens were removed from {}, expected {there}", self.queues[from]));
                 }

@@ -23,7 +23,8 @@ const TOPICS: u64 = 64;
 
 /// Builds a message of up to 4 KB and passes the message to `send`.
 pub fn with_message(stream: usize, number: u64, send: impl FnOnce(Publish<'_>)) {
-    let (topic, (qos, retain)) = (format!("kill/{stream}/{}", number % TOPICS), STREAMS[stream]);
+    let topic = format!("kill/{stream}/{}", number % TOPICS);
+    let (qos, retain) = STREAMS[stream];
     let payload = &value::payload(number * STREAMS.len() as u64 + stream as u64, (number * 997 % 4_096) as usize);
     send(Publish { topic: topic.as_bytes(), payload, qos, id: id_of(number), retain, dup: false });
 }
@@ -82,7 +83,8 @@ impl Publisher {
 
     /// Checks that each topic retains its last acknowledged message or a later message.
     pub fn check_retained(&self, retained: &BTreeSet<(usize, u64)>) -> io::Result<()> {
-        let (stream, (_, retains)) = (self.stream, STREAMS[self.stream]);
+        let stream = self.stream;
+        let (_, retains) = STREAMS[self.stream];
         let is_kept = |number| (number..self.sent).step_by(TOPICS as usize).any(|at| retained.contains(&(stream, at)));
         match (self.acked.saturating_sub(TOPICS)..self.acked).find(|number| retains && !is_kept(*number)) {
             Some(number) => Err(io::Error::other(format!("retained message {number} of stream {stream} is lost"))),
@@ -133,7 +135,8 @@ impl Inbox {
     fn accept(&mut self, message: &Publish<'_>) -> io::Result<()> {
         let (stream, number) = identify(message)?;
         let violation = |what: &str| Err(io::Error::other(format!("message {number} of stream {stream} {what}")));
-        let (seen, (qos, _)) = (&mut self.seen[stream], STREAMS[stream]);
+        let seen = &mut self.seen[stream];
+        let (qos, _) = STREAMS[stream];
         if message.qos != qos {
             return violation("changed its QoS");
         }
@@ -151,7 +154,8 @@ mod tests {
     use super::*;
 
     fn is_accepted(stream: usize, numbers: &[u64]) -> bool {
-        let (mut inbox, mut is_accepted) = (Inbox::default(), true);
+        let mut inbox = Inbox::default();
+        let mut is_accepted = true;
         for number in numbers {
             with_message(stream, *number, |message| is_accepted &= inbox.accept(&message).is_ok());
         }

@@ -42,7 +42,8 @@ const CLIENTS: usize = PUBLISHERS + SUBSCRIBERS.len();
 /// The first violation, or the reason why the loop could not run. The data directory stays as evidence.
 pub fn run(plan: &KillPlan) -> Result<(), String> {
     println!("MQTT kill loop: {} rounds, seed {}", plan.rounds, plan.seed);
-    let (count, mut acked) = (GROUPS.len() as u64, 0);
+    let count = GROUPS.len() as u64;
+    let mut acked = 0;
     for (index, group) in (0..plan.rounds).zip(&GROUPS) {
         let rounds = plan.rounds / count + u64::from(index < plan.rounds % count);
         let folder = plan.folder.join(format!("mqtt-seed-{}-group-{index}", plan.seed));
@@ -217,7 +218,8 @@ impl Run {
         let output = fleet.open(0)?.connect(Connect { client_id: "inspector", ..Connect::default() });
         output.publish(marker);
         output.subscribe("#", 0);
-        let (mut retained, mut is_complete) = (BTreeSet::new(), false);
+        let mut retained = BTreeSet::new();
+        let mut is_complete = false;
         while !is_complete {
             fleet.receive(None, |_, packet, _| {
                 match packet {

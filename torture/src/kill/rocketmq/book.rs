@@ -47,8 +47,8 @@ impl Book {
         };
         let number = self.expected.len();
         self.expected.push(in_doubt);
-        let (queue, body) =
-            (number as u64 % QUEUES, &value::payload(number as u64, self.rng.within(BODY_BYTES) as usize));
+        let queue = number as u64 % QUEUES;
+        let body = &value::payload(number as u64, self.rng.within(BODY_BYTES) as usize);
         client.put_send(&Message { topic: &self.topic, queue, number: number as u64, timing, body });
         let response = client.success()?;
         self.expected[number] = acknowledged;
@@ -82,7 +82,8 @@ impl Book {
     ///
     /// A message may still be on its way between shards, so the audit waits until `deadline` for missing messages.
     pub fn audit(&mut self, client: &mut Remoting, deadline: Instant) -> Result<usize> {
-        let (mut offsets, mut found) = (Offsets::default(), Vec::new());
+        let mut offsets = Offsets::default();
+        let mut found = Vec::new();
         loop {
             for queue in 0..QUEUES {
                 while let numbers @ [_, ..] = &self.pull(client, queue, &mut offsets, 10)?[..] {

@@ -89,7 +89,8 @@ impl Halves {
     fn await_checks(&self, book: &Book, mut producer: Remoting) -> Result<()> {
         let heartbeat = json!({"clientID": book.topic, "producerDataSet": [{"groupName": book.topic}]});
         producer.put(HEART_BEAT, 0, "{}", heartbeat.to_string().as_bytes());
-        let (begin, mut unasked) = (Instant::now(), BTreeSet::from_iter(self.open.iter().map(|half| half.number)));
+        let begin = Instant::now();
+        let mut unasked = BTreeSet::from_iter(self.open.iter().map(|half| half.number));
         while !unasked.is_empty() {
             let is_in_time = begin.elapsed() < TIMEOUT && producer.link.has_input_by(begin + TIMEOUT)?;
             ensure(is_in_time, format!("the broker never asks about the half messages {unasked:?}"))?;

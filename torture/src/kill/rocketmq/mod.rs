@@ -79,7 +79,8 @@ struct Tally {
 /// The first broken promise, or the reason why the loop could not run.
 pub fn run(plan: &KillPlan) -> Result<(), String> {
     println!("RocketMQ kill loop: {} rounds, seed {}", plan.rounds, plan.seed);
-    let (mut tally, count) = (Tally::default(), GROUPS.len() as u64);
+    let mut tally = Tally::default();
+    let count = GROUPS.len() as u64;
     for (index, group) in (0..plan.rounds).zip(&GROUPS) {
         let rounds = (plan.rounds - index).div_ceil(count);
         let folder = plan.folder.join(format!("rocketmq-seed-{}-group-{index}", plan.seed));
@@ -136,7 +137,8 @@ fn start(plan: &BrokerPlan) -> Result<(Broker, SocketAddr)> {
 }
 
 fn round(actors: &mut [Actor], broker: Broker, address: SocketAddr, load_time: Duration) -> Result<()> {
-    let (is_killed, (warming, warmed)) = (&AtomicBool::new(false), mpsc::channel());
+    let is_killed = &AtomicBool::new(false);
+    let (warming, warmed) = mpsc::channel();
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for actor in actors {
@@ -169,7 +171,8 @@ impl Actor {
 
     /// Returns the number of messages in the topic.
     fn finish(&mut self, address: SocketAddr) -> Result<usize> {
-        let (begin, mut wires) = (Instant::now(), self.connect(address)?);
+        let begin = Instant::now();
+        let mut wires = self.connect(address)?;
         while !patiently(|| self.feature.settle(&mut self.book, &mut wires))? {
             ensure(begin.elapsed() < TIMEOUT, "an acknowledged message never arrives")?;
         }

@@ -175,8 +175,11 @@ fn method(change: QueueChange<'_>) -> Result<Method> {
 
 fn binding_method(binding: &BindingFigures, is_bind: bool) -> Result<Method> {
     let (BindTo::Queue(name) | BindTo::Topic(name)) = &binding.destination;
-    let (source, destination, routing_key) = (short(&*binding.source)?, short(&**name)?, short(&binding.key)?);
-    let (arguments, nowait) = (checked_table(binding.arguments.clone())?, false);
+    let source = short(&*binding.source)?;
+    let destination = short(&**name)?;
+    let routing_key = short(&binding.key)?;
+    let arguments = checked_table(binding.arguments.clone())?;
+    let nowait = false;
     Ok(match (&binding.destination, is_bind) {
         (BindTo::Queue(_), true) => {
             QueueBind { queue: destination, exchange: source, routing_key, nowait, arguments }.into()

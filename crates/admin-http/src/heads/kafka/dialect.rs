@@ -220,7 +220,8 @@ async fn commits(scope: &Scope, id: &str, reply: Reply) -> Result<Commits> {
     let commits = fetched.topics.iter().flat_map(|topic| {
         // The offset -1 means that nothing is committed.
         topic.partitions.iter().filter_map(|found| {
-            let (partition, offset) = (found.partition.try_into().ok()?, found.offset.try_into().ok()?);
+            let partition = found.partition.try_into().ok()?;
+            let offset = found.offset.try_into().ok()?;
             Some(Committed { topic: TopicId(topic.topic_id), partition, offset, finished_count: 0 })
         })
     });

@@ -87,7 +87,8 @@ impl LetterDialect for KafkaLetters {
             let mut commands = Vec::new();
             for place in topic.partitions.iter() {
                 for by in [LocateBy::Start, LocateBy::End] {
-                    let (partition, isolation) = (place.partition, Isolation::Committed);
+                    let partition = place.partition;
+                    let isolation = Isolation::Committed;
                     commands
                         .push((place.shard, Command::Locate(Locate { partition, by, isolation, leader_epoch: None })));
                 }
@@ -143,8 +144,10 @@ impl LetterDialect for KafkaLetters {
     ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>> {
         Box::pin(async move {
             let (Some(&first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(Vec::new()) };
-            let (mut outcomes, mut copies) = (Vec::new(), BTreeMap::<ShardId, (Vec<u64>, Vec<_>)>::new());
-            let (mut seen, mut copied_bytes) = (Vec::new(), 0);
+            let mut outcomes = Vec::new();
+            let mut copies = BTreeMap::<ShardId, (Vec<u64>, Vec<_>)>::new();
+            let mut seen = Vec::new();
+            let mut copied_bytes = 0;
             let visit = |offset: u64, record: &Record<'_>, origin| {
                 if offsets.binary_search(&offset).is_err() {
                     return;
@@ -198,7 +201,8 @@ async fn scan(
     mut visit: impl FnMut(u64, &Record<'_>, Origin) + Send,
 ) -> Result<Range<u64>> {
     let place = topic.partitions.get(partition as usize).ok_or_else(|| AdminError::invalid("no such partition"))?;
-    let (bytes_max, isolation) = (count_max.min(256) * RECORD_BYTES, Isolation::Committed);
+    let bytes_max = count_max.min(256) * RECORD_BYTES;
+    let isolation = Isolation::Committed;
     let read =
         Read { partition: place.partition, from: Offset(from), bytes_max, isolation, leader_epoch: None, watch: None };
     let read = match scope.ask_shards(vec![(place.shard, Command::Read(read))]).await?.pop() {
@@ -208,12 +212,14 @@ async fn scan(
         _ => return Err(AdminError::wrong_reply()),
     };
     let malformed = || AdminError::conflict(format!("a batch from offset {from} on is malformed"));
-    let (mut count, mut inflated_bytes) = (0, 0);
+    let mut count = 0;
+    let mut inflated_bytes = 0;
     for mut piece in read.pieces {
         while !piece.is_empty() {
             let header =
                 Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
-            let (mut end, next) = (header.base_offset.0.max(from), header.next_offset().0.max(from));
+            let mut end = header.base_offset.0.max(from);
+            let next = header.next_offset().0.max(from);
             // The broker stores compressed batches unchecked.
             let Ok(inflated) = batch::inflate(&piece.split_to(header.bytes), &header) else { return Ok(end..next) };
             for record in Records::of(&inflated, &header) {
@@ -297,7 +303,8 @@ fn copy_of(scope: &Scope, record: &Record<'_>, origin: Origin) -> Copied {
     if length(record.key) + length(record.value) + header_bytes > topic.settings.batch_bytes_max as usize {
         return Copied::Stays(JobOutcome::Refused);
     }
-    let (mut headers, mut header_count) = (Vec::new(), 0);
+    let mut headers = Vec::new();
+    let mut header_count = 0;
     for (name, value) in own_headers {
         batch::write_header(&mut headers, name, value);
         header_count += 1;

@@ -100,7 +100,8 @@ pub async fn record(admin: &Admin, namespace: &str, new: NewMqttRecording) -> Re
     let key = new.key.as_deref().map(str::parse).transpose().map_err(AdminError::invalid)?.unwrap_or_default();
     let recording = conversion::Recording { filter: new.filter, topic: new.topic, key };
     recording.check().map_err(AdminError::invalid)?;
-    let (bind, conversion::Recording { filter, topic, key }) = (recording.bind(), &recording);
+    let bind = recording.bind();
+    let conversion::Recording { filter, topic, key } = &recording;
     require_filter(&scope, filter, (Action::Read, "read"))?;
     prepare_topic(admin, &scope, topic, Action::Write, new.partition_count).await?;
     let older = recordings_of(&scope, filter, topic).await?;
@@ -110,7 +111,8 @@ pub async fn record(admin: &Admin, namespace: &str, new: NewMqttRecording) -> Re
 }
 
 pub async fn remove_recording(admin: &Admin, namespace: &str, name: &MqttRecordingName) -> Result<()> {
-    let (scope, MqttRecordingName { filter, topic }) = (admin.enter(namespace)?, name);
+    let scope = admin.enter(namespace)?;
+    let MqttRecordingName { filter, topic } = name;
     let found = recordings_of(&scope, filter, topic).await?;
     if found.is_empty() {
         return Err(AdminError::not_found(&format!("recording of {filter:?} in topic"), topic));
@@ -151,7 +153,8 @@ pub async fn delete_command_topic(admin: &Admin, namespace: &str, name: &str) ->
 
 /// The definitions hold no topics, so each row has the size of its topic. A key then keeps its partition.
 pub async fn export(admin: &Admin, namespace: &str, part: &str) -> Result<Vec<Value>> {
-    let (scope, all) = (admin.enter(namespace)?, &Query::all());
+    let scope = admin.enter(namespace)?;
+    let all = &Query::all();
     let row = |topic: &str, mut row: Value| {
         row["partition_count"] = json!(scope.catalog().by_name(&scope.ctx, topic).map(|found| found.partitions.len()));
         row
@@ -194,7 +197,8 @@ async fn commands_of(scope: &Scope, topic: &str) -> Result<Vec<Bind>> {
 
 /// Checks the right that the binding needs on MQTT's names.
 fn require_filter(scope: &Scope, filter: &str, (action, verb): (Action, &str)) -> Result<()> {
-    let (namespace, keys) = (scope.ctx.namespace, topic::key(filter));
+    let namespace = scope.ctx.namespace;
+    let keys = topic::key(filter);
     let names = Resource::EveryKey { namespace, topic: topic::exchange(&keys), filter: &keys };
     if scope.ctx.may_as(names, action, format_args!("MQTT topic {filter}")) {
         return Ok(());

@@ -48,7 +48,10 @@ pub async fn page<T: Answer>(
 ) -> Result<Rows<T>> {
     let after = base64::read_id(call.text("after").unwrap_or_default());
     let mut last = after.ok_or_else(|| AdminError::invalid("after is not the next_after of a page"))?;
-    let (limit, mut rows, mut bytes, mut next) = (call.limit()?, Vec::new(), 0, Some(last.clone()));
+    let limit = call.limit()?;
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut next = Some(last.clone());
     while let Some(from) = next {
         let (piece, piece_bytes): (Piece<T>, _) = ask_sized(scope, inquiry(from).into()).await?;
         let count_before = rows.len();

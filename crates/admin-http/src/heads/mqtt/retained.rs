@@ -44,7 +44,8 @@ impl Row for MqttRetainedMessage {
 }
 
 pub async fn list(call: &Call<'_>) -> Result<Rows<MqttRetainedMessage>> {
-    let (scope, filter) = (call.admin()?.enter(call.namespace())?, filter(call)?);
+    let scope = call.admin()?.enter(call.namespace())?;
+    let filter = filter(call)?;
     let inquiry = |from| Inquiry::Retained { filter: filter.map(str::to_owned), from };
     let rows = page(call, &scope, inquiry, |_: &Retained| true).await?;
     call.admin()?.audit_view(call.namespace(), format_args!("retained messages {}", filter.unwrap_or("#")));
@@ -64,7 +65,8 @@ pub async fn delete(call: &Call<'_>) -> Result<MqttRetainedDeleted> {
     if !topic::may_write_some(&scope.ctx, filter) {
         return Err(AdminError::forbidden(format!("the user may write no topic of the filter {filter:?}")));
     }
-    let (mut result, mut next) = (MqttRetainedDeleted { deleted: 0, kept: 0 }, Some(Position::new()));
+    let mut result = MqttRetainedDeleted { deleted: 0, kept: 0 };
+    let mut next = Some(Position::new());
     while let Some(from) = next {
         let piece: Deleted = ask(&scope, Removal::Retained { filter: filter.to_owned(), from }).await?;
         result.deleted += piece.count;

@@ -61,7 +61,8 @@ impl NewMqttRule {
         if let Some(level) = filter.split('/').find(is_misspelled) {
             return Err(AdminError::invalid(format!("{level} is no variable: write {{username}} or {{client_id}}")));
         }
-        let (resource, name) = (RESOURCE.to_owned(), Some(filter));
+        let resource = RESOURCE.to_owned();
+        let name = Some(filter);
         Ok(NewRule { user, effect, action, resource, name, prefix: None, keys: None, source })
     }
 }
@@ -84,7 +85,8 @@ pub fn list(admin: &Admin, namespace: &str, query: &Query) -> Result<Page<MqttRu
     let mut selector = Selector::new(query)?;
     for rule in admin.rules(Some(namespace), None, &Query::all())?.rows {
         let Some(filter) = rule.name.clone().filter(|_| rule.resource == RESOURCE) else { continue };
-        let (detail, user) = (rule.sentence(), rule.user.clone());
+        let detail = rule.sentence();
+        let user = rule.user.clone();
         let row = MqttRule { user: rule.user, effect: rule.effect, action: rule.action, filter, source: rule.source };
         selector.offer(Key { detail: &detail, ..Key::named(&user) }, row);
     }

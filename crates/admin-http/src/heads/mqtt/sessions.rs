@@ -127,7 +127,8 @@ impl Row for MqttShare {
 }
 
 pub async fn list(call: &Call<'_>) -> Result<Rows<MqttSession>> {
-    let (admin, connected) = (call.admin()?, call.parsed::<bool>("connected")?);
+    let admin = call.admin()?;
+    let connected = call.parsed::<bool>("connected")?;
     let scope = admin.enter(call.namespace())?;
     let wanted = |session: &Session| {
         connected.is_none_or(|connected| connected == session.connection.is_some())
@@ -143,7 +144,8 @@ pub async fn list(call: &Call<'_>) -> Result<Rows<MqttSession>> {
 }
 
 pub async fn get(call: &Call<'_>) -> Result<MqttSession> {
-    let (admin, client_id) = (call.admin()?, call.name());
+    let admin = call.admin()?;
+    let client_id = call.name();
     let scope = admin.enter(call.namespace())?;
     let inquiry = Inquiry::Sessions { client_id: Some(client_id.to_owned()), from: Position::new() };
     let piece: Piece<Session> = ask(&scope, inquiry).await?;
@@ -167,7 +169,8 @@ pub async fn end(call: &Call<'_>) -> Result<()> {
 }
 
 pub async fn subscriptions(call: &Call<'_>) -> Result<Rows<MqttSubscription>> {
-    let (scope, name) = (call.admin()?.enter(call.namespace())?, call.text("topic"));
+    let scope = call.admin()?.enter(call.namespace())?;
+    let name = call.text("topic");
     if name.is_some_and(|name| !topic::is_name(name.as_bytes())) {
         return Err(AdminError::invalid("topic must be a topic name, without wildcards"));
     }
@@ -194,7 +197,8 @@ pub async fn shares(call: &Call<'_>) -> Result<Rows<MqttShare>> {
 /// Adds each row's queue. A row without a queue has ended, and is left out.
 async fn with_queues<T>(scope: &Scope, rows: Vec<T>, name: fn(&T) -> &String) -> Result<Vec<(T, QueueFigures)>> {
     let surveys = rows.iter().map(|row| Command::Survey(Survey::Queue { name: name(row).as_str().into() })).collect();
-    let (replies, mut joined) = (scope.ask_all(surveys).await?, Vec::new());
+    let replies = scope.ask_all(surveys).await?;
+    let mut joined = Vec::new();
     for (row, reply) in rows.into_iter().zip(replies) {
         match reply {
             Reply::Surveyed(Err(QueueError::NoQueue)) => {}

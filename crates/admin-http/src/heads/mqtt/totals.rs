@@ -71,7 +71,8 @@ impl Exporter for TotalsExporter {
 
 /// Leaves out a vhost whose shard does not answer, and the vhosts beyond the bound on series.
 async fn count(host: &Arc<dyn Host>, series_max: usize) -> ByVhost {
-    let (admin, mut counted) = (Admin::operator(host.clone(), std::net::Ipv4Addr::LOCALHOST.into()), Vec::new());
+    let admin = Admin::operator(host.clone(), std::net::Ipv4Addr::LOCALHOST.into());
+    let mut counted = Vec::new();
     let names: Vec<Arc<str>> = host.catalog().access.namespaces().map(|(name, _)| name.clone()).collect();
     for name in names {
         if counted.len() < series_max

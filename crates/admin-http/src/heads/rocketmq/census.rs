@@ -87,7 +87,8 @@ impl Census {
     fn topic_samples(&self, node: &str, samples: &mut Vec<Sample>) {
         let mut total = 0.0;
         for (topic, flow) in &self.topics {
-            let (labels, offset) = (format!(r#"{node},topic="{topic}""#), flow.offset as f64);
+            let labels = format!(r#"{node},topic="{topic}""#);
+            let offset = flow.offset as f64;
             match &flow.role {
                 Role::Plain => {
                     total += flow.per_second;
@@ -131,7 +132,8 @@ impl Census {
 
 /// Lists every family. Without a census, the families have no samples.
 pub fn text(census: Option<&Census>) -> Result<String, fmt::Error> {
-    let (mut out, mut samples) = (String::new(), Vec::new());
+    let mut out = String::new();
+    let mut samples = Vec::new();
     if let Some(census) = census {
         let node = format!(r#"cluster="{}",broker="{}""#, census.cluster, census.broker);
         census.topic_samples(&node, &mut samples);

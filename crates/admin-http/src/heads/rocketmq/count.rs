@@ -76,7 +76,8 @@ async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
             Err(Error::NoTopic(_)) => continue,
             spans => spans?,
         };
-        let (name, mut readers) = (topic.name(), by_topic.remove(topic.name()).unwrap_or_default());
+        let name = topic.name();
+        let mut readers = by_topic.remove(topic.name()).unwrap_or_default();
         let (role, owner) = role_and_owner(name);
         if let Some(owner) = owner {
             readers.entry(owner.to_owned()).or_default();

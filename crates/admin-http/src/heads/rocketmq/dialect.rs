@@ -76,7 +76,8 @@ impl GroupDialect for RocketMqDialect {
         id: &'a str,
         offsets: &'a [(Arc<Topic>, u32, u64)],
     ) -> Pending<'a, Result<()>> {
-        let (id, mut by_topic) = (id.to_owned(), BTreeMap::<_, Vec<_>>::new());
+        let id = id.to_owned();
+        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
         for (topic, queue, offset) in offsets {
             by_topic.entry(topic.name.clone()).or_default().push((*queue, *offset));
         }
@@ -95,7 +96,8 @@ impl GroupDialect for RocketMqDialect {
 
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {
         Box::pin(async move {
-            let (_turn, id) = (self.resending.lock().await, id.to_owned());
+            let _turn = self.resending.lock().await;
+            let id = id.to_owned();
             let done = self.run(scope, move |broker| async move { broker.resend(&id, count_max).await }).await?;
             Ok(Resent { resent: done.resent, skipped: done.skipped, remaining: done.remaining })
         })
@@ -113,7 +115,8 @@ impl GroupDialect for RocketMqDialect {
 }
 
 async fn list(broker: Broker) -> Outcome<Vec<GroupSummary>> {
-    let (groups, clients) = (broker.groups().await?, broker.clients(Selection::All).await?);
+    let groups = broker.groups().await?;
+    let clients = broker.clients(Selection::All).await?;
     let mut online: BTreeMap<&String, u32> = BTreeMap::new();
     clients.iter().flat_map(|client| client.consumers.keys()).for_each(|id| *online.entry(id).or_default() += 1);
     Ok(groups.keys().map(|id| summary(id, online.get(id).copied().unwrap_or(0))).collect())
@@ -177,7 +180,8 @@ fn member(client: Client) -> MemberShape {
 
 async fn unfinished(broker: &Broker, id: &str) -> Outcome<Unfinished> {
     let dead = broker.waiting_dead_letters(id).await?;
-    let (ledgers, due_retries) = (broker.ledgers(Some(id), LEASES_MAX).await?, due_retries(broker, id).await?);
+    let ledgers = broker.ledgers(Some(id), LEASES_MAX).await?;
+    let due_retries = due_retries(broker, id).await?;
     let retrying = |one: &LedgerFigures| {
         if one.source.starts_with(RETRY_PREFIX) { one.backlog + one.leased } else { one.retried }
     };

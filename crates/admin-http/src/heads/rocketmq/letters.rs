@@ -82,7 +82,8 @@ impl LetterDialect for RocketMqDialect {
         _partition: u32,
         offsets: &'a [u64],
     ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>> {
-        let (group, offsets) = (group_of(topic), offsets.to_vec());
+        let group = group_of(topic);
+        let offsets = offsets.to_vec();
         Box::pin(self.run(scope, |broker| async move {
             let (Some(&first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(Vec::new()) };
             let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);

@@ -23,7 +23,8 @@ impl MessageDialect for RocketMqRecords {
 
     fn decode(&self, delivery: &Delivery) -> Option<Decoded> {
         let view = View::of(Record::of(&delivery.record, delivery.timestamp_ms)?, delivery.origin);
-        let (mut own, mut headers) = (Fields::new(), Fields::new());
+        let mut own = Fields::new();
+        let mut headers = Fields::new();
         for (name, value) in view.properties() {
             let (fields, name) = match name {
                 TAGS => (&mut own, "tag"),

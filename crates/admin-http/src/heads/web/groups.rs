@@ -33,7 +33,8 @@ async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Ve
     if is_hidden || catalog.topics(&scope.ctx).next().is_none() {
         return Vec::new();
     }
-    let (group, action) = (id.map(|id| lease::scoped(id, SCOPE)), LedgerAction::Describe { leases_max });
+    let group = id.map(|id| lease::scoped(id, SCOPE));
+    let action = LedgerAction::Describe { leases_max };
     let describe = Command::Ledgers(Box::new(Manage { group, partitions: Vec::new(), action }));
     let has_owner = |shard: &ShardId| !catalog.nodes().is_cluster() || catalog.nodes().owner(*shard).is_some();
     let shards = catalog.shards_of(scope.ctx.namespace).filter(has_owner);

@@ -42,7 +42,8 @@ impl Reader {
     fn read_generation(&mut self) -> Result<(), ClientError> {
         let Reader { client, group, member, orders_per_round } = self;
         let partitions = member.join(client, interrupt::flag())?;
-        let (topic, committed) = (client.topic(ORDERS)?, client.committed(group)?);
+        let topic = client.topic(ORDERS)?;
+        let committed = client.committed(group)?;
         // The fetcher moves a position that retention has passed.
         let position = |index| committed.get(&(ORDERS.to_owned(), index)).map_or(0, |at| at.committed_offset.max(0));
         let mut fetcher = Fetcher::new(topic, partitions.iter().map(|index| (*index, position(*index))));

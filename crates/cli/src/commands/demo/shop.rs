@@ -42,13 +42,15 @@ impl<'a> Shop<'a> {
         let topic = client.topic(ORDERS)?;
         let options = ProducerOptions { acks: Acks::All, compression: Compression::None };
         let producer = Producer::new(&mut client, topic, options)?;
-        let (amqp, mqtt) = (clients.amqp()?, clients.mqtt()?);
+        let amqp = clients.amqp()?;
+        let mqtt = clients.mqtt()?;
         for (protocol, is_missing) in [("AMQP", amqp.is_none()), ("MQTT", mqtt.is_none())] {
             if is_missing {
                 tell!("polylog: the broker has no fitting {protocol} listener, so those queues stay empty");
             }
         }
-        let (next_order, shipment_schema_id) = (now_ms() as u64 / 10 % 1_000_000_000, schemas::register(api)?);
+        let next_order = now_ms() as u64 / 10 % 1_000_000_000;
+        let shipment_schema_id = schemas::register(api)?;
         Ok(Shop { api, client, producer, amqp, mqtt, next_order, shipment_schema_id })
     }
 
@@ -76,8 +78,10 @@ impl<'a> Shop<'a> {
         let numbers = self.next_order..self.next_order + count;
         self.next_order = numbers.end;
         for number in numbers {
-            let ((item, price), quantity) = (GOODS[number as usize % GOODS.len()], 1 + number % 3);
-            let (id, customer) = (format!("order-{number}"), format!("customer-{}", number * 7 % 90));
+            let (item, price) = GOODS[number as usize % GOODS.len()];
+            let quantity = 1 + number % 3;
+            let id = format!("order-{number}");
+            let customer = format!("customer-{}", number * 7 % 90);
             let cents = price * quantity;
             let order = json!({ "id": id, "customer": customer, "item": item, "quantity": quantity, "cents": cents });
             let record = NewRecord {

@@ -69,7 +69,8 @@ pub struct Redrive {
 impl Named {
     /// The error for a missing object suggests a similar name.
     fn call(&self, kind: Kind, method: &str, rest: &str, body: Option<Value>) -> Result<Value, CommandError> {
-        let (Named { name, place }, noun) = (self, kind.to_string());
+        let Named { name, place } = self;
+        let noun = kind.to_string();
         match place.api.call(&format!("{noun} {name:?}"), method, &place.path(&noun, name, rest), body.as_ref()) {
             Err(error) if error.exit == NOT_FOUND && method != "PUT" => {
                 Err(place.fetch(&noun, name).err().unwrap_or(error))
@@ -98,7 +99,8 @@ impl Delete {
         if !self.yes {
             let found = self.it.call(kind, "GET", "", None)?;
             let count = |field: &str, noun: &str| counted(found[field].as_u64().unwrap_or(0), noun);
-            let (waiting, dead) = (count("backlog", "waiting event"), count("dead_letters", "dead letter"));
+            let waiting = count("backlog", "waiting event");
+            let dead = count("dead_letters", "dead letter");
             let loss = if kind == Kind::Webhook { format!("{waiting} and {dead}") } else { dead };
             confirm(&format!("Delete the {kind} {} with {loss}?", plain(&self.it.name)))?;
         }

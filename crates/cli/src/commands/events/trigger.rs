@@ -153,7 +153,8 @@ impl Create {
             targets: (!self.targets.is_empty()).then(|| self.targets.iter().map(completed).collect()),
             dry_run: Some(self.dry_run),
         };
-        let (saved, api) = (self.it.call(KIND, "PUT", "", Some(json!(new)))?, &self.it.place.api);
+        let saved = self.it.call(KIND, "PUT", "", Some(json!(new)))?;
+        let api = &self.it.place.api;
         if self.dry_run {
             return print_tested(api, saved);
         }

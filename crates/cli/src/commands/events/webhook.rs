@@ -201,7 +201,8 @@ fn read_size(text: &str) -> Result<u64, String> {
 
 /// A new secret is the only line on standard output, so that a script can keep the secret.
 fn report(it: &Named, verb: &str, saved: &Value) -> Result<(), CommandError> {
-    let (api, secret) = (&it.place.api, saved["secret"].as_str());
+    let api = &it.place.api;
+    let secret = saved["secret"].as_str();
     let note = secret.map(|_| "give this secret to the endpoint; the broker shows it only once:".to_owned());
     api.report(saved, std::iter::once(format!("{verb}: {}", it.name)).chain(note))?;
     match secret.filter(|_| !api.json) {

@@ -103,7 +103,9 @@ impl Create {
     pub fn run(&self) -> Result<(), CommandError> {
         let ways = [("in", &self.from), ("out", &self.to), ("both", &self.with)];
         let (direction, addresses) = ways.into_iter().find(|(_, addresses)| addresses.is_some()).unzip();
-        let (ca, certificate, key) = (read(&self.remote_ca)?, read(&self.remote_cert)?, read(&self.remote_key)?);
+        let ca = read(&self.remote_ca)?;
+        let certificate = read(&self.remote_cert)?;
+        let key = read(&self.remote_key)?;
         let password = match &self.remote_user {
             Some(user) if !user.is_empty() => Some(
                 read_secret("Password at the other side")?

@@ -183,7 +183,8 @@ fn role_text(role: Option<SiteRole>, term: Option<u64>) -> String {
 }
 
 fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
-    let (definition, other) = (&link.definition, link.other_site.as_ref());
+    let definition = &link.definition;
+    let other = link.other_site.as_ref();
     let joined = |names: &Option<Vec<String>>| names.as_deref().unwrap_or_default().join(" ");
     let flow = |records, size| if records == 0 { String::new() } else { format!("{records} ({})", bytes(size)) };
     let past_error = link.last_error.as_ref().zip(link.last_error_ms).filter(|_| link.error.is_none());

@@ -64,7 +64,8 @@ pub struct Promote {
 
 impl Wait {
     pub fn run(&self) -> Result<(), CommandError> {
-        let (Named { name, place }, began) = (&self.it, Instant::now());
+        let Named { name, place } = &self.it;
+        let began = Instant::now();
         // A report is up to a second old, so a lag of 0 may not cover the records that preceded this command.
         let mut level_since = None;
         let link = self.patience.until(place, name, "has not caught up", |link| {
@@ -82,7 +83,8 @@ impl Wait {
 impl Switch {
     pub fn run(&self) -> Result<(), CommandError> {
         let Named { name, place } = &self.it;
-        let (before, began) = (fetch(place, name)?, Instant::now());
+        let before = fetch(place, name)?;
+        let began = Instant::now();
         let wanted = if self.away { SiteRole::Mirror } else { SiteRole::Home };
         if !self.yes && before.role != Some(wanted) {
             confirm(match before.role {
@@ -120,7 +122,8 @@ impl Switch {
 
 impl Promote {
     pub fn run(&self) -> Result<(), CommandError> {
-        let (place, body) = (&self.place, json!({ "force": true }));
+        let place = &self.place;
+        let body = json!({ "force": true });
         if !self.force {
             return Err(CommandError::usage(
                 "a promotion leaves behind the records that this site lacks. Pass --force, or use `link switch`",
@@ -148,7 +151,8 @@ impl Patience {
         complaint: &str,
         mut is_done: impl FnMut(&Link) -> Result<bool, CommandError>,
     ) -> Result<Link, CommandError> {
-        let (began, mut progress) = (Instant::now(), Progress::new(!place.api.json));
+        let began = Instant::now();
+        let mut progress = Progress::new(!place.api.json);
         let mut told = None;
         let outcome = loop {
             let link = fetch(place, name)?;

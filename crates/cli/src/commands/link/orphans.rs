@@ -149,7 +149,8 @@ impl Publisher<'_> {
             Some("-") => Box::new(std::io::stdin().lock()),
             _ => Box::new(BufReader::new(std::fs::File::open(file).map_err(|error| wrong(error.to_string()))?)),
         };
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for (number, line) in (1u64..).zip(lines.lines()) {
             let line = line.map_err(|error| wrong(error.to_string()))?;
             if records.len() == REQUEST_RECORDS_MAX || bytes + line.len() > REQUEST_BYTES_MAX {
@@ -167,9 +168,11 @@ impl Publisher<'_> {
         if records.is_empty() {
             return Ok(());
         }
-        let (path, subject) = (format!("orphans/publish?{}", self.place.parameter()), self.tally());
+        let path = format!("orphans/publish?{}", self.place.parameter());
+        let subject = self.tally();
         let answer = self.place.api.call(&subject, "POST", &path, Some(&json!({ "records": records })))?;
-        let (OrphansPublished { published, failures }, mut out) = (parse(answer)?, Output::new(true));
+        let OrphansPublished { published, failures } = parse(answer)?;
+        let mut out = Output::new(true);
         self.published += published;
         for failure in failures {
             self.failed += 1;
@@ -187,7 +190,8 @@ impl Publisher<'_> {
         let Some(why) = &self.first_error else {
             return self.place.api.report(&json!({ "published": self.published }), std::iter::once(self.tally()));
         };
-        let (tally, failed) = (self.tally(), self.failed);
+        let tally = self.tally();
+        let failed = self.failed;
         Err(CommandError::failed(format!(
             "{tally}; standard output has the other {failed}. The first reason: {}",
             plain(why)

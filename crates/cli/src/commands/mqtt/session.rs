@@ -110,7 +110,8 @@ impl Clients {
     }
 
     fn describe(&self) -> Result<(), CommandError> {
-        let (mut sessions, place) = (self.fetch()?, &self.place);
+        let mut sessions = self.fetch()?;
+        let place = &self.place;
         for (session, id) in sessions.iter_mut().zip(&self.client_ids) {
             let query = parameters(place, &[("client_id", Some(id))]);
             session["subscription_details"] = place.api.rows::<Value>("mqtt/subscriptions", &query)?.into();
@@ -135,7 +136,8 @@ impl End {
 pub fn status(place: &InVhost) -> Result<(), CommandError> {
     let totals = place.api.call("totals", "GET", &format!("mqtt/totals?{}", place.parameter()), None)?;
     let count = |name: &str| totals[name].as_u64().unwrap_or(0);
-    let (online, shared) = (count("connected"), count("shared_subscriptions"));
+    let online = count("connected");
+    let shared = count("shared_subscriptions");
     let text = facts([
         ("sessions", format!("{online} online, {} offline", count("sessions").saturating_sub(online))),
         ("subscriptions", format!("{} plain, {shared} shared", count("subscriptions"))),
@@ -157,7 +159,8 @@ fn duration(session: &Value) -> Option<String> {
 }
 
 fn to_text(session: &Value) -> String {
-    let (messages, text_of) = (&session["messages"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+    let messages = &session["messages"];
+    let text_of = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let connection = Some(&session["connection"]).filter(|link| !link.is_null()).map(|link| {
         let [version, address, node, alive] = ["version", "address", "node", "keep_alive_s"].map(|at| cell(&link[at]));
         format!("MQTT {version} from {address} on node {node}, keep alive {alive}s")

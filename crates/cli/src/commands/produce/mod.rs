@@ -111,7 +111,8 @@ impl LineParser {
             },
         };
         let unless_null = |bytes: Bytes| (self.null.as_deref() != Some(&bytes[..])).then_some(bytes);
-        let (key, value) = (key.and_then(unless_null), unless_null(value));
+        let key = key.and_then(unless_null);
+        let value = unless_null(value);
         Ok((NewRecord { timestamp_ms, key, value, headers: self.headers.clone() }, None))
     }
 }

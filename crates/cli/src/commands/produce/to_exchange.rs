@@ -150,7 +150,8 @@ impl Sink for ExchangeSink<'_> {
     fn finish(&mut self) -> (serde_json::Value, String) {
         // Every message has its verdict by now, so a failed goodbye changes no result.
         let _ = self.publisher.close();
-        let ((noun, name), count) = (self.flags.target(), self.publisher.written());
+        let (noun, name) = self.flags.target();
+        let count = self.publisher.written();
         let document = json!({ "vhost": self.flags.vhost, noun: name, "messages": count });
         (document, format!("{} written to {noun} {name}", counted(count, "message")))
     }

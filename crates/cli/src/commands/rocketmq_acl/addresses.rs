@@ -22,10 +22,12 @@ pub fn ranges(pattern: &str) -> Option<Vec<String>> {
 /// The first and last address of a pattern such as `10.1.4-7.*`. Only wildcards may follow a range or a wildcard.
 fn span(pattern: &str) -> Option<(u32, u32)> {
     let parts: [&str; 4] = pattern.split('.').collect::<Vec<_>>().try_into().ok()?;
-    let (mut first, mut last) = (0u32, 0u32);
+    let mut first = 0u32;
+    let mut last = 0u32;
     for part in parts {
         let (low, high) = if part == "*" { ("0", "255") } else { part.split_once('-').unwrap_or((part, part)) };
-        let (low, high) = (low.parse::<u8>().ok()?, high.parse::<u8>().ok()?);
+        let low = low.parse::<u8>().ok()?;
+        let high = high.parse::<u8>().ok()?;
         if low > high || (first != last && part != "*") {
             return None;
         }
@@ -36,7 +38,8 @@ fn span(pattern: &str) -> Option<(u32, u32)> {
 
 /// The fewest CIDR ranges that hold exactly these addresses.
 fn cover(first: u32, last: u32) -> Vec<String> {
-    let (mut next, mut ranges) = (Some(first), Vec::new());
+    let mut next = Some(first);
+    let mut ranges = Vec::new();
     while let Some(start) = next.filter(|start| *start <= last) {
         let host_bits = start.trailing_zeros().min((u64::from(last - start) + 1).ilog2());
         ranges.push(format!("{}/{}", Ipv4Addr::from(start), 32 - host_bits));

@@ -80,8 +80,10 @@ impl Import {
 
     /// Narrows the user's rights before widening them, and sets the key last.
     fn put(&self, Account { name, secret, rules }: &Account, stale: &[Wanted]) -> Result<(), CommandError> {
-        let (user, vhost) = (format!("users/{}", encoded(name)), in_vhost(Some(&self.vhost)));
-        let (wanted, stale) = (Vec::from_iter(rules), Vec::from_iter(stale));
+        let user = format!("users/{}", encoded(name));
+        let vhost = in_vhost(Some(&self.vhost));
+        let wanted = Vec::from_iter(rules);
+        let stale = Vec::from_iter(stale);
         let steps = [
             ("rules", &wanted, false),
             ("rules/remove", &stale, true),

@@ -133,7 +133,8 @@ impl Plan {
     }
 
     fn message_rights(&mut self, entry: &Entry, is_admin: bool) -> Result<BTreeSet<Wanted>, String> {
-        let (user, named) = (&entry.access_key, named_rights(entry)?);
+        let user = &entry.access_key;
+        let named = named_rights(entry)?;
         let mut rules = BTreeSet::new();
         for (kind, default) in [("topic", &entry.default_topic_perm), ("group", &entry.default_group_perm)] {
             // Apache ignores the defaults of an admin without named rights.

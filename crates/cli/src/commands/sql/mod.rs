@@ -78,7 +78,8 @@ impl Sql {
 
     /// A script ends at its first failure. A prompt reports the failure and goes on.
     fn read(&self, input: Box<dyn Read + Send>, is_prompt: bool) -> Result<(), CommandError> {
-        let (pieces, mut script) = (lines::read(input)?, Script::default());
+        let pieces = lines::read(input)?;
+        let mut script = Script::default();
         let go_on = |outcome: Result<(), CommandError>| match outcome {
             Err(error) if is_prompt && error.exit != 0 => {
                 error.text.lines().for_each(|line| tell!("{}", plain(line)));
@@ -147,7 +148,9 @@ impl Sql {
     }
 
     fn query(&self, statement: &str, printer: Option<Printer>) -> Result<(), CommandError> {
-        let (api, mut progress, mut open_path) = (&self.place.api, Progress::new(true), None);
+        let api = &self.place.api;
+        let mut progress = Progress::new(true);
+        let mut open_path = None;
         let outcome = self.follow(statement, printer, &mut progress, &mut open_path);
         progress.end();
         if let Some(path) = open_path {

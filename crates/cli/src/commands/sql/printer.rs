@@ -38,7 +38,8 @@ pub struct Printer {
 
 impl Printer {
     pub fn new(format: Format) -> Printer {
-        let (output, waiting) = (Output::new(false), Vec::new());
+        let output = Output::new(false);
+        let waiting = Vec::new();
         Printer { format, output, has_heading: false, row_count: 0, waiting, waiting_bytes: 0, has_cut: false }
     }
 

@@ -36,7 +36,8 @@ impl Script {
     /// # Errors
     /// The unfinished statement is too long. The script forgets that statement.
     pub fn add(&mut self, line: &str) -> Result<Vec<String>, CommandError> {
-        let (mut statements, mut rest) = (Vec::new(), line);
+        let mut statements = Vec::new();
+        let mut rest = line;
         while !rest.is_empty() {
             if self.place == Place::Code && rest.starts_with(';') {
                 statements.extend(std::mem::take(self).rest());

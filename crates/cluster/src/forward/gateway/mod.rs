@@ -259,7 +259,9 @@ impl Lane {
 
     fn send(&mut self, port: &mut Port, owner: NodeId, submitted: Submitted) {
         self.number_last += 1;
-        let (number, ctx, is_local) = (self.number_last, &submitted.ctx, owner == port.config.node);
+        let number = self.number_last;
+        let ctx = &submitted.ctx;
+        let is_local = owner == port.config.node;
         let request = Request {
             tenure: self.tenure(),
             number,

@@ -165,7 +165,9 @@ impl Hosting {
 
     /// A request for an ended tenure is dropped. The sender learns of the end from `Sealed` or `Closed`.
     fn start(&mut self, port: &mut Port, replicas: &Replicas, node: NodeId, mut request: Request) {
-        let (tenure, holder, ticket) = (request.tenure, request.holder, Ticket(request.number));
+        let tenure = request.tenure;
+        let holder = request.holder;
+        let ticket = Ticket(request.number);
         let is_serving = |hosted: &&mut Hosted| (hosted.tenure, hosted.phase) == (tenure, Phase::Serving);
         let Some(hosted) = self.shards.get_mut(&tenure.shard).filter(is_serving) else { return };
         hosted.started.insert(node, request.number);

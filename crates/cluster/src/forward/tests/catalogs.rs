@@ -136,7 +136,8 @@ fn a_shard_on_a_new_node_serves_its_namespace_only_after_the_access_tables_have_
 #[test]
 fn an_owner_with_older_access_tables_than_the_sender_waits_for_the_newer_ones() {
     let mut rig = Rig::new();
-    let ([_, at], admin) = (rig.topic(), rig.client(0));
+    let [_, at] = rig.topic();
+    let admin = rig.client(0);
     rig.ask(&admin, change(&[user("ann", &[]), may_write("ann").put(HERE)]));
     let ann = rig.client_as(2, rig.catalogs[2].access.visitor(HERE, "ann").unwrap(), HERE);
     rig.ask(&ann, publish(at, 1));
@@ -153,7 +154,8 @@ fn an_owner_with_older_access_tables_than_the_sender_waits_for_the_newer_ones() 
 #[test]
 fn the_owner_takes_rights_from_its_own_tables_unless_a_head_has_lifted_the_checks() {
     let mut rig = Rig::new();
-    let ([_, at], admin) = (rig.topic(), rig.client(0));
+    let [_, at] = rig.topic();
+    let admin = rig.client(0);
     rig.ask(&admin, change(&[user("ann", &[SUPERUSER])]));
     let demoted = rig.catalogs[2].access.principal(HERE, "ann").unwrap();
     rig.ask(&admin, change(&[user("ann", &[])]));

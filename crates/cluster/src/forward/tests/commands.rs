@@ -128,7 +128,8 @@ proptest! {
 #[test]
 fn a_publish_that_a_releasing_owner_never_started_is_stored_by_the_next_owner() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     (1..=2).for_each(|number| rig.submit(&client, number, publish(at, number)));
     rig.carry(2, 1);
     rig.release(1);
@@ -143,7 +144,9 @@ fn a_publish_that_a_releasing_owner_never_started_is_stored_by_the_next_owner() 
 fn a_lost_shard_fails_the_commands_of_local_and_remote_sessions_until_they_have_heard() {
     for node in [1, 2] {
         let mut rig = Rig::new();
-        let ([_, at], client, bystander) = (rig.topic(), rig.client(node), rig.client(node));
+        let [_, at] = rig.topic();
+        let client = rig.client(node);
+        let bystander = rig.client(node);
         rig.submit(&client, 1, publish(at, 1));
         rig.close(1);
         rig.heal();
@@ -158,7 +161,8 @@ fn a_lost_shard_fails_the_commands_of_local_and_remote_sessions_until_they_have_
 #[test]
 fn a_read_is_repeated_after_a_broken_link_and_answered_once() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     rig.submit(&client, 1, read(at));
     rig.carry(2, 1);
     rig.cut(1, 2);
@@ -169,7 +173,8 @@ fn a_read_is_repeated_after_a_broken_link_and_answered_once() {
 #[test]
 fn the_wait_for_an_owner_is_bounded_in_time_and_in_bytes() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     rig.cut(1, 2);
     rig.submit(&client, 1, publish(at, 1));
     rig.pass_ms(9_999);
@@ -186,7 +191,8 @@ fn the_wait_for_an_owner_is_bounded_in_time_and_in_bytes() {
 #[test]
 fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_sessions() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     rig.at(1, |router, now| router.set_link_full(now, NodeId(2), true));
     rig.submit(&client, 0, publish(at, 0));
     rig.run();
@@ -209,7 +215,8 @@ fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_ses
 #[test]
 fn a_node_without_the_owner_of_the_users_turns_blind_and_a_stranded_node_waits_only_briefly() {
     let mut rig = Rig::new();
-    let ([at, _], client) = (rig.topic(), rig.client(2));
+    let [at, _] = rig.topic();
+    let client = rig.client(2);
     assert_eq!(rig.routers[2].blind_from_us(), None);
     rig.cut(0, 2);
     assert_eq!(rig.routers[2].blind_from_us(), Some(rig.now.mono_us + 20_000_000));
@@ -225,7 +232,8 @@ fn a_node_without_the_owner_of_the_users_turns_blind_and_a_stranded_node_waits_o
 #[test]
 fn a_peer_that_floods_a_paused_owner_loses_its_link() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     rig.at(1, |router, now| router.set_link_full(now, NodeId(2), true));
     (0..1000).for_each(|number| rig.submit(&client, number, publish(at, number)));
     rig.run();
@@ -239,7 +247,8 @@ fn an_exclusive_queue_ends_with_its_session_and_with_its_link() {
     };
     let mut rig = Rig::new();
     for breaks_link in [false, true] {
-        let (owner, other) = (rig.client(2), rig.client(1));
+        let owner = rig.client(2);
+        let other = rig.client(1);
         let life = Lifetime::Holder(owner.ctx.holder);
         rig.ask(&owner, queue(Some(Arc::new(QueueSettings { life, ..QueueSettings::default() }))));
         assert_eq!(rig.ask(&other, queue(None)), Reply::Queue(Err(QueueError::Locked)));
@@ -255,7 +264,8 @@ fn an_exclusive_queue_ends_with_its_session_and_with_its_link() {
 #[test]
 fn a_session_that_sends_gone_by_itself_still_gets_its_replies() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     rig.submit(&client, 0, publish(at, 1));
     assert!(matches!(rig.ask(&client, (at.shard, Command::Gone)), Reply::Published(Ok(_))));
 }
@@ -263,7 +273,8 @@ fn a_session_that_sends_gone_by_itself_still_gets_its_replies() {
 #[test]
 fn a_filter_that_the_owner_cannot_compile_is_refused() {
     let mut rig = Rig::new();
-    let ([_, at], client) = (rig.topic(), rig.client(2));
+    let [_, at] = rig.topic();
+    let client = rig.client(2);
     let plain = Acquire::plain("g".into(), vec![Source::Partition(at.partition)], 1000);
     let acquire = Command::Acquire(Box::new(Acquire { filter: Some(Filter::new(|_, _| false)), ..plain }));
     assert_eq!(rig.ask(&client, (at.shard, acquire)), Reply::Acquired(Err(LeaseError::Invalid)));
@@ -273,7 +284,8 @@ fn a_filter_that_the_owner_cannot_compile_is_refused() {
 fn placements_and_transfers_that_a_link_has_lost_arrive_once_after_the_resync() {
     for lost_direction in [(0, 1), (1, 0)] {
         let mut rig = Rig::new();
-        let ([_, at], client) = (rig.topic(), rig.client(0));
+        let [_, at] = rig.topic();
+        let client = rig.client(0);
         let topic = rig.catalogs[0].by_name(&client.ctx, "0").unwrap();
         let partition = topic.partitions.iter().position(|found| *found == at).map(|index| index as u32);
         let route = Route { partition, ..Route::plain("0".into(), vec!["".into()], batch(7), Origin::of_head(2)) };

@@ -97,7 +97,9 @@ fn inventor(seed: u64) -> Inventor {
 
 /// Prints samples with their bytes. Each sample must survive a round trip, and each variant must occur.
 fn printed<T: BorshSerialize + BorshDeserialize + Debug + PartialEq>() -> Vec<u8> {
-    let (mut inventor, mut printed, mut tags) = (inventor(1), Vec::new(), BTreeSet::new());
+    let mut inventor = inventor(1);
+    let mut printed = Vec::new();
+    let mut tags = BTreeSet::new();
     for _ in 0..SAMPLES {
         let sample: T = inventor.sample();
         let bytes = borsh::to_vec(&sample).unwrap();

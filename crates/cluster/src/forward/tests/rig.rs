@@ -115,7 +115,8 @@ impl Rig {
         if self.cells[number].is_some() {
             return;
         }
-        let (id, (storage, last_epoch)) = (ShardId(number as u32), &mut self.storage[number]);
+        let id = ShardId(number as u32);
+        let (storage, last_epoch) = &mut self.storage[number];
         let config = ShardConfig { shard: id, shard_count: SHARDS as u32, ..ShardConfig::default() };
         let loaded = Loaded::load(&config, &mut storage.blobs()).unwrap();
         let (wal, opened) = MemoryWal::open(storage, id, loaded.wal_from(), *last_epoch).unwrap();
@@ -158,7 +159,8 @@ impl Rig {
             }
         }
         shard.finish(now);
-        let (node, mut has_effects) = (*node, false);
+        let node = *node;
+        let mut has_effects = false;
         while let Some(effect) = shard.poll_effect() {
             has_effects = true;
             match self.routers[node].handle_effect(now, ShardId(number as u32), effect) {
@@ -206,7 +208,8 @@ impl Rig {
 
     /// Takes a client's events as a driver does: the error replies of a loss come before the loss.
     pub fn events(&mut self, client: &Client) -> Vec<Event> {
-        let (holder, mut events) = (client.ctx.holder, Vec::new());
+        let holder = client.ctx.holder;
+        let mut events = Vec::new();
         for event in self.events.remove(&holder).unwrap_or_default() {
             if let Event::Lost(shard) = event {
                 let replies = self.at(client.node, |router, now| router.take_loss(now, holder, shard));
@@ -240,7 +243,8 @@ impl Rig {
         self.run();
         let client = self.client(2);
         let Reply::Read(read) = self.ask(&client, read(at)) else { panic!("a read gets its own kind of reply") };
-        let (bytes, mut numbers) = (read.unwrap().pieces.concat(), Vec::new());
+        let bytes = read.unwrap().pieces.concat();
+        let mut numbers = Vec::new();
         let mut rest = &bytes[..];
         while let Some(header) = Header::read(rest) {
             let records = Records::of(&rest[HEADER_BYTES..header.bytes], &header).map(Result::unwrap);
@@ -267,7 +271,9 @@ pub fn batch(number: u64) -> Batch {
 }
 
 pub fn publish(at: Placement, number: u64) -> (ShardId, Command) {
-    let (partition, batch, origin) = (at.partition, batch(number), Origin::VERBATIM);
+    let partition = at.partition;
+    let batch = batch(number);
+    let origin = Origin::VERBATIM;
     let publish = Publish {
         partition,
         leader_epoch: None,
@@ -282,6 +288,8 @@ pub fn publish(at: Placement, number: u64) -> (ShardId, Command) {
 }
 
 pub fn read(at: Placement) -> (ShardId, Command) {
-    let (partition, from, isolation) = (at.partition, Offset(0), Isolation::High);
+    let partition = at.partition;
+    let from = Offset(0);
+    let isolation = Isolation::High;
     (at.shard, Command::Read(Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None }))
 }

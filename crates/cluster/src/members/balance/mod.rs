@@ -109,7 +109,8 @@ impl Balance {
     }
 
     fn follow_shard(&mut self, now_us: u64, survey: &Survey<'_>, shard: ShardId) {
-        let (track, holder) = (&mut self.tracks[shard.0 as usize], survey.holder(shard));
+        let track = &mut self.tracks[shard.0 as usize];
+        let holder = survey.holder(shard);
         track.meter.set_running(now_us, holder == Some((survey.local, Hold::Serving)));
         let Some((node, hold)) = holder else { return };
         let status = survey.status(node);
@@ -152,7 +153,8 @@ impl Balance {
     pub fn report(&self, own: &Status) -> Report {
         let mut report = Report { plans: self.planner.plans(), ..Report::default() };
         for (number, track) in (0..).zip(&self.tracks) {
-            let (hold, traffic) = (own.shard(ShardId(number)).hold, track.meter.traffic());
+            let hold = own.shard(ShardId(number)).hold;
+            let traffic = track.meter.traffic();
             if !hold.is_held() {
                 continue;
             }

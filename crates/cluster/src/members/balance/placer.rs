@@ -68,7 +68,8 @@ impl<'a> Placer<'a> {
     }
 
     pub fn duties(mut self) -> Duties {
-        let (survey, mut duties) = (self.survey, Duties::default());
+        let survey = self.survey;
+        let mut duties = Duties::default();
         let is_given = |shard| survey.server(shard) == Some(survey.local) && survey.must_give(shard);
         let mut homeless: Vec<_> = survey.shards().filter(|id| survey.holder(*id).is_none() || is_given(*id)).collect();
         // The small shards come last, and fill the gaps that the large shards leave.
@@ -93,7 +94,8 @@ impl<'a> Placer<'a> {
 
     /// The moves that will follow if nothing changes, in their order.
     pub fn forecast(mut self) -> Vec<PlannedMove> {
-        let (survey, mut moves) = (self.survey, Vec::new());
+        let survey = self.survey;
+        let mut moves = Vec::new();
         let is_at_rest = self.is_at_rest();
         while moves.len() < FORECAST_MAX
             && let Some(next) = self.next(&|_, to| !survey.status(to).is_cut_off && !survey.status(to).is_full, true)
@@ -127,7 +129,8 @@ impl<'a> Placer<'a> {
 
     /// The move that brings a shard to its pin or into its pool.
     fn correction(&self, shard: ShardId, allows: &dyn Fn(NodeId, NodeId) -> bool) -> Option<PlannedMove> {
-        let (survey, from) = (self.survey, self.places[shard.0 as usize]?);
+        let survey = self.survey;
+        let from = self.places[shard.0 as usize]?;
         let pool = survey.serving_pool(shard);
         let (to, reason) = match survey.pin(shard) {
             Some(pin) => (Some(pin).filter(|pin| *pin != from && allows(from, *pin))?, Reason::Operator),
@@ -144,7 +147,8 @@ impl<'a> Placer<'a> {
     fn next_step(&self, plan: &PoolPlan, allows: &dyn Fn(NodeId, NodeId) -> bool) -> Option<PlannedMove> {
         let reason = if plan.is_return { Reason::Return } else { Reason::Traffic };
         plan.steps.iter().filter(|step| self.survey.is_open(step)).find_map(|step| {
-            let (shard, to) = (ShardId(step.shard), NodeId(step.to));
+            let shard = ShardId(step.shard);
+            let to = NodeId(step.to);
             let from = self.places[step.shard as usize].filter(|from| *from != to)?;
             let is_allowed = self.survey.candidates(shard).contains(&to) && self.survey.pin(shard).is_none();
             (is_allowed && allows(from, to)).then_some(PlannedMove { shard, from, to, reason, wait: plan.wait })
@@ -185,7 +189,8 @@ impl<'a> Placer<'a> {
     }
 
     fn put(&mut self, shard: ShardId, node: NodeId) {
-        let (weight, earlier) = (self.weight(shard), self.places[shard.0 as usize].replace(node));
+        let weight = self.weight(shard);
+        let earlier = self.places[shard.0 as usize].replace(node);
         self.loads.values_mut().for_each(|loads| loads.shift(earlier, node, weight));
     }
 

@@ -105,7 +105,8 @@ impl Planner {
     }
 
     fn propose(&self, now_us: u64, notice_us: u64, pool: &Pool, tracks: &[Track], old: Option<Proposal>) -> Proposal {
-        let (survey, margin) = (pool.survey, MARGIN * pool.spread.mean(&pool.weights));
+        let survey = pool.survey;
+        let margin = MARGIN * pool.spread.mean(&pool.weights);
         let is_movable: Vec<bool> = pool.shards.iter().map(|shard| survey.pin(*shard).is_none()).collect();
         let homes = pool.shards.iter().map(|shard| tracks[shard.0 as usize].home);
         let guests: Vec<_> = homes.enumerate().filter_map(|(at, home)| Some((at, home?))).collect();
@@ -148,12 +149,14 @@ impl Planner {
         if planted(Bug::OscillationChased) {
             return None;
         }
-        let (before, after) = (&pool.spread, pool.spread.after(moves));
+        let before = &pool.spread;
+        let after = pool.spread.after(moves);
         let gap = before.gap(&pool.weights);
         let ceiling = (gap - MARGIN * before.mean(&pool.weights)).min(PAST_GAP_SHARE_MAX * gap);
         self.samples.iter().rev().enumerate().find_map(|(age, sample)| {
             let weights = weights_of(sample, &pool.shards);
-            let (old_gap, new_gap) = (before.gap(&weights), after.gap(&weights));
+            let old_gap = before.gap(&weights);
+            let new_gap = after.gap(&weights);
             match age <= SAMPLES_PER_WINDOW {
                 true => (old_gap - new_gap < MARGIN / 2.0 * before.mean(&weights)).then_some(Wait::Persistence),
                 false => (new_gap > old_gap.max(ceiling)).then_some(Wait::PastTraffic),

@@ -51,7 +51,8 @@ impl Spread {
     pub fn improve(&self, weights: &[f64], is_movable: &[bool]) -> Vec<(usize, usize)> {
         let mut movable: Vec<usize> = (0..weights.len()).filter(|shard| is_movable[*shard]).collect();
         movable.sort_by(|one, other| weights[*one].total_cmp(&weights[*other]));
-        let (mut spread, mut moves) = (self.clone(), Vec::new());
+        let mut spread = self.clone();
+        let mut moves = Vec::new();
         let mut gaps = vec![(0, self.gap(weights))];
         while moves.len() < MOVES_MAX
             && let Some(trade) = spread.best_trade(weights, &movable)
@@ -84,15 +85,16 @@ impl Spread {
 
     /// Returns the move, or the two moves of a swap, with the most gain for each move. `movable` is sorted by weight.
     fn best_trade(&self, weights: &[f64], movable: &[usize]) -> Option<Vec<(usize, usize)>> {
-        let (levels, precision) = (self.levels(weights), PRECISION * self.mean(weights));
+        let levels = self.levels(weights);
+        let precision = PRECISION * self.mean(weights);
         let mut shards_of = vec![Vec::new(); levels.len()];
         movable.iter().for_each(|shard| shards_of[self.places[*shard]].push(*shard));
         let mut best = None;
         // Rounding errors must not count as a gain.
         let mut best_gain = precision * precision * 1e-6;
         for (from, to) in (0..levels.len()).flat_map(|from| (0..levels.len()).map(move |to| (from, to))) {
-            let (difference, slope) =
-                (levels[from] - levels[to], 1.0 / self.capacities[from] + 1.0 / self.capacities[to]);
+            let difference = levels[from] - levels[to];
+            let slope = 1.0 / self.capacities[from] + 1.0 / self.capacities[to];
             let gain_of = |weight: f64| weight * (2.0 * difference - weight * slope);
             let ideal = difference / slope;
             if difference <= precision || gain_of(ideal) <= best_gain {
@@ -131,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_swap_helps_where_no_move_does() {
-        let (spread, weights) = (Spread::new(&[1, 1], vec![0, 0, 1, 1]), [8.0, 7.0, 5.0, 4.0]);
+        let spread = Spread::new(&[1, 1], vec![0, 0, 1, 1]);
+        let weights = [8.0, 7.0, 5.0, 4.0];
         assert_eq!(improved(&spread, &weights).levels(&weights), [12.0, 12.0]);
     }
 

@@ -67,7 +67,8 @@ impl Meter {
     pub fn fold(&mut self, now_us: u64, window_us: u64) {
         let Some(since_us) = &mut self.since_us else { return };
         let seconds = |us: u64| us as f64 / SECOND_US as f64;
-        let (elapsed_s, memory_s) = (seconds(now_us - std::mem::replace(since_us, now_us)), seconds(window_us) / 2.0);
+        let elapsed_s = seconds(now_us - std::mem::replace(since_us, now_us));
+        let memory_s = seconds(window_us) / 2.0;
         for (rate, count) in self.rates.iter_mut().zip(std::mem::take(&mut self.counts)) {
             *rate = (*rate * memory_s + count as f64) / (memory_s + elapsed_s);
         }

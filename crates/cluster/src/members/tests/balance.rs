@@ -51,7 +51,8 @@ fn extremes(world: &World, rates: &[u64]) -> (u64, u64) {
 fn zipfs_law_is_announced_then_balanced_and_then_rests() {
     let mut world = started(6, 48);
     let rates: Vec<u64> = (1..=48).map(|rank| (20_000.0 * f64::from(rank).powf(-0.8)) as u64).collect();
-    let (by_count, claim_count) = (extremes(&world, &rates), world.claim_count());
+    let by_count = extremes(&world, &rates);
+    let claim_count = world.claim_count();
     send(&mut world, WINDOW_S / 2, &rates);
     let planned = world.member(3).unwrap().forecast();
     assert!(!planned.is_empty() && planned.iter().all(|it| it.wait == Some(Wait::Persistence)), "{planned:?}");
@@ -72,7 +73,8 @@ fn a_shard_above_the_mean_load_gets_a_node_nearly_to_itself() {
     let mut world = started(6, 48);
     let rates: Vec<u64> = (1..=48).map(|rank| 20_000 / rank).collect();
     send(&mut world, 5 * WINDOW_S / 2, &rates);
-    let ((least, most), others) = (extremes(&world, &rates), rates[1..].iter().sum::<u64>() / 5);
+    let (least, most) = extremes(&world, &rates);
+    let others = rates[1..].iter().sum::<u64>() / 5;
     assert!(most * 10 <= rates[0] * 11 && least * 10 >= others * 9, "{least}..{most}");
 }
 
@@ -91,7 +93,8 @@ fn oscillating_traffic_moves_no_shard_back_and_forth() {
 #[test]
 fn a_rolling_restart_returns_each_shard_and_moves_it_twice() {
     let mut world = World::balanced(3, 6);
-    let (before, claim_count) = (owners(&world), world.claim_count());
+    let before = owners(&world);
+    let claim_count = world.claim_count();
     for at in 0..3 {
         world.tell(at, Members::stop);
         world.within(1_000, |world| world.member(at).unwrap().is_drained());

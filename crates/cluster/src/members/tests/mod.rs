@@ -70,7 +70,8 @@ fn a_running_nodes_id_is_refused_and_a_restart_keeps_its_id_without_a_wait() {
 
     world.kill(1);
     world.kill(2);
-    let (restarted, moved) = (world.start("2", None), world.start("elsewhere", Some(1)));
+    let restarted = world.start("2", None);
+    let moved = world.start("elsewhere", Some(1));
     world.within(200, |world| world.id(restarted) == Some(2));
     world.within(3_000, |world| world.id(moved) == Some(1));
 }

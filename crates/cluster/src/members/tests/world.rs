@@ -187,7 +187,8 @@ impl World {
     }
 
     fn step_store(&mut self, at: usize) {
-        let (process, now_us) = (&mut self.processes[at], self.now_us);
+        let process = &mut self.processes[at];
+        let now_us = self.now_us;
         let machine: &mut dyn StoreClient = match &mut process.life {
             Life::Joining(joining) => &mut **joining,
             Life::Member(members) => &mut **members,
@@ -245,7 +246,8 @@ impl World {
     }
 
     fn act(&mut self, at: usize, action: Action) {
-        let (cells, due_us) = (&mut self.processes[at].cells, self.now_us + 2 * LATENCY_US);
+        let cells = &mut self.processes[at].cells;
+        let due_us = self.now_us + 2 * LATENCY_US;
         match action {
             Action::Take { shard, after } => {
                 assert!(after.0 as usize <= self.claims[shard.0 as usize].len(), "a claim would leave a gap");

@@ -56,7 +56,8 @@ impl Page {
 impl Service {
     pub(super) async fn list_queues(&self, request: ListQueues) -> Outcome<Output> {
         let mut page = Page::new(request.next_token.as_deref(), request.max_results)?;
-        let (prefix, mut next) = (request.queue_name_prefix.unwrap_or_default(), Some(PartitionId(0)));
+        let prefix = request.queue_name_prefix.unwrap_or_default();
+        let mut next = Some(PartitionId(0));
         while let Some(from) = next {
             let piece = self.survey(Survey::QueueIndex { from, measure: None }).await?;
             piece.index.iter().filter(|(name, _)| name.starts_with(&prefix)).for_each(|(name, _)| page.offer(name));

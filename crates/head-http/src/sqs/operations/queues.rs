@@ -23,7 +23,8 @@ const ATTEMPTS_MAX: usize = 8;
 impl Service {
     pub(super) async fn create_queue(&self, request: CreateQueue) -> Outcome<Output> {
         let CreateQueue { queue_name: name, attributes: given, tags } = request;
-        let (ctx, now_ms) = (&self.call.ctx, self.call.now().wall_ms);
+        let ctx = &self.call.ctx;
+        let now_ms = self.call.now().wall_ms;
         let mut wanted =
             Attributes::new(given.get(FIFO_QUEUE).is_some_and(|it| it.eq_ignore_ascii_case("true")), now_ms);
         wanted.set(&given)?;
@@ -42,7 +43,8 @@ impl Service {
         };
         if declared.map_err(errors::of)?.existed {
             let existing = Queue::find(&self.call, &name).await.map_err(errors::of)?;
-            let (existing, wanted) = (existing.attributes.shown(), wanted.shown());
+            let existing = existing.attributes.shown();
+            let wanted = wanted.shown();
             if let Some(other) = given.keys().find(|name| existing.get(*name) != wanted.get(*name)) {
                 let why =
                     format!("A queue already exists with the same name and a different value for attribute {other}.");
@@ -54,7 +56,8 @@ impl Service {
 
     pub(super) async fn queue_attributes(&self, request: GetQueueAttributes) -> Outcome<Output> {
         let queue = self.queue_at(&request.queue_url, Use::See).await?;
-        let (figures, mut all) = (&queue.figures, queue.attributes.shown());
+        let figures = &queue.figures;
+        let mut all = queue.attributes.shown();
         let counts = [
             ("ApproximateNumberOfMessages", figures.depth.ready),
             ("ApproximateNumberOfMessagesNotVisible", figures.depth.leased + figures.depth.held),
@@ -73,7 +76,8 @@ impl Service {
     }
 
     pub(super) async fn set_attributes(&self, request: SetQueueAttributes) -> Outcome<Output> {
-        let (SetQueueAttributes { queue_url, attributes: given }, now_ms) = (request, self.call.now().wall_ms);
+        let SetQueueAttributes { queue_url, attributes: given } = request;
+        let now_ms = self.call.now().wall_ms;
         let edit = |attributes: &mut Attributes| {
             attributes.stamp(MODIFIED, now_ms);
             attributes.set(&given)
@@ -112,7 +116,8 @@ impl Service {
     ) -> Outcome<Output> {
         for _ in 0..ATTEMPTS_MAX {
             let Queue { figures, mut attributes } = self.queue_at(url, Use::Configure).await?;
-            let (name, seen) = (figures.queue.name.clone(), figures.queue.settings.clone());
+            let name = figures.queue.name.clone();
+            let seen = figures.queue.settings.clone();
             let delay_s = attributes.number(&attributes::DELAY_S);
             edit(&mut attributes)?;
             if attributes.is_fifo() && figures.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {

@@ -27,14 +27,17 @@ impl Service {
         let wait_s = within("WaitTimeSeconds", request.wait_time_seconds, &WAIT_S.range)?;
         check_token("ReceiveRequestAttemptId", request.receive_request_attempt_id.as_deref())?;
         let queue = self.queue_at(&request.queue_url, Use::Receive).await?;
-        let (name, is_fifo) = (queue.name().clone(), queue.attributes.is_fifo());
+        let name = queue.name().clone();
+        let is_fifo = queue.attributes.is_fifo();
         let wait_ms = wait_s.unwrap_or_else(|| queue.attributes.number(&WAIT_S)) * 1000;
         let attempt = request.receive_request_attempt_id.clone().filter(|_| is_fifo).map(Bytes::from);
-        let (task, acquire) = (&self.call, queue.poll(&self.call));
+        let task = &self.call;
+        let acquire = queue.poll(&self.call);
         let lease_ms = visibility_s.map_or(acquire.lease_ms, |seconds| seconds * 1000);
         // A waiting poll must not hold the queue's tags and policy.
         drop(queue);
-        let (may_repeat, fresh_until_ms) = (attempt.is_some(), task.now().wall_ms + lease_ms);
+        let may_repeat = attempt.is_some();
+        let fresh_until_ms = task.now().wall_ms + lease_ms;
         let acquire = Acquire {
             records_max: count.unwrap_or(1) as u32,
             bytes_max: task.answer_bytes_max(ANSWER_BYTES_MAX),

@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 type Stored = ([u8; 16], Option<u64>);
 
 pub(super) fn check_batch_size(messages: &[NewMessage]) -> Outcome<()> {
-    let (bytes, bytes_max) = (messages.iter().map(record::size_of).sum::<usize>(), *MESSAGE_BYTES.range.end());
+    let bytes = messages.iter().map(record::size_of).sum::<usize>();
+    let bytes_max = *MESSAGE_BYTES.range.end();
     if bytes as u64 <= bytes_max {
         return Ok(());
     }
@@ -34,7 +35,8 @@ pub(super) fn check_batch_size(messages: &[NewMessage]) -> Outcome<()> {
 impl Service {
     pub(super) async fn send(&self, url: &str, messages: Vec<NewMessage>) -> Outcome<Vec<Outcome<Sent>>> {
         let queue = self.queue_at(url, Use::Send).await?;
-        let (mut checked, mut valid) = (Vec::new(), Vec::new());
+        let mut checked = Vec::new();
+        let mut valid = Vec::new();
         for message in messages {
             let digests = Digests::of(&message);
             checked.push(self.checked(&queue.attributes, message).map(|message| {
@@ -107,7 +109,8 @@ impl Service {
         for (at, (_, delay_s)) in messages.iter().enumerate() {
             by_delay.entry(*delay_s).or_default().push(at);
         }
-        let (task, now_ms) = (queue::sender(&self.call, queue.name()), self.call.now().wall_ms);
+        let task = queue::sender(&self.call, queue.name());
+        let now_ms = self.call.now().wall_ms;
         let mut asked = Vec::new();
         for (delay_s, places) in by_delay {
             let route = self.envelope(queue, delay_s).route(now_ms, places.iter().map(|at| (&messages[*at].0, 0)));

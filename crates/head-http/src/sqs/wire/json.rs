@@ -8,7 +8,9 @@ use super::{DEPTH_MAX, VALUES_MAX};
 
 /// Whether the document has at most [`DEPTH_MAX`] levels and [`VALUES_MAX`] values.
 pub(super) fn is_within_bounds(json: &[u8]) -> bool {
-    let (mut depth, mut value_count, mut is_in_string) = (0, 0, false);
+    let mut depth = 0;
+    let mut value_count = 0;
+    let mut is_in_string = false;
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match (is_in_string, byte) {

@@ -120,7 +120,8 @@ pub fn encode(request: &Request, operation: &'static str, output: &Output, rando
 
 /// Refuses `request` in its own protocol. `random` becomes the request id.
 pub fn encode_error(request: &Request, error: &SqsError, random: u128) -> Response {
-    let (code, request_id) = (error.code, uuid(random));
+    let code = error.code;
+    let request_id = uuid(random);
     let response = if request.header(TARGET).is_some() {
         let body = json!({ "__type": code.shape(), "message": error.message }).to_string();
         Response::new(code.status(), JSON_TYPE, body)

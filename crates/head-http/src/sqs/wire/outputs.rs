@@ -161,7 +161,8 @@ impl Message {
         attributes: Texts,
         message_attributes: MessageAttributes,
     ) -> Message {
-        let (md5_of_body, md5_of_message_attributes) = (md5_of_body(&body), md5_of_attributes(&message_attributes));
+        let md5_of_body = md5_of_body(&body);
+        let md5_of_message_attributes = md5_of_attributes(&message_attributes);
         Message {
             message_id,
             receipt_handle,

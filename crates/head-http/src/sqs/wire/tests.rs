@@ -114,7 +114,8 @@ fn a_message_has_its_digests_in_both_protocols() {
 
 #[test]
 fn empty_answers_batches_and_errors_have_the_forms_that_sdks_parse() {
-    let (new, old) = (document("", ""), form("/", ""));
+    let new = document("", "");
+    let old = form("/", "");
     assert_eq!(text(&encode(&new, "ReceiveMessage", &Output::Messages { messages: Vec::new() }, 0)), "{}");
     assert_eq!(text(&encode(&new, "PurgeQueue", &Output::Done {}, 0)), "{}");
     assert!(!text(&encode(&old, "PurgeQueue", &Output::Done {}, 0)).contains("Result"));

@@ -39,7 +39,8 @@ pub fn assign(problem: &Problem<'_>) -> Owners {
     topics.sort_by_cached_key(subscriber_count);
     topics.iter().for_each(|topic| board.fill(*topic));
     // The heaviest members give first. Otherwise a member could give one partition and then receive another.
-    let (total, count) = (board.loads.iter().sum::<usize>(), problem.members.len().max(1));
+    let total = board.loads.iter().sum::<usize>();
+    let count = problem.members.len().max(1);
     for kept_min in [total.div_ceil(count), total / count] {
         board.pass(kept_min, Moves::WithinTopic);
         board.pass(kept_min, Moves::Any);

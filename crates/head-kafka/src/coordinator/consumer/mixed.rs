@@ -122,7 +122,8 @@ impl Turn<'_, '_> {
         }
         let assignment = self.cx.classic_assignment(member, Some(who));
         self.renew_session(&sync.member_id);
-        let (protocol_type, protocol_name) = (sync.protocol_type.clone(), sync.protocol_name.clone());
+        let protocol_type = sync.protocol_type.clone();
+        let protocol_name = sync.protocol_name.clone();
         Ok(Synced { error_code: ErrorCode::None.number(), protocol_type, protocol_name, assignment })
     }
 

@@ -123,7 +123,8 @@ impl Matches {
         let Ok(pattern) = TopicPattern::compile(pattern) else { return Some((Vec::new(), Scan::Done)) };
         // Unchecked: `advance` keeps only the matches that the user may describe.
         let broker = who.as_system();
-        let (mut found, mut left_bytes) = (Vec::new(), pattern.slice_bytes);
+        let mut found = Vec::new();
+        let mut left_bytes = pattern.slice_bytes;
         let mut is_last = |id: TopicId, name: &str| {
             if map::is_topic_name(name) && !self.matched.contains(&id) && pattern.whole.matches(name.as_bytes()) {
                 found.push(id);

@@ -94,7 +94,8 @@ impl Consumer {
 
     /// True if the assignor cannot tell the two members apart.
     pub fn subscribes_like(&self, other: &Consumer) -> bool {
-        let (own, others) = (&self.profile, &other.profile);
+        let own = &self.profile;
+        let others = &other.profile;
         own.topics == others.topics && own.assignor == others.assignor && self.pattern() == other.pattern()
     }
 

@@ -39,7 +39,8 @@ impl Turn<'_, '_> {
 
     /// Runs the assignor if members, subscriptions or topics have changed. `id` is the member that asks.
     pub fn refresh_target(&mut self, id: &Text) {
-        let (now_us, edition) = (self.cx.now.mono_us, self.cx.topics.catalog.edition());
+        let now_us = self.cx.now.mono_us;
+        let edition = self.cx.topics.catalog.edition();
         if !self.group.is_stale && self.group.edition != *edition {
             self.group.is_stale = self.subscribed_topics() != self.group.topics;
         }
@@ -54,7 +55,8 @@ impl Turn<'_, '_> {
 
     /// Cuts an outdated target down to the member's subscription. Classic clients reject any other topic.
     fn drop_unsubscribed(&mut self, id: &Text) {
-        let (cx, group) = (&*self.cx, &mut *self.group);
+        let cx = &*self.cx;
+        let group = &mut *self.group;
         let Some(member) = group.members.get_mut(id) else { return };
         let matches = member.pattern().and_then(|pattern| group.patterns.get(&pattern));
         let named = member.profile.topics.iter().filter_map(|name| cx.topics.named(cx.name.namespace, name.as_str()));
@@ -66,7 +68,8 @@ impl Turn<'_, '_> {
 
     /// The existing topics of all subscriptions, with their partition counts.
     fn subscribed_topics(&self) -> BTreeMap<TopicId, i32> {
-        let (topics, namespace) = (self.cx.topics, self.cx.name.namespace);
+        let topics = self.cx.topics;
+        let namespace = self.cx.name.namespace;
         let named = self.group.names().filter_map(|name| topics.named(namespace, name.as_str()));
         let patterns = self.group.patterns.values().filter(|matches| matches.member_count > 0);
         let matched = patterns.flat_map(|matches| &matches.visible).filter_map(|id| topics.with_id(namespace, *id));
@@ -84,7 +87,8 @@ impl Turn<'_, '_> {
         let subscribed_count: usize = problem.subscriptions.iter().map(Vec::len).sum();
         let ids: Vec<Text> = members.iter().map(|(id, _)| Text::clone(id)).collect();
 
-        let (now, group) = (self.cx.now, &mut self.group);
+        let now = self.cx.now;
+        let group = &mut self.group;
         group.target_count = targets.iter().map(BTreeSet::len).sum();
         let mut has_changed = false;
         for (id, target) in ids.iter().zip(targets) {
@@ -112,7 +116,8 @@ impl Turn<'_, '_> {
         if wanted_count > count_max {
             self.report("partitions of a group", format_args!("assigned only {count_max} of {wanted_count}"));
         }
-        let (paid_count, mut left_count) = (self.group.partition_count(), wanted_count.min(count_max));
+        let paid_count = self.group.partition_count();
+        let mut left_count = wanted_count.min(count_max);
         if !self.may_grow(left_count.saturating_sub(paid_count) * PARTITION_BYTES) {
             left_count = paid_count;
         }
@@ -133,7 +138,9 @@ impl Turn<'_, '_> {
     fn problem<'a>(&self, topics: Vec<(TopicId, i32)>, members: &[(&Text, &'a Consumer)]) -> Problem<'a> {
         let index_of = |id: TopicId| topics.binary_search_by_key(&id, |(id, _)| *id).ok();
         let id_of = |name: &Text| Some(self.cx.topics.named(self.cx.name.namespace, name.as_str())?.id);
-        let (mut numbers, mut subscriptions, mut seats) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut numbers = BTreeMap::new();
+        let mut subscriptions = Vec::new();
+        let mut seats = Vec::new();
         let mut subscribed_count = 0;
         for (_, member) in members {
             let subscription = *numbers.entry((&member.profile.topics, member.pattern())).or_insert_with(|| {

@@ -90,7 +90,8 @@ impl Turn<'_, '_> {
 
     /// Checks the limits for a member that takes the place of `replaced`, or a new place.
     pub fn check_limits(&self, member: &Consumer, replaced: Option<&Text>) -> Result<(), Refusal> {
-        let (settings, group) = (self.cx.settings, &self.group);
+        let settings = self.cx.settings;
+        let group = &self.group;
         let before_bytes = replaced.and_then(|id| group.members.get(id)).map_or(0, |member| member.bytes);
         let more_bytes = member.bytes.saturating_sub(before_bytes);
         let is_new_pattern = member.pattern().is_some_and(|pattern| !group.patterns.contains_key(&pattern));
@@ -134,7 +135,8 @@ impl Turn<'_, '_> {
 
     /// Removes a member with its timers and its note.
     pub fn take_out(&mut self, id: &Text) -> Option<Consumer> {
-        let (group, mut member) = (self.cx.number, self.group.remove(id)?);
+        let group = self.cx.number;
+        let mut member = self.group.remove(id)?;
         self.cx.timers.cancel(&mut member.session, Timer::Session { group, member: id.clone() });
         self.cx.timers.cancel(&mut member.rebalance, Timer::Rebalance { group, member: id.clone() });
         self.changed.insert(id.clone());

@@ -107,7 +107,8 @@ mod tests {
             classic: Nullable(Some(Classic { session_timeout_ms: 6, protocols })),
         };
         let held = Held::from([((TopicId([b'x'; 16]), 7), 2)]);
-        let (assigned, revoking) = (write_held(&held), Vec::new());
+        let assigned = write_held(&held);
+        let revoking = Vec::new();
         let note = ConsumerNote { epoch: 3, previous_epoch: 2, is_suspended: false, profile, assigned, revoking };
         let drawn = b"\0\0\0\0\0\x03\0\0\0\x02\0\x02i\0\x02c\x03/h\0\0\0\x05\x02\x02t\x02p\x02u\0\
             \x01\0\0\0\x06\x02\x02r\x02m\0\0\0\x02xxxxxxxxxxxxxxxx\x02\0\0\0\x07\x02\0\0\0\x02\0\x01\0";

@@ -146,7 +146,8 @@ impl Groups {
         topics.dedup();
         let assigned = self.assigned(name, &topics);
         let (epoch, previous_epoch) = before.as_ref().map_or((0, 0), |before| (before.epoch, before.previous_epoch));
-        let (assignment_hash, is_empty) = (assignment_hash(&assigned), assigned.is_empty());
+        let assignment_hash = assignment_hash(&assigned);
+        let is_empty = assigned.is_empty();
         let shared = |topic: &&Arc<Topic>| SharedTopic { topic_id: topic.id.0, partitions: partitions(topic) };
         let is_reassigned = before.as_ref().is_none_or(|before| before.assignment_hash != assignment_hash);
         let assignment = (is_full || is_reassigned || member_epoch != epoch)
@@ -215,7 +216,8 @@ impl Groups {
         (id, epoch): (&Text, i32),
         is_empty: bool,
     ) -> ShareGroupHeartbeatResponse {
-        let (due_us, edition) = (self.share_deadline_us(now, name), self.topics.catalog.edition().clone());
+        let due_us = self.share_deadline_us(now, name);
+        let edition = self.topics.catalog.edition().clone();
         if let Some(group) = self.stored.number(name)
             && let Some((id, _)) = self.members(name).and_then(|members| members.by_id.get_key_value(id))
             && let id = id.clone()
@@ -272,7 +274,8 @@ impl Groups {
             let fault = if self.stored.number(name).is_some() { "is not a share group" } else { "not found" };
             return refused(ErrorCode::GroupIdNotFound, &format!("Group {} {fault}.", name.group));
         };
-        let (mut members, mut bytes) = (Vec::new(), 0);
+        let mut members = Vec::new();
+        let mut bytes = 0;
         for (id, note) in group.share_members.by_id.iter().filter_map(|(id, member)| Some((id, member.note()?))) {
             let assigned = self.assigned(name, &note.topics);
             bytes += assigned.iter().map(|topic| 32 + topic.name.len() + 4 * topic.partitions.len()).sum::<usize>();

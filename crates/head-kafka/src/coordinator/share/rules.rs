@@ -49,7 +49,8 @@ pub(super) fn number(configs: &GroupConfigs, group: &GroupName, name: &str) -> i
 
 impl Rules {
     pub(super) fn of(configs: &GroupConfigs, group: &GroupName, exists: bool) -> Rules {
-        let (value, number) = (|name| value(configs, group, name), |name| number(configs, group, name));
+        let value = |name| value(configs, group, name);
+        let number = |name| number(configs, group, name);
         let offset_reset = match value("share.auto.offset.reset") {
             "earliest" => EARLIEST,
             other => config::reset_duration_ms(other).map_or(LATEST, |ms| i64::try_from(ms).unwrap_or(i64::MAX)),

@@ -299,7 +299,8 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
     assert_eq!((lists.len(), lists.iter().sum::<usize>(), lists.iter().max()), (500, 500, Some(&500)));
     // Heartbeats add no timers: each member has one, and so has each group with pending syncs.
     let beat = |group: &str, id: &str| {
-        let (group, member_id) = (Text::from(group), Text::from(id));
+        let group = Text::from(group);
+        let member_id = Text::from(id);
         Ask::Heartbeat(Heartbeat { group, generation_id: 2, member_id, group_instance_id: None })
     };
     let deadlines = harness.groups.timers.len();

@@ -106,7 +106,8 @@ impl Client {
 
     /// A subscription of version 1.
     fn subscription(&self) -> Bytes {
-        let (format, mut writer) = (Format { version: 0, flexible: false }, Writer::body());
+        let format = Format { version: 0, flexible: false };
+        let mut writer = Writer::body();
         writer.i16(1);
         self.topics.write(&mut writer, format);
         writer.count(format, None);
@@ -165,7 +166,9 @@ impl World {
     fn request(&mut self, at: usize) -> Option<Ask> {
         let fresh_member_id = self.fresh_id();
         let client = &mut self.clients[at];
-        let (member_id, group_instance_id, generation_id) = (client.id.clone(), client.instance.clone(), client.epoch);
+        let member_id = client.id.clone();
+        let group_instance_id = client.instance.clone();
+        let generation_id = client.epoch;
         if client.style == Style::New {
             return Some(World::ask_of(client.heartbeat()));
         }

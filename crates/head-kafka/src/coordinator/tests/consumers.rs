@@ -83,7 +83,8 @@ fn add_pattern(world: &mut World, pattern: &str) -> usize {
 #[test]
 fn a_partition_moves_only_after_its_owner_has_confirmed() {
     let mut world = World::new(&[("t", 4)]);
-    let (a, b) = (world.add(Style::New, &["t"]), world.add(Style::New, &["t"]));
+    let a = world.add(Style::New, &["t"]);
+    let b = world.add(Style::New, &["t"]);
     world.send(a);
     world.act(a);
     assert_eq!((world.loads(), world.clients[a].interval_ms), (vec![4, 0], 750), "the first heartbeat assigns");
@@ -183,7 +184,8 @@ fn dekaf_1348_a_static_member_returns_to_its_partitions_without_a_rebalance() {
     let mut world = settled(&[Style::New]);
     let old = add_static(&mut world, Style::New, &["t"]);
     world.settle(&[0, old]);
-    let (owned, new) = (world.clients[old].owned.clone(), add_static(&mut world, Style::New, &["t"]));
+    let owned = world.clients[old].owned.clone();
+    let new = add_static(&mut world, Style::New, &["t"]);
     world.send(new);
     assert_eq!(std::mem::take(&mut world.clients[new].errors), [111]);
     world.leave(old, -2);
@@ -201,7 +203,8 @@ fn dekaf_1348_a_static_member_returns_to_its_partitions_without_a_rebalance() {
 #[test]
 fn a_suspended_member_holds_up_no_newcomer() {
     let mut world = World::new(&[("t", 4)]);
-    let (away, b) = (add_static(&mut world, Style::New, &["t"]), world.add(Style::New, &["t"]));
+    let away = add_static(&mut world, Style::New, &["t"]);
+    let b = world.add(Style::New, &["t"]);
     world.settle(&[away]);
     world.leave(away, -2);
     world.settle(&[b]);
@@ -213,7 +216,8 @@ fn kafka_20066_an_older_epoch_commits_only_the_partitions_held_since() {
     let mut world = settled(&[Style::New]);
     let b = world.add(Style::New, &["t"]);
     world.settle(&[0, b]);
-    let (kept, given) = (world.clients[0].owned.first().unwrap().1, world.clients[b].owned.first().unwrap().1);
+    let kept = world.clients[0].owned.first().unwrap().1;
+    let given = world.clients[b].owned.first().unwrap().1;
     world.restart();
     let epoch = world.clients[0].epoch;
     let rows =
@@ -229,7 +233,8 @@ fn kafka_20066_an_older_epoch_commits_only_the_partitions_held_since() {
 #[test]
 fn platformatic_267_and_kafka_20765_offsets_can_be_fetched_while_the_epoch_rises() {
     let mut world = settled(&[Style::New, Style::New, Style::New]);
-    let (id, epoch) = (world.clients[0].id.clone(), world.clients[0].epoch);
+    let id = world.clients[0].id.clone();
+    let epoch = world.clients[0].epoch;
     assert_eq!(commit(&mut world, 0, epoch, "t", 0), 0);
     assert_eq!(fetch(&mut world, id.clone(), 1), (0, 1));
     assert_eq!(fetch(&mut world, id, epoch + 1), (113, 0));
@@ -331,7 +336,8 @@ fn many_topics_are_matched_in_slices_and_a_restart_revokes_nothing_meanwhile() {
 #[test]
 fn a_group_converts_in_both_directions_and_cooperative_members_keep_reading() {
     let mut world = settled(&[Style::Cooperative, Style::Cooperative]);
-    let (old_generation, new) = (world.clients[0].epoch, world.add(Style::New, &["t"]));
+    let old_generation = world.clients[0].epoch;
+    let new = world.add(Style::New, &["t"]);
     assert_eq!((kind(&mut world).as_str(), world.describe().error_code), ("classic Stable", 69));
     world.send(new);
     world.restart();
@@ -399,7 +405,8 @@ fn an_empty_group_takes_the_kind_of_its_next_member_and_keeps_its_offsets() {
 #[test]
 fn a_group_with_a_protocol_of_its_own_never_converts() {
     let mut world = World::new(&[("t", 4)]);
-    let (a, new) = (world.add(Style::Eager, &["t"]), world.add(Style::New, &["t"]));
+    let a = world.add(Style::Eager, &["t"]);
+    let new = world.add(Style::New, &["t"]);
     world.send(a);
     world.send(a);
     // An assignment without partitions, and with user data, as Kafka Streams writes it.

@@ -39,7 +39,8 @@ struct Line<'a> {
 
 impl<'a> Line<'a> {
     fn of(line: &'a str) -> Line<'a> {
-        let (mut words, mut options) = (Vec::new(), BTreeMap::new());
+        let mut words = Vec::new();
+        let mut options = BTreeMap::new();
         for word in line.split_whitespace() {
             match word.split_once('=') {
                 Some((name, value)) if !name.contains('/') => {
@@ -293,7 +294,8 @@ fn show(answer: &Answer) -> String {
             let members: String = members.collect();
             let lead = if joined.members.is_empty() { String::new() } else { format!(" members:{members}") };
             let skip = if joined.skip_assignment { " skip" } else { "" };
-            let (generation, protocol) = (joined.generation_id, text(&joined.protocol_name));
+            let generation = joined.generation_id;
+            let protocol = text(&joined.protocol_name);
             format!("{} in gen={generation} {protocol} leader {}{skip}{lead}", joined.member_id, joined.leader)
         }
         Answer::Synced(synced) if synced.error_code != 0 => format!("error {}", synced.error_code),

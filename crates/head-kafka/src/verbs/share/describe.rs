@@ -17,7 +17,8 @@ use kernel::auth::Action;
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub async fn run(task: Task, request: ShareGroupDescribeRequest) -> Finish {
-    let (mut groups, mut bytes) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut bytes = 0;
     for id in request.group_ids {
         let mut group = if bytes > ANSWER_BYTES_MAX {
             let message = "The response is full; describe fewer groups per request.";

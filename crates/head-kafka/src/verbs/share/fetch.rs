@@ -206,7 +206,8 @@ impl Fetch {
         let new: BTreeMap<_, _> = self.sources.iter().copied().filter(is_new).collect();
         for (id, new) in session::by_topic(new.into_iter().map(|(key, place)| (key, (key, place)))) {
             let (keys, places): (Vec<PartitionKey>, Vec<PartitionRef>) = new.into_iter().unzip();
-            let (opener, catalog) = (Opener { task, ledger: &self.session.ledger }, task.catalog());
+            let opener = Opener { task, ledger: &self.session.ledger };
+            let catalog = task.catalog();
             let opened = match (reset, map::topic_with_id(&catalog, &task.ctx, id, Action::Read)) {
                 (_, Err(code)) => Err(Refusal::new(code, "")),
                 (OffsetReset::Earliest, _) => opener.open_all(&places, Start::First).await,

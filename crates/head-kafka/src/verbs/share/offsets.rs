@@ -56,7 +56,8 @@ pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> R
 }
 
 pub async fn describe(task: Task, request: DescribeShareGroupOffsetsRequest) -> Finish {
-    let (mut groups, mut partition_count) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut partition_count = 0;
     for WantedGroup { group_id, topics } in request.groups {
         let described = if !task.ctx.may_group(group_id.as_str(), Action::Describe) {
             Err(Refusal::new(ErrorCode::GroupAuthorizationFailed, ""))
@@ -182,7 +183,8 @@ pub async fn delete(task: Task, request: DeleteShareGroupOffsetsRequest) -> Fini
         Ok(()) => on_all_shards(&task, group, DESCRIBE).await,
         Err(refusal) => Err(refusal),
     };
-    let (catalog, mut responses) = (task.catalog(), Vec::new());
+    let catalog = task.catalog();
+    let mut responses = Vec::new();
     for DeleteTopic { topic_name } in request.topics {
         let Ok(ledgers) = &mut ledgers else { break };
         let topic = map::topic_named(&catalog, &task.ctx, topic_name.as_str(), Action::Read);

@@ -159,7 +159,9 @@ impl Acknowledging {
                     .extend(partition.acknowledgement_batches);
             }
         }
-        let (catalog, mut results, mut asked) = (task.catalog(), Results::new(), Vec::new());
+        let catalog = task.catalog();
+        let mut results = Results::new();
+        let mut asked = Vec::new();
         for (key, batches) in by_partition {
             let place = place(&catalog, &task.ctx, key).map_err(|code| Refusal::new(code, ""));
             match place.and_then(|place| Ok((place, session.find(key, &batches, is_renew)?))) {

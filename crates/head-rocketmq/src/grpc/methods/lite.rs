@@ -31,7 +31,8 @@ type Names = BTreeSet<Arc<str>>;
 
 impl Caller {
     pub(super) async fn sync_lite(&self, request: SyncLiteSubscriptionRequest) -> Outcome {
-        let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.topic)?);
+        let group = &request.group.name;
+        let topic = self.consumed_topic(&request.group, &request.topic)?;
         Code::IllegalTopic.unless(topic.message_type() == "LITE", "the topic's message type is not LITE")?;
         let are_valid = request.lite_topic_set.iter().all(|name| lite::is_valid(name));
         Code::IllegalLiteTopic.unless(are_valid, "a lite topic has 1 to 64 characters of [a-zA-Z0-9_-]")?;
@@ -45,7 +46,8 @@ impl Caller {
         self.broker.lite_queues(&topic, &added).await?;
         for name in added {
             if is_exclusive {
-                let (group, client_id) = (group.clone(), self.metadata.client_id.to_string());
+                let group = group.clone();
+                let client_id = self.metadata.client_id.to_string();
                 self.broker.coordinate::<()>(Verb::ClaimLite { group, client_id, name: name.to_string() }).await?;
             }
             if let Some(position) = position {

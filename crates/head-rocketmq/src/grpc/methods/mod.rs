@@ -85,7 +85,9 @@ impl Caller {
             && !call::is_recent(signed, self.broker.now().wall_ms)
         {
             let why = "x-mq-date-time must have the form yyyyMMddTHHmmssZ, and lie within a day of the broker's clock";
-            let (user, address, protocol) = (Some(&**user), Some(self.address.ip()), Some("rocketmq"));
+            let user = Some(&**user);
+            let address = Some(self.address.ip());
+            let protocol = Some("rocketmq");
             Requester { user, address, protocol, vhost: None }.refused("a signature", "x-mq-date-time", why);
             return Err(Code::Unauthorized.because(why));
         }

@@ -28,7 +28,8 @@ const TIMESTAMP: i32 = 2;
 impl Caller {
     /// Answers with a status, the messages, and the offset for the next pull.
     pub(super) async fn pull(&self, request: PullMessageRequest) -> Outcome {
-        let (name, queue) = (&request.message_queue.topic, request.message_queue.index()?);
+        let name = &request.message_queue.topic;
+        let queue = request.message_queue.index()?;
         let topic = self.consumed_topic(&request.group, name)?;
         let pull = Pull {
             topic: &topic,
@@ -40,7 +41,8 @@ impl Caller {
             until_us: self.broker.now().mono_us_after_ms(self.wait_ms(request.long_polling_timeout.as_ref())?),
         };
         self.broker.consuming_group(&request.group.name, &topic).await?;
-        let (partition, store_host) = (topic.queue(queue)?.partition, self.broker.settings.store_host);
+        let partition = topic.queue(queue)?.partition;
+        let store_host = self.broker.settings.store_host;
         let mut response = Response::ok();
         let deliver = |offset, view: &View<'_>| {
             let physical_offset = ids::physical_offset(partition, offset);
@@ -59,8 +61,10 @@ impl Caller {
     }
 
     pub(super) async fn update_offset(&self, request: GroupOffsetRequest) -> Outcome {
-        let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.message_queue.topic)?);
-        let (queue, offset) = (request.message_queue.index()?, offset(request.offset)?);
+        let group = &request.group.name;
+        let topic = self.consumed_topic(&request.group, &request.message_queue.topic)?;
+        let queue = request.message_queue.index()?;
+        let offset = offset(request.offset)?;
         let end = self.broker.locate(&topic, queue, LocateBy::End).await?;
         Code::IllegalOffset.unless(offset <= end, "the offset lies beyond the end of the queue")?;
         self.broker.consuming_group(group, &topic).await?;
@@ -73,7 +77,8 @@ impl Caller {
     }
 
     pub(super) async fn get_offset(&self, request: GroupOffsetRequest) -> Outcome {
-        let (group, queue) = (&request.group.name, request.message_queue.index()?);
+        let group = &request.group.name;
+        let queue = request.message_queue.index()?;
         let topic = self.topic(&request.message_queue.topic, Action::Describe)?;
         groups::check_name(group)?;
         let offset = self.broker.resume_offset(group, &topic, queue).await?;

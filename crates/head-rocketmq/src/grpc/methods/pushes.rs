@@ -123,7 +123,8 @@ fn attached(
     physical_offset: u64,
     store_ms: i64,
 ) -> WireMessage {
-    let (topic, store_host) = (&Resource { name, ..Resource::default() }, broker.settings.store_host);
+    let topic = &Resource { name, ..Resource::default() };
+    let store_host = broker.settings.store_host;
     let place = Place { topic, queue, offset, physical_offset, store_ms, store_host };
     map::outgoing(&message.view(store_ms), message.body.clone(), &place)
 }

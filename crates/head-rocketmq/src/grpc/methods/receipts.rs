@@ -19,7 +19,8 @@ use kernel::auth::Action;
 
 impl Caller {
     pub(super) async fn ack(&self, request: AckMessageRequest) -> Outcome {
-        let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.topic)?);
+        let group = &request.group.name;
+        let topic = self.consumed_topic(&request.group, &request.topic)?;
         Code::BadRequest.unless((1..=ENTRIES_MAX).contains(&request.entries.len()), "too few or too many entries")?;
         let handles: Vec<_> = request.entries.iter().map(|entry| Handle::read(&entry.receipt_handle, group)).collect();
         let mut statuses = Vec::with_capacity(handles.len());
@@ -51,7 +52,8 @@ impl Caller {
     }
 
     pub(super) async fn forward(&self, request: ForwardMessageToDeadLetterQueueRequest) -> Outcome {
-        let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.topic)?);
+        let group = &request.group.name;
+        let topic = self.consumed_topic(&request.group, &request.topic)?;
         let handle = Handle::read(&request.receipt_handle, group)?;
         self.broker.check_attached(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Write)?;
         self.broker.describe_group(group).await?;
@@ -65,7 +67,8 @@ impl Caller {
     }
 
     async fn change(&self, request: &ChangeInvisibleDurationRequest) -> Outcome<String> {
-        let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.topic)?);
+        let group = &request.group.name;
+        let topic = self.consumed_topic(&request.group, &request.topic)?;
         let ms = request.invisible_duration.ms().filter(|ms| *ms <= INVISIBLE_MS_MAX);
         let ms = ms.ok_or_else(|| Code::IllegalInvisibleTime.because("the invisible time must be from 0 to 12 h"))?;
         let handle = Handle::read(&request.receipt_handle, group)?;
@@ -86,7 +89,8 @@ impl Caller {
         let Ok(source) = self.source(topic, handles[0].lite) else {
             return vec![ReceiptError::Stale.into(); handles.len()];
         };
-        let (settles, now_ms) = (matches!(how, Resolution::Ack | Resolution::Reject(_)), self.broker.now().wall_ms);
+        let settles = matches!(how, Resolution::Ack | Resolution::Reject(_));
+        let now_ms = self.broker.now().wall_ms;
         let mut receipts = Vec::with_capacity(handles.len());
         for handle in handles {
             self.stop_renewing(handle);

@@ -65,7 +65,8 @@ impl Caller {
                 ..Response::status(Code::MessageNotFound.because("no new message"))
             });
         }
-        let (mut response, mut leases) = (Response::ok(), Leases::new());
+        let mut response = Response::ok();
+        let mut leases = Leases::new();
         for leased in records {
             let message = self.leased_message(&request.message_queue.topic, receive, leased)?;
             if request.auto_renew {
@@ -102,7 +103,8 @@ impl Caller {
 
     fn leased_message(&self, topic: &Resource, receive: &Receive<'_>, leased: &Leased) -> Outcome<WireMessage> {
         let record = Record::of(&leased.record, leased.timestamp_ms).ok_or_else(Error::unexpected)?;
-        let (receipt, offset) = (leased.receipt, leased.receipt.offset.0);
+        let receipt = leased.receipt;
+        let offset = leased.receipt.offset.0;
         let place = Place {
             topic,
             queue: leased.index,

@@ -90,14 +90,18 @@ impl Caller {
 
     /// Both limits on a body also limit all bodies together.
     fn check_batch(&self, topic: &Topic, sent: Vec<WireMessage>) -> Outcome<Batch> {
-        let (settings, now_ms, lot) = (&self.broker.settings, self.broker.now().wall_ms, self.broker.random());
+        let settings = &self.broker.settings;
+        let now_ms = self.broker.now().wall_ms;
+        let lot = self.broker.random();
         if sent.iter().map(|one| one.body.len()).sum::<usize>() > settings.body_bytes_max() {
             return Err(Error::TooLarge { bytes_max: settings.body_bytes_max() }.into());
         }
-        let (mut batch, mut room_bytes) = (Batch::default(), settings.inflated_bytes_max());
+        let mut batch = Batch::default();
+        let mut room_bytes = settings.inflated_bytes_max();
         for one in sent {
             Code::MessageCorrupted.unless(one.topic.name == topic.name(), "the messages name different topics")?;
-            let (kind, sent_bytes) = (MessageType::of(&one.system_properties), one.body.len());
+            let kind = MessageType::of(&one.system_properties);
+            let sent_bytes = one.body.len();
             batch.queues.push(queue_for(topic, &one.system_properties, &lot));
             let message = map::incoming(one, self.address, now_ms, room_bytes, &self.broker.memory)?;
             if !MessageType::accepted_by(topic.message_type()).contains(&kind) {
@@ -130,6 +134,7 @@ fn id_of(message: &Message) -> String {
 /// Node's client expects a transaction id for every message.
 fn entry(message_id: String, sent: Result<Sent, Error>) -> SendResultEntry {
     let (status, sent) = sent.map_or_else(|error| (error.into(), Sent::default()), |sent| (Status::ok(), sent));
-    let (offset, recall_handle) = (sent.offset as i64, sent.recall_handle.unwrap_or_default());
+    let offset = sent.offset as i64;
+    let recall_handle = sent.recall_handle.unwrap_or_default();
     SendResultEntry { status, transaction_id: message_id.clone(), message_id, offset, recall_handle }
 }

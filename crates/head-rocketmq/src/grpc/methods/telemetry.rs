@@ -42,7 +42,8 @@ impl Caller {
             return pushes::pass_result(self, command).await.map(|()| Response::none());
         };
         let outcome = self.accept(settings).await;
-        let (mut members, id) = (self.members.lock(), &self.metadata.client_id);
+        let mut members = self.members.lock();
+        let id = &self.metadata.client_id;
         let has_started = members.by_id.get(id).is_some_and(|member| member.registration.is_some());
         match &outcome {
             Err(cause) if !has_started => {
@@ -68,7 +69,8 @@ impl Caller {
         let library = format!("RocketMQ gRPC {}", client.language);
         self.members.lock().software = contract::view::software(&library, &settings.user_agent.version);
         self.broker.join(client).await?;
-        let (status, settings) = (Some(Status::ok()), Some(settings));
+        let status = Some(Status::ok());
+        let settings = Some(settings);
         Ok(Response::of(&TelemetryCommand { status, settings, ..TelemetryCommand::default() }))
     }
 
@@ -91,7 +93,8 @@ impl Caller {
 
     /// Adds the broker's part to a client's settings.
     async fn complete(&self, mut settings: ClientSettings) -> Outcome<ClientSettings> {
-        let (client_type, levels) = (settings.client_type, &self.broker.settings.declared.delay_levels);
+        let client_type = settings.client_type;
+        let levels = &self.broker.settings.declared.delay_levels;
         let backoff = match (&mut settings.publishing, &mut settings.subscription) {
             (Some(publishing), None) => {
                 publishing.max_body_size = self.broker.settings.body_bytes_max() as i32;
@@ -146,7 +149,8 @@ impl Caller {
     /// Describes the client as Remoting's tools expect.
     fn describe(&self, settings: &ClientSettings) -> Client {
         let subscription = |SubscriptionEntry { topic, expression }: &SubscriptionEntry| {
-            let (kind, expression) = (expression.language().to_owned(), expression.expression.clone());
+            let kind = expression.language().to_owned();
+            let expression = expression.expression.clone();
             (topic.name.clone(), Subscription { kind, expression, version: self.broker.now().wall_ms as i64 })
         };
         let is_push = matches!(settings.client_type, Some(PUSH_CONSUMER | LITE_PUSH_CONSUMER));
@@ -184,7 +188,9 @@ fn consumer_backoff(group: GroupSettings, levels: &[u64]) -> BackoffPolicy {
 }
 
 fn exponential(max_attempts: i32, initial_ms: u64, max_ms: u64, multiplier: u64) -> BackoffPolicy {
-    let (initial, max, multiplier) = (Time::from_ms(initial_ms), Time::from_ms(max_ms), multiplier as f32);
+    let initial = Time::from_ms(initial_ms);
+    let max = Time::from_ms(max_ms);
+    let multiplier = multiplier as f32;
     BackoffPolicy {
         max_attempts,
         exponential_backoff: Some(ExponentialBackoff { initial, max, multiplier }),

@@ -125,13 +125,16 @@ fn a_consumer_needs_the_rights_on_both_topic_and_group() {
     let mut client = Client::new(1, "");
     client.send_all("a");
     let held = client.receive(&simple()).remove(0);
-    let (group, topic, message_queue) = (named(GROUP), named(TOPIC), QueueName { topic: named(TOPIC), id: 0 });
+    let group = named(GROUP);
+    let topic = named(TOPIC);
+    let message_queue = QueueName { topic: named(TOPIC), id: 0 };
     let offset = GroupOffsetRequest { group: group.clone(), message_queue, offset: 0 };
     let lite = SyncLiteSubscriptionRequest { group: group.clone(), topic: topic.clone(), ..Default::default() };
     let end = EndTransactionRequest { topic: topic.clone(), ..Default::default() };
     let forward = ForwardMessageToDeadLetterQueueRequest { group, topic, receipt_handle: handle(&held) };
     for (kind, id) in [(Kind::Topic, "topic"), (Kind::Group, "group")] {
-        let (action, verdict) = (Some(Action::Read), Verdict::Allow);
+        let action = Some(Action::Read);
+        let verdict = Verdict::Allow;
         let rule = Rule { user: "ann".into(), kind, names: Names::Any, action, verdict, source: None };
         (client.id, client.principal) = (id, Principal::with_rules("ann", vec![rule]));
         let statuses = [

@@ -80,7 +80,8 @@ pub fn shown(messages: &[WireMessage]) -> String {
 impl Client {
     /// Starts a broker with the topic [`TOPIC`].
     pub fn new(queue_count: u32, attributes: &'static str) -> Client {
-        let (shards, settings) = (Shards::start(), Arc::<Settings>::default());
+        let shards = Shards::start();
+        let settings = Arc::<Settings>::default();
         let peer = Peer::local(HolderId(2), 2, shards.now);
         let mut client = Client {
             id: "first",
@@ -243,8 +244,10 @@ impl Client {
     }
 
     pub fn change(&mut self, message: &WireMessage, ms: u64, suspend: bool) -> Status {
-        let (group, topic, receipt_handle, invisible_duration) =
-            (named(GROUP), named(TOPIC), handle(message), Time::from_ms(ms));
+        let group = named(GROUP);
+        let topic = named(TOPIC);
+        let receipt_handle = handle(message);
+        let invisible_duration = Time::from_ms(ms);
         let request = ChangeInvisibleDurationRequest { group, topic, receipt_handle, invisible_duration, suspend };
         self.status(Method::ChangeInvisibleDuration, &request)
     }
@@ -274,7 +277,8 @@ impl Client {
 
     fn settle(&mut self) {
         let Client { session, operator, shards, .. } = self;
-        let (now, ctx) = (shards.now, Ctx { principal: self.principal.clone(), ..**session.ctx() });
+        let now = shards.now;
+        let ctx = Ctx { principal: self.principal.clone(), ..**session.ctx() };
         if session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
             session.handle_timeout(now, &shards.catalog);
         }

@@ -14,7 +14,9 @@ fn send(client: &mut Client, bodies: &str) {
 }
 
 fn subscribe(client: &mut Client, name: &str, offset_option: Option<OffsetOption>) -> Status {
-    let (topic, group, lite_topic_set) = (named(TOPIC), named(GROUP), vec![name.to_owned()]);
+    let topic = named(TOPIC);
+    let group = named(GROUP);
+    let lite_topic_set = vec![name.to_owned()];
     let request = SyncLiteSubscriptionRequest { action: 0, topic, group, lite_topic_set, offset_option };
     client.status(Method::SyncLiteSubscription, &request)
 }

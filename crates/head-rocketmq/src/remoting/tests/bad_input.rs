@@ -64,7 +64,8 @@ fn every_verb_answers_extreme_numbers() {
         invisibleTime index count topicSeq maxTopicNum groupSeq maxGroupNum key msgId extraInfo flag bornTimestamp \
         reconsumeTimes";
     let extremes = [-1, 1, i32::MAX.into(), u32::MAX.into(), i64::MIN.into(), i64::MAX.into(), i128::from(u64::MAX)];
-    let (mut world, mut random) = (World::new(), Random::new(1));
+    let mut world = World::new();
+    let mut random = Random::new(1);
     for code in (0..4_000).chain(200_000..200_200).filter(|code| *code == 10 || verbs::find(*code).is_some()) {
         world.ok(send("a", "", ""));
         for _ in 0..60 {

@@ -131,7 +131,9 @@ fn a_refused_send_goes_out_again_a_few_times_but_a_send_in_doubt_never_does() {
         (PublishError::LogFailed, 1, code::SYSTEM_ERROR, ""),
     ] {
         let mut world = cluster(Some(1), &[]);
-        let (now, catalog, session) = (world.shards.now, &world.shards.catalog, &mut world.clients[0].session);
+        let now = world.shards.now;
+        let catalog = &world.shards.catalog;
+        let session = &mut world.clients[0].session;
         session.handle_input(now, catalog, &mut send("a", "", "").to_bytes()[..].into());
         for _ in 0..count {
             let ticket = session.poll_command().unwrap().ticket;

@@ -18,7 +18,8 @@ use model::{NamespaceId, Ticket, TopicId};
 pub const HALF: &str = "TRAN_MSG:true,PGROUP:p";
 
 pub fn end(sent: &Frame, decision: i32) -> Frame {
-    let (number, id) = (ids::physical_offset_in(field(sent, "msgId")).unwrap(), field(sent, "transactionId"));
+    let number = ids::physical_offset_in(field(sent, "msgId")).unwrap();
+    let id = field(sent, "transactionId");
     request(37, &format!("commitLogOffset={number} msgId={id} commitOrRollback={decision}"))
 }
 

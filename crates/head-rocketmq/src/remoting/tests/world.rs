@@ -161,15 +161,16 @@ impl World {
     fn connect(&mut self) -> Client {
         self.last_holder += 1;
         let peer = Peer::local(HolderId(self.last_holder), self.last_holder, self.shards.now);
-        let (session, (input, responses, pushes)) =
-            (Session::new(Arc::new(self.settings.clone()), &peer), Default::default());
+        let session = Session::new(Arc::new(self.settings.clone()), &peer);
+        let (input, responses, pushes) = Default::default();
         Client { session, input, is_reading: true, responses, pushes, principal: Principal::Anonymous }
     }
 }
 
 impl Client {
     fn step(&mut self, Shards { now, catalog, .. }: &Shards) -> bool {
-        let (input_bytes, mut output) = (self.input.len(), BytesMut::new());
+        let input_bytes = self.input.len();
+        let mut output = BytesMut::new();
         if self.session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
             self.session.handle_timeout(*now, catalog);
         }

@@ -90,13 +90,15 @@ pub(super) async fn delete_user(call: Call) -> Response {
 
 pub(super) async fn user(call: Call) -> Response {
     call.needs(Resource::Node, Action::Describe)?;
-    let (name, catalog) = (call.text("username")?, call.broker.catalog());
+    let name = call.text("username")?;
+    let catalog = call.broker.catalog();
     catalog.access.user(name).map_or(Ok(Frame::success()), |account| respond(show_user(name, account)))
 }
 
 pub(super) async fn users(call: Call) -> Response {
     call.needs(Resource::Node, Action::Describe)?;
-    let (part, catalog) = (call.get("filter").unwrap_or_default(), call.broker.catalog());
+    let part = call.get("filter").unwrap_or_default();
+    let catalog = call.broker.catalog();
     let users = catalog.access.users().filter(|(name, _)| name.contains(part));
     respond(Value::from_iter(users.map(|(name, account)| show_user(name, account))))
 }
@@ -104,7 +106,8 @@ pub(super) async fn users(call: Call) -> Response {
 /// An entry replaces the subject's earlier rules for the same resource.
 pub(super) async fn put_acl(call: Call) -> Response {
     call.needs(Resource::Namespace, Action::Alter)?;
-    let (user, mut added) = (subject(&call)?, BTreeSet::new());
+    let user = subject(&call)?;
+    let mut added = BTreeSet::new();
     for entry in call.body::<AclInfo>()?.policies.iter().flat_map(|policy| &policy.entries) {
         expand(user, entry, &mut added)?;
     }
@@ -130,14 +133,16 @@ pub(super) async fn acl(call: Call) -> Response {
 
 pub(super) async fn acls(call: Call) -> Response {
     call.needs(Resource::Namespace, Action::Describe)?;
-    let (part, catalog) = (call.get("subjectFilter").unwrap_or_default(), call.broker.catalog());
+    let part = call.get("subjectFilter").unwrap_or_default();
+    let catalog = call.broker.catalog();
     let users: BTreeSet<&str> = catalog.access.rules(call.broker.ctx.namespace).map(|rule| &*rule.user).collect();
     let users = users.into_iter().filter(|user| format!("User:{user}").contains(part));
     respond(Value::from_iter(users.filter_map(|user| show_acl(&call, user))))
 }
 
 async fn put_user(call: &Call, was_super: bool) -> Response {
-    let (user, info) = (call.text("username")?, call.body::<UserInfo>()?);
+    let user = call.text("username")?;
+    let info = call.body::<UserInfo>()?;
     let status = match info.user_status.map(|status| status.to_ascii_lowercase()).as_deref() {
         None => None,
         Some(status @ ("enable" | "disable")) => Some(Edit::SetDisabled(status == "disable")),

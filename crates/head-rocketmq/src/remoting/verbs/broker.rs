@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 /// Tools look up the address of every name in a route. The cluster has one member without replicas, so a command for
 /// the whole cluster runs once.
 pub(super) async fn cluster(call: Call) -> Response {
-    let (settings, catalog) = (&*call.broker.settings, call.broker.catalog());
+    let settings = &*call.broker.settings;
+    let catalog = call.broker.catalog();
     let routes = call.routes(&catalog);
     let deputies = routes.others().map(|other| (routes.name(other), json::deputy_data(settings, routes, other)));
     let master = json::broker(settings, settings.broker_name, [(MASTER_ID, routes.first_address())]);
@@ -41,7 +42,8 @@ pub(super) async fn config(call: Call) -> Response {
 /// Applies all changes or none. Setting a fixed value to itself succeeds, so setup scripts keep working.
 pub(super) async fn update_config(call: Call) -> Response {
     call.needs(Resource::Namespace, Action::AlterSettings)?;
-    let (fixed, mut changes) = (fixed_config(&call.broker.settings), Vec::new());
+    let fixed = fixed_config(&call.broker.settings);
+    let mut changes = Vec::new();
     for (name, value) in String::from_utf8_lossy(&call.request.body).lines().filter_map(|line| line.split_once('=')) {
         if let Some(tunable) = Tunable::ALL.into_iter().find(|tunable| tunable.name() == name) {
             let value = tunable.parse(value).ok_or_else(|| Error::Invalid(format!("{name} cannot be {value}")))?;
@@ -78,7 +80,8 @@ async fn table(call: &Call) -> Result<BTreeMap<String, String>, Error> {
 }
 
 async fn change_value(call: &Call, value: Option<String>) -> Response {
-    let (table, key) = (call.text("namespace")?.to_owned(), call.text("key")?.to_owned());
+    let table = call.text("namespace")?.to_owned();
+    let key = call.text("key")?.to_owned();
     call.broker.coordinate::<()>(Verb::PutValue { table, key, value }).await?;
     Ok(Frame::success())
 }

@@ -102,7 +102,9 @@ pub(super) async fn consume_directly(call: Call) -> Response {
 
 /// Collects the offsets that the group's clients hold in their own memory.
 pub(super) async fn status(call: Call) -> Response {
-    let (group, topic, mut tables) = (call.text("group")?, call.text("topic")?, Vec::new());
+    let group = call.text("group")?;
+    let topic = call.text("topic")?;
+    let mut tables = Vec::new();
     for client in call.broker.clients(Selection::ConsumerGroup(group.to_owned())).await? {
         if call.get("clientAddr").is_none_or(|id| id == client.id) {
             let body =

@@ -64,7 +64,8 @@ pub(super) async fn delete(call: Call) -> Response {
 }
 
 pub(super) async fn forbid(call: Call) -> Response {
-    let (group, topic) = (call.text("group")?, call.topic(Action::Describe)?);
+    let group = call.text("group")?;
+    let topic = call.topic(Action::Describe)?;
     let mut terms = call.broker.topic_terms(group, &topic).await?;
     if call.get("readable").is_some() {
         terms.is_forbidden = !call.is_true("readable");

@@ -147,7 +147,8 @@ pub(super) async fn all_producers(call: Call) -> Response {
 }
 
 pub(super) async fn subscription(call: Call) -> Response {
-    let (group, topic) = (call.text("group")?, call.text("topic")?);
+    let group = call.text("group")?;
+    let topic = call.text("topic")?;
     let verb = Verb::Subscription { group: group.to_owned(), topic: topic.to_owned() };
     let found: Option<Subscription> = call.broker.coordinate(verb).await?;
     respond(json!({"group": group, "topic": topic, "subscriptionData": found.map(|one| show(topic, &one))}))

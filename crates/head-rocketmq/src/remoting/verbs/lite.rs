@@ -62,8 +62,10 @@ pub(super) async fn parent(call: Call) -> Response {
 }
 
 pub(super) async fn topic(call: Call) -> Response {
-    let (broker, name) = (&call.broker, call.text("liteTopic")?);
-    let (parent, mut subscribers) = (find_parent(&call, call.text("parentTopic")?)?, Vec::new());
+    let broker = &call.broker;
+    let name = call.text("liteTopic")?;
+    let parent = find_parent(&call, call.text("parentTopic")?)?;
+    let mut subscribers = Vec::new();
     for client in broker.clients(Selection::All).await? {
         for (group, _) in client.consumers.iter().filter(|(_, one)| one.subscriptions.contains_key(parent.name())) {
             if subscribed(&call, group, &client).await?.contains(name) {
@@ -71,7 +73,9 @@ pub(super) async fn topic(call: Call) -> Response {
             }
         }
     }
-    let (mut min, mut max, mut last_ms) = (0, 0, None);
+    let mut min = 0;
+    let mut max = 0;
+    let mut last_ms = None;
     if let Ok(topic) = broker.lite_topic(&parent, name) {
         (min, max) = (broker.locate(&topic, 0, LocateBy::Start).await?, broker.locate(&topic, 0, LocateBy::End).await?);
         last_ms = broker.store_ms(&topic, 0, max.saturating_sub(1)).await?;
@@ -86,7 +90,8 @@ pub(super) async fn topic(call: Call) -> Response {
 }
 
 pub(super) async fn client(call: Call) -> Response {
-    let (group, id) = (call.text("group")?, call.text("clientId")?);
+    let group = call.text("group")?;
+    let id = call.text("clientId")?;
     let parent = find_parent(&call, call.text("parentTopic")?)?;
     let clients = call.broker.clients(Selection::ConsumerGroup(group.to_owned())).await?;
     let mut shown = json!({"parentTopic": parent.name(), "group": group, "clientId": id, "liteTopicCount": -1});
@@ -101,8 +106,9 @@ pub(super) async fn client(call: Call) -> Response {
 }
 
 pub(super) async fn group(call: Call) -> Response {
-    let (broker, group, only) =
-        (&call.broker, call.text("group")?, call.get("liteTopic").filter(|name| !name.is_empty()));
+    let broker = &call.broker;
+    let group = call.text("group")?;
+    let only = call.get("liteTopic").filter(|name| !name.is_empty());
     broker.describe_group(group).await?;
     // Unchecked: `describe_group` has asked about the group, and `is_shown` asks about each parent.
     let ledgers = broker.as_system().ledgers(Some(group), 0).await?;
@@ -114,7 +120,8 @@ pub(super) async fn group(call: Call) -> Response {
     let lag = |ledger: &LedgerFigures| ledger.backlog + ledger.leased;
     ledgers.sort_by_key(|ledger| Reverse(lag(ledger)));
     let total: u64 = ledgers.iter().map(|ledger| lag(ledger)).sum();
-    let (mut shown, mut lagging) = (json!({"group": group, "liteTopic": only, "totalLagCount": total}), Vec::new());
+    let mut shown = json!({"group": group, "liteTopic": only, "totalLagCount": total});
+    let mut lagging = Vec::new();
     for ledger in ledgers.into_iter().take(LAGGING_MAX) {
         let Some((parent, name)) = lite::split(&ledger.source) else { continue };
         // A lite topic may expire at any time.

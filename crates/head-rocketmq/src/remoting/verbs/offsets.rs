@@ -34,13 +34,16 @@ pub(super) async fn by_time(call: Call) -> Response {
 }
 
 pub(super) async fn earliest_store_time(call: Call) -> Response {
-    let (topic, start) = (call.topic(Action::Describe)?, locate(&call, LocateBy::Start).await?);
+    let topic = call.topic(Action::Describe)?;
+    let start = locate(&call, LocateBy::Start).await?;
     let store_ms = call.broker.store_ms(&topic, call.number("queueId")?, start).await?;
     Ok(Frame::success().with("timestamp", store_ms.unwrap_or(-1)))
 }
 
 pub(super) async fn committed(call: Call) -> Response {
-    let (group, topic, queue) = (call.text("consumerGroup")?, call.topic(Action::Describe)?, call.number("queueId")?);
+    let group = call.text("consumerGroup")?;
+    let topic = call.topic(Action::Describe)?;
+    let queue = call.number("queueId")?;
     let key = (call.broker.ctx.namespace, group.to_owned(), topic.name().to_owned());
     // This answer already reflects any reset.
     if let Some(reader) = call.connection.lock().readers.get(&key).filter(|_| topic.queue(queue).is_ok()) {
@@ -61,7 +64,9 @@ pub(super) async fn committed(call: Call) -> Response {
 }
 
 pub(super) async fn commit(call: Call) -> Response {
-    let (group, topic, queue) = (call.text("consumerGroup")?, call.topic(Action::Read)?, call.number("queueId")?);
+    let group = call.text("consumerGroup")?;
+    let topic = call.topic(Action::Read)?;
+    let queue = call.number("queueId")?;
     let key = (call.broker.ctx.namespace, group.to_owned(), topic.name().to_owned());
     // Clients commit -1 for a queue from which they have consumed nothing.
     let Ok(offset) = u64::try_from(call.number::<i64>("commitOffset")?) else { return Ok(Frame::success()) };
@@ -81,7 +86,9 @@ pub(super) async fn all(call: Call) -> Response {
 
 /// Resets one queue or all queues, to an offset or to a time. A negative time means the end.
 pub(super) async fn reset(call: Call) -> Response {
-    let (broker, group, topic) = (&call.broker, call.text("group")?, call.topic(Action::Read)?);
+    let broker = &call.broker;
+    let group = call.text("group")?;
+    let topic = call.topic(Action::Read)?;
     let by = call.natural("timestamp")?.map_or(LocateBy::End, |time_ms| LocateBy::Timestamp(time_ms as i64));
     let only = call.natural("queueId")?.map(|queue| u32::try_from(queue).unwrap_or(u32::MAX));
     let mut offsets = Vec::new();
@@ -99,7 +106,9 @@ pub(super) async fn reset(call: Call) -> Response {
 }
 
 pub(super) async fn clone_group(call: Call) -> Response {
-    let (broker, source, target) = (&call.broker, call.text("srcGroup")?, call.text("destGroup")?);
+    let broker = &call.broker;
+    let source = call.text("srcGroup")?;
+    let target = call.text("destGroup")?;
     let only = call.get("topic").map(|name| broker.topic(name, Action::Read)).transpose()?;
     broker.group(target).await?;
     for ((_, topic), queues) in broker.positions(Some(source), only.as_ref()).await? {

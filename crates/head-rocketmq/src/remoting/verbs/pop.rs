@@ -58,9 +58,11 @@ enum Bits {
 }
 
 pub(super) async fn pop(call: Call) -> Response {
-    let (count_max, invisible_ms) = (call.number::<u32>("maxMsgNums")?.max(1), invisible_ms(&call)?);
+    let count_max = call.number::<u32>("maxMsgNums")?.max(1);
+    let invisible_ms = invisible_ms(&call)?;
     let receive = Receive { count_max, invisible_ms, ..probe(&call)? };
-    let (acquired, mut body) = (call.broker.receive(&receive).await?, Vec::new());
+    let acquired = call.broker.receive(&receive).await?;
+    let mut body = Vec::new();
     let by = (&*call.broker.settings, call.store_host());
     for leased in &acquired.records {
         write_leased(&mut body, by, &receive, leased)?;
@@ -83,7 +85,9 @@ pub(super) async fn notification(call: Call) -> Response {
 
 /// Shows the group's oldest unfinished messages of one queue, without a lease.
 pub(super) async fn peek(call: Call) -> Response {
-    let (broker, group, filter) = (&call.broker, call.text("consumerGroup")?, &Filter::default());
+    let broker = &call.broker;
+    let group = call.text("consumerGroup")?;
+    let filter = &Filter::default();
     let topic = &broker.leased_topic(group, call.text("topic")?)?;
     let count_max = call.number::<u32>("maxMsgNums")?.clamp(1, COUNT_MAX);
     for queue in queue_id(&call)?.map_or(0..=topic.shape.read_queues - 1, |queue| queue..=queue) {
@@ -163,9 +167,12 @@ fn write_leased(
     let record = Record::of(&leased.record, leased.timestamp_ms).ok_or_else(Error::unexpected)?;
     let mut view = View::of(record, leased.origin);
     view.reconsume_times = leased.deliveries.saturating_sub(1);
-    let (Receipt { partition, offset: Offset(offset), stamp }, queue) = (leased.receipt, leased.index);
-    let (pop_ms, revive_queue) = (stamp / STAMPS_PER_MS, stamp % STAMPS_PER_MS);
-    let (invisible_ms, broker) = (leased.until_ms.saturating_sub(pop_ms), settings.broker_name);
+    let Receipt { partition, offset: Offset(offset), stamp } = leased.receipt;
+    let queue = leased.index;
+    let pop_ms = stamp / STAMPS_PER_MS;
+    let revive_queue = stamp % STAMPS_PER_MS;
+    let invisible_ms = leased.until_ms.saturating_sub(pop_ms);
+    let broker = settings.broker_name;
     let receipt = format!("{offset} {pop_ms} {invisible_ms} {revive_queue} 0 {broker} {queue} {offset}");
     let place = Place { topic: receive.topic, queue, offset, physical_offset: ids::physical_offset(partition, offset) };
     stored::write(body, (settings, store_host), place, &view, &[(properties::POP_CK, &receipt)]);
@@ -181,7 +188,8 @@ fn lease_fields(code: i32, stamp: u64, invisible_ms: u64) -> Frame {
 
 /// Returns the lease's stamp.
 async fn resolve(call: &Call, how: Resolution) -> Result<u64, Refusal> {
-    let (group, text) = (call.text("consumerGroup")?, call.text("extraInfo")?);
+    let group = call.text("consumerGroup")?;
+    let text = call.text("extraInfo")?;
     let topic = call.broker.leased_topic(group, call.text("topic")?)?;
     let field = |index| text.split(' ').nth(index).and_then(|field| field.parse().ok()).ok_or_else(no_lease);
     let partition = call.broker.leased_queue(group, &topic, call.number("queueId")?)?.partition;

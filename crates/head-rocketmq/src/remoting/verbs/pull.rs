@@ -38,8 +38,10 @@ const FIRST_GUESS_BYTES: usize = 8 * 1024;
 const OVERHEAD_BYTES: usize = 192;
 
 pub(super) async fn pull(call: Call) -> Response {
-    let (group, topic) = (call.text("consumerGroup")?, call.topic(Action::Read)?);
-    let (queue, flags): (u32, u32) = (call.number("queueId")?, call.number("sysFlag")?);
+    let group = call.text("consumerGroup")?;
+    let topic = call.topic(Action::Read)?;
+    let queue: u32 = call.number("queueId")?;
+    let flags: u32 = call.number("sysFlag")?;
     let shard = topic.queue(queue)?.shard;
     if !call.broker.ctx.may_group(group, Action::Read) {
         return Err(Error::lacks(Action::Read, "group", group).into());
@@ -55,8 +57,8 @@ pub(super) async fn pull(call: Call) -> Response {
     }
     let wait_ms = call.natural("suspendTimeoutMillis")?.filter(|_| flags & SUSPENDS != 0).unwrap_or(0);
     let until_us = call.broker.now().mono_us_after_ms(wait_ms.min(POLL_MS_MAX));
-    let (offset, count_max) =
-        (call.natural("queueOffset")?.unwrap_or(0), call.number::<u32>("maxMsgNums")?.clamp(1, COUNT_MAX));
+    let offset = call.natural("queueOffset")?.unwrap_or(0);
+    let count_max = call.number::<u32>("maxMsgNums")?.clamp(1, COUNT_MAX);
     let bytes_max = bytes_max(&call, &key, count_max)?;
     let pull = Pull { topic: &topic, queue, offset, count_max, bytes_max, filter: &filter, until_us };
     let frame = serve(&call, &key, pull).await?;
@@ -101,7 +103,8 @@ async fn serve(call: &Call, key: &ReaderKey, pull: Pull<'_>) -> Response {
 
 /// Pulls, and writes the messages in the stored layout.
 pub(super) async fn read(call: &Call, pull: Pull<'_>) -> Result<(Pulled, Vec<u8>), Error> {
-    let (partition, mut body) = (pull.topic.queue(pull.queue)?.partition, Vec::new());
+    let partition = pull.topic.queue(pull.queue)?.partition;
+    let mut body = Vec::new();
     let by = (&*call.broker.settings, call.store_host());
     let deliver = |offset, view: &View<'_>| {
         let physical_offset = ids::physical_offset(partition, offset);

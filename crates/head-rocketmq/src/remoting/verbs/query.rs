@@ -56,9 +56,13 @@ pub(super) async fn by_offset(call: Call) -> Response {
 
 /// Lists the entries that Apache's index of a queue would have.
 pub(super) async fn queue_entries(call: Call) -> Response {
-    let (topic, queue, mut entries) = (&call.topic(Action::Read)?, call.number("queueId")?, Vec::new());
-    let (offset, count_max) = (call.number("index")?, call.number::<u32>("count")?.min(1024));
-    let (partition, filter) = (topic.queue(queue)?.partition, &Filter::default());
+    let topic = &call.topic(Action::Read)?;
+    let queue = call.number("queueId")?;
+    let mut entries = Vec::new();
+    let offset = call.number("index")?;
+    let count_max = call.number::<u32>("count")?.min(1024);
+    let partition = topic.queue(queue)?.partition;
+    let filter = &Filter::default();
     let list = |offset, view: &View<'_>| {
         entries.push(json!({
             "physicOffset": ids::physical_offset(partition, offset),

@@ -97,7 +97,10 @@ impl Table {
         self.put("polylogVersion", env!("CARGO_PKG_VERSION"));
         self.put("bootTimestamp", node.started_ms);
         let up_s = now_ms.saturating_sub(node.started_ms) / 1000;
-        let (days, hours, minutes, seconds) = (up_s / 86_400, up_s / 3_600 % 24, up_s / 60 % 60, up_s % 60);
+        let days = up_s / 86_400;
+        let hours = up_s / 3_600 % 24;
+        let minutes = up_s / 60 % 60;
+        let seconds = up_s % 60;
         self.put("runtime", format_args!("[ {days} days, {hours} hours, {minutes} minutes, {seconds} seconds ]"));
         let Volume { total_bytes, usable_bytes, used_bytes } = &*node.volume;
         let [total, free, used] = [total_bytes, usable_bytes, used_bytes].map(|one| one.load(Ordering::Relaxed));
@@ -110,7 +113,10 @@ impl Table {
 
     fn put_rates(&mut self, traffic: &Traffic) {
         let of = |event: Event| traffic.events[event as usize];
-        let (sent, delivered, hits, misses) = (of(Event::Sent), of(Event::Delivered), of(Event::Hit), of(Event::Miss));
+        let sent = of(Event::Sent);
+        let delivered = of(Event::Delivered);
+        let hits = of(Event::Hit);
+        let misses = of(Event::Miss);
         for (verb, rates) in [("Put", sent), ("Get", delivered)] {
             self.put(&format!("msg{verb}TotalYesterdayMorning"), rates.total_before_yesterday);
             self.put(&format!("msg{verb}TotalTodayMorning"), rates.total_before_today);
@@ -138,7 +144,8 @@ impl Table {
         self.put("putMessageEntireTimeMax", send_ms_max);
         for (name, thousandths) in [("putLatency99", 990), ("putLatency999", 999)] {
             // The end of the class in which the percentile lies.
-            let (rank, mut seen) = ((send_classes.iter().sum::<u64>() * thousandths).div_ceil(1000), 0);
+            let rank = (send_classes.iter().sum::<u64>() * thousandths).div_ceil(1000);
+            let mut seen = 0;
             let class = send_classes.iter().position(|count| {
                 seen += count;
                 seen >= rank
@@ -151,19 +158,22 @@ impl Table {
 
 /// The store time of the oldest message. Among many queues, the first queues of the oldest topics stand for all.
 async fn oldest_ms(call: &Call) -> Option<i64> {
-    let (broker, mut topics) = (&call.broker, call.broker.topics());
+    let broker = &call.broker;
+    let mut topics = call.broker.topics();
     topics.sort_by_key(|topic| topic.stored.partitions.first().map(|at| at.partition));
     topics.truncate(OLDEST_QUEUES_MAX);
     let mut asks = Vec::new();
     for queue in 0..OLDEST_QUEUES_MAX {
         let places = topics.iter().filter_map(|topic| Some((topic, topic.stored.partitions.get(queue)?)));
         for (topic, at) in places.take(OLDEST_QUEUES_MAX - asks.len()) {
-            let (partition, by) = (at.partition, LocateBy::Timestamp(0));
+            let partition = at.partition;
+            let by = LocateBy::Timestamp(0);
             let locate = Locate { partition, by, isolation: Isolation::Committed, leader_epoch: None };
             asks.push(broker.acting_as(topic.ctx.clone()).ask(at.shard, Command::Locate(locate)));
         }
     }
-    let (until_us, mut times_ms) = (broker.now().mono_us_after_ms(OLDEST_WAIT_MS), Vec::new());
+    let until_us = broker.now().mono_us_after_ms(OLDEST_WAIT_MS);
+    let mut times_ms = Vec::new();
     for asked in asks {
         // A slow or unreadable queue must not cost the operator all other figures.
         if let Some(Reply::Located(Ok(located))) = broker.until(until_us, asked).await {
@@ -176,7 +186,8 @@ async fn oldest_ms(call: &Call) -> Option<i64> {
 /// The summed rates of the last 10, 60 and 600 seconds.
 fn per_second(meters: &[Rates]) -> String {
     let sum = |rate: fn(&Rates) -> f64| meters.iter().map(rate).sum::<f64>();
-    let (short, middle) = (sum(|one| one.ten_seconds.per_second), sum(|one| one.minute.per_second));
+    let short = sum(|one| one.ten_seconds.per_second);
+    let middle = sum(|one| one.minute.per_second);
     format!("{short:.2} {middle:.2} {:.2}", sum(|one| one.ten_minutes.per_second))
 }
 

@@ -170,7 +170,8 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     let [low, high, ..] = broker.random();
     let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.write_queues;
     if send.is_plain {
-        let (partition, first) = (topic.queue(queue)?.partition, broker.append(&topic, queue, &send.messages).await?);
+        let partition = topic.queue(queue)?.partition;
+        let first = broker.append(&topic, queue, &send.messages).await?;
         let physical_offsets = (first..).take(send.messages.len()).map(|at| ids::physical_offset(partition, at));
         write_result(&mut frame.fields, by, (queue, first), physical_offsets);
         return Ok(frame);
@@ -193,12 +194,14 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
 
 /// A consumer returns a message that the consumer failed to process.
 pub(super) async fn send_back(call: Call) -> Response {
-    let (broker, group) = (&call.broker, call.text("group")?);
+    let broker = &call.broker;
+    let group = call.text("group")?;
     let settings = broker.group(group).await?;
     if settings.retry_queue_nums == 0 {
         return Ok(Frame::success());
     }
-    let (physical_offset, retry_topic) = (call.number("offset")?, format!("{}{group}", topics::RETRY_PREFIX));
+    let physical_offset = call.number("offset")?;
+    let retry_topic = format!("{}{group}", topics::RETRY_PREFIX);
     let likely = [call.get("originTopic").unwrap_or_default(), &retry_topic];
     let mut message = broker.labelled(group, broker.message_at(physical_offset, &likely).await?);
     let id = ids::offset_message_id(call.store_host(), physical_offset);

@@ -32,7 +32,8 @@ struct ConsumeStats {
 }
 
 pub(super) async fn topic(call: Call) -> Response {
-    let (topic, mut rows) = (call.topic(Action::Describe)?, Vec::new());
+    let topic = call.topic(Action::Describe)?;
+    let mut rows = Vec::new();
     for queue in 0..topic.shape.read_queues.max(topic.shape.write_queues) {
         let min = call.broker.locate(&topic, queue, LocateBy::Start).await?;
         let max = call.broker.locate(&topic, queue, LocateBy::End).await?;
@@ -54,7 +55,9 @@ pub(super) async fn group(call: Call) -> Response {
 }
 
 pub(super) async fn all_groups(call: Call) -> Response {
-    let (mut list, mut backlog, mut in_flight) = (Vec::new(), 0, 0u64);
+    let mut list = Vec::new();
+    let mut backlog = 0;
+    let mut in_flight = 0u64;
     for group in call.broker.groups().await?.into_keys() {
         let stats = consume_stats(&call, &group, BTreeSet::new()).await?;
         (backlog, in_flight) = (backlog + stats.backlog, in_flight + stats.in_flight);
@@ -83,7 +86,9 @@ pub(super) async fn topics_of_group(call: Call) -> Response {
 }
 
 pub(super) async fn time_spans(call: Call) -> Response {
-    let (broker, topic, mut spans) = (&call.broker, call.topic(Action::Describe)?, Vec::new());
+    let broker = &call.broker;
+    let topic = call.topic(Action::Describe)?;
+    let mut spans = Vec::new();
     let queue_count = if call.is_deputy(&topic) { 0 } else { topic.shape.read_queues };
     for queue in 0..queue_count {
         let min = broker.locate(&topic, queue, LocateBy::Start).await?;
@@ -106,7 +111,9 @@ pub(super) async fn time_spans(call: Call) -> Response {
 
 /// Answers for the names of Apache's `Stats` that mqadmin, the dashboard and the exporter ask for.
 pub(super) async fn rates(call: Call) -> Response {
-    let (name, key, cluster) = (call.text("statsName")?, call.text("statsKey")?, call.broker.settings.cluster_name);
+    let name = call.text("statsName")?;
+    let key = call.text("statsKey")?;
+    let cluster = call.broker.settings.cluster_name;
     let of_meter = |rates: Rates| [rates.minute, rates.hour, rates.day];
     let of_event = async |event: Event| {
         let traffic: Traffic = call.broker.coordinate(Verb::Traffic).await?;
@@ -142,7 +149,8 @@ async fn reading(call: &Call, group: &str, topic: &Topic) -> Result<Reading<Rate
 
 /// The messages of the last minute, hour and day.
 async fn stored_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> {
-    let (mut periods, spans) = ([Period::default(); 3], call.broker.spans(topic).await?);
+    let mut periods = [Period::default(); 3];
+    let spans = call.broker.spans(topic).await?;
     for (period, seconds) in periods.iter_mut().zip(PERIODS_S) {
         let sum = call.broker.stored_within(topic, &spans, seconds).await?;
         *period = Period { sum, per_second: sum as f64 / seconds as f64 };
@@ -152,10 +160,12 @@ async fn stored_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error
 
 /// The bytes of the same periods. Older messages count with the topic's mean size, which saves reads of the disk.
 async fn size_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> {
-    let (broker, mut periods) = (&call.broker, [Period::default(); 3]);
+    let broker = &call.broker;
+    let mut periods = [Period::default(); 3];
     let spans = broker.spans(topic).await?;
     let recent = broker.spans_within(topic, &spans, PERIODS_S[0]).await?;
-    let (recent_bytes, mean_bytes) = (broker.sampled_bytes(topic, &recent).await?, broker.mean_bytes(topic).await?);
+    let recent_bytes = broker.sampled_bytes(topic, &recent).await?;
+    let mean_bytes = broker.mean_bytes(topic).await?;
     for (period, seconds) in periods.iter_mut().zip(PERIODS_S) {
         let older_count = broker.stored_within(topic, &spans, seconds).await?.saturating_sub(message_count(&recent));
         let sum = recent_bytes + older_count as f64 * mean_bytes;
@@ -166,7 +176,8 @@ async fn size_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> 
 
 /// An empty `topics` selects every topic in which the group has a position.
 async fn consume_stats(call: &Call, group: &str, mut topics: BTreeSet<String>) -> Result<ConsumeStats, Error> {
-    let (mut positions, mut stats) = (call.broker.positions(Some(group), None).await?, ConsumeStats::default());
+    let mut positions = call.broker.positions(Some(group), None).await?;
+    let mut stats = ConsumeStats::default();
     if topics.is_empty() {
         topics.extend(positions.keys().map(|(_, topic)| topic.clone()));
     }
@@ -197,7 +208,8 @@ impl ConsumeStats {
         pulled: Option<u64>,
     ) -> Result<(), Error> {
         let end = call.broker.locate(topic, queue, LocateBy::End).await?;
-        let (progress, is_leasing) = (at.progress(), at.finished_count + at.leased_count > 0);
+        let progress = at.progress();
+        let is_leasing = at.finished_count + at.leased_count > 0;
         let pulled_count = pulled.map_or(0, |next| next.min(end).saturating_sub(progress));
         let in_flight = if is_leasing { at.leased_count } else { pulled_count };
         let last_ms = time_before(call, topic, queue, progress).await?;

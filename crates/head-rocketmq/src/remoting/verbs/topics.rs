@@ -38,7 +38,8 @@ struct TopicConfig {
 pub(super) async fn route(call: Call) -> Response {
     let name = call.text("topic")?;
     let shape = call.broker.routed(routed_shape(&call, name).await?);
-    let (settings, catalog) = (&*call.broker.settings, call.broker.catalog());
+    let settings = &*call.broker.settings;
+    let catalog = call.broker.catalog();
     let routes = call.routes(&catalog);
     let topic = call.broker.topic(name, Action::Describe).ok();
     // A retry topic has a route before the topic exists.
@@ -124,7 +125,8 @@ pub(super) async fn add_write_perm(call: Call) -> Response {
 /// Returns the number of the named broker's topics.
 fn set_wiped(call: &Call, is_wiped: bool) -> Result<usize, Error> {
     call.needs(Resource::Namespace, Action::AlterSettings)?;
-    let (settings, namespace) = (&call.broker.settings, call.broker.ctx.namespace);
+    let settings = &call.broker.settings;
+    let namespace = call.broker.ctx.namespace;
     if call.text("brokerName")? != settings.broker_name {
         return Ok(0);
     }
@@ -138,7 +140,8 @@ fn set_wiped(call: &Call, is_wiped: bool) -> Result<usize, Error> {
 
 /// Some names have a route without a stored topic.
 async fn routed_shape(call: &Call, name: &str) -> Result<Shape, Error> {
-    let (broker, settings) = (&call.broker, &call.broker.settings);
+    let broker = &call.broker;
+    let settings = &call.broker.settings;
     if name == TEMPLATE {
         // The refusal of a send names the missing right, which the client would otherwise hide.
         let was_denied = std::mem::take(&mut call.connection.lock().was_denied_route);
@@ -175,7 +178,8 @@ fn show_route(brokers: &[(Value, u32)], shape: Shape) -> Frame {
             "topicSysFlag": 0,
         })
     });
-    let (brokers, queues) = (Vec::from_iter(brokers.iter().map(|(broker, _)| broker)), Value::from_iter(queues));
+    let brokers = Vec::from_iter(brokers.iter().map(|(broker, _)| broker));
+    let queues = Value::from_iter(queues);
     let route = json!({"brokerDatas": brokers, "queueDatas": queues, "filterServerTable": {}});
     Frame::success().with_body(route.to_string())
 }

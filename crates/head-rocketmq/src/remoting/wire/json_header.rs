@@ -43,7 +43,8 @@ pub(super) fn read(header: &[u8]) -> Result<Frame, Malformed> {
     let named = |name: &str| LANGUAGES.iter().position(|known| *known == name);
     let ordinal = || language.parse().ok().filter(|ordinal| *ordinal < LANGUAGES.len());
     let language = named(language).or_else(ordinal).or_else(|| named("OTHER")).unwrap_or_default() as u8;
-    let (remark, fields) = (remark.unwrap_or_default(), fields.unwrap_or_default());
+    let remark = remark.unwrap_or_default();
+    let fields = fields.unwrap_or_default();
     Ok(Frame { code, language, version, opaque, flag, remark, fields, ..Frame::default() })
 }
 
@@ -85,7 +86,8 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
-        let (mut fields, mut start) = (Fields::with_room(FIELDS_BYTES), 0);
+        let mut fields = Fields::with_room(FIELDS_BYTES);
+        let mut start = 0;
         while let Some(value) = map.next_key_seed(Scalar(&mut fields.text))? {
             if fields.spans.len() == FIELDS_MAX {
                 return Err(de::Error::custom("too many fields"));

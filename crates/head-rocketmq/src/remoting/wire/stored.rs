@@ -89,7 +89,8 @@ pub fn write_message(
 
 /// Decodes the stored messages of a response, for an import or a test.
 pub fn read(body: &Bytes) -> Result<Vec<Decoded<'_>>, Malformed> {
-    let (mut reader, mut messages) = (Reader::new(body), Vec::new());
+    let mut reader = Reader::new(body);
+    let mut messages = Vec::new();
     while !reader.is_empty() {
         messages.push(read_one(&mut reader, body)?);
     }
@@ -98,13 +99,15 @@ pub fn read(body: &Bytes) -> Result<Vec<Decoded<'_>>, Malformed> {
 
 /// Decodes a producer's batch. The messages take their other fields from `envelope`.
 pub fn read_batch(envelope: &Message) -> Result<Vec<Message>, Malformed> {
-    let (mut reader, mut messages) = (Reader::new(&envelope.body), Vec::new());
+    let mut reader = Reader::new(&envelope.body);
+    let mut messages = Vec::new();
     while !reader.is_empty() || messages.is_empty() {
         if messages.len() == BATCH_MESSAGES_MAX {
             return Err(reader.malformed("the batch has too many messages"));
         }
         reader.take(12)?;
-        let (flag, body) = (reader.i32()?, envelope.body.slice_ref(reader.bytes(4)?));
+        let flag = reader.i32()?;
+        let body = envelope.body.slice_ref(reader.bytes(4)?);
         let properties = Properties::from_text(reader.text(2)?.to_owned());
         messages.push(Message { flag, body, properties, ..*envelope });
     }
@@ -135,12 +138,18 @@ fn read_one<'a>(reader: &mut Reader<'a>, whole: &Bytes) -> Result<Decoded<'a>, M
         MAGIC_OF_LONG_TOPIC => 2,
         _ => return Err(reader.malformed("the magic number is unknown")),
     };
-    let (crc, queue, flag) = (reader.number(4)? as u32, reader.number(4)? as u32, reader.i32()?);
-    let (offset, physical_offset, sys_flag) = (reader.number(8)?, reader.number(8)?, reader.i32()?);
+    let crc = reader.number(4)? as u32;
+    let queue = reader.number(4)? as u32;
+    let flag = reader.i32()?;
+    let offset = reader.number(8)?;
+    let physical_offset = reader.number(8)?;
+    let sys_flag = reader.i32()?;
     let (born_ms, born_host) = read_time_and_host(reader, sys_flag & BORN_HOST_V6 != 0)?;
     let (store_ms, store_host) = read_time_and_host(reader, sys_flag & STORE_HOST_V6 != 0)?;
-    let (reconsume_times, _) = (reader.number(4)? as u32, reader.take(8)?);
-    let (body, topic) = (whole.slice_ref(reader.bytes(4)?), reader.text(topic_width)?);
+    let reconsume_times = reader.number(4)? as u32;
+    let _ = reader.take(8)?;
+    let body = whole.slice_ref(reader.bytes(4)?);
+    let topic = reader.text(topic_width)?;
     let properties = Properties::from_text(reader.text(2)?.to_owned());
     if reader.at != end || crc != body_crc(&body) {
         return Err(reader.malformed("the message's size or checksum is wrong"));

@@ -305,7 +305,8 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         1 => Fact::Routed(read_routed_topic(fields).1),
         2 => Fact::RoutedGone(fields.text()),
         3 => {
-            let (fork, partition_count) = (fields.varint(), u32::try_from(fields.varint()).unwrap_or(u32::MAX));
+            let fork = fields.varint();
+            let partition_count = u32::try_from(fields.varint()).unwrap_or(u32::MAX);
             Fact::Topic { topic: read_topic(fields), partition_count, fork }
         }
         4 => Fact::TopicGone { id: TopicId(fields.id()), fork: fields.varint() },
@@ -325,12 +326,15 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         10 => Fact::Skip { queue: QueueRef::read(fields), first: read_offset(fields), end: read_offset(fields) },
         11 => Fact::QueueState(QueueRef::read(fields), QueueState::read(fields)),
         12 => {
-            let (topic, index, (group, snapshot)) = (TopicId(fields.id()), fields.u32(), read_delta(fields));
+            let topic = TopicId(fields.id());
+            let index = fields.u32();
+            let (group, snapshot) = read_delta(fields);
             Fact::Ledger { topic, index, group, snapshot: Some(snapshot) }
         }
         13 => Fact::Ledger { topic: TopicId(fields.id()), index: fields.u32(), group: fields.text(), snapshot: None },
         14 => {
-            let (which, key) = (fields.u8(), read_bytes(fields));
+            let which = fields.u8();
+            let key = read_bytes(fields);
             let payer = (!fields.is_empty()).then(|| fields.text());
             let value = payer.is_some().then(|| Bytes::copy_from_slice(fields.rest()));
             Fact::Note { which, note: Note { key, value }, payer: payer.filter(|name| !name.is_empty()) }
@@ -381,7 +385,9 @@ impl QueueDefinition {
     }
 
     fn read(fields: &mut Fields<'_>) -> QueueDefinition {
-        let (is_delay, lineage, generation) = (read_flag(fields), read_lineage(fields), fields.varint());
+        let is_delay = read_flag(fields);
+        let lineage = read_lineage(fields);
+        let generation = fields.varint();
         let replaces = read_flag(fields);
         let history = if replaces { History::Replaces { orphans_from: fields.optional_u64() } } else { History::Keeps };
         QueueDefinition { queue: read_queue(PartitionId(0), fields).1, is_delay, lineage, generation, history }
@@ -401,8 +407,10 @@ impl QueueRecords {
     }
 
     fn read(fields: &mut Fields<'_>, whole: &Bytes) -> Option<QueueRecords> {
-        let (first, lane, origin, arrival_ms) =
-            (read_offset(fields), fields.u8(), Origin(fields.u8()), fields.varint());
+        let first = read_offset(fields);
+        let lane = fields.u8();
+        let origin = Origin(fields.u8());
+        let arrival_ms = fields.varint();
         let awaiting = (0..fields.count(2)).map(|_| (PartitionId(fields.varint()), fields.text())).collect();
         // A record's metadata may take a batch beyond the limit of clients.
         let batch = Batch::check_stored(whole.slice_ref(fields.rest())).ok()?;

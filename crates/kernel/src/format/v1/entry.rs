@@ -281,7 +281,8 @@ pub(crate) fn put_append(
     let header = origin.mark(&mut body[pos..], Header { base_offset, leader_epoch, ..*batch.header() });
     pad(body);
     let (value_bytes, expires) = weigh(origin, bytes, &header);
-    let (pos, marker) = (pos as u32, Marker::of(bytes, &header));
+    let pos = pos as u32;
+    let marker = Marker::of(bytes, &header);
     Entry::Append(Append { partition, origin, lane, appended_ms, header, pos, value_bytes, expires, marker })
 }
 
@@ -326,7 +327,10 @@ fn pad(body: &mut Vec<u8>) {
 /// For `Append` and `Share`, which do not own their bytes; use `put_append` and `put_share`.
 pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
     let start = body.len();
-    let (mut kind, mut flags, mut object, mut aux) = (0, 0, 0, 0);
+    let mut kind = 0;
+    let mut flags = 0;
+    let mut object = 0;
+    let mut aux = 0;
     put_header(body, 0, kind, 0, flags, object, aux);
     match entry {
         Entry::Append(_) | Entry::Share(_) => unreachable!("batches use put_append or put_share"),
@@ -486,9 +490,12 @@ impl<'a> Entries<'a> {
         let header: &[u8; ENTRY_HEADER_BYTES] =
             self.body[start..].first_chunk().ok_or_else(|| damaged(start, "the body ends inside an entry's header"))?;
         let mut fields = Fields::of(header);
-        let (len, kind, origin) = (fields.u32() as usize, fields.u8(), fields.u8());
+        let len = fields.u32() as usize;
+        let kind = fields.u8();
+        let origin = fields.u8();
         let flags = fields.i16() as u16;
-        let (object, aux) = (fields.u64(), fields.u64());
+        let object = fields.u64();
+        let aux = fields.u64();
         let pos = start + ENTRY_HEADER_BYTES;
         let end = pos.checked_add(len).filter(|end| end.next_multiple_of(8) <= self.body.len());
         let end = end.ok_or_else(|| damaged(start, "an entry is longer than its frame"))?;
@@ -534,7 +541,8 @@ impl<'a> Entries<'a> {
             CLOSED => transactions(Change::Closed { producer: ProducerId(aux as i64) }),
             OPEN => {
                 let mut fields = Fields::of(payload);
-                let (epoch, name) = (ProducerEpoch(fields.i16()), fields.text());
+                let epoch = ProducerEpoch(fields.i16());
+                let name = fields.text();
                 fields.end().map_err(|at| damaged(pos + at, "an open transaction is malformed"))?;
                 transactions(Change::Open { producer: ProducerId(aux as i64), epoch, name })
             }
@@ -628,7 +636,8 @@ fn read_append(
         .filter(|header| header.base_offset.0 < OFFSET_MAX - header.last_offset_delta as u64)
         .ok_or_else(|| FormatError::damaged(pos as u64, "an appended batch is malformed"))?;
     let (value_bytes, expires) = weigh(origin, payload, &header);
-    let (pos, marker) = (pos as u32, Marker::of(payload, &header));
+    let pos = pos as u32;
+    let marker = Marker::of(payload, &header);
     Ok(Append { partition, origin, lane, appended_ms, header, pos, value_bytes, expires, marker })
 }
 
@@ -637,11 +646,13 @@ fn read_share(origin: u8, appended_ms: u64, payload: &[u8], pos: usize) -> Resul
     let bytes = Header::read(payload).map(|header| header.bytes).filter(|bytes| *bytes <= payload.len());
     let (batch, rest) = payload.split_at(bytes.ok_or_else(|| damaged(0))?);
     let mut fields = Fields::of(rest);
-    let (mut places, mut before) = (Vec::new(), 0u64);
+    let mut places = Vec::new();
+    let mut before = 0u64;
     while !fields.failed() && !fields.is_empty() {
         let distance = fields.varint();
         let partition = before.saturating_add(distance);
-        let (lane, base_offset) = (fields.u8(), fields.varint());
+        let lane = fields.u8();
+        let base_offset = fields.varint();
         fields.require((places.is_empty() || distance > 0) && partition < u64::MAX && base_offset <= OFFSET_MAX);
         places.push((PartitionId(partition), lane, Offset(base_offset)));
         before = partition;

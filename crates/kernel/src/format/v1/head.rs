@@ -118,7 +118,8 @@ pub(crate) fn seal(bytes: &mut [u8; HEAD_BYTES]) {
 }
 
 pub(crate) fn check_seal(bytes: &[u8; HEAD_BYTES], at: u64) -> Result<(), FormatError> {
-    let (found, stated) = (crc::crc32c(&bytes[..HEAD_BYTES - 4]), u32_at(bytes, HEAD_BYTES - 4));
+    let found = crc::crc32c(&bytes[..HEAD_BYTES - 4]);
+    let stated = u32_at(bytes, HEAD_BYTES - 4);
     if found == stated {
         Ok(())
     } else {

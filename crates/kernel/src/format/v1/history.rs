@@ -68,7 +68,8 @@ pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
     fields.require(count <= GAPS_MAX);
     let mut gaps: Vec<Gap> = Vec::new();
     for _ in 0..count.min(GAPS_MAX) {
-        let (term, site) = (fields.varint(), SiteId(fields.id()));
+        let term = fields.varint();
+        let site = SiteId(fields.id());
         let Stretch { from, to, aborted } = read_stretch(fields);
         fields.require(to.0.saturating_sub(from.0) <= GAP_OFFSETS.end.into());
         fields.require(gaps.last().is_none_or(|last| last.to <= from));
@@ -86,7 +87,9 @@ pub(crate) fn put_stretch(out: &mut Vec<u8>, (from, to): (Offset, Offset), abort
 }
 
 pub(crate) fn read_stretch(fields: &mut Fields<'_>) -> Stretch {
-    let (from, to, count) = (read_offset(fields), read_offset(fields), fields.count(2));
+    let from = read_offset(fields);
+    let to = read_offset(fields);
+    let count = fields.count(2);
     fields.require(from <= to && count <= ABORTED_MAX);
     let aborted = (0..count.min(ABORTED_MAX)).map(|_| (ProducerId(fields.varint() as i64), read_offset(fields)));
     Stretch { from, to, aborted: aborted.collect() }

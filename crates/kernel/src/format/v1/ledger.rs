@@ -41,7 +41,8 @@ pub(crate) fn put_delta(out: &mut Vec<u8>, group: &str, delta: &Delta) {
         put_all(out, [*key, skipped.from, skipped.count]);
     }
     write_u64(out, delta.entries.len() as u64);
-    let (mut last_offset, mut last_lease) = (0, [0; 3]);
+    let mut last_offset = 0;
+    let mut last_lease = [0; 3];
     for (offset, entry) in &delta.entries {
         write_u64(out, offset - last_offset);
         last_offset = *offset;
@@ -70,7 +71,9 @@ fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
 pub(crate) fn read_delta(fields: &mut Fields<'_>) -> (Arc<str>, Delta) {
     let group = fields.text();
     let summary = read_summary(fields);
-    let (mut entries, mut offset, mut lease) = (Vec::new(), 0u64, [0; 3]);
+    let mut entries = Vec::new();
+    let mut offset = 0u64;
+    let mut lease = [0; 3];
     for _ in 0..fields.count(2) {
         offset = offset.saturating_add(fields.varint());
         let flagged = fields.u8();

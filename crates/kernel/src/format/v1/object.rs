@@ -225,7 +225,9 @@ pub fn encode_compacted(compacted: &Compacted) -> Vec<u8> {
 }
 
 fn read_compacted(fields: &mut Fields<'_>) -> Compacted {
-    let (segment, replaced, clean) = (fields.u64(), Offset(fields.u64()), Offset(fields.u64()));
+    let segment = fields.u64();
+    let replaced = Offset(fields.u64());
+    let clean = Offset(fields.u64());
     fields.require(clean <= replaced && replaced.0 <= OFFSET_MAX);
     Compacted { segment, replaced, clean, tombstones_due_ms: fields.optional_u64() }
 }
@@ -322,7 +324,8 @@ fn put_groups(out: &mut Vec<u8>, partition: &Partition) {
 fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
     let topic = TopicId(fields.id());
     let row = HostedRow { partition: id, index: fields.u32(), epoch_base: fields.i32() };
-    let (start, next) = (Offset(fields.u64()), Offset(fields.u64()));
+    let start = Offset(fields.u64());
+    let next = Offset(fields.u64());
     fields.require(start <= next && next.0 <= OFFSET_MAX && id.0 < u64::MAX);
     let mut epochs = Vec::new();
     for _ in 0..fields.count(12) {
@@ -338,7 +341,8 @@ fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
         fields.require(count <= SEQUENCED_MAX);
         let mut entry = Producer::new(epoch);
         for _ in 0..count.min(SEQUENCED_MAX) {
-            let (first, last) = (fields.i32(), fields.i32());
+            let first = fields.i32();
+            let last = fields.i32();
             entry.push(Sequenced { first, last, base_offset: Offset(fields.u64()) }, last_ms);
         }
         (entry.last_ms, entry.accepted) = (last_ms, accepted);
@@ -371,7 +375,8 @@ impl Object {
         };
         let object = match key.kind {
             META => {
-                let (partition_next, producer_next) = (fields.u64(), fields.u64());
+                let partition_next = fields.u64();
+                let producer_next = fields.u64();
                 let queue_ms = if fields.is_empty() { 0 } else { fields.u64() };
                 Object::Meta { partition_next, producer_next, queue_ms }
             }

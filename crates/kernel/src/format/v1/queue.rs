@@ -94,10 +94,12 @@ pub(crate) fn put_queue(out: &mut Vec<u8>, namespace: NamespaceId, queue: &Queue
 }
 
 pub(crate) fn read_queue(id: PartitionId, fields: &mut Fields<'_>) -> (NamespaceId, Queue) {
-    let (namespace, name) = (NamespaceId(fields.u64()), fields.text());
+    let namespace = NamespaceId(fields.u64());
+    let name = fields.text();
     let [auto_delete, consumers_only, has_owner] = read_flags(fields);
     let owner = has_owner.then(|| fields.text());
-    let (priority_max, unused_ms_max) = (fields.u8(), fields.optional_u64());
+    let priority_max = fields.u8();
+    let unused_ms_max = fields.optional_u64();
     let ledger = Arc::new(read_ledger(fields));
     let [has_dead_letter] = read_flags(fields);
     let dead_letter = has_dead_letter.then(|| {
@@ -136,7 +138,8 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         overload_wait_ms,
     } = *settings;
     let is_newer = settings.newer_feature().is_some();
-    let (rejects, sends_refused) = (overflow != Overflow::DropHead, overflow == Overflow::RejectToDeadLetters);
+    let rejects = overflow != Overflow::DropHead;
+    let sends_refused = overflow == Overflow::RejectToDeadLetters;
     let flags =
         [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused, is_newer];
     put_flags(out, &flags);
@@ -227,7 +230,8 @@ pub(crate) fn read_outcome(kind: u8, lane: u8, aux: u64, payload: &[u8]) -> Opti
     let outcome = match kind {
         SETTLED => {
             let why = SettleReason::from_number(aux as u8)?;
-            let (mut ranges, mut before) = (Vec::new(), 0u64);
+            let mut ranges = Vec::new();
+            let mut before = 0u64;
             for number in 0..fields.count(2) {
                 let first = before.saturating_add(fields.varint());
                 let end = first.saturating_add(fields.varint());

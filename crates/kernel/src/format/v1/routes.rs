@@ -94,7 +94,9 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
 
 pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, RoutedTopic) {
     let id = TopicId(fields.id());
-    let (namespace, name, flags) = (NamespaceId(fields.u64()), fields.text(), fields.u8());
+    let namespace = NamespaceId(fields.u64());
+    let name = fields.text();
+    let flags = fields.u8();
     fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE | HAS_OWNER | HAS_CHECKS) == 0);
     let alternate = (flags & HAS_ALTERNATE != 0).then(|| fields.text());
     let owner = (flags & HAS_OWNER != 0).then(|| fields.text());
@@ -163,7 +165,8 @@ pub(crate) fn put_binding(out: &mut Vec<u8>, binding: &Binding) {
 }
 
 pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
-    let (number, source) = (fields.u64(), TopicId(fields.id()));
+    let number = fields.u64();
+    let source = TopicId(fields.id());
     let destination = match fields.u8() {
         0 => Destination::Queue(PartitionId(fields.u64())),
         kind => {
@@ -171,7 +174,9 @@ pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
             Destination::Topic(TopicId(fields.id()))
         }
     };
-    let (key, stored, is_any) = (read_bytes(fields), read_bytes(fields), fields.u8());
+    let key = read_bytes(fields);
+    let stored = read_bytes(fields);
+    let is_any = fields.u8();
     let mut pairs = Vec::new();
     for _ in 0..fields.count(1) {
         pairs.push(read_bytes(fields));

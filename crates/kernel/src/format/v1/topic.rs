@@ -15,7 +15,9 @@ pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
     put_text(out, &hosted.name);
     let Hosted { retention_ms, retention_bytes, batch_bytes_max, is_indexed, is_mirror, ack, ref compaction, .. } =
         *hosted;
-    let (compaction, is_queue, has_check) = (compaction.as_deref().copied(), false, hosted.check.is_some());
+    let compaction = compaction.as_deref().copied();
+    let is_queue = false;
+    let has_check = hosted.check.is_some();
     put_limits(
         out,
         &Limits {
@@ -58,7 +60,9 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
     let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, .. } =
         *settings;
     // These three follow from a topic's stored pairs.
-    let (has_check, is_mirror, ack) = (false, false, Ack::Synced);
+    let has_check = false;
+    let is_mirror = false;
+    let ack = Ack::Synced;
     put_limits(
         out,
         &Limits {
@@ -88,7 +92,9 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
 }
 
 pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
-    let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
+    let topic = TopicId(fields.id());
+    let namespace = NamespaceId(fields.u64());
+    let name = fields.text();
     let Limits {
         retention_ms,
         retention_bytes,
@@ -100,7 +106,8 @@ pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
         ack,
         ..
     } = read_limits(fields);
-    let (compaction, check) = (compaction.map(Box::new), has_check.then(|| read_check(fields)));
+    let compaction = compaction.map(Box::new);
+    let check = has_check.then(|| read_check(fields));
     Hosted {
         topic,
         namespace,
@@ -203,7 +210,8 @@ fn read_limits(fields: &mut Fields<'_>) -> Limits {
     let ack = if given & ACKS_WRITTEN != 0 { Ack::Written } else { Ack::Synced };
     let is_indexed = given & IS_INDEXED != 0;
     let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
-    let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
+    let retention_bytes = fields.optional_u64();
+    let batch_bytes_max = fields.u32();
     let compaction = (given & GIVEN_COMPACTION != 0).then(|| Compaction {
         lag_ms_min: fields.u64(),
         lag_ms_max: fields.u64(),
@@ -212,7 +220,8 @@ fn read_limits(fields: &mut Fields<'_>) -> Limits {
         dirty_permille_min: fields.u32(),
     });
     let is_mirror = given & IS_MIRROR != 0;
-    let (is_queue, has_check) = (given & IS_QUEUE != 0, given & HAS_CHECK != 0);
+    let is_queue = given & IS_QUEUE != 0;
+    let has_check = given & HAS_CHECK != 0;
     Limits {
         retention_ms,
         retention_bytes,

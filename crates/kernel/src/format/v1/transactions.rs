@@ -53,7 +53,8 @@ pub(crate) fn encode(transactions: &Transactions, start: Offset) -> Option<Vec<u
 pub(crate) fn read(fields: &mut Fields<'_>, next: Offset) -> TransactionsObject {
     let mut lists = Transactions::default();
     for _ in 0..fields.count(12) {
-        let (producer, epoch) = (ProducerId(fields.u64() as i64), ProducerEpoch(fields.i16()));
+        let producer = ProducerId(fields.u64() as i64);
+        let epoch = ProducerEpoch(fields.i16());
         let open = Open { epoch, name: fields.text(), first: fields.optional_u64().map(Offset) };
         fields.require(open.first.is_none_or(|first| first < next));
         lists.put_open(producer, open);
@@ -86,7 +87,8 @@ pub(crate) fn encode_pages(transactions: &Transactions, start: Offset, changed_f
 pub(crate) fn read_page(fields: &mut Fields<'_>, number: u64) -> Vec<Aborted> {
     let mut entries: Vec<Aborted> = Vec::new();
     while !fields.failed() && !fields.is_empty() {
-        let (producer, marker) = (ProducerId(fields.u64() as i64), fields.u64());
+        let producer = ProducerId(fields.u64() as i64);
+        let marker = fields.u64();
         let first = marker.checked_sub(fields.varint());
         let stable = marker.saturating_add(1).checked_sub(fields.varint());
         let follows = entries.last().is_none_or(|last| last.marker.0 < marker);

@@ -128,15 +128,19 @@ impl Transfer {
         let transfer = match stage {
             Stage::Subscribe => Transfer::Subscribe { topic: TopicId(fields.id()), is_on: fields.u8() != 0 },
             Stage::Append => {
-                let (partition, origin) = (PartitionId(fields.u64()), Origin(fields.u8()));
+                let partition = PartitionId(fields.u64());
+                let origin = Origin(fields.u8());
                 Transfer::Append { partition, origin, batch: batch(&mut fields)? }
             }
             Stage::Feed => {
-                let (namespace, topic, origin) = (NamespaceId(fields.u64()), fields.text(), Origin(fields.u8()));
+                let namespace = NamespaceId(fields.u64());
+                let topic = fields.text();
+                let origin = Origin(fields.u8());
                 Transfer::Feed { namespace, topic, origin, batch: batch(&mut fields)? }
             }
             Stage::Publish => {
-                let (namespace, partition) = (NamespaceId(fields.u64()), PartitionId(fields.u64()));
+                let namespace = NamespaceId(fields.u64());
+                let partition = PartitionId(fields.u64());
                 Transfer::Publish { namespace, partition, batch: batch(&mut fields)? }
             }
             Stage::Transaction => {
@@ -161,7 +165,9 @@ mod tests {
     #[test]
     fn a_transfer_decodes_whole_or_not_at_all() {
         let batch = || build(&[NewRecord::default()], Numbering::NONE);
-        let (namespace, partition, origin) = (NamespaceId(3), PartitionId(5), Origin(7));
+        let namespace = NamespaceId(3);
+        let partition = PartitionId(5);
+        let origin = Origin(7);
         let producer = Identity { id: ProducerId(9), epoch: ProducerEpoch(2) };
         for transfer in [
             Transfer::Transaction { producer, partitions: vec![partition], step: Step::Open { name: "w".into() } },

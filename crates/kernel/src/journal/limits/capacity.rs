@@ -97,7 +97,8 @@ impl Journal {
     ///
     /// The lists of all partitions may take a quarter of the budget. One partition gets a user's share of that bound.
     pub(crate) fn check_transaction_room(&self, ctx: &Ctx, partition: &Partition) -> Result<(), Full> {
-        let (payer, tally) = (Payer::of(ctx), &self.state.transactions.tally);
+        let payer = Payer::of(ctx);
+        let tally = &self.state.transactions.tally;
         let bound =
             Bound { setting: SETTING, bytes_max: self.config.declared.bytes_max / 4, used_bytes: tally.bytes() };
         let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.charged_bytes);
@@ -182,7 +183,8 @@ impl Journal {
 
     /// The quotas of the payer's namespace and user, each with its use.
     fn quotas(&self, payer: &Payer, measure: Measure) -> impl Iterator<Item = (Party, u64, Footprint)> {
-        let (access, user) = (&self.state.published_access, payer.user.as_ref());
+        let access = &self.state.published_access;
+        let user = payer.user.as_ref();
         let parties = [(Party::Namespace, None), (Party::User, user)];
         parties.into_iter().filter(|_| !access.quotas.is_empty()).filter_map(move |(party, owner)| {
             let name = if party == Party::User { owner } else { access.namespace_name(payer.namespace) };
@@ -206,7 +208,8 @@ impl Journal {
 }
 
 fn owned<'a>(payer: &Payer, tallies: impl Iterator<Item = &'a Tally>) -> Owned {
-    let (mut namespace_bytes, mut user_bytes) = (0, 0);
+    let mut namespace_bytes = 0;
+    let mut user_bytes = 0;
     for tally in tallies {
         namespace_bytes += tally.of(payer.namespace, None).bytes;
         user_bytes += tally.of(payer.namespace, payer.user.as_ref()).bytes;

@@ -318,7 +318,8 @@ impl BlockCache {
             return self.remember(&keys, price_bytes);
         }
         self.turn_last += 1;
-        let (number, used_us) = (self.turn_last, self.now_us);
+        let number = self.turn_last;
+        let used_us = self.now_us;
         let buffer =
             Buffer { bytes, price_bytes, live_count: keys.len(), keys, class, is_frame, turn: number, used_us };
         self.buffers.insert(number, buffer);
@@ -369,7 +370,8 @@ impl BlockCache {
     }
 
     fn remember(&mut self, keys: &[Key], price_bytes: u64) {
-        let (weight, weight_max) = (price_bytes / keys.len() as u64, self.bytes_max(Class::Main) / 2);
+        let weight = price_bytes / keys.len() as u64;
+        let weight_max = self.bytes_max(Class::Main) / 2;
         for key in keys {
             self.remembered.insert(*key, weight.max(PAGE_BYTES as u64), weight_max);
         }
@@ -422,7 +424,8 @@ mod tests {
             crc: 0,
             max_timestamp_ms: 0,
         };
-        let (end, blocks) = (Offset(offsets.end), offsets.map(block).collect());
+        let end = Offset(offsets.end);
+        let blocks = offsets.map(block).collect();
         BlockRange { partition: PartitionId(partition), segment: partition, blocks, end, shift: None }
     }
 

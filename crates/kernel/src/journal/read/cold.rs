@@ -469,7 +469,8 @@ impl Journal {
     }
 
     fn start_fetch(&mut self, fetch: Fetch) {
-        let (range, mut read) = (fetch.range.clone(), self.block_read(&fetch.range));
+        let range = fetch.range.clone();
+        let mut read = self.block_read(&fetch.range);
         read.is_for_queue =
             matches!(fetch.ask, FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed);
         self.figures.block_cache_misses += 1;
@@ -501,7 +502,8 @@ impl Journal {
         let Some(range) = blocks(COLD_READ_BYTES_MAX).filter(|range| self.segments.is_sound(range.segment)) else {
             return;
         };
-        let (bytes, ahead_count) = (u64::from(range.bytes()), self.cold.aheads.len());
+        let bytes = u64::from(range.bytes());
+        let ahead_count = self.cold.aheads.len();
         let lane = self.lane(&range);
         let is_calm = lane.waiting.is_empty() && lane.tags.len() + ahead_count < AHEAD_UNDER_WAY_MAX;
         if is_calm && self.cold.cache.make_room_ahead(now, bytes + self.cold.aheads.values().sum::<u64>()) {
@@ -605,7 +607,8 @@ impl Journal {
             let reply = Reply::Read(Err(ReadError::NotFound));
             return self.reply_after(self.state.placement_lsn, fetch.holder, fetch.ticket, reply);
         };
-        let (start, high) = (found.visible_start, found.high);
+        let start = found.visible_start;
+        let high = found.high;
         // A fully trimmed segment is deleted, so report the trim instead of the missing file.
         if checked.pieces.is_empty() && fetch.range.end <= start {
             return match fetch.ask {
@@ -640,7 +643,8 @@ impl Journal {
                 },
                 // Stored bytes must not be able to trip the assertion in `answer_read`.
                 Ok((_, next)) if next > high => {
-                    let (name, at) = (checked.pieces[0].file.to_string(), checked.pieces[0].at);
+                    let name = checked.pieces[0].file.to_string();
+                    let at = checked.pieces[0].at;
                     let why = format!("a batch ends at offset {next}, its partition at {high}");
                     self.answer_corrupt(&fetch, Corrupt { name, at, why });
                 }

@@ -52,7 +52,8 @@ impl Journal {
     /// The offsets that no run holds, each with the time of the next records. Compaction has emptied the offsets before
     /// a run that starts below `replaced`.
     fn gaps(&self, partition: &Partition, replaced: Offset) -> Vec<((Offset, Offset), Option<i64>)> {
-        let (mut gaps, mut covered) = (Vec::new(), partition.start);
+        let mut gaps = Vec::new();
+        let mut covered = partition.start;
         for run_ref in &partition.runs {
             if covered < run_ref.first && replaced <= run_ref.first {
                 let block = self.segments.run(run_ref).and_then(|(index, run)| index.blocks_of(run).first().copied());

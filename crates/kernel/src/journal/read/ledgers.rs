@@ -40,10 +40,13 @@ impl Journal {
     ) -> Option<(&mut GroupLedger, LedgerSource<'_>)> {
         let partition = self.state.partitions.get_mut(id)?;
         self.state.changes.before_change(partition);
-        let (end, high, queue) = (partition.stable().0, partition.high.0, partition.queue.as_deref());
+        let end = partition.stable().0;
+        let high = partition.high.0;
+        let queue = partition.queue.as_deref();
         let records = LoggedRecords { entries: &partition.tail, runs: &partition.runs, frames: &self.tail, open: &[] };
         let hosted = partition.ledgers.as_mut()?.get_mut(group)?;
-        let (transactions, forget_count) = (partition.transactions.as_deref(), self.state.transactions.forget_count);
+        let transactions = partition.transactions.as_deref();
+        let forget_count = self.state.transactions.forget_count;
         let history = self.state.topics.catalog.sites().history(id);
         let released = history.map(|history| Released { history, stable: Offset(end), transactions });
         Some((&mut hosted.ledger, LedgerSource { id, end, high, records, queue, transactions, released, forget_count }))

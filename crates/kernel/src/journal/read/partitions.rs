@@ -85,7 +85,8 @@ impl Journal {
         } else {
             trim::decide(partition, trim.before)
         };
-        let (start, after) = (partition.start, partition.last_lsn);
+        let start = partition.start;
+        let after = partition.last_lsn;
         match decided {
             Err(error) => self.reply_now(ctx.holder, ticket, Reply::Trimmed(Err(error))),
             Ok(before) if before <= start => {

@@ -91,7 +91,8 @@ pub(crate) fn open(
     state.join_queues();
     state.applied = checkpoints.lsn;
     let mut segments = attach_runs(config.shard, &mut state, indexes, &compacted)?;
-    let (epoch, tail) = (wal.epoch, replay(config.shard, &mut state, wal)?);
+    let epoch = wal.epoch;
+    let tail = replay(config.shard, &mut state, wal)?;
     let gone = std::mem::take(&mut state.segments_gone);
     closed.retain(|number, _| !gone.contains(number));
     // The damaged newest checkpoint may have released a missing segment, so report that damage as the cause.
@@ -281,7 +282,8 @@ fn check_reach(config: &ShardConfig, loaded: &Loaded, wal: &WalOpened) -> Result
         ));
     }
     if loaded.checkpoints.number.is_some() && wal.epoch <= loaded.checkpoints.epoch {
-        let (log, checkpoint) = (wal.epoch, loaded.checkpoints.epoch);
+        let log = wal.epoch;
+        let checkpoint = loaded.checkpoints.epoch;
         return corrupt(format!("the log is in epoch {log}, the newest checkpoint was written in epoch {checkpoint}"));
     }
     Ok(())

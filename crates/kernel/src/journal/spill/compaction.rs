@@ -141,7 +141,8 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
     let from = row.map_or(Offset(0), |row| row.clean).max(partition.visible_start);
     let youngest_ms = i64::try_from(wall_ms.saturating_sub(settings.lag_ms_min)).unwrap_or(i64::MAX);
     let mut found = Dirty { from, until: from, replaced: from };
-    let (mut clean_bytes, mut dirty_bytes) = (0, 0);
+    let mut clean_bytes = 0;
+    let mut dirty_bytes = 0;
     let mut oldest_ms = None;
     let settled = partition.owed_from().map_or(partition.stable(), |owed| owed.min(partition.stable()));
     'runs: for run_ref in &partition.runs {
@@ -329,7 +330,8 @@ impl Compacting {
 
     /// The row to store in the checkpoint.
     pub(crate) fn row(&self, segment: u64) -> Compacted {
-        let (replaced, tombstones_due_ms) = (self.replaced, self.tombstones_due_ms);
+        let replaced = self.replaced;
+        let tombstones_due_ms = self.tombstones_due_ms;
         Compacted { segment, replaced, clean: self.until, tombstones_due_ms }
     }
 }

@@ -169,7 +169,8 @@ impl Round {
     /// Adds a range, extending its file's latest piece if the gap is small.
     fn push(&mut self, shard: ShardId, range: BlockRange, joined: bool) {
         let file = range.file(shard);
-        let (at, end) = (range.at(), range.at() + u64::from(range.bytes()));
+        let at = range.at();
+        let end = range.at() + u64::from(range.bytes());
         self.bytes += end - at;
         let last = self.last.get(&file).and_then(|piece| Some((*piece, self.pieces.get_mut(*piece)?)));
         let piece = match last {
@@ -464,7 +465,8 @@ impl Journal {
                 let Some((number, of)) = number.zip(index.runs.get(shared as usize)) else {
                     return self.merge_abort(None);
                 };
-                let (offsets, skipped) = ((run.first_offset, run.last_offset), run.stored_offset.0 - of.first_offset.0);
+                let offsets = (run.first_offset, run.last_offset);
+                let skipped = run.stored_offset.0 - of.first_offset.0;
                 let repeat = Repeat { partition: partition.id, offsets, shared: (number, skipped) };
                 job.from = Some((partition.id, run_ref.end));
                 job.copied = job.from;
@@ -506,7 +508,10 @@ impl Journal {
         let Some(job) = &mut self.merge.job else { return };
         job.stage = Stage::Waiting;
         if let Some(piece) = job.round.pieces.get(job.round.read) {
-            let (segment, name, at, len) = (piece.segment, piece.file, piece.at, (piece.end - piece.at) as u32);
+            let segment = piece.segment;
+            let name = piece.file;
+            let at = piece.at;
+            let len = (piece.end - piece.at) as u32;
             self.figures.merge_reads += 1;
             self.figures.merge_read_bytes += u64::from(len);
             let op = BlobOp::Get { name, at, len };
@@ -673,7 +678,8 @@ impl Journal {
         let to = (from + RUNS_A_SLICE).min(index.runs.len());
         for run in &index.runs[from..to] {
             let Some(partition) = self.state.partitions.get(run.partition) else { continue };
-            let (first, end) = (run.first_offset, run.last_offset.plus(1));
+            let first = run.first_offset;
+            let end = run.last_offset.plus(1);
             found += replaced(&partition.runs, first, end, &job.sources).len() as u64;
         }
         if to < index.runs.len() {
@@ -717,7 +723,8 @@ impl Journal {
         // A segment that was deleted as dead is not damaged.
         if let Some(number) = rotten.filter(|number| self.segments.index(*number).is_some()) {
             self.merge.exclude(number);
-            let (name, why) = (self.merge_name(number).to_string(), "a merge cannot read the records".to_owned());
+            let name = self.merge_name(number).to_string();
+            let why = "a merge cannot read the records".to_owned();
             self.segments.note_damage(number, Corrupt { name, at: 0, why });
         }
         let name = self.merge_name(job.number);

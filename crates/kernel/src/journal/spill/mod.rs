@@ -355,12 +355,16 @@ impl Journal {
                 batches += 1;
                 job.captured_bytes += bytes.len() as u64;
                 if bytes.len() as u64 >= self.config.lent_batch_bytes_min && self.tail.is_own(entry) {
-                    let (frame, pos) = (self.tail.lsn(entry), entry.pos());
-                    let (partition, base_offset, bytes) = (partition.id, entry.base, entry.bytes);
+                    let frame = self.tail.lsn(entry);
+                    let pos = entry.pos();
+                    let partition = partition.id;
+                    let base_offset = entry.base;
+                    let bytes = entry.bytes;
                     job.larges.push(LargeBatch { partition, base_offset, bytes, frame, pos });
                 }
                 let max_timestamp_ms = max_timestamp_ms(&self.tail, entry);
-                let (base_offset, last_delta) = (entry.base, entry.last_delta);
+                let base_offset = entry.base;
+                let last_delta = entry.last_delta;
                 let origin = self.tail.origin(entry);
                 let name = self.tail.shared_name(entry);
                 let batch = PlannedBatch { name, bytes, base_offset, last_delta, max_timestamp_ms, origin };
@@ -392,7 +396,8 @@ impl Journal {
         job.stage = Stage::BuildingSegment;
         let pieces = std::mem::take(&mut job.pieces);
         let number = self.spill.take_segment_number();
-        let (shard, shared_bytes_min) = (self.config.shard, self.config.shared_bytes_min);
+        let shard = self.config.shard;
+        let shared_bytes_min = self.config.shared_bytes_min;
         let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
         let plan = SegmentPlan { shard, epoch: self.epoch, number, pieces, lent, shared_bytes_min, indexed };
         self.effects.push_back(Effect::Work(Work::BuildSegment(plan)));
@@ -623,7 +628,8 @@ impl Journal {
 
     fn end_spill(&mut self) {
         let Some(job) = self.spill.job.take() else { return };
-        let (cold, merge) = (&self.cold, &self.merge);
+        let cold = &self.cold;
+        let merge = &self.merge;
         for (number, slots) in
             self.segments.take_dead(&job.segments, |number| cold.reads(number) || merge.reads(number))
         {
@@ -665,7 +671,8 @@ impl Journal {
         if self.spill.gone.is_some() || self.failed {
             return;
         }
-        let (cold, merge) = (&self.cold, &self.merge);
+        let cold = &self.cold;
+        let merge = &self.merge;
         let mut numbers = self.segments.dead(|number| cold.reads(number) || merge.reads(number));
         numbers.truncate(GONE_A_RECORD_MAX);
         if !numbers.is_empty() {

@@ -176,7 +176,8 @@ impl Journal {
 
     /// Segments that are worth copying, and small enough.
     fn copies(&self) -> impl Iterator<Item = (u64, Usage)> {
-        let (copy_bytes_max, gain_bytes_min) = (self.copy_bytes_max(), self.gain_bytes_min());
+        let copy_bytes_max = self.copy_bytes_max();
+        let gain_bytes_min = self.gain_bytes_min();
         let committing_merge = self.spill.committing_merge();
         self.segments.usages().filter(move |(number, usage)| {
             let dead = dead_bytes(usage);

@@ -79,7 +79,8 @@ mod tests {
     fn a_frame_reuses_a_buffer_of_its_size_that_no_reader_holds() {
         let mut spare = SpareBodies::default();
         let [read, free, larger] = [1, 1, 2].map(|count| body(&mut spare, count * LARGE_BYTES));
-        let (reader, free_at) = (read.slice(..10), free.as_ptr());
+        let reader = read.slice(..10);
+        let free_at = free.as_ptr();
         [larger, read, free].into_iter().for_each(|body| spare.keep(body));
         assert_eq!(spare.buffers.len(), 2);
         assert_eq!(body(&mut spare, LARGE_BYTES + 100).as_ptr(), free_at);

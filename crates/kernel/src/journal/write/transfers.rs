@@ -94,7 +94,8 @@ impl Journal {
 
     /// Logs a transfer, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
     pub(crate) fn send_transfer(&mut self, sibling: ShardId, transfer: &Transfer) -> Lsn {
-        let (stage, bytes) = (transfer.stage(), transfer.encode());
+        let stage = transfer.stage();
+        let bytes = transfer.encode();
         let link = Link { sibling, stage };
         let outbox = self.outbox_mut();
         outbox.number_last += 1;

@@ -149,8 +149,10 @@ mod tests {
     fn an_early_reply_for_an_unwritten_frame_panics() {
         let mut system = System::new(1, 1 << 20);
         let journal = system.members[0].shard.journal_mut();
-        let (frame, receipt) = (journal.tail.next(), Receipt::Routed(Routed { queues: 1, refused: 0 }));
-        let (holder, ticket) = (HolderId(1), Ticket(1));
+        let frame = journal.tail.next();
+        let receipt = Receipt::Routed(Routed { queues: 1, refused: 0 });
+        let holder = HolderId(1);
+        let ticket = Ticket(1);
         journal.let_out_early(EarlyReply { frame, after_durable: Lsn(0), bytes: 1, holder, ticket, receipt });
     }
 }

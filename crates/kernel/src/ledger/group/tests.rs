@@ -158,7 +158,8 @@ impl Pair {
 
     fn lease(&mut self, order: Order, count: usize, until_ms: u64) {
         self.stamp += 1;
-        let (stamp, filter) = (self.stamp, Filter::new(|_, record| record.value.is_some()));
+        let stamp = self.stamp;
+        let filter = Filter::new(|_, record| record.value.is_some());
         let leased_max = self.leased_max.unwrap_or(usize::MAX);
         let limits = Limits { entries_max: usize::MAX, chain_max: 2, skipped_keys_max: 2, leased_max };
         let followers = BTreeSet::new();

@@ -296,7 +296,9 @@ impl Ledger {
             }
             false => (self.ready_keys().next(), Supply { count: self.depth().ready, has_more: false }),
         };
-        let (now, count, depth) = (turn.now, supply.count.min(credit), self.depth());
+        let now = turn.now;
+        let count = supply.count.min(credit);
+        let depth = self.depth();
         let Some(batcher) = self.batcher(consumer) else { return Continue(()) };
         let Some((lane, key)) = first.filter(|_| count > 0) else {
             batcher.since_us = None;
@@ -355,7 +357,8 @@ impl Ledger {
             Some((order, lane)) => order.gather(lane, count).into_iter().map(|offset| (0, offset)).collect(),
             None => self.ready_keys().take(count).take_while(|(lane, key)| self.can_deliver(*lane, *key)).collect(),
         };
-        let (mut chosen, mut bytes) = (Vec::<(u8, u64, Meta)>::with_capacity(keys.len()), 0);
+        let mut chosen = Vec::<(u8, u64, Meta)>::with_capacity(keys.len());
+        let mut bytes = 0;
         let mut has_expired = false;
         for (lane, key) in keys {
             if let Some((_, from, _)) = chosen.first().copied()

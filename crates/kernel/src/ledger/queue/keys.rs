@@ -38,8 +38,10 @@ pub struct KeySet {
 
 /// The bits of word `word` that lie in a range of a part.
 fn mask(word: usize, first: u16, last: u16) -> u64 {
-    let (from, to) = (word * 64, word * 64 + 63);
-    let (first, last) = (usize::from(first).max(from), usize::from(last).min(to));
+    let from = word * 64;
+    let to = word * 64 + 63;
+    let first = usize::from(first).max(from);
+    let last = usize::from(last).min(to);
     if first > last {
         return 0;
     }
@@ -80,7 +82,8 @@ impl Part {
                 let from = ranges.partition_point(|(_, end)| end.saturating_add(reach) < first);
                 let to = from + ranges[from..].partition_point(|(start, _)| *start <= last.saturating_add(reach));
                 let within = |(start, end): &(u16, u16)| {
-                    let (start, end) = ((*start).max(first), (*end).min(last));
+                    let start = (*start).max(first);
+                    let end = (*end).min(last);
                     if start > end { 0 } else { u64::from(end - start) + 1 }
                 };
                 let there: u64 = ranges[from..to].iter().map(within).sum();
@@ -263,7 +266,8 @@ impl KeySet {
 
     /// The first key at or after `from` that is not in the set.
     pub fn next_out(&self, from: u64) -> u64 {
-        let (mut high, mut low) = (from >> 16, from as u16);
+        let mut high = from >> 16;
+        let mut low = from as u16;
         while let Some(part) = self.parts.get(&high) {
             if let Some(found) = part.next(low, false) {
                 low = found;

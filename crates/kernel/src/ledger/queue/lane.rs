@@ -219,7 +219,8 @@ impl Lane {
 
     /// Settles a range and passes each ended lease to `ended`.
     pub(super) fn settle(&mut self, first: u64, end: u64, ended: &mut dyn FnMut(&Lease)) {
-        let (first, end) = (first.max(self.floor), end.min(self.end));
+        let first = first.max(self.floor);
+        let end = end.min(self.end);
         if first >= end {
             return;
         }
@@ -228,7 +229,8 @@ impl Lane {
             self.frontier = self.frontier.max(end);
             return;
         }
-        let (floor, whole_end) = (self.floor, self.end);
+        let floor = self.floor;
+        let whole_end = self.end;
         let busy = self.busy();
         for (_, lease) in take_range(&mut busy.leases, first, end) {
             busy.held_bytes -= u64::from(lease.bytes);

@@ -573,7 +573,8 @@ impl Ledger {
         let consumers = &mut self.busy.as_mut()?.consumers;
         let unclaimed = depth.ready.saturating_sub(consumers.starving_count().into());
         let next = consumers.get(consumer).filter(|_| unclaimed > 0)?;
-        let (attach, leases) = (next.attach, next.leases);
+        let attach = next.attach;
+        let leases = next.leases;
         let records_max = attach.records_max.filter(|_| !attach.no_ack).map(|max| max.saturating_sub(leases));
         let count = records_max.map_or(unclaimed, |max| unclaimed.min(max.into()));
         // The ledger knows only the sizes of the values. A quarter more covers ordinary keys and headers.
@@ -1172,7 +1173,8 @@ impl Ledger {
         for at in 0..self.lanes.len() {
             let (priority, lane) = &mut self.lanes[at];
             lane.come_due(now.wall_ms);
-            let (ready, bytes) = (lane.ready(), lane.ready_bytes());
+            let ready = lane.ready();
+            let bytes = lane.ready_bytes();
             if ready == 0 {
                 continue;
             }

@@ -9,7 +9,8 @@ use std::ops::Range;
 impl Lane {
     /// The maximal ranges of unsettled keys from `from` on.
     fn unsettled_ranges(&self, from: u64) -> impl Iterator<Item = Range<u64>> {
-        let (settled, mut from) = (self.busy.as_ref().map(|busy| &busy.settled), from.max(self.floor));
+        let settled = self.busy.as_ref().map(|busy| &busy.settled);
+        let mut from = from.max(self.floor);
         std::iter::from_fn(move || {
             let first = Some(settled.map_or(from, |settled| settled.next_out(from))).filter(|key| *key < self.end)?;
             from = settled.and_then(|settled| settled.next_in(first)).map_or(self.end, |key| key.min(self.end));
@@ -41,8 +42,8 @@ impl Ledger {
     pub(crate) fn settling_below(&self, before: u64) -> Vec<Outcome> {
         let lanes = self.lanes.iter().filter(|(_, lane)| lane.floor < before.min(lane.end));
         let settled = lanes.map(|(priority, lane)| {
-            let (ranges, bytes) =
-                (vec![(lane.floor, before.min(lane.end))], if before < lane.end { 0 } else { lane.bytes });
+            let ranges = vec![(lane.floor, before.min(lane.end))];
+            let bytes = if before < lane.end { 0 } else { lane.bytes };
             Outcome::Settled { lane: *priority, why: SettleReason::Trimmed, ranges, bytes }
         });
         settled.collect()

@@ -39,7 +39,8 @@ impl Ledger {
             let key = lane.first_in(state, from)?;
             let failures = lane.busy.as_ref().and_then(|busy| busy.failed.get(&key)).copied().unwrap_or(0);
             // Lease numbers start at 1.
-            let (handle, redelivered) = (Handle { lane: *priority, key, number: 0 }, lane.was_given(key));
+            let handle = Handle { lane: *priority, key, number: 0 };
+            let redelivered = lane.was_given(key);
             Some(Grant { consumer: None, holder, handle, bytes: 0, no_ack: true, redelivered, failures })
         })
     }
@@ -49,7 +50,8 @@ impl Ledger {
         let firsts =
             self.lanes.iter().filter_map(|(priority, lane)| Some((lane.unsettled_from(from)?, *priority, lane)));
         let (key, priority, lane) = firsts.min_by_key(|(key, ..)| *key)?;
-        let (mut standing, mut consumer) = (Standing { state: RecordState::Ready, holder: None, due_ms: None }, None);
+        let mut standing = Standing { state: RecordState::Ready, holder: None, due_ms: None };
+        let mut consumer = None;
         let mut failures = 0;
         if let Some(busy) = &lane.busy {
             failures = busy.failed.get(&key).copied().unwrap_or(0);
@@ -62,7 +64,8 @@ impl Ledger {
                 (standing.state, standing.due_ms) = (RecordState::Held, busy.due.get(&key).map(|(due_ms, _)| *due_ms));
             }
         }
-        let (handle, redelivered) = (Handle { lane: priority, key, number: 0 }, lane.was_given(key));
+        let handle = Handle { lane: priority, key, number: 0 };
+        let redelivered = lane.was_given(key);
         Some((Grant { consumer, holder, handle, bytes: 0, no_ack: true, redelivered, failures }, standing))
     }
 }

@@ -106,7 +106,8 @@ fn read_ledger(settings: Arc<Settings>, keys: &Range<u64>, fields: &mut Fields<'
     let mut ledger = Ledger::new(settings);
     for _ in 0..fields.count(LANE_BYTES_MIN) {
         let priority = fields.varint();
-        let (floor, length) = (fields.varint(), fields.varint());
+        let floor = fields.varint();
+        let length = fields.varint();
         let end = floor.saturating_add(length);
         fields.require(priority <= u64::from(u8::MAX) && end <= keys.end && (length == 0 || floor >= keys.start));
         fields.require(ledger.lanes.last().is_none_or(|(before, _)| u64::from(*before) > priority));

@@ -386,7 +386,8 @@ mod tests {
     #[test]
     fn a_full_tail_takes_nothing_and_an_empty_one_anything() {
         let admission = Admission::new(1000);
-        let (now, holder) = (Now::default(), HolderId(1));
+        let now = Now::default();
+        let holder = HolderId(1);
         assert_eq!(admission.decide(now, holder, 0, 5000, 10), Admit::Now);
         assert_eq!(admission.decide(now, holder, 900, 200, 10), Admit::Park(None));
         assert_eq!(admission.decide(now, holder, 900, 200, 16 * 1024 * 1024), Admit::Park(None));

@@ -113,7 +113,8 @@ impl Senders {
     }
 
     pub(super) fn count(&mut self, holder: HolderId, command: &Command) {
-        let (bytes, is_paced) = (parked_bytes(command), self.is_paced(holder));
+        let bytes = parked_bytes(command);
+        let is_paced = self.is_paced(holder);
         let share = self.shares.entry(holder).or_default();
         share.bytes += bytes;
         if let Some(count) = share.count_of(command) {
@@ -125,7 +126,8 @@ impl Senders {
     }
 
     pub(super) fn uncount(&mut self, holder: HolderId, command: &Command) {
-        let (bytes, is_paced) = (parked_bytes(command), self.is_paced(holder));
+        let bytes = parked_bytes(command);
+        let is_paced = self.is_paced(holder);
         let share = self.shares.get_mut(&holder).expect("a parked command has a share");
         share.bytes -= bytes;
         if let Some(count) = share.count_of(command) {

@@ -117,7 +117,9 @@ fn chain_of(newest: Option<OneCheckpoint>, mut files: Decoded) -> Result<Vec<One
     while let Some(above) = chain.last()
         && !above.state.is_base
     {
-        let (name, lsn, base_number) = (above.state.name, above.state.lsn, above.state.base_number);
+        let name = above.state.name;
+        let lsn = above.state.lsn;
+        let base_number = above.state.base_number;
         let broken = |why: String| FormatError::damaged(HEAD_BYTES as u64, why).named(name);
         // The decoder guarantees that a delta has a lower-numbered predecessor.
         let previous = BlobName { number: above.state.previous.unwrap_or(0), ..name };

@@ -127,7 +127,8 @@ fn damage_below_the_newest_refuses_the_start() {
 #[test]
 fn swapped_files_are_detected() {
     let mut blobs = three();
-    let (second, third) = (blobs.files[&name(2)].clone(), blobs.files[&name(3)].clone());
+    let second = blobs.files[&name(2)].clone();
+    let third = blobs.files[&name(3)].clone();
     blobs.files.insert(name(2), third);
     blobs.files.insert(name(3), second);
     let Err(OpenError::Corrupt(corrupt)) = load(&mut blobs, SHARD) else { panic!("swapped") };
@@ -142,7 +143,8 @@ fn a_checkpoint_of_a_newer_version_is_rejected_not_skipped() {
     let crc = model::crc::crc32c(&file[..60]);
     file[60..64].copy_from_slice(&crc.to_le_bytes());
     let refused = load(&mut blobs, SHARD).unwrap_err();
-    let (name, feature) = (name(5).to_string(), "format version 2".to_owned());
+    let name = name(5).to_string();
+    let feature = "format version 2".to_owned();
     assert_eq!(refused, OpenError::Newer { name, feature });
 }
 

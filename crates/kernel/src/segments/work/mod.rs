@@ -239,7 +239,8 @@ fn build_segment(mut plan: SegmentPlan) -> WorkDone {
             at = own_end;
             if let Some(stretch) = stretches.next_if(|next| next.piece == number) {
                 at = stretch.batches.end;
-                let (first, last) = (&piece.batches[stretch.batches.start], &piece.batches[at - 1]);
+                let first = &piece.batches[stretch.batches.start];
+                let last = &piece.batches[at - 1];
                 let offsets = (first.base_offset, last.last_offset());
                 writer.push_again(piece.partition, offsets, (stretch.run, stretch.skipped));
             }

@@ -66,7 +66,8 @@ impl LeaseOps<'_> {
         if acquire.ends_with_holder && acquire.attempt.is_some() {
             return Err(LeaseError::Invalid);
         }
-        let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut ids = Vec::new();
+        let mut seen = BTreeSet::new();
         for source in std::mem::take(&mut acquire.sources) {
             if let Some(id) = self.find_source(ctx, &source)?.filter(|id| seen.insert(*id)) {
                 ids.push(id);
@@ -160,7 +161,8 @@ impl LeaseOps<'_> {
         let acquired = reply.finish(backlog);
         let step = Step { event: Event::Delivered, holder, group: Some(&acquire.group) };
         for leased in &acquired.records {
-            let (partition, offset) = (leased.receipt.partition, leased.receipt.offset.0);
+            let partition = leased.receipt.partition;
+            let offset = leased.receipt.offset.0;
             self.journal.count_read(partition, 1, leased.record.len());
             let is_queued = *acquire.group == *QUEUE_GROUP;
             if is_queued {

@@ -73,9 +73,11 @@ impl LeaseOps<'_> {
             ledger.discard(offset, why);
             return Ok(true);
         };
-        let (is_queued, meta) = (reader.is_queue(), reader.meta.unwrap_or_default());
+        let is_queued = reader.is_queue();
+        let meta = reader.meta.unwrap_or_default();
         let deliveries = ledger.entries().get(&offset).map_or(0, |entry| entry.deliveries);
-        let (to, headers) = (letters.map(|letters| &letters.to), letters.map_or(&[][..], |letters| &letters.headers));
+        let to = letters.map(|letters| &letters.to);
+        let headers = letters.map_or(&[][..], |letters| &letters.headers);
         // A topic's retention counts from the timestamp, so the record's own timestamp could expire the letter at once.
         let is_for_topic = matches!(to, Some(DeadLetterTarget::Partition { .. }));
         let timestamp_ms = if is_for_topic { self.now.wall_ms as i64 } else { stored.timestamp_ms };
@@ -166,7 +168,8 @@ impl LeaseOps<'_> {
         };
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
         // Copies for bound queues may need frames of their own, so the group begins only after those copies.
-        let (publish, mut queues) = (publish(to, batch), self.queues.with(self.journal));
+        let publish = publish(to, batch);
+        let mut queues = self.queues.with(self.journal);
         queues.append_and_feed_with(self.now, &publish, place, SETTLE_BYTES, |journal| journal.begin_group(0));
     }
 }
@@ -201,7 +204,8 @@ fn dead_letter(
     };
     let added: Vec<_> = extra.iter().map(|(name, value)| (name, text(value))).collect();
     let own = record.headers().filter(|(name, _)| extra.iter().all(|(added, _)| added != name));
-    let (mut headers, mut count) = (Vec::with_capacity(record.headers.len()), 0);
+    let mut headers = Vec::with_capacity(record.headers.len());
+    let mut count = 0;
     for (name, value) in own.chain(added.iter().map(|(name, value)| (&name[..], Some(&value[..])))) {
         batch::write_header(&mut headers, name, value);
         count += 1;

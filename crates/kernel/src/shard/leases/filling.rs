@@ -89,7 +89,8 @@ impl<'a> Filling<'a> {
         let Entry { deliveries, stamp, until_ms, first_ms, .. } = entry;
         let is_at_limit = match self.acquire.form {
             Form::Records => {
-                let (source, index) = (target.source.clone(), target.index);
+                let source = target.source.clone();
+                let index = target.index;
                 let receipt = Receipt { partition: target.id, offset, stamp };
                 self.records.push(Leased {
                     source,

@@ -105,7 +105,8 @@ impl LeaseOps<'_> {
             room.check(format_args!("group {}", unscoped(group).0), LEDGER_BYTES).map_err(LeaseError::Full)?;
         }
         // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
-        let (frontier, stamp) = (first_offset(partition, start).0, self.journal.state().ledgers.stamp);
+        let frontier = first_offset(partition, start).0;
+        let stamp = self.journal.state().ledgers.stamp;
         let delta = Delta { summary: Summary { frontier, stamp, ..Summary::default() }, entries: Vec::new() };
         let delete = exists.then(|| Entry::LedgerDelete { partition: id, group: group.clone() });
         let put = Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
@@ -128,7 +129,8 @@ impl LeaseOps<'_> {
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.iter());
             for (group, hosted) in ledgers.filter(|(group, _)| is_listed(group)) {
                 let mut figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
-                let (sites, frontier) = (self.journal.state().sites(), figures.frontier.min(figures.end));
+                let sites = self.journal.state().sites();
+                let frontier = figures.frontier.min(figures.end);
                 let gap_count = figures.end.0 - frontier.0 - sites.offsets_between(partition.id, frontier, figures.end);
                 figures.backlog = figures.backlog.saturating_sub(gap_count);
                 if let LedgerAction::Inspect { offset, key } = manage.action {
@@ -143,7 +145,8 @@ impl LeaseOps<'_> {
 }
 
 fn first_offset(partition: &Partition, start: Start) -> Offset {
-    let (first, end) = (partition.start, partition.stable().max(partition.start));
+    let first = partition.start;
+    let end = partition.stable().max(partition.start);
     let bytes = partition.tail_bytes + partition.run_bytes;
     match start {
         _ if partition.queue.is_some() => first,
@@ -161,7 +164,9 @@ fn figures(
     now_ms: u64,
     leases_max: usize,
 ) -> LedgerFigures {
-    let (mut leased, mut retried, mut leases) = (0, 0, Vec::new());
+    let mut leased = 0;
+    let mut retried = 0;
+    let mut leases = Vec::new();
     for (offset, entry) in ledger.entries() {
         let is_held = now_ms < entry.until_ms;
         leased += u64::from(is_held);

@@ -74,7 +74,8 @@ impl Leases {
     }
 
     pub(super) fn new(bytes_max: usize) -> Leases {
-        let (waiting, cache) = (Waiting::new(bytes_max / 3 * 2), BatchCache::new(bytes_max / 3));
+        let waiting = Waiting::new(bytes_max / 3 * 2);
+        let cache = BatchCache::new(bytes_max / 3);
         Leases { waiting, cache, holders: lease_holders::Holders::new() }
     }
 

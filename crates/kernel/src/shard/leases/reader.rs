@@ -226,7 +226,8 @@ impl<'a> Reader<'a> {
 
     /// The arrival of the last record found, by the same rule as the queue's own lookup (`queues/store/records.rs`).
     pub(super) fn arrival_ms(&self, stored: &StoredRecord) -> u64 {
-        let (entries, frames) = (self.source.records.entries, self.source.records.frames);
+        let entries = self.source.records.entries;
+        let frames = self.source.records.frames;
         let in_tail = || entries.get(entries.partition_point(|entry| entry.end() <= stored.offset));
         let entry = self.source.queue.and_then(|_| in_tail()).filter(|entry| entry.base <= stored.offset);
         let known = entry.and_then(|entry| frames.appended_ms(entry)).or_else(|| self.meta.as_ref()?.arrival_ms);
@@ -321,7 +322,8 @@ impl OpenBatch {
     }
 
     fn advance_to(&mut self, offset: u64) -> Slot {
-        let (header, end) = (&self.header, self.header.next_offset().0);
+        let header = &self.header;
+        let end = self.header.next_offset().0;
         let Some(records) = &self.records else {
             let first = header.base_offset.0;
             return if offset < first { Slot::Gap { end: first } } else { Slot::Unread(Offset(offset)) };

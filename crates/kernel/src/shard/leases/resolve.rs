@@ -52,7 +52,9 @@ impl LeaseOps<'_> {
             return Ok(Reply::Resolved(Ok(vec![Err(ReceiptError::Stale); resolve.count()])));
         }
         let runs = resolve.runs.iter().flat_map(|(how, receipts)| by_partition(receipts).map(move |run| (how, run)));
-        let (mut done_count, mut unlogged, mut resolved) = (results.len(), None, Ok(()));
+        let mut done_count = results.len();
+        let mut unlogged = None;
+        let mut resolved = Ok(());
         for (how, (id, receipts)) in runs {
             let left = &receipts[done_count.min(receipts.len())..];
             done_count = done_count.saturating_sub(receipts.len());

@@ -94,7 +94,8 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
         return Err(Error::Position { stored: position.unwrap_or_default() });
     }
     if position.is_none() {
-        let (room, bytes) = (journal.coordinator_room(ctx, COPY_POSITIONS), Holdings::price(&key.0, ROW_BYTES));
+        let room = journal.coordinator_room(ctx, COPY_POSITIONS);
+        let bytes = Holdings::price(&key.0, ROW_BYTES);
         let object = format_args!("the position of a copy into topic {}", partition.hosted.name);
         room.check(object, bytes).map_err(|full| Error::Refused(PublishError::Full(full)))?;
     }

@@ -49,7 +49,8 @@ impl Shard {
 
     fn decide_logs(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: &Request) -> Result<Outcome, Failure> {
         check_rights(ctx, request)?;
-        let (namespace, catalog_lsn) = (ctx.namespace, self.journal.state().topics.last_lsn);
+        let namespace = ctx.namespace;
+        let catalog_lsn = self.journal.state().topics.last_lsn;
         Ok(match request {
             Request::Standing => Outcome::Report(self.standing(namespace), catalog_lsn),
             Request::SetStanding { seen, to, gap_offsets } => {
@@ -89,7 +90,9 @@ impl Shard {
                 Outcome::Logged(Answer::Appended(appended.collect()))
             }
             Request::PutTopic { topic, name, partition_count, settings } => {
-                let (topic, name, settings) = (*topic, name.clone(), settings.clone());
+                let topic = *topic;
+                let name = name.clone();
+                let settings = settings.clone();
                 let wanted =
                     DeclareTopic { topic, name, partition_count: *partition_count, settings, validate_only: false };
                 self.put_single_topic(now, ctx, wanted)?;
@@ -183,7 +186,8 @@ impl Shard {
         self.check_home(ctx.namespace)?;
         let kept = self.topic_in(NamespaceId(!ctx.namespace.0), id)?;
         let name = name.or_else(|| Some(Label::of(&kept.name)?.name.into())).ok_or(Error::NotFound)?;
-        let (partition_count, settings) = (kept.partitions.len() as u32, kept.settings.clone());
+        let partition_count = kept.partitions.len() as u32;
+        let settings = kept.settings.clone();
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         self.check_log_room(self.journal.has_room())?;
         self.placements().put_mirrored_topic(now, ctx, (&wanted, kept.owner.clone()), None)?;

@@ -39,7 +39,9 @@ impl Shard {
             // The new home has never had this partition.
             stretches.push(Stretch { from: partition.start, to: partition.next, aborted: Vec::new() });
         }
-        let (id, start, kept) = (partition.id, partition.start, label.map(|_| hosted.topic));
+        let id = partition.id;
+        let start = partition.start;
+        let kept = label.map(|_| hosted.topic);
         let topic = label.map_or_else(|| hosted.name.clone(), |label| label.name.into());
         let index = partition.index + label.map_or(0, |label| label.first_index);
         stretches.into_iter().filter(move |stretch| stretch.to > start).map(move |mut stretch| {

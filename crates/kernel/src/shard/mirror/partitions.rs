@@ -89,7 +89,8 @@ impl Shard {
     /// Prepares a partition for clients. A repeat changes nothing.
     pub(super) fn promote_partition(&mut self, now: Now, id: PartitionId, standing: Standing, promotion: Promotion) {
         let Ok(partition) = self.partition(id) else { return };
-        let (mut history, from) = (self.history_of(partition), partition.next);
+        let mut history = self.history_of(partition);
+        let from = partition.next;
         // The gaps that the mirror has not reached belong to a history that ends here.
         history.gaps.retain(|gap| gap.to <= from);
         history.heard_ms = 0;
@@ -116,7 +117,8 @@ impl Shard {
     /// Compares a partition with its source, notes its orphans, and shortens the source's gap.
     pub(super) fn align(&mut self, now: Now, id: PartitionId, source: &Lineage) -> Result<Aligned, Error> {
         let partition = self.partition(id)?;
-        let (own, mut history) = (self.lineage(partition), self.history_of(partition));
+        let own = self.lineage(partition);
+        let mut history = self.history_of(partition);
         let tombstone_ms = partition.hosted.compaction.as_ref().map(|compaction| compaction.tombstone_ms);
         let Some(Fork { from, aborted, gap_end }) = lineage::fork(&own, source) else {
             let is_passed = own.start < own.end && own.end < source.compacted;
@@ -153,8 +155,10 @@ impl Shard {
 
     /// Stores the part of an append that the partition lacks.
     pub(super) fn append_mirrored(&mut self, now: Now, append: &Append) -> Result<Appended, Error> {
-        let (id, partition) = (append.partition, self.partition(append.partition)?);
-        let (before, own_epoch) = (partition.next, partition.leader_epoch(self.journal.epoch()));
+        let id = append.partition;
+        let partition = self.partition(append.partition)?;
+        let before = partition.next;
+        let own_epoch = partition.leader_epoch(self.journal.epoch());
         let epoch_of = |batch: &Batch| append.foreign.map_or(batch.header().leader_epoch, |_| own_epoch);
         check_append(append, before)?;
         let mut new = append.batches.iter().skip_while(|batch| batch.header().next_offset() <= before).peekable();

@@ -148,7 +148,8 @@ impl Shard {
             if is_settled && to.role == SiteRole::Home && (1..to.term).contains(&standing.term) {
                 self.placements().raise_epochs(ctx.namespace, to.term);
             }
-            let (cell, number) = (self.journal.config().shard, next_number(now, Some(before)));
+            let cell = self.journal.config().shard;
+            let number = next_number(now, Some(before));
             self.give_order(now, scope, Order { standing: to, cell, number, promotion, is_settled });
         }
         self.await_order(now, scope, (ctx.holder, ticket))
@@ -161,13 +162,15 @@ impl Shard {
         topic: TopicId,
         gap_offsets: Option<u32>,
     ) -> Result<(), Failure> {
-        let (scope, state) = (Scope { namespace: ctx.namespace, topic }, self.journal.state());
+        let scope = Scope { namespace: ctx.namespace, topic };
+        let state = self.journal.state();
         let found = state.topics.get(topic).filter(|found| found.is_mirror()).cloned();
         let before = state.sites().order(scope);
         if let Some(found) = found.filter(|_| before.is_none_or(|order| order.is_settled)) {
             self.check_log_room(self.journal.has_room_for_notes())?;
             ctx.audit(format_args!("topic {}", found.name), "promoted");
-            let (cell, promotion) = (self.journal.config().shard, Some(promotion_with(gap_offsets)));
+            let cell = self.journal.config().shard;
+            let promotion = Some(promotion_with(gap_offsets));
             let number = next_number(now, before);
             self.give_order(now, scope, Order { cell, number, promotion, ..Order::default() });
         }

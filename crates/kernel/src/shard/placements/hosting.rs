@@ -47,7 +47,8 @@ impl PlacementOps<'_> {
     /// Makes this shard's partitions of one home equal to the home's list.
     pub(super) fn reconcile(&mut self, from: ShardId, partition_next: u64, topics: &[Arc<Topic>]) {
         self.placements.homes.entry(from).or_default().placed_below = Some(partition_next);
-        let (state, shard) = (self.journal.state(), self.journal.config().shard);
+        let state = self.journal.state();
+        let shard = self.journal.config().shard;
         let rows = topics.iter().flat_map(|topic| rows_of(topic, shard));
         let named: BTreeSet<PartitionId> = rows.map(|row| row.partition).collect();
         let mut unlisted = Vec::new();

@@ -112,7 +112,8 @@ impl PlacementOps<'_> {
 
     /// Sets one partition aside, and puts an empty partition on the same shard in its place.
     pub(in crate::shard) fn replace_partition(&mut self, now: Now, before: &Arc<Topic>, index: usize, why: KeptFor) {
-        let (old, mut partitions) = (before.partitions[index], before.partitions.to_vec());
+        let old = before.partitions[index];
+        let mut partitions = before.partitions.to_vec();
         let new = PartitionId(self.journal.state().partition_next);
         partitions[index].partition = new;
         let topic = Arc::new(Topic { partitions: partitions.into(), ..Topic::clone(before) });
@@ -134,7 +135,8 @@ impl PlacementOps<'_> {
         // No random id has these first bytes, and no partition id is used twice.
         let id = TopicId((u128::from(u64::MAX) << 64 | u128::from(first.partition.0)).to_be_bytes());
         let name = Label { why, since_ms: now.wall_ms, first_index, name: &topic.name }.hidden_name(id);
-        let (namespace, partitions) = (NamespaceId(!topic.namespace.0), partitions.into());
+        let namespace = NamespaceId(!topic.namespace.0);
+        let partitions = partitions.into();
         self.put_changed(None, Arc::new(Topic { id, namespace, name, partitions, ..topic.clone() }));
     }
 
@@ -182,7 +184,8 @@ impl PlacementOps<'_> {
 
     /// Lets the replies of [`Self::reply_when_shown`] follow the catalog that is about to leave.
     pub(super) fn release_shown(&mut self) {
-        let (topics, placements) = (&self.journal.state().topics, &mut *self.placements);
+        let topics = &self.journal.state().topics;
+        let placements = &mut *self.placements;
         let is_pending = |namespace: NamespaceId| {
             placements.pending.keys().filter_map(|id| topics.get(*id)).any(|it| visible(it.namespace) == namespace)
         };

@@ -183,7 +183,8 @@ impl PlacementOps<'_> {
         if self.journal.has_failed() {
             return Err(DeclareError::LogFailed);
         }
-        let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
+        let topics = &self.journal.state().topics;
+        let next = self.journal.state().partition_next;
         // An own topic skips a whole round of ids, so its moment does not change the shards of later partitions.
         let is_own = system::owns(ctx.namespace, &declare.name);
         let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
@@ -262,7 +263,8 @@ impl PlacementOps<'_> {
         if self.journal.has_failed() {
             return Err(AlterError::LogFailed);
         }
-        let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
+        let topics = &self.journal.state().topics;
+        let next = self.journal.state().partition_next;
         let before = topics.get(alter.topic).cloned();
         let prefers_cell = before.as_ref().is_some_and(|topic| {
             topic.is_beside_queues(self.journal.config().shard)

@@ -31,7 +31,8 @@ impl PlacementOps<'_> {
     /// Asks every sibling with a partition of the namespace to confirm the scope's present order.
     pub(in crate::shard) fn ask_hosts(&mut self, scope: Scope) {
         self.placements.place_count += 1;
-        let (number, own) = (self.placements.place_count, self.journal.config().shard);
+        let number = self.placements.place_count;
+        let own = self.journal.config().shard;
         let hosts = self.journal.state().topics.catalog.hosts_of(scope.namespace);
         let unconfirmed: BTreeSet<ShardId> = hosts.filter(|shard| *shard != own).collect();
         for shard in &unconfirmed {

@@ -101,7 +101,8 @@ impl PlacementOps<'_> {
     pub(super) fn bring_up_to_date(&mut self, shard: ShardId) {
         if self.is_meta() {
             let topics = &self.journal.state().topics;
-            let (after, cells) = (topics.last_lsn, topics.catalog.access.cells().clone());
+            let after = topics.last_lsn;
+            let cells = topics.catalog.access.cells().clone();
             let message = ShardMessage::Cells { epoch: self.journal.epoch(), cells };
             self.journal.emit_after(after, Effect::Send { shard, message });
         }
@@ -119,7 +120,8 @@ impl PlacementOps<'_> {
     /// Sends the placements to each sibling that is not current and waits for no subscription.
     #[inline(never)]
     pub(super) fn catch_up(&mut self) {
-        let (journal, own) = (&*self.journal, self.journal.config().shard);
+        let journal = &*self.journal;
+        let own = self.journal.config().shard;
         // Most shards are no home. No sibling can wait for an id that was never issued.
         let has_issued = journal.state().partition_next > PartitionId::first_of(own).0;
         if !self.may_spread() || !(self.is_meta() || (has_issued && !planted(Bug::OnlyMetaReconciles))) {
@@ -150,11 +152,13 @@ impl PlacementOps<'_> {
 
     fn send_placements(&mut self, shard: ShardId, topics: Vec<Arc<Topic>>) {
         self.repeat_orders(shard);
-        let (state, epoch) = (self.journal.state(), self.journal.epoch());
+        let state = self.journal.state();
+        let epoch = self.journal.epoch();
         let mut messages = vec![ShardMessage::Reconcile { epoch, partition_next: state.partition_next, topics }];
         let pending = self.placements.pending.iter().filter(|_| !planted(Bug::PendingPlaceForgotten));
         messages.extend(pending.filter_map(|(id, pending)| {
-            let (number, topic) = (*pending.unconfirmed.get(&shard)?, state.topics.get(*id)?.clone());
+            let number = *pending.unconfirmed.get(&shard)?;
+            let topic = state.topics.get(*id)?.clone();
             Some(ShardMessage::Place { epoch, number, topic })
         }));
         // Queues draw from the same ids as partitions.

@@ -25,7 +25,8 @@ impl QueueOps<'_> {
         if self.journal.has_failed() {
             return;
         }
-        let (access, routes) = (&self.journal.state().published_access, &self.journal.state().routes);
+        let access = &self.journal.state().published_access;
+        let routes = &self.journal.state().routes;
         let mut denied = Vec::new();
         for namespace in access.namespaces_with_new_denials(before) {
             for source in routes.of(namespace) {

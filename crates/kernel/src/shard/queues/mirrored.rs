@@ -68,7 +68,8 @@ impl QueueOps<'_> {
         };
         let former_name = (!live.namespace.is_hidden()).then(|| live.queue.name.clone());
         let settled = live.ledger.settling_below(from);
-        let (name, settings) = (format!("{ORPHANS_PREFIX}{id}").into(), Arc::new(QueueSettings::default()));
+        let name = format!("{ORPHANS_PREFIX}{id}").into();
+        let settings = Arc::new(QueueSettings::default());
         let queue = Arc::new(Queue { id, name, settings, owner: None });
 
         let mut entries = self.leave_name(id);

@@ -524,8 +524,11 @@ impl QueueOps<'_> {
         if live.queue.settings != seen {
             return Ok((0, self.queue_lsn(id)));
         }
-        let (namespace, name, owner) = (live.namespace, live.queue.name.clone(), live.queue.owner.clone());
-        let (before, after) = (Footprint::of_queue(&name, &seen), Footprint::of_queue(&name, &settings));
+        let namespace = live.namespace;
+        let name = live.queue.name.clone();
+        let owner = live.queue.owner.clone();
+        let before = Footprint::of_queue(&name, &seen);
+        let after = Footprint::of_queue(&name, &settings);
         self.journal
             .check_room(ctx, format_args!("queue {name}"), owner.as_ref(), after.beyond(before))
             .map_err(QueueError::Full)?;
@@ -584,7 +587,9 @@ impl QueueOps<'_> {
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
         let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
-        let (namespace, queue, counted) = (live.namespace, live.queue.clone(), live.counted);
+        let namespace = live.namespace;
+        let queue = live.queue.clone();
+        let counted = live.counted;
         self.count_change(counted, Counted::default());
         let lsn = if id.0 >= VOLATILE_FROM {
             self.journal.queue_tally().remove(

@@ -116,7 +116,8 @@ impl QueueOps<'_> {
             destinations: _,
             fanouts: _,
         } = &*self.queues;
-        let (mut batches, mut indexes) = (Vec::new(), BTreeMap::new());
+        let mut batches = Vec::new();
+        let mut indexes = BTreeMap::new();
         let mut index_of = |batch: &Bytes| {
             *indexes.entry((batch.as_ptr().addr(), batch.len())).or_insert_with(|| {
                 batches.push(batch.clone());

@@ -21,7 +21,8 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn may_look_up_topic(&self, ctx: &Ctx, name: &Arc<str>) -> Result<(), QueueError> {
-        let (route, action) = (Resource::Route { namespace: ctx.namespace, name }, Action::Describe);
+        let route = Resource::Route { namespace: ctx.namespace, name };
+        let action = Action::Describe;
         require(ctx.may_unless_denied(route, action), || Denied::Topic { name: name.clone(), action })
     }
 
@@ -67,7 +68,8 @@ impl QueueOps<'_> {
 
     /// The right to write the default topic reaches every queue, but only a log that was declared as a queue.
     fn may_address_queue(&self, ctx: &Ctx, default_topic: &Arc<str>, name: &str) -> Result<(), QueueError> {
-        let (namespace, action) = (ctx.namespace, Action::Write);
+        let namespace = ctx.namespace;
+        let action = Action::Write;
         let is_allowed = ctx.may(Resource::QueueByKey { namespace, name }, action);
         require(is_allowed, || Denied::Topic { name: default_topic.clone(), action })?;
         let catalog = &self.journal.state().topics.catalog;

@@ -31,7 +31,8 @@ const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl Transactions {
     pub(in crate::shard) fn new(journal: &Journal, now: Now) -> Transactions {
-        let (writers, mut transactions) = (writers(journal), Transactions::default());
+        let writers = writers(journal);
+        let mut transactions = Transactions::default();
         for (_, writer) in writers.open().iter().filter_map(|(_, producer)| writers.with_id(*producer)) {
             let left_ms = u64::from(writer.timeout_ms).saturating_sub(now.wall_ms.saturating_sub(writer.since_ms));
             if !planted(Bug::TimeoutLostAtRestart) {
@@ -165,7 +166,8 @@ impl TransactionOps<'_> {
 
     /// Checks the caller's room for a new writer. Without that room, the caller's own longest idle writers give way.
     pub(super) fn make_room_for_writer(&mut self, ctx: &Ctx, name: &WriterName) -> Result<(), TransactionError> {
-        let (bytes, payer) = (self.price(&Key::Writer(name.clone()).note(None).key), Payer::of(ctx));
+        let bytes = self.price(&Key::Writer(name.clone()).note(None).key);
+        let payer = Payer::of(ctx);
         // The longest name costs as much as four writers with short names. The rest is for the writer's partitions.
         for _ in 0..8 {
             let room = self.journal().coordinator_room(ctx, WRITERS);
@@ -184,8 +186,10 @@ impl TransactionOps<'_> {
     }
 
     pub(super) fn list(&self, ctx: &Ctx, selection: &Selection) -> Result<Answer, TransactionError> {
-        let (writers, namespace) = (self.writers(), ctx.namespace);
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let writers = self.writers();
+        let namespace = ctx.namespace;
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let mut add = |name: &WriterName, writer: &Writer| {
             if !ctx.allows(Resource::Transaction { namespace, name: &name.name }, Action::Describe) {
                 return Ok(());
@@ -220,6 +224,7 @@ impl TransactionOps<'_> {
 
 /// A writer's row without its open transaction.
 fn row(name: &WriterName, &Writer { producer, timeout_ms, status, since_ms, .. }: &Writer) -> WriterRow {
-    let (name, partitions) = (name.name.clone(), Vec::new());
+    let name = name.name.clone();
+    let partitions = Vec::new();
     WriterRow { name, producer, timeout_ms, status, since_ms, open_us: 0, partition_count: 0, partitions }
 }

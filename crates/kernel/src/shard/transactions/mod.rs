@@ -153,11 +153,13 @@ impl TransactionOps<'_> {
             Request::End { name, producer, marker, bumps } => self.end(ctx, name, *producer, *marker, *bumps),
             Request::Abort(target) => self.abort(ctx, target),
             Request::Purge => {
-                let (reply, after) = (Reply::Transaction(self.purge(ctx)), self.last_lsn());
+                let reply = Reply::Transaction(self.purge(ctx));
+                let after = self.last_lsn();
                 return self.journal().reply_after(after, ctx.holder, ticket, reply);
             }
             Request::List(selection) => {
-                let (reply, after) = (Reply::Transaction(self.list(ctx, selection)), self.last_lsn());
+                let reply = Reply::Transaction(self.list(ctx, selection));
+                let after = self.last_lsn();
                 return self.journal().report_after(after, (ctx, ticket), reply, || Command::Transaction(request));
             }
         };
@@ -340,7 +342,9 @@ impl TransactionOps<'_> {
             return Err(TransactionError::NotOwner);
         }
         let writer = self.current(name, producer)?;
-        let (journal, mut new, mut others) = (&*self.coordinators.journal, BTreeMap::new(), BTreeSet::new());
+        let journal = &*self.coordinators.journal;
+        let mut new = BTreeMap::new();
+        let mut others = BTreeSet::new();
         for (topic, index) in partitions.iter().copied() {
             // A marker would take an offset of the import. The client retries until the import ends.
             if journal.state().topics.get(topic).is_some_and(|found| found.is_mirror()) {
@@ -402,7 +406,8 @@ impl TransactionOps<'_> {
     fn take_step(&mut self, producer: Identity, partitions: impl Iterator<Item = (PartitionId, Joined)>, step: &Step) {
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         partitions.for_each(|(id, joined)| by_shard.entry(joined.shard).or_default().push(id));
-        let (now, journal) = (self.now, self.journal());
+        let now = self.now;
+        let journal = self.journal();
         for (shard, partitions) in by_shard {
             if shard == journal.config().shard {
                 journal.log_step(now, producer, &partitions, step);
@@ -424,7 +429,8 @@ impl TransactionOps<'_> {
         let error = match is_permitted.then(|| self.open_for_notes(ctx, writer, producer)) {
             None => CoordinatorError::Denied,
             Some(Ok(())) => {
-                let (now, opened) = (self.now, self.last_lsn());
+                let now = self.now;
+                let opened = self.last_lsn();
                 self.journal().coordinator_depends_on(which, opened);
                 return self.coordinators.coordinate(now, (ctx, ticket), which, input, Some(producer.id));
             }
@@ -456,7 +462,8 @@ impl TransactionOps<'_> {
         if self.current(&name, producer)?.status != Status::Open {
             return Err(WriterError::NotOpen.into());
         }
-        let (live, holder) = (self.live(producer), Some(ctx.holder));
+        let live = self.live(producer);
+        let holder = Some(ctx.holder);
         let is_expected = std::mem::replace(&mut live.stager, holder) == holder || live.ender == holder;
         let may_be_stray = !live.is_first_transaction && !planted(Bug::StrayNotesAccepted);
         if is_expected || !may_be_stray { Ok(()) } else { Err(WriterError::Challenged.into()) }
@@ -526,7 +533,9 @@ impl TransactionOps<'_> {
 
     /// Replaces a writer by `next`. The same frame ends the writer's open transaction, with markers under `marked`.
     fn decide(&mut self, name: &WriterName, writer: &Writer, (marked, marker): (Identity, Marker), next: Writer) {
-        let (now, id, step) = (self.now, writer.producer.id, Step::End(marker));
+        let now = self.now;
+        let id = writer.producer.id;
+        let step = Step::End(marker);
         let joined: Vec<_> = self.writers().joined(id).collect();
         let removal = |partition| Entry::Note { which: WRITERS, note: Key::Joined(id, partition).note(None) };
         let own_bytes = joined.len() * (put_bytes(&removal(PartitionId(0))) + step_bytes(&step))

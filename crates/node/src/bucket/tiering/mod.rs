@@ -56,12 +56,15 @@ impl Tiering {
     /// The directory must not use the bucket, or the store refuses the directory's very first request.
     pub async fn start(node: &Arc<Node>, mut plan: Plan) -> Result<(), String> {
         node.health.starting("claiming the bucket");
-        let (store, identity, is_new) = (plan.store.clone(), plan.identity, plan.is_new);
+        let store = plan.store.clone();
+        let identity = plan.identity;
+        let is_new = plan.is_new;
         let completion = plan.completion.clone();
         completion.revoke()?;
         store.report_to(&node.metrics);
         plan.config.epochs = node.shards.iter().filter_map(|mailbox| mailbox.with(node, Shard::epoch)).collect();
-        let ((inputs, inbox), (reporter, status)) = (mpsc::unbounded_channel(), watch::channel(Status::default()));
+        let (inputs, inbox) = mpsc::unbounded_channel();
+        let (reporter, status) = watch::channel(Status::default());
         let reads = BucketReads::start(
             &node.runtime,
             &store,
@@ -142,13 +145,15 @@ impl Tiering {
 
     /// Reads from an evicted segment, and answers the shard.
     pub fn get(&self, node: &Arc<Node>, tag: BlobTag, name: BlobName, at: u64, len: u32) {
-        let (reads, own) = (self.reads.clone(), node.clone());
+        let reads = self.reads.clone();
+        let own = node.clone();
         node.runtime.spawn(async move { answer(&own, name.shard, Mail::Blob(tag, reads.get(name, at, len).await)) });
     }
 
     /// Continues a read whose segment was evicted, and answers the shard.
     pub fn read_blocks(&self, node: &Arc<Node>, shard: ShardId, tag: BlobTag, read: BlockRead) {
-        let (reads, own) = (self.reads.clone(), node.clone());
+        let reads = self.reads.clone();
+        let own = node.clone();
         node.runtime.spawn(async move { answer(&own, shard, Mail::Blocks(tag, reads.blocks(read).await)) });
     }
 

@@ -93,13 +93,15 @@ fn blob_bytes_max(settings: &Settings, storage: &Storage, identity: Identity, sp
             .map(|volume| volume.f_blocks * volume.f_frsize / 5 * 4)
             .map_err(|error| format!("cannot measure the volume: {error}. Set tier.local_bytes_max"))?,
     };
-    let (shard_count, wal) = (u64::from(identity.shard_count), storage.wal_options(ShardId::META, &identity));
+    let shard_count = u64::from(identity.shard_count);
+    let wal = storage.wal_options(ShardId::META, &identity);
     let tail_bytes = shard_count * storage.shard_tail_bytes_max();
     let fixed_bytes = shard_count * wal.slot_bytes * u64::from(wal.slot_count_max) + tail_bytes / 2 * 3 + spare_bytes;
     // One spill must fit while the previous spill is being copied.
     let needed_bytes = fixed_bytes + 2 * tail_bytes;
     if total_bytes < needed_bytes {
-        let (total, needed) = (bytes(total_bytes), bytes(needed_bytes));
+        let total = bytes(total_bytes);
+        let needed = bytes(needed_bytes);
         return Err(format!(
             "tier.local_bytes_max is {total}, but the write-ahead log and two spills need {needed}. Raise the setting, \
              or lower memory.tail_bytes_max"

@@ -70,12 +70,14 @@ async fn run(
     mut inbox: UnboundedReceiver<Input>,
     status: &watch::Sender<Status>,
 ) -> String {
-    let (started_ms, age_ms_max) = (node.clock.now().wall_ms, plan.config.copy_age_us_max / 1_000);
+    let started_ms = node.clock.now().wall_ms;
+    let age_ms_max = plan.config.copy_age_us_max / 1_000;
     let mut running = match Tier::open(Box::new(plan.disk), plan.config) {
         Ok(tier) => Running { node, tier, status, started_ms, age_ms_max, is_behind: false },
         Err(error) => return format!("cannot start tiering: {error}"),
     };
-    let (mut driver, mut ticks) = (Driver::new(&plan.store), tokio::time::interval(METRICS_INTERVAL));
+    let mut driver = Driver::new(&plan.store);
+    let mut ticks = tokio::time::interval(METRICS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -91,7 +93,8 @@ async fn run(
         if let Err(refusal) = running.route_events() {
             return format!("cannot use {}: {refusal}", plan.store);
         }
-        let (outage, has_watched) = (running.tier.outage(), running.tier.has_watched());
+        let outage = running.tier.outage();
+        let has_watched = running.tier.has_watched();
         status.send_modify(|status| (status.outage, status.has_watched) = (outage, has_watched));
     }
 }
@@ -118,8 +121,10 @@ impl Running<'_> {
     }
 
     fn measure(&mut self) {
-        let (figures, metrics) = (self.tier.figures(), &self.node.metrics.tier);
-        let (now_ms, backup_ms) = (self.node.clock.now().wall_ms, figures.backup_ms.unwrap_or(self.started_ms));
+        let figures = self.tier.figures();
+        let metrics = &self.node.metrics.tier;
+        let now_ms = self.node.clock.now().wall_ms;
+        let backup_ms = figures.backup_ms.unwrap_or(self.started_ms);
         metrics.local_bytes.set(figures.local_bytes);
         metrics.evicted_bytes.set(figures.evicted_bytes);
         metrics.backlog_bytes.set(figures.backlog_bytes);

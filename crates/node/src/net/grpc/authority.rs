@@ -93,7 +93,8 @@ impl Blanker {
 
     /// Takes at least one byte of `block`, and returns the count.
     fn advance(&mut self, block: &mut [u8]) -> usize {
-        let (byte, mut taken_bytes) = (block[0], 1);
+        let byte = block[0];
+        let mut taken_bytes = 1;
         self.step = match self.step {
             Step::Field => self.start_field(byte),
             Step::Index { .. } if byte & HIGH_BIT != 0 => self.step,
@@ -181,7 +182,8 @@ mod tests {
                         let first = [b"\x02AAAAA", &block[..cut], b"AA"].concat();
                         [(HEADERS, first), (CONTINUATION, block[cut..].to_vec()), (0, b"\x41\x01:".to_vec())]
                     };
-                    let (mut blanker, mut seen) = (Blanker::default(), frames(&block));
+                    let mut blanker = Blanker::default();
+                    let mut seen = frames(&block);
                     for (kind, payload) in &mut seen {
                         blanker.start_frame(*kind, PADDED | PRIORITY, payload.len());
                         payload.chunks_mut(step).for_each(|part| blanker.handle_payload(part));

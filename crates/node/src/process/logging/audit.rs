@@ -56,7 +56,8 @@ struct Line(AuditEntry);
 impl Visit for Line {
     fn record_str(&mut self, field: &Field, value: &str) {
         let end = value.floor_char_boundary(TEXT_BYTES_MAX);
-        let (entry, text) = (&mut self.0, [&value[..end], if end < value.len() { "..." } else { "" }].concat());
+        let entry = &mut self.0;
+        let text = [&value[..end], if end < value.len() { "..." } else { "" }].concat();
         match field.name() {
             "kind" => entry.kind = text,
             "user" => entry.user = Some(text),
@@ -135,7 +136,8 @@ impl Waiting {
     /// Takes the oldest entries, up to about `bytes_max`. The caller must pass them to [`Waiting::settle`].
     pub fn take(&self, bytes_max: usize) -> Vec<AuditEntry> {
         self.change(|state| {
-            let (mut taken, mut bytes) = (Vec::new(), 0);
+            let mut taken = Vec::new();
+            let mut bytes = 0;
             while bytes < bytes_max
                 && let Some(entry) = state.entries.pop_front()
             {

@@ -33,7 +33,8 @@ impl Admin {
         let scope = self.enter_as_client(namespace)?;
         let cancelled_id = match verb {
             RedriveVerb::Start { to, rate } => {
-                let (queue, to) = (Some(queue.to_owned()), to.as_deref().map(str::to_owned));
+                let queue = Some(queue.to_owned());
+                let to = to.as_deref().map(str::to_owned);
                 let new = NewJob { queue, to, rate: Some(rate), force: Some(true), ..NewJob::default() };
                 return Ok(Vec::from_iter(self.start_in(&scope, JobKind::Redrive, new, Starter::Client).await?.job));
             }

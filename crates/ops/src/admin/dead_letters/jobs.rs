@@ -103,7 +103,8 @@ impl Admin {
         // A request that has timed out may still have stored the job.
         self.host.wake_jobs();
         progress.job.id = created?;
-        let (verb, count) = (format!("{kind:?}").to_lowercase(), preview.count);
+        let verb = format!("{kind:?}").to_lowercase();
+        let count = preview.count;
         self.audit_job(namespace, &progress.job, &format!("started: {verb} about {}", counted(count, "message")));
         Ok(StartedJob { preview, job: Some(progress.job) })
     }

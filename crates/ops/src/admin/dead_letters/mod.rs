@@ -85,7 +85,8 @@ impl Admin {
             return Ok(LetterSources { sources, unsearched_count: 0 });
         }
         let deadline_us = self.host.now().mono_us + SEARCH_US_MAX;
-        let (mut candidates, ctx) = (Candidates::default(), &scope.ctx);
+        let mut candidates = Candidates::default();
+        let ctx = &scope.ctx;
         let offer_queue = |name: &str, ready_count: u64| {
             let is_readable = || ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Read);
             if ready_count > 0 && self.owner_of_queue(name).is_none() && is_readable() {
@@ -127,7 +128,8 @@ impl Admin {
         let first = query.after.map_or(Some(Cursor::default()), read_cursor);
         let mut next = Some(first.ok_or_else(|| AdminError::invalid("after is not the cursor of a page"))?);
         let choice = Choice { reason: query.reason.map(str::to_owned), ..Choice::default() };
-        let (source, mut letters) = (Source::open(&scope, kind, name).await?, Vec::new());
+        let source = Source::open(&scope, kind, name).await?;
+        let mut letters = Vec::new();
         let deadline_us = self.host.now().mono_us + PAGE_US_MAX;
         while let Some(from) = next
             && letters.len() < query.limit
@@ -168,7 +170,8 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
     {
         return Ok(None);
     }
-    let (source, mut protocol) = (Source::open(scope, kind, name).await?, None);
+    let source = Source::open(scope, kind, name).await?;
+    let mut protocol = None;
     if let Store::Topic { topic, protocol: owner, dialect, .. } = &source.store {
         protocol = Some((*owner).to_owned());
         let Some((partition, range)) = (0..).zip(&source.waiting).find(|(_, range)| !range.is_empty()) else {
@@ -185,6 +188,7 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
     let mut reasons = BTreeMap::new();
     sample.letters.iter().for_each(|letter| *reasons.entry(letter.reason.clone()).or_insert(0) += 1);
     reasons.values_mut().for_each(|count| *count = sample.scaled(*count));
-    let (count, sample_count) = (sample.scaled(sample.letters.len() as u64), sample.size());
+    let count = sample.scaled(sample.letters.len() as u64);
+    let sample_count = sample.size();
     Ok(Some(LetterSource { kind, name: name.to_owned(), protocol, count, reasons, sample_count, oldest_at_ms }))
 }

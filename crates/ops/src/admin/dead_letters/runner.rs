@@ -41,8 +41,10 @@ pub struct Runner {
 impl Runner {
     /// Returns namespace and id of the running jobs in this node's cells, and whether every such cell has answered.
     pub async fn due(&self) -> (Vec<(Arc<str>, u64)>, bool) {
-        let (catalog, mut shards) = (self.host.catalog(), self.served_shards());
-        let (mut running, mut is_complete) = (BTreeSet::new(), true);
+        let catalog = self.host.catalog();
+        let mut shards = self.served_shards();
+        let mut running = BTreeSet::new();
+        let mut is_complete = true;
         for (name, namespace) in catalog.access.namespaces() {
             // One answer covers all namespaces of a cell.
             if shards.remove(&catalog.cell(namespace.id)) {
@@ -89,7 +91,8 @@ impl Runner {
 
     /// Shows a passing trouble in the job. Any other error ends the job.
     async fn report(&self, system: &Scope, id: u64, error: &AdminError) {
-        let (now_ms, text) = (self.host.now().wall_ms, Some(error.text.clone()));
+        let now_ms = self.host.now().wall_ms;
+        let text = Some(error.text.clone());
         let edit = |progress: &mut Progress| {
             let is_news = match error.kind {
                 ErrorKind::Unavailable => progress.job.state == JobState::Running && progress.job.error != text,

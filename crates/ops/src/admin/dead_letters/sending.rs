@@ -60,7 +60,8 @@ pub(super) async fn send(
         (Store::Topic { .. }, _) => outcomes.extend(going.iter().map(planned)),
         (Store::Queue { .. }, _) => {
             for run in going.chunk_by(|(_, one), (_, other)| one.destination == other.destination) {
-                let (offsets, (_, stretch)) = (Vec::from_iter(run.iter().map(|(offset, _)| *offset)), run[0]);
+                let offsets = Vec::from_iter(run.iter().map(|(offset, _)| *offset));
+                let (_, stretch) = run[0];
                 let gone = if is_repeated { stretch.outcome } else { JobOutcome::Gone };
                 let to = move_to(kind, stretch.destination.as_deref());
                 let moved = move_all(source, &offsets, to, (stretch.outcome, gone), sleep).await?;

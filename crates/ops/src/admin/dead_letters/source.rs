@@ -94,14 +94,16 @@ impl<'a> Source<'a> {
         if kind == SourceKind::Queue {
             let Moved { queue, end, .. } = ask_move(scope, name, Vec::new(), MoveTo::Nowhere).await??;
             let ready_count = queues::figures(scope, name).await?.map_or(0, |figures| figures.depth.ready);
-            let (id, waiting) = (queue.0.to_string(), Vec::from_iter(std::iter::once(0..end)));
+            let id = queue.0.to_string();
+            let waiting = Vec::from_iter(std::iter::once(0..end));
             return Ok(Source { scope, name, id, waiting, store: Store::Queue { ready_count } });
         }
         let topic = topics::find(scope, name)?;
         let (protocol, dialect) =
             dialect_of(scope, name).ok_or_else(|| AdminError::invalid("the topic holds no dead letters"))?;
         let waiting = dialect.waiting(scope, &topic).await?;
-        let (id, mut marks) = (model::base64::write(&topic.id.0), store::marks(scope, topic.id).await?);
+        let id = model::base64::write(&topic.id.0);
+        let mut marks = store::marks(scope, topic.id).await?;
         // No message waits in the gap of a forced promotion.
         for partition in 0..waiting.len() as u32 {
             scope.catalog().gaps_at(&topic, partition).0.into_iter().for_each(|gap| marks.add(partition, gap, &[]));
@@ -142,7 +144,8 @@ impl<'a> Source<'a> {
         // A read that does not advance has met an open transaction, or the end of a trimmed partition.
         let end = self.waiting[partition as usize].end;
         let resumed = if next > offset { next } else { end };
-        let (span, passed) = (offset..read_end.clamp(offset, end), offset..next.clamp(offset, end));
+        let span = offset..read_end.clamp(offset, end);
+        let passed = offset..next.clamp(offset, end);
         letters.retain(|it| span.contains(&it.offset) && marks.next_open(partition, it.offset) == it.offset);
         let chosen_count = choice.offsets.iter().filter(|offset| passed.contains(offset)).count() as u64;
         Ok(Piece {
@@ -235,7 +238,9 @@ impl Sample {
     /// Ends after `count_max` messages, or after the piece that crosses `duration_us`.
     pub async fn take(source: &Source<'_>, choice: &Choice, count_max: u64, duration_us: u64) -> Result<Sample> {
         let deadline_us = source.scope.host.now().mono_us + duration_us;
-        let (mut letters, mut passed_count, mut next) = (Vec::new(), 0, Some(Cursor::default()));
+        let mut letters = Vec::new();
+        let mut passed_count = 0;
+        let mut next = Some(Cursor::default());
         while let Some(from) = next {
             let piece = source.read(from, choice, PIECE_MAX).await?;
             let chosen = piece.letters.into_iter().filter(|letter| choice.takes(letter));

@@ -36,14 +36,17 @@ impl Census {
     /// # Errors
     /// The namespace is gone, or its shard does not answer.
     pub async fn of(host: &Arc<dyn Host>, namespace: &str) -> Result<Census> {
-        let (scope, mut found_triggers, mut found_webhooks) = (Scope::system(host, namespace)?, Vec::new(), Vec::new());
+        let scope = Scope::system(host, namespace)?;
+        let mut found_triggers = Vec::new();
+        let mut found_webhooks = Vec::new();
         let keep = |mut status: TriggerStatus| {
             (status.trigger.pattern, status.trigger.targets) = Default::default();
             found_triggers.push(status);
         };
         walk_triggers(&scope, keep).await?;
         walk_webhooks(&scope, |status| found_webhooks.push(status)).await?;
-        let (triggers, webhooks) = (triggers(&scope, found_triggers).await?, webhooks(&scope, found_webhooks).await?);
+        let triggers = triggers(&scope, found_triggers).await?;
+        let webhooks = webhooks(&scope, found_webhooks).await?;
         Ok(Census { namespace: scope.name, triggers, webhooks })
     }
 }
@@ -51,7 +54,9 @@ impl Census {
 pub(super) async fn triggers(scope: &Scope, statuses: Vec<TriggerStatus>) -> Result<Vec<Trigger>> {
     let scope = as_broker(scope);
     let queues = statuses.iter().map(|status| Kind::Trigger.dead_queue(&status.trigger.name)).collect();
-    let (depths, mut ranges, mut rows) = (depths(&scope, queues).await?, BTreeMap::new(), Vec::new());
+    let depths = depths(&scope, queues).await?;
+    let mut ranges = BTreeMap::new();
+    let mut rows = Vec::new();
     let mut is_answered = true;
     for (status, dead) in statuses.into_iter().zip(depths) {
         let topic = status.cursors.topic;
@@ -121,7 +126,8 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth
     };
     // The router counts a loss only when the router reads, so a paused trigger would hide its loss.
     let overtaken = sum(|range, cursor| range.start.saturating_sub(cursor)).filter(|_| standing.pause.is_some());
-    let ((state, reason), (last_error_ms, last_error)) = (state(standing.pause), figures.last_error.unzip());
+    let (state, reason) = state(standing.pause);
+    let (last_error_ms, last_error) = figures.last_error.unzip();
     Trigger {
         name: trigger.name,
         topic: trigger.topic,

@@ -40,7 +40,9 @@ impl<'a> Trial<'a> {
 
     /// The sample stands for a record of the trigger's topic, without a key and without headers.
     pub fn with_sample(&self, body: &str, now_ms: u64) -> TestedEvent {
-        let (timestamp_ms, value, none) = (now_ms as i64, Some(body.as_bytes()), &[][..]);
+        let timestamp_ms = now_ms as i64;
+        let value = Some(body.as_bytes());
+        let none = &[][..];
         let record =
             Record { offset_delta: 0, timestamp_ms, key: None, value, headers: none, header_count: 0, fields: none };
         TestedEvent { partition: None, offset: None, ..self.judge(0, 0, &record) }
@@ -70,7 +72,8 @@ impl<'a> Trial<'a> {
         let at = Position { topic: &self.trigger.topic, partition, offset, timestamp_ms: record.timestamp_ms };
         let event = Event::read(record, at);
         let shown = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, SHOWN_BYTES_MAX);
-        let (verdict, mut outputs) = (self.pattern.matches(&event), Vec::new());
+        let verdict = self.pattern.matches(&event);
+        let mut outputs = Vec::new();
         for (target, transform) in self.trigger.targets.iter().zip(&self.transforms).filter(|_| verdict == Ok(true)) {
             let (data, error) = match transform.as_ref().map(|transform| transform.apply(&event)) {
                 None => (Some(shown(event.data())), None),

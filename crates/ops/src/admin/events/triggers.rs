@@ -18,7 +18,8 @@ use service_events::requests::{DescribeTrigger, Offsets, PutTrigger, Replay};
 
 impl Admin {
     pub async fn triggers(&self, namespace: &str, query: &Query) -> Result<Page<Trigger>> {
-        let (scope, mut selector) = (self.enter_events(namespace)?, Selector::new(query)?);
+        let scope = self.enter_events(namespace)?;
+        let mut selector = Selector::new(query)?;
         walk_triggers(&scope, |status| selector.offer(Key::named(&status.trigger.name.clone()), status)).await?;
         let mut page = selector.finish();
         let rows = rows::triggers(&scope, std::mem::take(&mut page.rows)).await?;
@@ -39,7 +40,8 @@ impl Admin {
         let scope = self.enter_changing_events(namespace)?;
         require_on_queue(&scope, Kind::Trigger, name, Action::Create)?;
         let old = optional(ask(&scope, DescribeTrigger(name.to_owned())).await)?.map(|status| status.trigger);
-        let (may_change, is_dry) = (old.is_some(), new.dry_run == Some(true));
+        let may_change = old.is_some();
+        let is_dry = new.dry_run == Some(true);
         let trigger = merged(name, old, new)?;
         if is_dry {
             let events = Trial::of(&trigger)?.with_newest(self, &scope, NEWEST_DEFAULT).await?;

@@ -32,7 +32,8 @@ const OVERLAP_MS_MAX: u64 = 30 * 86_400_000;
 
 impl Admin {
     pub async fn webhooks(&self, namespace: &str, query: &Query) -> Result<Page<Webhook>> {
-        let (scope, mut selector) = (self.enter_events(namespace)?, Selector::new(query)?);
+        let scope = self.enter_events(namespace)?;
+        let mut selector = Selector::new(query)?;
         walk_webhooks(&scope, |status| selector.offer(Key::named(&status.webhook.name.clone()), status)).await?;
         let mut page = selector.finish();
         let rows = rows::webhooks(&scope, std::mem::take(&mut page.rows)).await?;
@@ -58,8 +59,10 @@ impl Admin {
         let scope = self.enter_changing_events(namespace)?;
         require_on_queue(&scope, Kind::Webhook, name, Action::Create)?;
         let old = optional(ask(&scope, DescribeWebhook(name.to_owned())).await)?.map(|status| status.webhook);
-        let (may_change, replaces_secret) = (old.is_some(), new.secret.is_some());
-        let (webhook, outlet) = (merged(name, old, &new)?, self.host.outlet());
+        let may_change = old.is_some();
+        let replaces_secret = new.secret.is_some();
+        let webhook = merged(name, old, &new)?;
+        let outlet = self.host.outlet();
         webhook.check().map_err(AdminError::invalid)?;
         let host = outlet.host_of(&webhook.url).map_err(AdminError::invalid)?;
         if new.url.is_some() {

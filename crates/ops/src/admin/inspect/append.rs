@@ -69,7 +69,9 @@ impl Admin {
     pub async fn copy_message(&self, namespace: &str, place: Place<'_>) -> Result<Published> {
         let scope = self.enter(namespace)?;
         let (source, seen) = place.find(&scope).await?;
-        let (record, origin, owned) = (seen.record()?, seen.delivery.origin, Bytes::copy_from_slice);
+        let record = seen.record()?;
+        let origin = seen.delivery.origin;
+        let owned = Bytes::copy_from_slice;
         let mut copy = batch::NewRecord {
             timestamp_ms: self.host.now().wall_ms as i64,
             key: record.key.map(owned),
@@ -105,7 +107,8 @@ async fn append(
     record: batch::NewRecord,
     origin: Origin,
 ) -> Result<Appended> {
-    let (place, has_keys) = (topics::placement(topic, index)?, record.key.is_some());
+    let place = topics::placement(topic, index)?;
+    let has_keys = record.key.is_some();
     let publish = Publish {
         partition: place.partition,
         leader_epoch: None,

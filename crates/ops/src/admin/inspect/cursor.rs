@@ -69,10 +69,13 @@ impl Cursor {
     fn parse(text: &str, fingerprint: u64) -> Option<Cursor> {
         let bytes = base64::read_id(text)?;
         let rest = &mut &bytes[..];
-        let (given, stamp, token) = (varint::read_u64(rest)?, varint::read_u64(rest)?, varint::read_u64(rest)?);
+        let given = varint::read_u64(rest)?;
+        let stamp = varint::read_u64(rest)?;
+        let token = varint::read_u64(rest)?;
         let mut spans = Vec::new();
         while !rest.is_empty() {
-            let (partition, from) = (varint::read_u32(rest)?, varint::read_u64(rest)?);
+            let partition = varint::read_u32(rest)?;
+            let from = varint::read_u64(rest)?;
             // Kafka's offsets are signed, so no partition reaches beyond this bound.
             let end = from.checked_add(varint::read_u64(rest)?).filter(|end| i64::try_from(*end).is_ok())?;
             spans.push(Span { partition, from, end });

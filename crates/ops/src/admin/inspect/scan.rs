@@ -343,7 +343,9 @@ pub(super) async fn read(
     from: u64,
     bytes_max: u32,
 ) -> Result<std::result::Result<ReadReply, u64>> {
-    let (place, from, isolation) = (topics::placement(topic, partition)?, Offset(from), Isolation::Committed);
+    let place = topics::placement(topic, partition)?;
+    let from = Offset(from);
+    let isolation = Isolation::Committed;
     let read = Read { partition: place.partition, from, bytes_max, isolation, leader_epoch: None, watch: None };
     match scope.ask_shard(place.shard, Command::Read(read)).await? {
         Reply::Read(Err(ReadError::OutOfRange { start, .. })) => Ok(Err(start.0)),
@@ -361,6 +363,7 @@ pub(super) fn batches(mut piece: Bytes) -> impl Iterator<Item = (Header, Bytes)>
 }
 
 pub(super) fn records<'a>(inflated: &'a [u8], header: &Header) -> impl Iterator<Item = (u64, Record<'a>)> + use<'a> {
-    let (base, records) = (header.base_offset.0, batch::Records::of(inflated, header));
+    let base = header.base_offset.0;
+    let records = batch::Records::of(inflated, header);
     records.map_while(|record| record.ok()).map(move |it| (base.saturating_add_signed(it.offset_delta.into()), it))
 }

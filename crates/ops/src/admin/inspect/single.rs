@@ -128,7 +128,8 @@ impl Admin {
 
 /// Returns the statuses, and whether every visible group was asked.
 async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<GroupStatus>, bool)> {
-    let (partition, offset) = (seen.partition.unwrap_or(0), seen.offset());
+    let partition = seen.partition.unwrap_or(0);
+    let offset = seen.offset();
     let place = topics::placement(topic, partition)?;
     let action = LedgerAction::Inspect { offset: Offset(offset), key: kernel::ledger::group::key_of(&seen.record()?) };
     let inspect = Manage { group: None, partitions: vec![place.partition], action };
@@ -149,7 +150,8 @@ async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<Grou
     let mut is_complete = groups.len() <= GROUPS_MAX;
     groups.truncate(GROUPS_MAX);
     // Unchecked: the caller may describe each listed group, and may read the only topic whose commits count.
-    let (system, mut rows) = (scope.acting_as(Principal::System), Vec::new());
+    let system = scope.acting_as(Principal::System);
+    let mut rows = Vec::new();
     for dialect in scope.host.group_dialects() {
         let own: Vec<_> = groups.iter().filter(|group| group.protocol == dialect.protocol()).collect();
         for wave in own.chunks(WAVE_GROUPS_MAX) {
@@ -180,6 +182,7 @@ fn row(group: &GroupSummary, committed_offset: Option<u64>, progress: Progress) 
         }
         Progress::Settled => (Status::Passed, None, None),
     };
-    let (group_id, protocol) = (group.group_id.clone(), group.protocol.clone());
+    let group_id = group.group_id.clone();
+    let protocol = group.protocol.clone();
     GroupStatus { group_id, protocol, status, committed_offset, deliveries, until_ms }
 }

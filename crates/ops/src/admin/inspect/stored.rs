@@ -93,7 +93,8 @@ impl Seen {
     }
 
     fn undecoded(&self, host: &dyn Host, value_bytes_max: usize) -> Result<StoredMessage> {
-        let (record, origin) = (self.record()?, self.delivery.origin);
+        let record = self.record()?;
+        let origin = self.delivery.origin;
         let dialect = dialect_of(host.message_dialects(), origin);
         let Decoded { key, properties, headers } =
             dialect.and_then(|dialect| dialect.decode(&self.delivery)).unwrap_or_default();

@@ -77,7 +77,8 @@ impl Admin {
         let previous = tail.cursor.as_deref().map(|text| Cursor::read(text, request)).transpose()?;
         let now_ms = self.host.now().wall_ms;
         let elapsed_ms = previous.as_ref().map_or(1000, |previous| now_ms.saturating_sub(previous.stamp).min(1000));
-        let (terms, allowance) = (Terms::none(), elapsed_ms * PER_SECOND_MAX / 1000);
+        let terms = Terms::none();
+        let allowance = elapsed_ms * PER_SECOND_MAX / 1000;
         let mut scan = Scan::new(self, &scope, &terms, allowance as usize, value_bytes(tail.value_bytes_max));
         let (mut cursor, skipped) = match (&tail.topic, &tail.queue, &tail.exchange, &tail.filter) {
             (Some(name), None, None, None) => {
@@ -138,7 +139,8 @@ impl Admin {
             open_tap(&scope, &own, &queue, exchange, key).await?;
             return Ok((Cursor { token, ..Cursor::default() }, 0));
         };
-        let (mut next, mut skipped) = (previous.spans.first().map_or(0, |span| span.from), 0);
+        let mut next = previous.spans.first().map_or(0, |span| span.from);
+        let mut skipped = 0;
         while !scan.is_full() {
             let taken = match scope.ask(Command::Take { queue: queue.clone(), no_ack: true }).await {
                 Ok(Reply::Taken(Ok(Some(taken)))) => taken,
@@ -198,7 +200,8 @@ async fn follow(
 fn keep_newest(spans: &mut [Span], gaps: impl Fn(&Span) -> GapList, mut count: u64) -> u64 {
     let mut shortest_first: Vec<_> = spans.iter_mut().map(|span| (gaps(span), span)).collect();
     shortest_first.sort_by_key(|(gaps, span)| gaps.count_in(span.from..span.end));
-    let (mut spans_left, mut cut) = (shortest_first.len() as u64, 0);
+    let mut spans_left = shortest_first.len() as u64;
+    let mut cut = 0;
     for (gaps, span) in shortest_first {
         let stored = gaps.count_in(span.from..span.end);
         let kept = stored.min(count.div_ceil(spans_left));
@@ -230,7 +233,8 @@ fn tap_key<'a>(
     settings: Option<&RoutedTopicSettings>,
     key: Option<&'a [u8]>,
 ) -> Result<&'a [u8]> {
-    let (namespace, filter) = (viewer.ctx.namespace, key.unwrap_or(b"#"));
+    let namespace = viewer.ctx.namespace;
+    let filter = key.unwrap_or(b"#");
     let resource = match settings.map(|settings| &settings.kind) {
         None | Some(Kind::Pattern) => Resource::EveryKey { namespace, topic: name, filter },
         Some(_) => Resource::Route { namespace, name },
@@ -253,7 +257,8 @@ fn tap_key<'a>(
 
 /// A tap whose binding fails stays empty until it expires. The names of the user's taps begin with `own`.
 async fn open_tap(scope: &Scope, own: &str, queue: &Arc<str>, exchange: &str, key: &[u8]) -> Result<()> {
-    let (records_max, bytes_max) = (Some(TAP_RECORDS_MAX), Some(TAP_BYTES_MAX));
+    let records_max = Some(TAP_RECORDS_MAX);
+    let bytes_max = Some(TAP_BYTES_MAX);
     let settings = QueueSettings {
         life: Lifetime::Volatile,
         unused_ms_max: Some(TAP_IDLE_MS_MAX),

@@ -52,7 +52,9 @@ enum Term {
 
 /// Splits a typed line into terms at spaces. Double quotes keep spaces, and a backslash keeps a following quote.
 pub fn split_terms(line: &str) -> Vec<String> {
-    let (mut terms, mut term, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut terms = Vec::new();
+    let mut term = String::new();
+    let mut is_quoted = false;
     let mut letters = line.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
@@ -249,7 +251,9 @@ impl<'de> Visitor<'de> for Walk<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> std::result::Result<bool, A::Error> {
         let Some((step, path)) = self.path.split_first() else { return Ok(false) };
-        let (wanted, mut index, mut is_found) = (step.parse::<usize>().ok(), 0, false);
+        let wanted = step.parse::<usize>().ok();
+        let mut index = 0;
+        let mut is_found = false;
         loop {
             let item = if wanted == Some(index) || step == "*" {
                 items.next_element_seed(Walk { path, ..self })?

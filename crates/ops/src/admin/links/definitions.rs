@@ -54,7 +54,8 @@ impl Admin {
             Some(secret) if secret.is_empty() => Ok(None),
             Some(secret) => self.host.outlet().seal(purpose, &secret).map(|sealed| Some(Sealed(sealed))),
         };
-        let (keeps_choice, old) = (old.is_some() && new.addresses.is_none(), old.unwrap_or_default());
+        let keeps_choice = old.is_some() && new.addresses.is_none();
+        let old = old.unwrap_or_default();
         let was_local = old.addresses.iter().all(|address| is_loopback(address));
         let addresses = new.addresses.unwrap_or(old.addresses);
         let tls_texts = [&new.tls_ca, &new.tls_server_name, &new.tls_certificate, &new.tls_key];
@@ -65,7 +66,8 @@ impl Admin {
             let old = old.tls.unwrap_or_default();
             let certificate = text(new.tls_certificate, old.certificate);
             let key = seal(Sealed::KEY, new.tls_key, old.key.filter(|_| certificate.is_some()))?;
-            let (ca, server_name) = (text(new.tls_ca, old.ca), text(new.tls_server_name, old.server_name));
+            let ca = text(new.tls_ca, old.ca);
+            let server_name = text(new.tls_server_name, old.server_name);
             if [&ca, &certificate].into_iter().flatten().any(|pem| !is_certificate(pem)) {
                 return Err(AdminError::invalid("tls_ca and tls_certificate are PEM certificates, without any key"));
             }
@@ -157,7 +159,8 @@ pub(super) fn shape(definition: &Definition) -> LinkDefinition {
         };
         Some(pairs.iter().map(text).collect())
     };
-    let (remote, mut shape) = (definition.remote.as_ref(), LinkDefinition::default());
+    let remote = definition.remote.as_ref();
+    let mut shape = LinkDefinition::default();
     match &definition.kind {
         Kind::Mirror(_) => {}
         Kind::Copy(copy) => (shape.topics, shape.hops_max) = (texts(&copy.topics), Some(copy.hops_max.into())),

@@ -61,7 +61,8 @@ impl Admin {
         let scope = self.enter_changing_links(namespace)?;
         check_name(name).map_err(AdminError::invalid)?;
         let old = optional(find(&scope, name).await)?.map(|shown| shown.link.definition);
-        let (created, is_paused) = (old.is_none(), new.paused);
+        let created = old.is_none();
+        let is_paused = new.paused;
         if !created && is_paused.is_some() {
             return Err(AdminError::invalid("paused applies to a new link; pause or resume this link instead"));
         }

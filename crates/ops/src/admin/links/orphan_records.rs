@@ -149,7 +149,9 @@ impl Admin {
         if request.records.len() > PAGE_RECORDS_MAX {
             return Err(AdminError::invalid(format!("a request has at most {PAGE_RECORDS_MAX} records")));
         }
-        let (mut indexes, mut commands, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut commands = Vec::new();
+        let mut failures = Vec::new();
         for (index, record) in (0..).zip(&request.records) {
             match command(&scope, record) {
                 Ok(command) => {
@@ -179,7 +181,9 @@ impl OrphanBytes {
 }
 
 pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -> Result<OrphanRecords> {
-    let (end, mut records, mut bytes) = (orphans.offsets().end, Vec::new(), 0);
+    let end = orphans.offsets().end;
+    let mut records = Vec::new();
+    let mut bytes = 0;
     let malformed = || AdminError::conflict(format!("a batch behind offset {from} is malformed"));
     for mut piece in read.pieces {
         while !piece.is_empty() {
@@ -198,7 +202,8 @@ pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -
                     return Ok(OrphanRecords { records, next_offset: Some(offset) });
                 }
                 bytes += record.fields.len();
-                let (topic, partition) = (Some(orphans.topic.to_string()), Some(orphans.index));
+                let topic = Some(orphans.topic.to_string());
+                let partition = Some(orphans.index);
                 records.push(OrphanRecord {
                     topic,
                     partition,
@@ -214,7 +219,8 @@ pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -
 }
 
 pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Result<OrphanRecords> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for state::Orphan { offset, route } in orphans {
         if records.len() == PAGE_RECORDS_MAX || bytes >= PAGE_BYTES_MAX {
             break;
@@ -233,7 +239,8 @@ pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Resu
             id: route.id.as_deref().map(OrphanBytes::of),
             inputs: route.attributes.as_deref().map(inputs).unwrap_or_default(),
         };
-        let (queue, partition) = (queue.map(str::to_owned), route.partition);
+        let queue = queue.map(str::to_owned);
+        let partition = route.partition;
         records.push(OrphanRecord { queue, partition, route: Some(way), ..exported(offset, &record, route.origin) });
     }
     Ok(OrphanRecords { next_offset: records.last().map(|last| last.offset + 1), records })
@@ -317,8 +324,11 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
     let small =
         |number: u16| u8::try_from(number).map_err(|_| AdminError::invalid("origin and priority are below 256"));
     let headers = orphan.headers.iter().map(|header| Ok((bytes(&header.name)?, optional(&header.value)?)));
-    let (key, value, headers) = (optional(&orphan.key)?, optional(&orphan.value)?, headers.collect::<Result<_>>()?);
-    let (origin, has_keys) = (Origin(small(orphan.origin)?), key.is_some());
+    let key = optional(&orphan.key)?;
+    let value = optional(&orphan.value)?;
+    let headers = headers.collect::<Result<_>>()?;
+    let origin = Origin(small(orphan.origin)?);
+    let has_keys = key.is_some();
     let batch =
         batch::build(&[NewRecord { timestamp_ms: orphan.timestamp_ms, key, value, headers }], origin.numbering());
     match (&orphan.topic, &orphan.route) {
@@ -328,7 +338,8 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
             let index = orphan.partition.unwrap_or(0).checked_rem(topic.partitions.len() as u32).unwrap_or(0);
             let place = topics::placement(&topic, index)?;
             // The messages that the record has fed to queues are orphans of those queues.
-            let (partition, feeds_queues) = (place.partition, false);
+            let partition = place.partition;
+            let feeds_queues = false;
             let publish = Publish {
                 partition,
                 leader_epoch: None,

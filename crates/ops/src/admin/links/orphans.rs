@@ -52,7 +52,8 @@ enum Found {
 
 impl Admin {
     pub async fn orphans(&self, namespace: &str, query: &Query) -> Result<Page<OrphanSet>> {
-        let (scope, mut selector) = (self.enter_links(namespace)?, Selector::new(query)?);
+        let scope = self.enter_links(namespace)?;
+        let mut selector = Selector::new(query)?;
         for set in find_all(&scope).await?.iter().map(Found::row) {
             let name = set.topic.as_deref().or(set.queue.as_deref()).unwrap_or_default();
             selector.offer(Key::named(&format!("{name} {}", set.id)), set.clone());
@@ -66,7 +67,8 @@ impl Admin {
         let records = match find(&scope, id).await?.ok_or_else(|| AdminError::not_found("set of orphans", id))? {
             Found::Topic(shard, orphans) => {
                 let from = orphans.offsets().start.max(Offset(offset.unwrap_or(0)));
-                let (partition, isolation) = (orphans.partition, Isolation::Committed);
+                let partition = orphans.partition;
+                let isolation = Isolation::Committed;
                 let read =
                     Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch: None };
                 let Reply::Read(read) = scope.ask_shard(shard, Command::Read(read)).await? else {
@@ -97,7 +99,8 @@ impl Admin {
         if named.len() < ids.len() || others.iter().filter_map(Found::topic).any(|topic| topics.contains(topic)) {
             return Err(AdminError::conflict("the orphans have changed, or a topic has more; list the orphans again"));
         }
-        let (mut discarded, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+        let mut discarded = BTreeSet::new();
+        let mut forgotten = BTreeSet::new();
         for found in &named {
             match *found {
                 Found::Topic(_, logs::Orphans { kept: Some(topic), .. }) if discarded.insert(topic) => {
@@ -155,7 +158,8 @@ impl Found {
 }
 
 async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
-    let (catalog, mut found) = (scope.catalog(), Vec::new());
+    let catalog = scope.catalog();
+    let mut found = Vec::new();
     if catalog.standing(scope.ctx.namespace).term == 0 {
         return Ok(found);
     }
@@ -180,7 +184,8 @@ async fn find(scope: &Scope, id: &str) -> Result<Option<Found>> {
     let candidates: Vec<Found> = match numbers[..] {
         _ if scope.catalog().standing(scope.ctx.namespace).term == 0 => Vec::new(),
         [shard, partition, _, _] if shard < scope.catalog().shard_count().max(1).into() => {
-            let (shard, after) = (ShardId(shard as u32), partition.checked_sub(1).map(PartitionId));
+            let shard = ShardId(shard as u32);
+            let after = partition.checked_sub(1).map(PartitionId);
             of_shard(scope, shard, after).await?.into_iter().map(|orphans| Found::Topic(shard, orphans)).collect()
         }
         [queue, _] => of_cell(scope, PartitionId(queue)).await?.into_iter().map(Found::Queue).collect(),

@@ -24,7 +24,8 @@ pub struct SiteFigures {
 
 /// Checks no right.
 pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteFigures> {
-    let (catalog, mut sites) = (host.catalog(), Vec::new());
+    let catalog = host.catalog();
+    let mut sites = Vec::new();
     let standings = catalog.access.namespaces().map(|(name, namespace)| (name.clone(), catalog.standing(namespace.id)));
     let mirrored: Vec<_> = standings.filter(|(_, standing)| *standing != mirror::Standing::default()).collect();
     for (namespace, mirror::Standing { role, term, .. }) in mirrored {
@@ -37,13 +38,15 @@ pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteFigures> {
 
 /// The links of the scope's namespace. The scope needs the administrator's right.
 pub async fn links_of(scope: &Scope) -> Result<Vec<Link>> {
-    let (found, catalog) = (list(scope, &Request::List).await?, scope.catalog());
+    let found = list(scope, &Request::List).await?;
+    let catalog = scope.catalog();
     Ok(found.into_iter().map(|shown| link(&catalog, &scope.name, shown)).collect())
 }
 
 /// The links of all namespaces, with one question for each cell. Checks no right.
 pub async fn all_links(host: &Arc<dyn Host>) -> Result<Vec<Link>> {
-    let (catalog, mut links) = (host.catalog(), Vec::new());
+    let catalog = host.catalog();
+    let mut links = Vec::new();
     let names: BTreeMap<u64, &Arc<str>> = catalog.access.namespaces().map(|(name, it)| (it.id.0, name)).collect();
     let cells: BTreeMap<_, _> = names.iter().map(|(id, name)| (catalog.cell(NamespaceId(*id)), *name)).collect();
     for name in cells.into_values() {

@@ -40,7 +40,8 @@ impl Admin {
     /// `Conflict` if the link is paused, or if the home is moving the other way. A broken link keeps the order.
     pub async fn switch_link(&self, namespace: &str, name: &str, switch: LinkSwitch) -> Result<Link> {
         let scope = self.enter_changing_links(namespace)?;
-        let (shown, is_away) = (find(&scope, name).await?, switch.away == Some(true));
+        let shown = find(&scope, name).await?;
+        let is_away = switch.away == Some(true);
         let order = match shown.link.definition.kind {
             Kind::Mirror(_) => {
                 let (Standing { role, term, .. }, is_settled) = standing(&scope).await?;

@@ -14,7 +14,8 @@ use service_schemas::{RegistryError, topic_of};
 
 impl Admin {
     pub async fn subjects(&self, namespace: &str, with_deleted: bool, query: &Query) -> Result<Page<SubjectSummary>> {
-        let (registry, mut selector) = (self.schema_registry(namespace)?, Selector::new(query)?);
+        let registry = self.schema_registry(namespace)?;
+        let mut selector = Selector::new(query)?;
         let walked = registry.walk("", |row| {
             if with_deleted || row.live_count > 0 {
                 selector.offer(Key::named(&row.name.clone()), row);
@@ -49,7 +50,8 @@ impl Admin {
 
     /// `version` is a number or `latest`. A number also finds a deleted version.
     pub async fn subject_version(&self, namespace: &str, name: &str, version: &str) -> Result<SchemaVersion> {
-        let (registry, pick) = (self.schema_registry(namespace)?, picked(version)?);
+        let registry = self.schema_registry(namespace)?;
+        let pick = picked(version)?;
         let request = GetVersion { subject: name.to_owned(), pick, includes_deleted: pick != Pick::Latest };
         let (subject, version, _) = registry.ask(request).await?;
         let referrers = ListReferrers { subject: name.to_owned(), pick: Pick::Number(version.version) };

@@ -96,7 +96,8 @@ impl SchemaRegistry {
                 }
             }
             let Candidate { id, guid, version, .. } = *candidate;
-            let (definition, stamp) = (prepared.definition, subject.stamp);
+            let definition = prepared.definition;
+            let stamp = subject.stamp;
             match self.ask(Register { subject: subject.name.clone(), stamp, definition, id, guid, version }).await {
                 Err(SchemaError::Refused(RegistryError::Stale)) => {}
                 registered => {
@@ -196,7 +197,8 @@ impl SchemaRegistry {
             let property = subject.config.compatibility_group.as_ref()?;
             object(definition.metadata.as_deref())?.get("properties")?.get(property).cloned()
         };
-        let (group, deadline_us) = (group_of(&new.definition), self.scope.host.now().mono_us + COMPARING_US_MAX);
+        let group = group_of(&new.definition);
+        let deadline_us = self.scope.host.now().mono_us + COMPARING_US_MAX;
         let versions: Vec<&Version> = only.map_or_else(|| subject.live().rev().collect(), |only| vec![only]);
         for version in versions {
             if self.scope.host.now().mono_us > deadline_us {
@@ -207,7 +209,8 @@ impl SchemaRegistry {
             if group.is_some() && group != group_of(&stored.definition) {
                 continue;
             }
-            let (mut reasons, number) = (Vec::new(), version.version);
+            let mut reasons = Vec::new();
+            let number = version.version;
             if level.is_backward() {
                 let found = new.compiled.incompatibilities(&old).into_iter();
                 reasons.extend(found.map(|why| format!("The new schema cannot read version {number}: {why}")));

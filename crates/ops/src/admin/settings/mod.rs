@@ -131,7 +131,8 @@ impl Admin {
         let central = Central::read(&documents)?;
         let to = to.unwrap_or(central.revision);
         let from = from.unwrap_or(to.saturating_sub(1));
-        let (new, old) = (central.values_at(&documents, to)?, central.values_at(&documents, from)?);
+        let new = central.values_at(&documents, to)?;
+        let old = central.values_at(&documents, from)?;
         Ok(SettingsDiff { from, to, changes: revisions::differences(&old, &new) })
     }
 
@@ -172,7 +173,8 @@ impl Admin {
     fn declared_setting(&self, name: &str) -> Result<&'static Declaration> {
         let declarations = self.host.declared_settings();
         declarations.iter().copied().find(|setting| setting.name == name).ok_or_else(|| {
-            let (name, names) = (cut(name), declarations.iter().map(|setting| setting.name.to_owned()));
+            let name = cut(name);
+            let names = declarations.iter().map(|setting| setting.name.to_owned());
             let hint = nearest(&name, names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
             AdminError::invalid(format!("unknown setting {name:?}{hint}"))
         })
@@ -197,8 +199,10 @@ impl Admin {
         if changes.is_empty() {
             return Ok(SettingsDiff { from: seen_revision, to: seen_revision, changes });
         }
-        let (caller, number) = (self.trusted(""), seen_revision + 1);
-        let (author, at_ms) = (caller.requester().user.unwrap_or_default().to_owned(), self.host.now().wall_ms);
+        let caller = self.trusted("");
+        let number = seen_revision + 1;
+        let author = caller.requester().user.unwrap_or_default().to_owned();
+        let at_ms = self.host.now().wall_ms;
         let revision = Revision { number, author, at_ms, comment: comment.to_owned(), restores, changes };
         let stored = revisions::store(&revision, values)?;
         if let Err(error) = registry::change_as(self, vec![revisions::unchanged(documents)], stored).await {

@@ -27,7 +27,9 @@ pub type NamespacedJob = (Arc<str>, Object);
 impl Cells {
     /// Checks no right.
     pub fn of(host: &Arc<dyn Host>) -> Cells {
-        let (catalog, mut doors, mut names) = (host.catalog(), BTreeMap::new(), BTreeMap::new());
+        let catalog = host.catalog();
+        let mut doors = BTreeMap::new();
+        let mut names = BTreeMap::new();
         for (name, namespace) in catalog.access.namespaces() {
             names.insert(namespace.id.0, name.clone());
             let shard = catalog.cell(namespace.id);

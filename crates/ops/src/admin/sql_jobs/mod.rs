@@ -79,7 +79,8 @@ impl Admin {
     /// Lists the sources, sinks, views and tables that the caller may see, without their plans.
     pub async fn sql_objects(&self, namespace: &str, query: &Query) -> Result<Page<Object>> {
         let scope = self.enter_as_client(namespace)?;
-        let (all, mut selector) = (home_shard::objects(&scope, &Request::List).await?, Selector::new(query)?);
+        let all = home_shard::objects(&scope, &Request::List).await?;
+        let mut selector = Selector::new(query)?;
         for shown in all.iter().filter(|shown| self.sees(&scope, shown)) {
             selector.offer(Key { detail: noun(shown.object.definition.kind), ..Key::named(&shown.object.name) }, shown);
         }
@@ -125,9 +126,11 @@ impl Admin {
     /// `Forbidden` without the rights to read and to configure the topic. `Conflict` in a cluster without a bucket,
     /// and on an encrypted broker without the operator's consent.
     pub async fn enable_table(&self, namespace: &str, topic: &str, user: Option<&str>) -> Result<Object> {
-        let ((author, scope), name) = (self.author(namespace, user)?, Name::table(topic));
+        let (author, scope) = self.author(namespace, user)?;
+        let name = Name::table(topic);
         let id = topics::find(&scope, topic)?.id;
-        let (inputs, (statement, plan)) = (vec![topic.to_owned()], Default::default());
+        let inputs = vec![topic.to_owned()];
+        let (statement, plan) = Default::default();
         let definition = Definition { kind: Kind::Table, statement, topic: topic.to_owned(), inputs, plan };
         rights::check_creation(&scope, topic, &definition)?;
         if !self.host.keys().allows_tables() {
@@ -189,7 +192,8 @@ impl Admin {
             return Ok(());
         }
         let scope = if self.administers_sql() { scope.acting_as(self.trusted(namespace)) } else { scope };
-        let (catalog, state) = (scope.catalog(), state_topic(&name.text));
+        let catalog = scope.catalog();
+        let state = state_topic(&name.text);
         let topic = catalog.by_name(&scope.ctx, &state).filter(|_| scope.ctx.allows_topic(&state, Action::Delete));
         let Some(topic) = topic else { return Ok(()) };
         match scope.ask(Command::DeleteTopic { topic: topic.id }).await? {
@@ -205,7 +209,8 @@ impl Admin {
         definition: Definition,
         topic: Option<TopicId>,
     ) -> Result<()> {
-        let (owner, created_at_ms) = (self.as_owner().await?, self.host.now().wall_ms as i64);
+        let owner = self.as_owner().await?;
+        let created_at_ms = self.host.now().wall_ms as i64;
         let fixed = Fixed { owner, address: self.address, created_at_ms, definition, topic_id: topic.map(|id| id.0) };
         home_shard::create(scope, name, self.new_sql_id(), fixed).await
     }
@@ -264,7 +269,8 @@ fn is_plain_name(name: &str, bytes_max: usize) -> bool {
 
 fn check_definition(name: &str, definition: &Definition) -> Result<()> {
     let Definition { kind, statement, topic, inputs, plan } = definition;
-    let (is_job, is_topic) = (*kind != Kind::Source, |name: &str| (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len()));
+    let is_job = *kind != Kind::Source;
+    let is_topic = |name: &str| (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len());
     let fault = if *kind == Kind::Table {
         "a table belongs to its topic: use PUT /v1/topics/{name}/table".to_owned()
     } else if is_job && !is_plain_name(name, NAME_BYTES_MAX) {

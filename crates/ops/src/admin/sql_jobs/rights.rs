@@ -19,7 +19,8 @@ use sql_api::job::{Definition, Kind};
 
 /// Refuses an object that its creator could not run, or that would change how another user's topic reads.
 pub(super) fn check_creation(scope: &Scope, name: &str, definition: &Definition) -> Result<()> {
-    let (Definition { kind, topic, inputs, .. }, namespace) = (definition, scope.ctx.namespace);
+    let Definition { kind, topic, inputs, .. } = definition;
+    let namespace = scope.ctx.namespace;
     let need = |resource: Resource<'_>, action: Action| match scope.ctx.may(resource, action) {
         true => Ok(()),
         false => {
@@ -35,7 +36,8 @@ pub(super) fn check_creation(scope: &Scope, name: &str, definition: &Definition)
     if matches!(kind, Kind::Source | Kind::Table) {
         return need_topic(topic, Action::Read);
     }
-    let (state, job) = (state_topic(name), format!("{name}.job"));
+    let state = state_topic(name);
+    let job = format!("{name}.job");
     for written in [topic, &errors_topic(name), &state] {
         need_topic(written, Action::Write)?;
         if scope.catalog().by_name(&scope.ctx, written).is_none() {
@@ -81,7 +83,8 @@ impl Admin {
         if self.steers(shown) {
             return Ok(());
         }
-        let (noun, name) = (noun(shown.object.definition.kind), &shown.object.name);
+        let noun = noun(shown.object.definition.kind);
+        let name = &shown.object.name;
         let outcome = "access denied: the user is neither the owner nor an administrator";
         self.trusted(&scope.name).requester().refused(format_args!("SQL {noun} {name}"), "permission", outcome);
         Err(AdminError::forbidden(format!("only the owner and administrators change the {noun} {name:?}")))

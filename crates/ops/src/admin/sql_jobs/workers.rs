@@ -58,9 +58,11 @@ impl Admin {
                 Answer::Workers(heard) => heard,
                 other => return Err(home_shard::error_of(other)),
             };
-        let (sees_all, mut selector) = (self.has(Right::Monitor) || self.administers_sql(), Selector::new(query)?);
+        let sees_all = self.has(Right::Monitor) || self.administers_sql();
+        let mut selector = Selector::new(query)?;
         for Heard { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in heard {
-            let (name, user) = (worker.to_string(), worker.user.map(|owner| owner.name));
+            let name = worker.to_string();
+            let user = worker.user.map(|owner| owner.name);
             if sees_all || user.as_deref().is_none_or(|user| *user == *self.user) {
                 let row = SqlWorker {
                     name: name.clone(),
@@ -102,8 +104,10 @@ impl Admin {
             keeps_tables: reaches_tables && self.host.keys().allows_tables(),
             reports: Vec::new(),
         };
-        let (cells, mut unasked) = (Cells::of(&self.host), self.reports_by_cell(heartbeat));
-        let (mut jobs, mut failure) = (Vec::new(), None);
+        let cells = Cells::of(&self.host);
+        let mut unasked = self.reports_by_cell(heartbeat);
+        let mut jobs = Vec::new();
+        let mut failure = None;
         for (shard, door) in &cells.doors {
             beat.reports = unasked.remove(shard).unwrap_or_default();
             let living_count = unasked.values().flatten().filter(|report| report.end.is_none()).count();
@@ -144,7 +148,8 @@ impl Admin {
     }
 
     fn reports_by_cell(&self, heartbeat: Heartbeat) -> BTreeMap<ShardId, Vec<Reported>> {
-        let (catalog, mut by_cell) = (self.host.catalog(), BTreeMap::<_, Vec<_>>::new());
+        let catalog = self.host.catalog();
+        let mut by_cell = BTreeMap::<_, Vec<_>>::new();
         for report in heartbeat.jobs {
             let Some(namespace) = catalog.access.namespace(&report.namespace) else { continue };
             let reported = Reported::new(namespace.id.0, report);

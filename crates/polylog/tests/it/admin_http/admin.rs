@@ -30,7 +30,9 @@ impl Broker {
     /// Sends `VERB path [body]`. A user's password is the user's name, and the empty user sends no credentials.
     fn send(&self, user: &str, headers: &str, request: &str) -> (u16, Value) {
         let mut words = request.splitn(3, ' ');
-        let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+        let verb = words.next().unwrap();
+        let path = words.next().unwrap();
+        let body = words.next().unwrap_or("");
         let mut head = format!("{verb} {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n");
         if !user.is_empty() {
             head += &format!("Authorization: Basic {}\r\n", base64::write(format!("{user}:{user}").as_bytes()));
@@ -121,7 +123,8 @@ fn audit_lines(node: &Node, user: &str) -> Vec<Value> {
 /// Finds the documented operation of a request.
 fn operation<'a>(document: &'a Value, request: &str) -> &'a Value {
     let mut words = request.split([' ', '?']);
-    let (verb, path) = (words.next().unwrap().to_lowercase(), words.next().unwrap());
+    let verb = words.next().unwrap().to_lowercase();
+    let path = words.next().unwrap();
     let fits = |template: &str| {
         template.split('/').count() == path.split('/').count()
             && template.split('/').zip(path.split('/')).all(|(part, given)| part.starts_with('{') || part == given)
@@ -356,7 +359,8 @@ fn a_binding_has_rabbitmqs_properties_key_and_is_found_with_either_encoding() {
 
 #[test]
 fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
-    let (source, target) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let target = Broker::start();
     let limits = json!({ "max-connections": 7, "max-queues": 9, "max-widgets": 1 });
     let document = json!({
         "users": [{ "name": "ann", "password": "ann", "tags": "management", "limits": { "max-connections": 2 } }],

@@ -138,7 +138,8 @@ fn clients_of_each_protocol_show_their_software_and_their_bad_habits_to_those_wh
 #[test]
 fn groups_are_judged_and_a_serious_finding_fails_the_doctor_until_its_command_has_run() {
     let broker = Broker::start();
-    let (node, mut kafka) = (&broker.node, Client::connect(broker.node.kafka));
+    let node = &broker.node;
+    let mut kafka = Client::connect(broker.node.kafka);
     broker.add_user("tenant", "management", r#"{"configure":"","write":"","read":"^(late|young)$"}"#);
     for (topic, group, age_ms) in [("old", "late", 82 * HOUR_MS), ("young", "calm", 78 * HOUR_MS)] {
         broker.ok(&format!(
@@ -190,7 +191,8 @@ fn groups_are_judged_and_a_serious_finding_fails_the_doctor_until_its_command_ha
     for _ in 0..6 {
         let join = JoinGroupRequest::default().with_session_timeout_ms(60_000).with_rebalance_timeout_ms(60_000);
         let protocols = vec![JoinGroupRequestProtocol::default().with_name("range".into())];
-        let (join, id) = (join.with_protocol_type("consumer".into()).with_protocols(protocols), StrBytes::from("calm"));
+        let join = join.with_protocol_type("consumer".into()).with_protocols(protocols);
+        let id = StrBytes::from("calm");
         let member_id = kafka.call(2, &join.with_group_id(id.clone().into())).member_id;
         let leave = LeaveGroupRequest::default().with_group_id(id.into()).with_member_id(member_id);
         assert_eq!(kafka.call(1, &leave).error_code, 0);

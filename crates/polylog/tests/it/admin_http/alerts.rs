@@ -94,7 +94,8 @@ fn until_stored(broker: &Broker, receiver: &Receiver) {
 
 #[test]
 fn the_guard_refuses_until_the_setting_allows_and_each_format_carries_its_signature() {
-    let (mut broker, receiver) = (Broker::start(), Receiver::start());
+    let mut broker = Broker::start();
+    let receiver = Receiver::start();
     let secret = receiver.subscribe(&broker, "hook", "webhook", None)["secret"].as_str().unwrap().to_owned();
     receiver.subscribe(&broker, "slack", "slack", None);
     for (name, kind) in [("ding", "dingtalk"), ("fei", "feishu"), ("broken1", "dingtalk"), ("broken2", "feishu")] {
@@ -152,7 +153,8 @@ fn the_guard_refuses_until_the_setting_allows_and_each_format_carries_its_signat
 
 #[test]
 fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_its_object() {
-    let (mut broker, receiver) = (start(), Receiver::start());
+    let mut broker = start();
+    let receiver = Receiver::start();
     broker.add_user("tenant", "management", r#"{"configure":"^own$","write":"","read":"^(own|slow)$"}"#);
     broker.add_user("reader", "management", r#"{"configure":"","write":"","read":"^(log|slow)$"}"#);
     receiver.subscribe(&broker, "hook", "webhook", None);
@@ -195,7 +197,8 @@ fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_i
     receiver.subscribe(&broker, "beat", "heartbeat", None);
     // The audit log may still write at first.
     until(|| {
-        let (frames, beats) = (broker.node.figure("polylog_wal_frames_total"), receiver.got("beat").len());
+        let frames = broker.node.figure("polylog_wal_frames_total");
+        let beats = receiver.got("beat").len();
         until(|| receiver.got("beat").len() >= beats + 2);
         broker.node.figure("polylog_wal_frames_total") == frames
     });
@@ -203,7 +206,8 @@ fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_i
 
 #[test]
 fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
-    let (dir, receiver) = (TestDir::new(), Receiver::start());
+    let dir = TestDir::new();
+    let receiver = Receiver::start();
     let [certificate, key] = ["server.pem", "server.key"].map(|name| file(name).display().to_string());
     let tls = [
         ("POLYLOG_HTTP_TLS_BIND", "127.0.0.1:0"),
@@ -232,7 +236,8 @@ fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
     assert!((broker.node.figure("polylog_certificate_left_days") + today).abs_diff(57_305) <= 1);
     // The history counts traffic only from its first sample on.
     until(|| broker.ok("GET /v1/history?queue=plain&range_ms=5000")["series"]["in"][0].is_number());
-    let (mut kafka, mut amqp) = (Client::connect(broker.node.kafka), AmqpClient::connect(broker.node.amqp()));
+    let mut kafka = Client::connect(broker.node.kafka);
+    let mut amqp = AmqpClient::connect(broker.node.amqp());
     kafka.make_topic("orders.DLT");
     kafka.produce("orders.DLT", &[b"x"]);
     ["plain", "work"].into_iter().for_each(|queue| amqp.publish(queue, b"x"));
@@ -248,7 +253,8 @@ fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
 #[test]
 fn a_take_over_repeats_nothing_and_a_node_without_its_bucket_notifies_from_memory() {
     let Some(bucket) = Bucket::new() else { return };
-    let (proxy, receiver) = (bucket.proxy(), Receiver::start());
+    let proxy = bucket.proxy();
+    let receiver = Receiver::start();
     let [mut one, mut other] = ["a", "b"].map(|name| {
         let dir = TestDir::new();
         let mut command = member(&bucket, &dir, name, 2);

@@ -151,7 +151,8 @@ fn a_bad_or_stale_change_leaves_no_trace_and_the_history_keeps_100_revisions() {
         format!("POST /v1/settings {body}")
     };
     let mut statuses = std::thread::scope(|scope| {
-        let (broker, set) = (&broker, &set);
+        let broker = &broker;
+        let set = &set;
         let asking = [501, 502, 503].map(|count| scope.spawn(move || broker.status("guest", &set(0, count))));
         asking.map(|thread| thread.join().unwrap())
     });

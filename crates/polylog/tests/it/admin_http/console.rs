@@ -110,7 +110,8 @@ fn only_a_right_password_opens_the_console() {
     broker.add_user("app", "none", EVERYTHING);
     let key = broker.ok("PUT /v1/users/guest/keys/k {}");
     let with_key = format!("user=guest&password={}", encoded(key["secret"].as_str().unwrap()));
-    let (guest, proxy) = ("user=guest&password=guest", "X-Forwarded-For: 192.0.2.1\r\n");
+    let guest = "user=guest&password=guest";
+    let proxy = "X-Forwarded-For: 192.0.2.1\r\n";
     for (headers, form) in
         [("", "user=guest&password=no"), ("", "user=app&password=app"), ("", &with_key), (proxy, guest)]
     {
@@ -140,11 +141,13 @@ fn only_a_right_password_opens_the_console() {
 #[test]
 fn a_hostile_message_is_found_shown_as_text_and_downloaded_as_an_attachment() {
     let broker = Broker::start();
-    let (node, hostile) = (&broker.node, "<img src=x>\u{202e}".to_owned() + &"w".repeat(70_000));
+    let node = &broker.node;
+    let hostile = "<img src=x>\u{202e}".to_owned() + &"w".repeat(70_000);
     broker.ok("PUT /v1/topics/t {}");
     let record = json!({ "key": hostile, "value": hostile, "headers": { &hostile: hostile } });
     broker.ok(&format!("POST /v1/topics/t/records {record}"));
-    let (browser, place) = (Browser::log_in(node, "guest"), "topic=t&partition=0&offset=0");
+    let browser = Browser::log_in(node, "guest");
+    let place = "topic=t&partition=0&offset=0";
     for page in ["messages?name=t&terms=img", "messages?name=t&tab=tail", &format!("message?{place}")] {
         let Answer { status, body, .. } = browser.get(node, page);
         assert!(status == 200 && body.contains("&lt;img src=x") && body.len() < 100_000, "{page}");
@@ -193,7 +196,8 @@ fn a_login_address_works_once_even_after_a_kill_and_only_its_button_spends_it() 
 #[test]
 fn the_switcher_links_to_other_clusters_and_a_stale_form_changes_no_setting() {
     let broker = Broker::start();
-    let (node, form) = (&broker.node, "do/set-setting?name=console.clusters&revision=0");
+    let node = &broker.node;
+    let form = "do/set-setting?name=console.clusters&revision=0";
     broker.add_user("ann", "management", EVERYTHING);
     let [guest, ann] = ["guest", "ann"].map(|user| Browser::log_in(node, user));
     for wrong in ["a=javascript:alert(1)", "a=https://ann:secret@host", "a=https://host/?token=secret", "https://host"]
@@ -219,7 +223,8 @@ fn the_public_url_admits_a_proxys_forms_but_not_guest() {
     let broker = Broker { node, dir };
     broker.add_user("ann", "management", EVERYTHING);
     for (origin, user, status) in [("mq", "ann", 303), ("mq", "guest", 401), ("other", "ann", 403)] {
-        let (origin, form) = (format!("Origin: https://{origin}.internal\r\n"), format!("user={user}&password={user}"));
+        let origin = format!("Origin: https://{origin}.internal\r\n");
+        let form = format!("user={user}&password={user}");
         assert_eq!(try_login(&broker.node, &origin, &form).status, status, "{origin} {user}");
     }
 }
@@ -257,7 +262,8 @@ fn a_change_needs_a_post_from_this_origin_with_this_logins_token_and_the_typed_n
     let node = &broker.node;
     broker.ok("PUT /v1/queues/q {}");
     let [browser, other] = ["guest"; 2].map(|user| Browser::log_in(node, user));
-    let (page, own) = ("do/delete-queue?name=q", format!("confirm=q&token={}", browser.token));
+    let page = "do/delete-queue?name=q";
+    let own = format!("confirm=q&token={}", browser.token);
     let foreign = format!("confirm=q&token={}", other.token);
     let attempts = [
         ("", "confirm=q"),
@@ -330,7 +336,8 @@ fn a_tenant_learns_no_foreign_name_and_loses_a_right_at_once() {
 #[test]
 fn every_form_of_a_single_node_reaches_its_operation() {
     let broker = Broker::start();
-    let (node, browser) = (&broker.node, Browser::log_in(&broker.node, "guest"));
+    let node = &broker.node;
+    let browser = Browser::log_in(&broker.node, "guest");
     let mut producer = Client::connect(node.kafka);
     producer.make_topic("paid");
     producer.open_transaction("till", "paid", &[b"x"]);

@@ -167,7 +167,8 @@ fn a_job_resumes_after_each_kill_and_every_message_arrives_once() {
 
 #[test]
 fn another_node_finishes_the_job_of_a_killed_node() {
-    let (bucket, dir) = (MemoryBucket::with(Default::default()), TestDir::new());
+    let bucket = MemoryBucket::with(Default::default());
+    let dir = TestDir::new();
     let member = |name: &str| {
         let mut command = serve(&dir.path().join(name));
         command.args(["--storage", "bucket", "--shards", "1"]).envs(bucket.env());

@@ -40,7 +40,8 @@ fn names(page: &Value, list: &str, field: &str) -> Value {
 fn traffic_shows_in_series_rates_and_orders_for_those_who_may_see_it_and_survives_a_restart() {
     let mut broker = Broker::start();
     broker.add_user("tenant", "management", r#"{"configure":"^(quiet|slow)$","write":"","read":"^(quiet|slow)$"}"#);
-    let (mut kafka, mut amqp) = (Client::connect(broker.node.kafka), AmqpClient::connect(broker.node.amqp()));
+    let mut kafka = Client::connect(broker.node.kafka);
+    let mut amqp = AmqpClient::connect(broker.node.amqp());
     for topic in ["busy", "idle", "quiet"] {
         kafka.make_topic(topic);
     }

@@ -52,7 +52,8 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
         let answers = &operations["get"]["responses"];
         let asked = path.replace("{name}", "t").replace("{id}", "404");
         let answer = raw(&node, &format!("GET {asked} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"));
-        let (status, body): (u16, _) = (answer[9..12].parse().unwrap(), answer.split_once("\r\n\r\n").unwrap().1);
+        let status: u16 = answer[9..12].parse().unwrap();
+        let body = answer.split_once("\r\n\r\n").unwrap().1;
         let needs_login = operations["get"]["security"] == json!([{ "basic": [] }, { "bearer": [] }]);
         assert_eq!(needs_login, path.starts_with("/v1/"), "{path}");
         let expected = if needs_login { 401 } else { 200 };

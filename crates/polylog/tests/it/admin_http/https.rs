@@ -21,7 +21,8 @@ fn start(dir: &TestDir, more: &[(&str, &str)]) -> (Node, String) {
 }
 
 fn list_users(address: &str, authority: &Path, more: &[&str]) -> (i32, String) {
-    let (api, authority) = (format!("https://{address}"), authority.to_str().unwrap());
+    let api = format!("https://{address}");
+    let authority = authority.to_str().unwrap();
     refused(&run(&[&["user", "list", "--api", &api, "--ca-file", authority], more].concat()))
 }
 
@@ -34,7 +35,8 @@ fn https_serves_the_api_beside_silent_and_plain_peers_and_takes_a_new_certificat
     assert!(list_users(&address, &file("ca.pem"), &["--login", "guest:wrong"]).1.contains("Login failed"));
     assert!(list_users(&address, &foreign_authority(&dir), &[]).1.contains("the right authority"));
 
-    let (mut plain, mut answer) = (TcpStream::connect(&address).unwrap(), Vec::new());
+    let mut plain = TcpStream::connect(&address).unwrap();
+    let mut answer = Vec::new();
     plain.set_read_timeout(Some(LONG)).unwrap();
     plain.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let end = plain.read_to_end(&mut answer).map_err(|error| error.kind());

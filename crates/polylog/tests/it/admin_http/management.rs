@@ -30,7 +30,9 @@ const OWN: [&str; 12] = [
 
 pub fn ask(node: &Node, request: &str, user: &str) -> (u16, Value) {
     let mut words = request.splitn(3, ' ');
-    let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+    let verb = words.next().unwrap();
+    let path = words.next().unwrap();
+    let body = words.next().unwrap_or("");
     let mut stream = TcpStream::connect(node.http).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     let length = body.len();

@@ -38,7 +38,8 @@ fn publish(broker: &Broker, exchange: &str, key: &str, payload: &str, properties
 
 /// Polls until `count` messages have appeared or were skipped. Returns the messages and the skipped count.
 fn poll(broker: &Broker, request: &mut Value, count: u64) -> (Vec<Value>, u64) {
-    let (mut messages, mut skipped) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut skipped = 0;
     until(|| {
         let mut polled = broker.ok(&format!("POST /v1/tail {request}"));
         request["cursor"] = polled["cursor"].take();
@@ -146,7 +147,8 @@ fn every_kind_of_term_finds_the_messages_of_every_protocol() {
         }
     }
     let one = |term: &str| search(&broker, json!({ "topic": "t", "terms": [term] })).remove(0);
-    let (amqp, rocketmq) = (one("id:m2"), one("id:m3"));
+    let amqp = one("id:m2");
+    let rocketmq = one("id:m3");
     assert_eq!((&amqp["protocol"], &amqp["properties"]["exchange"]), (&json!("amqp"), &json!("t")));
     assert_eq!((&amqp["headers"][0]["name"], &amqp["headers"][0]["value"]["data"]), (&json!("tries"), &json!("53")));
     assert_eq!((&rocketmq["properties"]["tag"], &rocketmq["properties"]["keys"]), (&json!("paid"), &json!("k3 k4")));
@@ -262,8 +264,10 @@ fn a_tail_shows_new_messages_and_counts_the_rest() {
     producer.make_topic("t");
     producer.produce("t", &[b"older", b"old"]);
     broker.ok("PUT /v1/queues/q {}");
-    let (mut topic, mut queue) = (json!({ "topic": "t", "last": 1 }), json!({ "queue": "q" }));
-    let (mut exchange, mut filter) = (json!({ "exchange": "amq.topic", "key": "a.*" }), json!({ "filter": "b/+" }));
+    let mut topic = json!({ "topic": "t", "last": 1 });
+    let mut queue = json!({ "queue": "q" });
+    let mut exchange = json!({ "exchange": "amq.topic", "key": "a.*" });
+    let mut filter = json!({ "filter": "b/+" });
     assert_eq!(bodies(&poll(&broker, &mut topic, 1).0), ["old"]);
     for request in [&mut queue, &mut exchange, &mut filter] {
         assert_eq!(poll(&broker, request, 0), (Vec::new(), 0));

@@ -18,7 +18,9 @@ fn login(user: &str) -> String {
 /// Sends `VERB path [body]` to a path below `/v1/`.
 fn send(node: &Node, login: &str, request: &str) -> (u16, Value) {
     let mut words = request.splitn(3, ' ');
-    let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+    let verb = words.next().unwrap();
+    let path = words.next().unwrap();
+    let body = words.next().unwrap_or("");
     let head = format!("{verb} /v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {login}\r\nConnection: close");
     let mut stream = TcpStream::connect(node.http).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
@@ -105,7 +107,8 @@ impl Worker {
 fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     let dir = TestDir::new();
     let mut node = Node::start(&dir.data());
-    let (mut a, mut b) = (Worker::new("a", "guest"), Worker::new("b", "guest"));
+    let mut a = Worker::new("a", "guest");
+    let mut b = Worker::new("b", "guest");
     assert!(a.beat(&node).is_empty() && b.beat(&node).is_empty());
     for name in ["p", "q", "r", "s"] {
         ok(&node, &sink(name));
@@ -117,7 +120,8 @@ fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     node.kill();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_ALERTS_INTERVAL_MS", "100ms")]);
     assert_eq!([b.beat(&node), a.beat(&node)], [["q"], ["r"]]);
-    let (failed, running) = (ok(&node, "GET sql/objects/p"), ok(&node, "GET sql/objects/r"));
+    let failed = ok(&node, "GET sql/objects/p");
+    let running = ok(&node, "GET sql/objects/r");
     assert_eq!(json!([failed["state"], failed["reason"]]), json!(["failed", "the state is full"]));
     assert_eq!(json!([running["state"], running["restarts"], running["worker"]]), json!(["running", 0, "a"]));
     assert_eq!(node.figure(r#"polylog_sql_job_lag{vhost="/",kind="sink",name="r"}"#), 7);
@@ -199,7 +203,8 @@ fn a_user_without_tags_gets_exactly_as_far_as_the_rights_on_topics() {
     assert_eq!(cli(&node, "topic table resume ann-own").0, 0);
 
     // A user's worker gets only that user's jobs, and never a table in the broker's folder.
-    let (mut own, mut shared) = (Worker::new("w", "ann"), Worker::new("w", "guest"));
+    let mut own = Worker::new("w", "ann");
+    let mut shared = Worker::new("w", "guest");
     assert_eq!(own.beat(&node), ["ann-big"]);
     assert_eq!(shared.beat(&node), ["ann-own", "bob-big"]);
     let job_grant = format!("Bearer {}", own.jobs[0].grant.token.0);
@@ -263,7 +268,8 @@ fn every_node_serves_the_jobs_of_every_cell_and_a_moved_shard_restarts_nothing()
     until(|| column(&nodes[0], "shards", "state") == json!(["serving", "serving"]));
     ok(&nodes[0], "PUT topics/in");
     assert_eq!(send(&nodes[0], &login("guest"), "PUT topics/in/table").0, 409);
-    let (mut a, mut b) = (Worker::new("a", "guest"), Worker::new("b", "guest"));
+    let mut a = Worker::new("a", "guest");
+    let mut b = Worker::new("b", "guest");
     let namespaces = ["one", "two"];
     for namespace in namespaces {
         ok(&nodes[0], &format!("PUT namespaces/{namespace}"));

@@ -23,7 +23,8 @@ fn an_unreachable_broker_error_names_the_address() {
 
 #[test]
 fn a_command_for_one_broker_never_changes_another_broker() {
-    let (cli, other) = (Cli::new(), Cli::new());
+    let cli = Cli::new();
+    let other = Cli::new();
     cli.run("topic create t").ok();
     let refused = cli.run(&format!("topic delete t --yes --server {}", other.node.kafka));
     assert!(refused.code == 2 && refused.err.contains("different brokers"), "{refused:?}");

@@ -9,7 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 
 #[test]
 fn a_context_chooses_the_broker_and_its_token_reaches_no_other_broker() {
-    let (lab, other) = (Cli::new(), Cli::new());
+    let lab = Cli::new();
+    let other = Cli::new();
     let file = lab.dir.path().join("polylog/contexts.json");
     let run = |line: &str, input: &str| {
         let mut command = polylog();

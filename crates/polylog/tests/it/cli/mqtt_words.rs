@@ -73,7 +73,8 @@ fn endpoint_answers(cli: &Cli, connection: &str) -> Vec<(String, String)> {
             }
             continue;
         };
-        let (noun, end) = (start.rsplit('/').next().unwrap(), rest.split_once('}').unwrap().1);
+        let noun = start.rsplit('/').next().unwrap();
+        let end = rest.split_once('}').unwrap().1;
         // Only the queues are sure to hold a message at offset 0.
         let (noun, end) = match (noun, end.strip_suffix("{offset}")) {
             ("topics", Some(_)) => continue,
@@ -171,14 +172,16 @@ fn the_words_of_amqp_stay_for_those_who_use_them() {
     assert_eq!(keys(&get(&cli, "/v1/bindings")["bindings"], "key"), ["$SYS.#", "a.*", "q"].map(String::from).into());
     assert!(keys(&get(&cli, "/v1/bindings?source=amq.topic")["bindings"], "key").contains("v1/0.site.*"));
     assert!(keys(&get(&cli, "/api/bindings"), "routing_key").contains("v1/0.site.*"));
-    let (export, other) = (cli.run("definitions export").ok(), Cli::new());
+    let export = cli.run("definitions export").ok();
+    let other = Cli::new();
     other.run_with("definitions import -", &export).ok();
     assert_eq!(get(&other, "/v1/bindings"), get(&cli, "/v1/bindings"));
 }
 
 #[test]
 fn an_export_carries_rules_recordings_and_topics_of_commands() {
-    let (cli, other) = (Cli::new(), Cli::new());
+    let cli = Cli::new();
+    let other = Cli::new();
     let _pump = scene(&cli);
     let export = cli.run("definitions export").ok();
     for _ in 0..2 {

@@ -22,8 +22,8 @@ fn produce_and_consume_use_tls_with_every_login() {
     let cli = Cli { node, dir };
     cli.run_with("user create ann --admin", "se:cret\n").ok();
     let token = cli.run("user token ann").ok();
-    let (ca, identity) =
-        (path("ca.pem"), format!("--cert-file {} --key-file {}", path("client.pem"), path("client.key")));
+    let ca = path("ca.pem");
+    let identity = format!("--cert-file {} --key-file {}", path("client.pem"), path("client.key"));
     let secure = format!("--server localhost:{} --ca-file {ca}", kafka.port());
     let logins = [
         format!("{secure} --login ann:se:cret"),
@@ -75,7 +75,8 @@ fn terminate_tls(bind: &str, node: SocketAddr) -> SocketAddr {
 }
 
 fn forward(client: StreamOwned<ServerConnection, TcpStream>, node: SocketAddr) -> io::Result<()> {
-    let (mut client, mut head) = (BufReader::new(client), String::new());
+    let mut client = BufReader::new(client);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if client.read_line(&mut head)? == 0 {
             return Ok(());

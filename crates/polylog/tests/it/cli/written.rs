@@ -20,8 +20,10 @@ fn every_protocol_gets_early_replies_and_a_kill_loses_none_of_their_records() {
     cli.run("mqtt record readings/# --to fast").ok();
     cli.node.logged(&[("object", "topic fast")]);
     let node = &cli.node;
-    let (mut kafka, mut rocketmq) = (Client::connect(node.kafka), RocketMqClient::connect(node));
-    let (mut amqp, mut web) = (AmqpClient::connect(node.amqp()), WebClient::connect(node));
+    let mut kafka = Client::connect(node.kafka);
+    let mut rocketmq = RocketMqClient::connect(node);
+    let mut amqp = AmqpClient::connect(node.amqp());
+    let mut web = WebClient::connect(node);
     let mut mqtt = MqttClient::connect(node, "id=a");
     let senders: [(&str, &mut dyn FnMut()); 5] = [
         ("Kafka", &mut || assert!(kafka.produce("fast", &[b"x"]) >= 0)),

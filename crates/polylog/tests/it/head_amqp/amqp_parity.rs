@@ -72,7 +72,8 @@ fn only_an_impersonator_may_name_another_user() {
 fn tracing_copies_publishes_and_deliveries_but_no_traces() {
     let (node, mut client, _dir) = start();
     client.declare("trace");
-    let (exchange, routing_key) = ("amq.rabbitmq.trace".into(), "#".into());
+    let exchange = "amq.rabbitmq.trace".into();
+    let routing_key = "#".into();
     client.ask(1, QueueBind { queue: "trace".into(), exchange, routing_key, ..QueueBind::default() });
     client.publish("q", b"before");
     assert_eq!(ask(&node, r#"PUT vhosts/%2F {"tracing":true}"#, GUEST).0, 204);

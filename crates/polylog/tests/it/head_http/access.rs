@@ -74,8 +74,8 @@ fn each_request_has_its_own_user_and_vhost() {
 #[test]
 fn a_client_certificate_names_the_user() {
     let dir = TestDir::new();
-    let (settings, [certificate, key, authority]) =
-        (dir.path().join("polylog.toml"), ["server.pem", "server.key", "ca.pem"].map(file));
+    let settings = dir.path().join("polylog.toml");
+    let [certificate, key, authority] = ["server.pem", "server.key", "ca.pem"].map(file);
     let keys = format!("tls_certificate = {certificate:?}\ntls_key = {key:?}\ntls_client_ca = {authority:?}\n");
     std::fs::write(
         &settings,

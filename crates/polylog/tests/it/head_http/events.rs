@@ -54,14 +54,16 @@ fn a_stream_resumes_behind_any_event_and_across_a_kill_without_loss_or_repetitio
 fn a_stream_shows_only_committed_records_and_names_every_gap() {
     let dir = TestDir::new();
     let node = start(&dir, &[]);
-    let (mut kafka, target) = (Client::connect(node.kafka), "t/events?from=start&partitions=0");
+    let mut kafka = Client::connect(node.kafka);
+    let target = "t/events?from=start&partitions=0";
     let mut stream = follow(WebClient::connect(&node), target);
     let first_id = stream.block().id;
     let abort = kafka.open_transaction("w", "t", &[b"aborted"]).with_committed(false);
     assert_eq!(kafka.call(3, &abort).error_code, 0);
     let commit = kafka.open_transaction("v", "t", &[b"one", b"two\n\ndata: forged"]);
     assert_eq!(kafka.call(3, &commit).error_code, 0);
-    let (one, two) = (stream.event(), stream.event());
+    let one = stream.event();
+    let two = stream.event();
     assert_eq!([&one.data["body"], &two.data["body"]], ["one", "two\n\ndata: forged"]);
     assert_eq!(resume(&node, &one.id, target).event().data, two.data, "an id can point into a batch");
     let by_polyfill = format!("{target}&last_event_id={first_id}&lastEventId={}", one.id);

@@ -99,8 +99,8 @@ fn receipts_survive_a_kill_and_work_only_where_they_come_from() {
     let mut client = WebClient::connect(&node);
     (0..12).for_each(|key| drop(client.ok(&format!("POST /topics/t?key={key} x"))));
     client.ok("POST /queues/q x");
-    let (of_group, of_queue) =
-        (receive_all(&mut client, "/topics/t/groups/g", 12), receive_all(&mut client, "/queues/q", 1));
+    let of_group = receive_all(&mut client, "/topics/t/groups/g", 12);
+    let of_queue = receive_all(&mut client, "/queues/q", 1);
     node.kill();
 
     let node = Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]);
@@ -131,7 +131,8 @@ fn a_poll_that_loses_its_client_or_its_right_counts_no_delivery() {
     let node = start(&dir, &[]);
     add_ann(&node);
     let connection_count = || administer(&node, "GET /v1/connections")["connections"].as_array().unwrap().len();
-    let (mut leaving, mut revoked) = (WebClient::connect(&node), WebClient::log_in(&node, "ann", "secret"));
+    let mut leaving = WebClient::connect(&node);
+    let mut revoked = WebClient::log_in(&node, "ann", "secret");
     leaving.say("POST /queues/q/receive?wait_s=50");
     revoked.say("POST /queues/q/receive?wait_s=50");
     until(|| connection_count() == 2);
@@ -148,7 +149,8 @@ fn a_poll_that_loses_its_client_or_its_right_counts_no_delivery() {
 fn pipelined_requests_are_answered_in_order_until_the_first_ambiguous_one() {
     let dir = TestDir::new();
     let node = start(&dir, &[]);
-    let (mut client, post) = (WebClient::connect(&node), "POST /queues/q HTTP/1.1\r\nHost: localhost\r\n");
+    let mut client = WebClient::connect(&node);
+    let post = "POST /queues/q HTTP/1.1\r\nHost: localhost\r\n";
     client.write(&format!("{post}Expect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"));
     assert_eq!(client.hear().status, 100);
     client.write("1\r\no\r\n2\r\nne\r\n0\r\n\r\n");
@@ -161,7 +163,8 @@ fn pipelined_requests_are_answered_in_order_until_the_first_ambiguous_one() {
     assert_eq!(column(&answers[2].body.parse().unwrap(), "body"), ["one", "two"]);
 
     // A client of HTTP/1.0 closes its side, and reads up to the end of the connection.
-    let (mut old, mut text) = (WebClient::connect(&node), String::new());
+    let mut old = WebClient::connect(&node);
+    let mut text = String::new();
     WebClient::connect(&node).ok(&format!("POST /queues/q {}", "x".repeat(3 << 20)));
     old.write("POST /queues/q/receive?count=9 HTTP/1.0\r\n\r\n");
     old.stream.get_ref().shutdown(Shutdown::Write).unwrap();

@@ -117,7 +117,8 @@ fn a_pending_join_blocks_neither_disconnect_nor_shutdown() {
 
 #[test]
 fn a_revocation_of_kip_848_outlives_a_kill_and_a_clean_stop() {
-    let (dir, shards) = (TestDir::new(), [("POLYLOG_SHARDS", "4")]);
+    let dir = TestDir::new();
+    let shards = [("POLYLOG_SHARDS", "4")];
     let mut node = Node::start_with(&dir.data(), &shards);
     let connect = |node: &Node| Connection::open(node.kafka, LONG).unwrap();
     connect(&node).create_topics(&[("t", 4)]).unwrap();

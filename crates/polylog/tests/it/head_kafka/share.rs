@@ -13,7 +13,8 @@ use std::time::Instant;
 
 /// Joins the group `g`, which starts at the first record of `topic`.
 pub fn join(node: &Node, topic: &str) -> (Connection, Sharer) {
-    let (mut connection, mut sharer) = (Connection::open(node.kafka, LONG).unwrap(), Sharer::new("g", "m", topic));
+    let mut connection = Connection::open(node.kafka, LONG).unwrap();
+    let mut sharer = Sharer::new("g", "m", topic);
     connection.change_setting(Resource::Group, "g", "share.auto.offset.reset", Change::Set("earliest")).unwrap();
     connection.share_heartbeat(&mut sharer).unwrap();
     (connection, sharer)
@@ -75,7 +76,8 @@ fn a_share_fetch_counts_against_the_quota_of_outgoing_bytes() {
     (0..3).for_each(|_| assert!(producer.produce("t", &[&[7; 100_000]]) >= 0));
     let quota = json!({ "user": "guest", "limits": { "out_bytes_per_s": 100_000 } });
     crate::node::rights::administer(&node, &format!("POST /v1/quotas {quota}"));
-    let (mut member, begin) = (join(&node, "t"), Instant::now());
+    let mut member = join(&node, "t");
+    let begin = Instant::now();
     assert_eq!([(); 3].map(|()| take(&mut member).count()), [1, 1, 1]);
     assert!(begin.elapsed().as_millis() >= 900, "the third batch waits for the debt of the second");
 }

@@ -55,13 +55,15 @@ impl Client {
         let answer = self.call(&format!("AUTH SCRAM-SHA-512 n,,{first}"));
         let challenge = answer.split_once(" MORE ").unwrap().1;
         let fields: Vec<&str> = challenge.split(',').map(|field| &field[2..]).collect();
-        let (salt, rounds) = (base64::read(fields[1]).unwrap(), fields[2].parse().unwrap());
+        let salt = base64::read(fields[1]).unwrap();
+        let rounds = fields[2].parse().unwrap();
         let salted = pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password.as_bytes(), &salt, rounds);
         let mac = |key: &[u8], text: &str| {
             Hmac::<Sha512>::new_from_slice(key).unwrap().chain_update(text).finalize().into_bytes()
         };
         let last = format!("c=biws,r={}", fields[0]);
-        let (key, signed) = (mac(&salted, "Client Key"), format!("{first},{challenge},{last}"));
+        let key = mac(&salted, "Client Key");
+        let signed = format!("{first},{challenge},{last}");
         let proof: Vec<u8> = key.iter().zip(mac(&Sha512::digest(key), &signed)).map(|(key, mask)| key ^ mask).collect();
         let answer = self.call(&format!("MORE {last},p={}", base64::write(&proof)));
         let Some((_, signature)) = answer.split_once(" HELLO v=") else { return answer };

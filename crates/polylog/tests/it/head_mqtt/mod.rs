@@ -67,7 +67,8 @@ fn every_version_works_over_tcp_tls_and_secure_websocket() {
          [[mqtt.listener]]\nname = \"tls\"\nbind = \"127.0.0.1:0\"\nrequire_login = true\n\
          tls_certificate = {certificate:?}\ntls_key = {key:?}\ntls_client_ca = {ca:?}\n"
     );
-    let (settings, mut command) = (dir.path().join("polylog.toml"), serve(&dir.data()));
+    let settings = dir.path().join("polylog.toml");
+    let mut command = serve(&dir.data());
     std::fs::write(&settings, text).unwrap();
     command.arg("--config").arg(settings);
     let node = Node::from(command);

@@ -273,7 +273,9 @@ fn broken_framing_ends_only_its_own_call() {
 #[test]
 fn rapid_resets_and_endless_headers_end_only_their_own_connection() {
     let (node, _dir) = start(&[""]);
-    let (mut bystander, resetter, opening) = (connect(&node), connect(&node), headers("Heartbeat"));
+    let mut bystander = connect(&node);
+    let resetter = connect(&node);
+    let opening = headers("Heartbeat");
     let reset =
         |stream| [frame(HEADERS, END_HEADERS, stream, &opening), frame(RST_STREAM, 0, stream, &[0, 0, 0, 8])].concat();
     resetter.expect_expulsion(&(1..40_000).step_by(2).flat_map(reset).collect::<Vec<_>>());
@@ -287,7 +289,8 @@ fn rapid_resets_and_endless_headers_end_only_their_own_connection() {
 #[test]
 fn a_closed_window_holds_few_answers_and_a_window_of_one_byte_is_served() {
     let (node, _dir) = start(&[""]);
-    let (mut tiny, mut closed) = (Client::over(socket(&node, 0), 1), Client::over(socket(&node, 0), 0));
+    let mut tiny = Client::over(socket(&node, 0), 1);
+    let mut closed = Client::over(socket(&node, 0), 0);
     tiny.send(&[7; 1_000_000]);
     let before = node.resident_bytes();
     for group in 0..500 {

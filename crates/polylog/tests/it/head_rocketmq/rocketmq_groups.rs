@@ -152,7 +152,8 @@ fn a_group_with_a_member_appears_in_lists_and_metrics_and_refuses_changes() {
         assert!(run(&node, &format!("group {change} --protocol rocketmq")).unwrap_err().contains("in use"));
     }
     // On a busy machine, a count can miss its time limit.
-    let (started, mut metrics) = (Instant::now(), node.get("/metrics").1);
+    let started = Instant::now();
+    let mut metrics = node.get("/metrics").1;
     while !metrics.contains("rocketmq_broker_tps{") && started.elapsed() < LONG {
         std::thread::sleep(Duration::from_millis(100));
         metrics = node.get("/metrics").1;
@@ -192,14 +193,16 @@ fn one_stuck_lease_is_a_lag_of_one_on_the_command_line_and_in_the_metrics() {
 #[test]
 fn tools_see_the_brokers_start_and_volume_and_a_producers_port_and_heartbeat() {
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    let (dir, before_ms) = (TestDir::new(), now_ms());
+    let dir = TestDir::new();
+    let before_ms = now_ms();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_ROCKETMQ_RETENTION_MS", "2h")]);
     let mut client = RocketMqClient::connect(&node);
     client.ok(&request(HEARTBEAT, "").with_body(r#"{"clientID":"c","producerDataSet":[{"groupName":"p"}]}"#));
     client.send("topic=t", "", "a");
     let born_host = stored::read(&client.pull("topic=t").body).unwrap()[0].message.born_host;
     let mut body = |code| serde_json::from_slice::<Value>(&client.ok(&request(code, "")).body).unwrap();
-    let (producer, table) = (body(328)["data"]["p"][0].take(), body(28)["table"].take());
+    let producer = body(328)["data"]["p"][0].take();
+    let table = body(28)["table"].take();
     assert!(born_host.port() != 0 && producer["remoteIP"] == born_host.to_string(), "{producer}");
     let boot_ms = table["bootTimestamp"].as_str().unwrap().parse().unwrap();
     assert!([before_ms, boot_ms, producer["lastUpdateTimestamp"].as_u64().unwrap(), now_ms()].is_sorted());

@@ -69,9 +69,11 @@ fn position(node: &Node) -> Option<i64> {
 
 #[test]
 fn kafkas_records_keep_their_offsets_through_a_kill_and_late_records_arrive_once() {
-    let (dir, mut target) = (TestDir::new(), Target::start());
+    let dir = TestDir::new();
+    let mut target = Target::start();
     let source = Node::start(&dir.data());
-    let (mut old, mut old_admin) = (Client::connect(source.kafka), admin(source.kafka));
+    let mut old = Client::connect(source.kafka);
+    let mut old_admin = admin(source.kafka);
     let mut commit = |offset| {
         let offsets = [(("t".to_owned(), 0), offset)].into();
         assert_eq!(old_admin.commit("g", &Committer::default(), &offsets), Ok(0));
@@ -119,9 +121,11 @@ fn kafkas_records_keep_their_offsets_through_a_kill_and_late_records_arrive_once
 
 #[test]
 fn rocketmqs_messages_keep_their_ids_and_a_groups_dead_letters_follow_the_switch() {
-    let (dir, target) = (TestDir::new(), Target::start());
+    let dir = TestDir::new();
+    let target = Target::start();
     let source = Node::start(&dir.data());
-    let (mut old, mut new) = (RocketMqClient::connect(&source), RocketMqClient::connect(&target.node));
+    let mut old = RocketMqClient::connect(&source);
+    let mut new = RocketMqClient::connect(&target.node);
     old.ok(&request(PUT_TOPIC, "topic=t readQueueNums=3 writeQueueNums=3 perm=6"));
     old.ok(&request(PUT_GROUP, "").with_body(r#"{"groupName":"g"}"#));
     for (id, body) in [("A1", "a"), ("B2", "b")] {
@@ -149,7 +153,8 @@ fn rocketmqs_messages_keep_their_ids_and_a_groups_dead_letters_follow_the_switch
 
 #[test]
 fn a_forced_promotion_leaves_a_gap_and_a_deleted_link_frees_its_topics() {
-    let (dir, target) = (TestDir::new(), Target::start());
+    let dir = TestDir::new();
+    let target = Target::start();
     let mut source = Node::start(&dir.data());
     let mut old = Client::connect(source.kafka);
     for (link, topic) in [("old", "t"), ("other", "u")] {

@@ -36,7 +36,8 @@ fn secret(node: &Node, arguments: &[&str]) -> String {
 }
 
 fn logins(password: &str, token: &str) -> [Sasl; 4] {
-    let (user, password) = (|| USER.to_owned(), || password.to_owned());
+    let user = || USER.to_owned();
+    let password = || password.to_owned();
     [
         Sasl::Plain { user: user(), password: password() },
         Sasl::ScramSha256 { user: user(), password: password() },
@@ -55,7 +56,8 @@ fn round_trip(client: &mut Client, name: &str) {
     let record = NewRecord { timestamp_ms, value: Some(value.clone().into()), ..NewRecord::default() };
     producer.add(client, 1, None, record).unwrap();
     producer.finish(client).unwrap();
-    let (mut fetcher, mut read) = (Fetcher::new(topic, [(0, 0)]), Vec::new());
+    let mut fetcher = Fetcher::new(topic, [(0, 0)]);
+    let mut read = Vec::new();
     for fetched in fetcher.poll(client, Duration::ZERO, &mut |reset| panic!("{reset}")).unwrap() {
         let visited = fetcher.walk::<ClientError>(&fetched, |_, record| {
             read.push(record.value.unwrap().to_vec());

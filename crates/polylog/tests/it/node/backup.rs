@@ -35,7 +35,8 @@ fn a_cluster_under_load_and_a_stopped_cluster_come_back_as_one_instant() {
     let mut client = Client::connect(nodes[0].kafka);
     ["first", "second"].into_iter().for_each(|topic| drop(client.make_topic(topic)));
 
-    let (is_done, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_done = AtomicBool::new(false);
+    let acknowledged = AtomicUsize::new(0);
     let (before, saved) = std::thread::scope(|scope| {
         scope.spawn(|| {
             // The bound ends the thread if the backup fails.

@@ -114,7 +114,8 @@ fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
 #[test]
 fn a_standby_takes_over_a_killed_owner_with_its_producers_groups_and_offsets() {
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
-    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    let mut owner = start(&dir, "owner", &bucket);
+    let standby = start(&dir, "standby", &bucket);
     until(|| standby.get("/readyz").0 == 200);
     assert_eq!((shard_count(&owner), shard_count(&standby)), (1, 0));
     let mut client = Client::connect(owner.kafka);
@@ -139,7 +140,8 @@ fn a_standby_takes_over_a_killed_owner_with_its_producers_groups_and_offsets() {
 fn committed_queue_transactions_and_delayed_messages_survive_their_node() {
     const DELAY: Duration = Duration::from_secs(4);
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
-    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    let mut owner = start(&dir, "owner", &bucket);
+    let standby = start(&dir, "standby", &bucket);
     let (mut client, _) = AmqpClient::open(owner.amqp(), "guest", "guest");
     client.ask(1, ChannelOpen::default());
     client.declare("q");
@@ -172,7 +174,8 @@ fn committed_queue_transactions_and_delayed_messages_survive_their_node() {
 fn a_paused_owner_that_wakes_serves_nothing_stale_and_becomes_a_standby() {
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
     let owner = start(&dir, "owner", &bucket);
-    let (mut reader, mut writer) = (Client::connect(owner.kafka), Client::connect(owner.kafka));
+    let mut reader = Client::connect(owner.kafka);
+    let mut writer = Client::connect(owner.kafka);
     reader.make_topic("t");
     writer.produce("t", &[b"old"]);
     let mut impatient = command(&dir, "standby", bucket.env(), 1);
@@ -220,7 +223,8 @@ fn a_publish_waits_through_an_outage_of_the_store_on_the_same_connection() {
 #[test]
 fn a_stopping_owner_hands_its_shard_over_and_a_producer_elsewhere_sees_no_error() {
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
-    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    let mut owner = start(&dir, "owner", &bucket);
+    let standby = start(&dir, "standby", &bucket);
     let mut client = Client::connect(standby.kafka);
     client.make_topic("t");
     let mut count = client.produce("t", &[b"v"]) + 1;

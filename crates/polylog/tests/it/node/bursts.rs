@@ -32,7 +32,8 @@ fn every_sequence_of_rounds_keeps_the_factor_between_guarantee_and_ceiling() {
 fn a_burst_stops_where_the_other_users_begin_to_suffer() {
     // Each multiple of the guarantee adds 2 % to the latency, long before the threads are busy.
     let latency = |factor: f64| 1.0 + 0.02 * (factor - 1.0);
-    let (mut burst, mut witness) = (Burst::default(), Witness::default());
+    let mut burst = Burst::default();
+    let mut witness = Witness::default();
     let mut round = |burst: &mut Burst, noise: f64| {
         witness.note(latency(burst.factor) * noise, 1000.0);
         let slowdown = slowdown([&mut witness].into_iter(), burst.factor > 1.0);
@@ -55,7 +56,9 @@ fn a_burst_survives_a_kill_and_an_idle_node_grants_the_ceiling() {
     assert_eq!(cli(&node, "quota set --user guest in_bytes_per_s=10000 burst=4").0, 0);
     node.kill();
     let node = Node::start(&dir.data());
-    let (mut client, is_over, began) = (AmqpClient::connect(node.amqp()), AtomicBool::new(false), Instant::now());
+    let mut client = AmqpClient::connect(node.amqp());
+    let is_over = AtomicBool::new(false);
+    let began = Instant::now();
     client.declare("jobs");
     std::thread::scope(|scope| {
         scope.spawn(|| {

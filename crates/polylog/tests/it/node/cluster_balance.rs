@@ -32,7 +32,8 @@ fn a_flood_in_one_pool_leaves_the_other_pools_node_idle() {
     let mut client = Client::connect(own.kafka);
     let topics = client.make_topic("flood").topics;
     let partition = topics[0].partitions.iter().find(|it| it.leader_id.0 == 1).unwrap().partition_index;
-    let (record, load) = (vec![7; 512 << 10], |node: usize| placement()["nodes"][node]["load"].as_u64().unwrap());
+    let record = vec![7; 512 << 10];
+    let load = |node: usize| placement()["nodes"][node]["load"].as_u64().unwrap();
     (0..12).for_each(|_| client.produce_to("flood", partition, &[&record]));
     until(json!(true), || json!(load(1) > 10 * load(0).max(1024)));
     assert_eq!(shared.figure(r#"polylog_cluster_shards{served="here"}"#), 1);

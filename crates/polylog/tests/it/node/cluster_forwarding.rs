@@ -102,7 +102,8 @@ fn mqtt_clients_are_seen_from_every_node_and_the_loss_of_a_node_disconnects_them
 #[test]
 fn the_health_check_names_an_owner_whose_beats_do_not_arrive() {
     let Some(bucket) = Bucket::new() else { return };
-    let (dir, silent) = (TestDir::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = TestDir::new();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let [mut owner, mut deaf] = ["a", "b"].map(|name| member(&bucket, &dir, name, 1));
     // The lower id dials the data link, so the node with the wrong address can still start.
     owner.args(["--node-id", "1"]);

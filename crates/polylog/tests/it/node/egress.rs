@@ -94,7 +94,8 @@ fn requests_share_a_connection_and_a_connection_that_broke_is_replaced() {
         for answers in [&[true, true, false][..], &[true]] {
             let mut stream = listener.accept().unwrap().0;
             for is_answered in answers {
-                let (mut text, mut byte) = (String::new(), [0]);
+                let mut text = String::new();
+                let mut byte = [0];
                 while !text.ends_with("\r\n\r\n{}") {
                     stream.read_exact(&mut byte).unwrap();
                     text.push(byte[0].into());
@@ -107,7 +108,8 @@ fn requests_share_a_connection_and_a_connection_that_broke_is_replaced() {
         }
         heads
     });
-    let (runtime, client) = (runtime(), Client::new(guard(&["127.0.0.1"]), ""));
+    let runtime = runtime();
+    let client = Client::new(guard(&["127.0.0.1"]), "");
     let with = |name: &str, value: &str| {
         let headers = vec![(name.to_owned(), value.to_owned())];
         runtime.block_on(client.clone().post(HttpRequest { headers, ..request(&url, LONG) }))

@@ -22,7 +22,8 @@ const QUERY_MESSAGE: i32 = 12;
 /// No shard has spare memory for these sizes. The first fits a reservation, and the second needs the privilege.
 fn every_way_to_fetch_gets_its_message(node: &Node) {
     for bytes in [550_000, 700_000] {
-        let (name, body) = (format!("n{bytes}"), "x".repeat(bytes));
+        let name = format!("n{bytes}");
+        let body = "x".repeat(bytes);
         let mut amqp = AmqpClient::connect(node.amqp());
         let queue = format!("q{bytes}");
         amqp.declare(&queue);
@@ -38,7 +39,8 @@ fn every_way_to_fetch_gets_its_message(node: &Node) {
         assert_eq!(mqtt.ask(&format!("subscribe 1 {name}:0")), "suback 1 00");
         assert!(mqtt.hear().starts_with("publish"));
 
-        let (mut rocketmq, topic) = (RocketMqClient::connect(node), format!("topic={name}"));
+        let mut rocketmq = RocketMqClient::connect(node);
+        let topic = format!("topic={name}");
         rocketmq.ok(&request(17, &format!("{topic} readQueueNums=1 writeQueueNums=1 perm=6")));
         rocketmq.send(&topic, "KEYS=k", &body);
         let query =

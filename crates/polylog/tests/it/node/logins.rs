@@ -90,7 +90,8 @@ fn a_password_a_key_and_a_token_work_in_every_protocol_and_survive_a_kill() {
     let dir = TestDir::new();
     let mut node = Node::start(&dir.data());
     let password = operate(&dir, "user create alice --admin");
-    let (key, token) = (operate(&dir, "user key create alice laptop"), operate(&dir, "user token alice ci"));
+    let key = operate(&dir, "user key create alice laptop");
+    let token = operate(&dir, "user token alice ci");
     let expired = operate(&dir, "user token alice --lifetime 1ms");
     operate(&dir, "user delete guest --yes");
     node.kill();
@@ -254,7 +255,8 @@ fn a_scram_credential_replaces_the_password_and_only_an_administrator_sets_one()
     let alter = |client: &mut Client, upsertions| {
         client.call(0, &AlterUserScramCredentialsRequest::default().with_upsertions(upsertions)).results[0].error_code
     };
-    let (mut ann, mut guest) = (plain(node.kafka, "ann", &old).unwrap(), Client::connect(node.kafka));
+    let mut ann = plain(node.kafka, "ann", &old).unwrap();
+    let mut guest = Client::connect(node.kafka);
     assert_eq!(alter(&mut ann, vec![good()]), 31);
     assert_eq!(ann.call(0, &DescribeUserScramCredentialsRequest::default()).error_code, 31);
     assert_eq!(alter(&mut guest, vec![good(), good()]), 92);
@@ -419,7 +421,8 @@ fn only_a_current_token_of_the_configured_provider_logs_in() {
 fn a_refused_client_has_time_to_read_the_refusal_but_gets_no_further_answer() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
-    let (mut client, started) = (Client::connect(node.kafka), Instant::now());
+    let mut client = Client::connect(node.kafka);
+    let started = Instant::now();
     assert_eq!(handshake(&mut client, "GSSAPI"), 33);
     assert_eq!(topics(&mut client), None);
     assert!(started.elapsed() >= Duration::from_millis(90));

@@ -25,7 +25,8 @@ fn a_message_within_its_size_limit_is_stored_whatever_the_shard_count() {
     ];
     let node = Node::start_with(&dir.data(), &settings);
 
-    let (mut amqp, body) = (AmqpClient::connect(node.amqp()), vec![7; 16 * MIB - 1024]);
+    let mut amqp = AmqpClient::connect(node.amqp());
+    let body = vec![7; 16 * MIB - 1024];
     for (queue, is_durable) in [("durable", true), ("transient", false)] {
         must(&node, &format!(r#"PUT queues/%2F/{queue} {{"durable":{is_durable}}}"#));
         (0..COUNT).for_each(|_| amqp.send(queue, &body));
@@ -39,17 +40,20 @@ fn a_message_within_its_size_limit_is_stored_whatever_the_shard_count() {
         assert!(amqp.get(queue).is_some_and(|(_, got)| got == body), "{queue}");
     }
 
-    let (mut subscriber, payload) = (MqttClient::connect(&node, "id=clean"), "x".repeat(2 * MIB - 1024));
+    let mut subscriber = MqttClient::connect(&node, "id=clean");
+    let payload = "x".repeat(2 * MIB - 1024);
     assert_eq!(subscriber.ask("subscribe 1 t:0"), "suback 1 00");
     MqttClient::connect(&node, "id=publisher").say(&format!("publish t {payload}"));
     assert_eq!(subscriber.hear(), format!("publish t x^{}", payload.len()));
 
-    let (mut rocketmq, body) = (RocketMqClient::connect(&node), "x".repeat(4 * MIB));
+    let mut rocketmq = RocketMqClient::connect(&node);
+    let body = "x".repeat(4 * MIB);
     (0..COUNT).for_each(|_| rocketmq.send("topic=rocketmq", "UNIQ_KEY=1", &body));
     assert!(rocketmq.pull("topic=rocketmq").body.len() > body.len());
     assert!(rocketmq.pop("topic=rocketmq initMode=0").body.len() > body.len());
 
-    let (mut kafka, value) = (Client::connect(node.kafka), vec![7; MIB - 1024]);
+    let mut kafka = Client::connect(node.kafka);
+    let value = vec![7; MIB - 1024];
     kafka.make_topic("kafka");
     (0..COUNT).for_each(|offset| assert_eq!(kafka.produce("kafka", &[&value]), offset as i64));
 }

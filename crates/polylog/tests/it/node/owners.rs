@@ -156,7 +156,8 @@ fn a_client_that_still_writes_reads_its_last_answer_and_no_reset() {
 fn publishes_under_the_alias_of_a_long_topic_take_turns_with_other_clients() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
-    let (mut steady, mut costly) = (MqttClient::connect(&node, "id=steady"), MqttClient::connect(&node, "id=costly"));
+    let mut steady = MqttClient::connect(&node, "id=steady");
+    let mut costly = MqttClient::connect(&node, "id=costly");
     assert!(costly.ask("publish a^60000 - alias=1 qos=1 id=1").starts_with("puback 1"));
     let flood = [lines::encode("publish - - alias=1", 5).repeat(8_000), lines::encode("pingreq", 5)];
     costly.stream.write_all(&flood.concat()).unwrap();
@@ -188,7 +189,8 @@ fn senders_far_beyond_the_budget_take_turns_and_none_is_evicted() {
         (1..=3).flat_map(|id| lines::encode(&format!("publish t x^700000 qos=1 id={id}"), 5)).collect();
     std::thread::scope(|scope| {
         for number in 0..8 {
-            let (mut device, publishes) = (MqttClient::connect(&node, &format!("id=d{number}")), &publishes);
+            let mut device = MqttClient::connect(&node, &format!("id=d{number}"));
+            let publishes = &publishes;
             scope.spawn(move || {
                 device.stream.write_all(publishes).unwrap();
                 (1..=3).for_each(|id| assert!(device.hear().starts_with(&format!("puback {id}"))));

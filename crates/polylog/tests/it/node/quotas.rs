@@ -103,7 +103,8 @@ fn groups_stop_growing_at_half_of_the_budget_and_keep_committing() {
 fn fetch_sessions_channels_consumers_and_bodies_share_one_budget() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), SMALL);
-    let (mut greedy, mut other) = (Client::connect(node.kafka), Client::connect(node.kafka));
+    let mut greedy = Client::connect(node.kafka);
+    let mut other = Client::connect(node.kafka);
     let wide = fetch_request_from("t", 1100, 0).with_session_epoch(0);
     assert_ne!(greedy.call(12, &wide).session_id, 0);
     let refused = other.call(12, &wide);
@@ -155,7 +156,8 @@ fn kafka_rabbitmq_and_the_command_line_set_the_same_durable_quotas() {
 fn kafka_clients_get_throttle_times_until_their_quota_is_removed() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
-    let (mut producer, mut consumer) = (Client::connect(node.kafka), Client::connect(node.kafka));
+    let mut producer = Client::connect(node.kafka);
+    let mut consumer = Client::connect(node.kafka);
     producer.make_topic("t");
     quota(&node, "set --client-id tests in_bytes_per_s=1000 out_bytes_per_s=1000");
     let produce = produce_request("t", &[&[7; 50_000]]);
@@ -239,7 +241,8 @@ fn a_client_id_loses_the_connection_above_its_quota() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     quota(&node, "set --client-id tests connections_max=1");
-    let (mut first, mut second) = (Client::connect(node.kafka), Client::connect(node.kafka));
+    let mut first = Client::connect(node.kafka);
+    let mut second = Client::connect(node.kafka);
     first.make_topic("t");
     second.send(12, &fetch_request("t", 0));
     second.stream.read_to_end(&mut Vec::new()).expect("the node closes the connection");

@@ -20,7 +20,9 @@ fn samples_of(wire: Wire) -> Vec<Sample> {
 
 /// Each verb comes with the words by which a request names that verb.
 fn assert_sampled(wire: Wire, verbs: impl IntoIterator<Item = (impl AsRef<str>, String)>) {
-    let (samples, mut missing, mut count) = (samples_of(wire), Vec::new(), 0);
+    let samples = samples_of(wire);
+    let mut missing = Vec::new();
+    let mut count = 0;
     for (verb, start) in verbs {
         let names_verb = |text: &str| format!(" {text} ").contains(&format!(" {start}"));
         if !samples.iter().any(|sample| sample.verb() == verb.as_ref() && names_verb(sample.text)) {
@@ -74,9 +76,11 @@ fn every_packet_that_the_mqtt_head_accepts_has_a_sample() {
 #[test]
 fn every_path_of_the_management_api_has_a_sample() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../admin-http/src/heads/amqp/management");
-    let (samples, mut arm_total) = (samples_of(Wire::Http), 0);
+    let samples = samples_of(Wire::Http);
+    let mut arm_total = 0;
     for file in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-        let (source, noun) = (std::fs::read_to_string(&file).unwrap(), file.file_stem().unwrap().to_str().unwrap());
+        let source = std::fs::read_to_string(&file).unwrap();
+        let noun = file.file_stem().unwrap().to_str().unwrap();
         let router = source.split_once("async fn serve(").or(source.split_once("async fn dispatch("));
         let router = router.and_then(|(_, rest)| rest.split("\n}\n").next()).unwrap_or_default();
         let patterns = router.lines().filter_map(|line| Some(line.trim().split_once(" =>")?.0));
@@ -98,7 +102,9 @@ fn start() -> (TestDir, Node, Listeners) {
     // RabbitMQ's API answers a missing right like a failed login.
     let node = Node::start_with(&dir.data(), &[("POLYLOG_AUTH_FAILURE_DELAY_MS", "0")]);
     let address = |protocol: &str| node.ready[protocol][0]["address"].as_str().unwrap().parse().unwrap();
-    let (rocketmq, mqtt, web) = (address("rocketmq"), address("mqtt"), address("web"));
+    let rocketmq = address("rocketmq");
+    let mqtt = address("mqtt");
+    let web = address("web");
     let listeners = Listeners { kafka: node.kafka, amqp: node.amqp(), rocketmq, mqtt, web, http: node.http };
     (dir, node, listeners)
 }
@@ -127,7 +133,8 @@ fn the_broker_understands_every_sample() {
     let objects = Objects::create(&listeners, &given.join(" "), Size::Smallest).unwrap();
     let mut wrong = Vec::new();
     for (number, sample) in (0..).zip(sections.iter().flat_map(|section| &section.samples)) {
-        let (wire, until) = (sample.wire, Instant::now() + LONG);
+        let wire = sample.wire;
+        let until = Instant::now() + LONG;
         let client = match sample.is_login {
             true => Client::open(&listeners, wire, Ipv4Addr::LOCALHOST),
             false => Client::log_in(&listeners, wire, Ipv4Addr::LOCALHOST, OWNER, until),
@@ -139,7 +146,8 @@ fn the_broker_understands_every_sample() {
             _ => "",
         };
         let request = objects.template(wire, &format!("{}{last}", sample.text));
-        let (request, mut client) = (request.request(Some(OWNER), Size::Smallest, number), client.unwrap());
+        let request = request.request(Some(OWNER), Size::Smallest, number);
+        let mut client = client.unwrap();
         if sample.name.ends_with(":waiting") || sample.name == "DISCONNECT" {
             continue;
         }

@@ -21,7 +21,8 @@ const PUT_GROUP: i32 = 200;
 
 /// Starts a site whose listener for links has TLS. The sites of one directory share the master key.
 fn start(dir: &TestDir, name: &str) -> Node {
-    let (settings, key) = (dir.path().join("site.toml"), dir.path().join("master.key"));
+    let settings = dir.path().join("site.toml");
+    let key = dir.path().join("master.key");
     let tls = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
     std::fs::write(&settings, format!("[[links.listener]]\nname = \"sites\"\nbind = \"127.0.0.1:0\"\n{tls}")).unwrap();
     std::fs::write(&key, model::base64::write(&[7; 32])).unwrap();
@@ -66,14 +67,17 @@ fn statuses(sites: [&Node; 2]) -> [u16; 2] {
 #[test]
 fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_failover() {
     let dir = TestDir::new();
-    let (a, mut b) = (start(&dir, "a"), start(&dir, "b"));
+    let a = start(&dir, "a");
+    let mut b = start(&dir, "b");
     run(&a, "user create linker --admin", PASSWORD);
-    let (address, ca) = (listener(&a), file("ca.pem").display().to_string());
+    let address = listener(&a);
+    let ca = file("ca.pem").display().to_string();
     run(&b, &format!("link create dr --kind mirror --from {address} --remote-user linker --remote-ca {ca}"), PASSWORD);
     until(|| get(&b, "links/dr")["state"] == "running");
     assert_eq!(statuses([&a, &b]), [200, 503]);
 
-    let (group, topic) = (|| GroupId("readers".into()), || TopicName("orders".into()));
+    let group = || GroupId("readers".into());
+    let topic = || TopicName("orders".into());
     let mut kafka = Client::connect(a.kafka);
     for name in ["orders", "mistake"] {
         kafka.make_topic(name);
@@ -162,7 +166,8 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
 #[test]
 fn a_link_names_each_obstacle_and_shows_no_password() {
     let dir = TestDir::new();
-    let (cloud, edge) = (start(&dir, "cloud"), start(&dir, "edge"));
+    let cloud = start(&dir, "cloud");
+    let edge = start(&dir, "edge");
     let fails = |words: &str| {
         until(|| get(&edge, "links/up")["error"].as_str().is_some_and(|error| error.contains(words)));
     };

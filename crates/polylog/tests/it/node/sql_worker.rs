@@ -83,7 +83,8 @@ fn a_busy_port_stops_nothing_and_the_worker_dies_with_a_killed_node() {
 #[test]
 fn a_grant_reads_as_its_user_administers_nothing_and_dies_with_the_password() {
     let (stand_in, launch) = StandIn::start();
-    let (public, private) = (stand_in.node.http, launch.broker.kafka.parse().unwrap());
+    let public = stand_in.node.http;
+    let private = launch.broker.kafka.parse().unwrap();
     add_user(&stand_in, "ann", &[]);
     for topic in ["own", "foreign", "office"] {
         ok(&stand_in, &format!("PUT /v1/topics/{topic} {{}}"));
@@ -120,7 +121,8 @@ fn a_grant_reads_as_its_user_administers_nothing_and_dies_with_the_password() {
     let renew = |token: &str| call(door(&launch), token, "POST /v1/sql/token");
     let (status, renewed) = renew(&far);
     assert_eq!((status, &renewed["user"], &renewed["namespace"]), (200, &json!("ann"), &json!("/")));
-    let (claim, signature) = (admin.rsplit_once('.').unwrap().0, far.rsplit_once('.').unwrap().1);
+    let claim = admin.rsplit_once('.').unwrap().0;
+    let signature = far.rsplit_once('.').unwrap().1;
     assert_eq!(renew(&format!("{claim}.{signature}")).0, 401);
     ok(&stand_in, r#"PUT /v1/users/ann {"password":"new"}"#);
     assert_eq!(renew(renewed["token"].as_str().unwrap()).0, 401);
@@ -128,8 +130,8 @@ fn a_grant_reads_as_its_user_administers_nothing_and_dies_with_the_password() {
 
     // A revoked key ends the sessions that the key has opened, and a user's limits count the worker's connections.
     let key = ok(&stand_in, "PUT /v1/users/ann/keys/laptop {}");
-    let (by_key, by_password) =
-        (grant(&launch, "ann", key["secret"].as_str().unwrap(), "::1"), grant(&launch, "ann", "new", "::1"));
+    let by_key = grant(&launch, "ann", key["secret"].as_str().unwrap(), "::1");
+    let by_password = grant(&launch, "ann", "new", "::1");
     ok(&stand_in, "DELETE /v1/users/ann/keys/laptop");
     assert_eq!([renew(&by_key).0, renew(&by_password).0], [401, 200]);
     ok(&stand_in, r#"PUT /v1/users/ann/limits {"connections_max":0}"#);
@@ -171,7 +173,8 @@ fn no_worker_lends_loopback_to_guest_or_serves_a_foreign_user() {
 #[test]
 fn a_query_gives_each_page_once_to_its_owner_and_its_end_closes_the_socket() {
     let (stand_in, launch) = StandIn::start();
-    let (socket, node) = (Socket::bind(&launch), &stand_in.node);
+    let socket = Socket::bind(&launch);
+    let node = &stand_in.node;
     add_user(&stand_in, "ann", &[]);
     let as_ann = |request: &str| call(node.http, "ann:ann", request);
     let begin = || as_ann(r#"POST /v1/sql/queries {"statement":"SELECT 'x'","wait_ms":0}"#);
@@ -189,7 +192,8 @@ fn a_query_gives_each_page_once_to_its_owner_and_its_end_closes_the_socket() {
         (0..40).for_each(|number| emit(&mut stream, &json!([{ "rows": [[number, "x".repeat(50_000)]] }])));
         emit(&mut stream, &json!([{ "done": "SELECT 40" }]));
     });
-    let (mut page, mut numbers) = (as_ann(&fetch(&first)).1, Vec::new());
+    let mut page = as_ann(&fetch(&first)).1;
+    let mut numbers = Vec::new();
     assert!(!worker.is_finished(), "the node reads no further than its client");
     assert_eq!(as_ann(&fetch(&first)).0, 409);
     loop {
@@ -205,7 +209,8 @@ fn a_query_gives_each_page_once_to_its_owner_and_its_end_closes_the_socket() {
     let lost = begin().1;
     drop(socket.accept());
     assert_eq!(as_ann(&fetch(&lost)).1["failure"]["code"], "57P01");
-    let (endless, (_, mut stream)) = (begin().1, socket.accept());
+    let endless = begin().1;
+    let (_, mut stream) = socket.accept();
     std::thread::spawn(move || while stream.write_all(&[b' '; 65_536]).is_ok() {});
     assert_eq!(as_ann(&fetch(&endless)).1["failure"]["code"], "54000");
 

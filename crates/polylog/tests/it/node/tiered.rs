@@ -66,8 +66,10 @@ fn tool(arguments: &[&str]) -> (i32, String) {
 #[test]
 fn old_records_leave_the_disk_and_a_start_needs_no_bucket() {
     let Some(bucket) = Bucket::new() else { return };
-    let (dir, proxy) = (TestDir::new(), bucket.proxy());
-    let (data, first) = (dir.data(), dir.data().join("seg/00/00000001-00000001"));
+    let dir = TestDir::new();
+    let proxy = bucket.proxy();
+    let data = dir.data();
+    let first = dir.data().join("seg/00/00000001-00000001");
     let mut node = Node::from(tiered(&data, bucket.env()));
     produce(&node, 0..30);
     until(|| !first.exists());
@@ -94,7 +96,8 @@ fn old_records_leave_the_disk_and_a_start_needs_no_bucket() {
 #[test]
 fn the_bucket_alone_restores_a_quiet_node_that_was_killed() {
     let Some(bucket) = Bucket::new() else { return };
-    let (old, new) = (TestDir::new(), TestDir::new());
+    let old = TestDir::new();
+    let new = TestDir::new();
     let on_two_shards = |dir: &TestDir| {
         let mut command = tiered(&dir.data(), bucket.env());
         command.args(["--shards", "2"]).env("POLYLOG_TIER_LOCAL_BYTES_MAX", "64MiB");
@@ -129,7 +132,8 @@ fn the_bucket_alone_restores_a_quiet_node_that_was_killed() {
 #[test]
 fn a_restore_keeps_committed_aborted_and_open_transactions_apart() {
     let Some(bucket) = Bucket::new() else { return };
-    let (old, new) = (TestDir::new(), TestDir::new());
+    let old = TestDir::new();
+    let new = TestDir::new();
     let mut node = Node::from(tiered(&old.data(), bucket.env()));
     let mut client = Client::connect(node.kafka);
     client.make_topic(TOPIC);
@@ -157,7 +161,9 @@ fn a_restore_keeps_committed_aborted_and_open_transactions_apart() {
 #[test]
 fn records_move_from_local_to_tiered_storage_and_from_there_back_or_on_to_a_cluster() {
     let Some(bucket) = Bucket::new() else { return };
-    let (dir, detached, member) = (TestDir::new(), TestDir::new(), TestDir::new());
+    let dir = TestDir::new();
+    let detached = TestDir::new();
+    let member = TestDir::new();
     let mut node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_TAIL_BYTES_MAX", "4MiB")]);
     let mut count = 0;
     while node.figure("polylog_lent_slots") == 0 {
@@ -182,7 +188,8 @@ fn records_move_from_local_to_tiered_storage_and_from_there_back_or_on_to_a_clus
 #[test]
 fn records_from_a_run_without_the_bucket_keep_the_directory_from_joining_a_cluster() {
     let Some(bucket) = Bucket::new() else { return };
-    let (dir, proxy) = (TestDir::new(), bucket.proxy());
+    let dir = TestDir::new();
+    let proxy = bucket.proxy();
     let member = || {
         let mut command = serve(&dir.data());
         command.args(["--storage", "bucket"]).envs(bucket.env());

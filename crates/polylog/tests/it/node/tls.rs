@@ -170,14 +170,16 @@ fn an_expired_or_foreign_certificate_or_one_without_a_user_gets_no_answer() {
         CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap()
     });
     let dir = TestDir::new();
-    let (settings, ca) = (dir.path().join("polylog.toml"), dir.path().join("ca.pem"));
+    let settings = dir.path().join("polylog.toml");
+    let ca = dir.path().join("ca.pem");
     fs::write(&ca, trusted.pem()).unwrap();
     let keys = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
     let text = format!("[[kafka.listener]]\nname = \"k\"\nbind = \"127.0.0.1:0\"\n{keys}tls_client_ca = {ca:?}");
     fs::write(&settings, text).unwrap();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_CONFIG", settings.to_str().unwrap())]);
     let is_served = |issuer: &CertifiedIssuer<'_, KeyPair>, user: &str, last_year| {
-        let (mut own, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut own = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         own.distinguished_name.push(DnType::CommonName, user);
         own.not_after = rcgen::date_time_ymd(last_year, 1, 1);
         let identity = (own.signed_by(&key, issuer).unwrap().der().clone(), key.serialize_der().try_into().unwrap());

@@ -161,7 +161,8 @@ fn exposure_needs_guest_a_public_address_or_a_missing_bucket() {
 
 /// One finding of each code, in which every name is `name`.
 fn all_findings(name: &str) -> Vec<Finding> {
-    let (group, open) = (Object::group(name, "kafka", name), setup("0.0.0.0:1", false));
+    let group = Object::group(name, "kafka", name);
+    let open = setup("0.0.0.0:1", false);
     let usage = |object| unused(Usage { object, unused_ms: 1, contents: 0 }, 1);
     let unread = Unread { topic: name.into(), retention_ms: Some(1), old_records: 1, ..Unread::default() };
     let single = [
@@ -239,7 +240,8 @@ fn a_report_keeps_the_heaviest_findings_of_each_code_and_puts_the_serious_first(
         let object = Object::within(ObjectKind::Topic, "/", &number.to_string());
         unused(Usage { object, unused_ms: 1, contents: number * 7_919 % 1_000 }, 1)
     };
-    let (mut report, mut other) = (Report::default(), Report::default());
+    let mut report = Report::default();
+    let mut other = Report::default();
     report.add((0..500).filter_map(topic));
     other.add((500..1_000).filter_map(topic).chain(exposure::plaintext_listeners(&setup("0.0.0.0:1", true))));
     report.join(serde_json::from_value(json!(other)).unwrap());
@@ -251,7 +253,8 @@ fn a_report_keeps_the_heaviest_findings_of_each_code_and_puts_the_serious_first(
 
 #[test]
 fn a_frequent_offender_stays_among_many_clients_and_goes_after_two_periods() {
-    let (table, start_ms) = (Departures::default(), 10 * PERIOD_MS);
+    let table = Departures::default();
+    let start_ms = 10 * PERIOD_MS;
     let of = |id: String| Departure {
         namespace: NamespaceId(0),
         user: None,
@@ -273,7 +276,8 @@ fn the_watch_follows_the_use_the_rebalances_and_the_worst_partition_of_a_group()
         progress.add(5, PartitionId(1), offset);
         GroupSample { protocol: "kafka", id: "g", member_count, generation_id, progress: Some(progress) }
     };
-    let (mut watch, namespace) = (Watch::default(), NamespaceId(0));
+    let mut watch = Watch::default();
+    let namespace = NamespaceId(0);
     assert_eq!(watch.group(0, namespace, group(1, 900, 0)), None);
     let mut at = |minute: u64, group: GroupSample<'_>| {
         let before = watch.group(minute * MINUTE_MS, namespace, group);
@@ -291,7 +295,8 @@ fn the_watch_follows_the_use_the_rebalances_and_the_worst_partition_of_a_group()
 
 #[test]
 fn the_growth_of_partitions_needs_a_minute_and_forgets_the_distant_past() {
-    let (mut watch, topic) = (Watch::default(), TopicId([1; 16]));
+    let mut watch = Watch::default();
+    let topic = TopicId([1; 16]);
     watch.note_ends(0, vec![(topic, vec![10, 10])]);
     assert_eq!([MINUTE_MS - 1, MINUTE_MS].map(|ms| watch.growth(ms, topic, &[15, 10])), [None, Some(vec![5, 0])]);
     assert_eq!(watch.growth(MINUTE_MS, topic, &[15, 10, 0]), None);

@@ -73,7 +73,8 @@ impl Site {
     /// All files and objects.
     fn stored(&self) -> Files {
         let objects = self.bucket.objects().into_iter().map(|(key, bytes)| (format!("{URL}/{key}"), bytes));
-        let (mut stored, mut paths): (Files, _) = (objects.collect(), vec![self.dir.path().to_owned()]);
+        let mut stored: Files = objects.collect();
+        let mut paths = vec![self.dir.path().to_owned()];
         // A running node may rename or delete a file at any moment.
         while let Some(path) = paths.pop() {
             paths.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
@@ -98,7 +99,8 @@ impl Site {
     fn assert_refused(&self, key_file: &str, words: &str, tools: &[&str]) {
         let before = self.stored();
         for command in tools.iter().map(|tool| self.tool(tool, key_file)).chain([self.serve("data", key_file)]) {
-            let (line, (code, text)) = (format!("{command:?}"), said(command));
+            let line = format!("{command:?}");
+            let (code, text) = said(command);
             assert!(code != 0 && text.contains(words), "{line}: {text}");
         }
         assert!(self.stored() == before, "a refused key has changed a file or an object");
@@ -143,7 +145,8 @@ fn produce(node: &Node, numbers: std::ops::Range<u64>) {
 fn assert_has(node: &Node, count: u64, token: &str) {
     assert!(Client::connect(node.kafka).fetch_all(MARKER, 0).into_iter().eq((0..count).map(record)));
     assert_eq!(AmqpClient::connect(node.amqp()).declare(&format!("{MARKER}-queue")), 1);
-    let (mut stream, mut answer) = (TcpStream::connect(node.http).unwrap(), String::new());
+    let mut stream = TcpStream::connect(node.http).unwrap();
+    let mut answer = String::new();
     let headers = format!("Host: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close");
     write!(stream, "GET /v1/whoami HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
     stream.read_to_string(&mut answer).unwrap();
@@ -152,7 +155,8 @@ fn assert_has(node: &Node, count: u64, token: &str) {
 
 /// Fills a non-durable queue until its records overflow into scratch files, and reads them back.
 fn overflow(site: &Site, node: &Node) {
-    let (mut amqp, body) = (AmqpClient::connect(node.amqp()), MARKER.repeat(12_500));
+    let mut amqp = AmqpClient::connect(node.amqp());
+    let body = MARKER.repeat(12_500);
     amqp.ask(1, QueueDeclare { queue: "volatile".into(), ..QueueDeclare::default() });
     (0..110).for_each(|_| amqp.publish("volatile", body.as_bytes()));
     until(|| fs::read_dir(site.dir.data().join("scratch/00")).is_ok_and(|files| files.count() > 1));
@@ -166,7 +170,8 @@ fn status(node: &Node) -> Value {
 
 #[test]
 fn a_directory_shows_nothing_and_opens_only_with_its_newest_key() {
-    let (site, segment) = (Site::new("local"), "data/seg/00/00000001-00000001");
+    let site = Site::new("local");
+    let segment = "data/seg/00/00000001-00000001";
     let mut node = site.start("data", "key");
     let token = declare(&node);
     produce(&node, 0..10);

@@ -63,7 +63,8 @@ fn a_stream_believes_the_amqp_header_only_from_amqp_publishers() {
 fn a_topic_that_kafka_cannot_spell_works_for_amqp_and_is_hidden_from_kafka() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
-    let (mut amqp, mut kafka) = (AmqpClient::connect(node.amqp()), Client::connect(node.kafka));
+    let mut amqp = AmqpClient::connect(node.amqp());
+    let mut kafka = Client::connect(node.kafka);
     declare_stream(&mut amqp, "plain");
     for name in ["%RETRY%group", "a|b", "eu/größe \"1\"", &"x".repeat(255)] {
         declare_stream(&mut amqp, name);
@@ -79,7 +80,8 @@ fn a_topic_that_kafka_cannot_spell_works_for_amqp_and_is_hidden_from_kafka() {
 #[test]
 fn every_command_refuses_a_directory_of_format_1_as_older() {
     let dir = TestDir::new();
-    let (data, out) = (dir.data(), dir.path().join("out"));
+    let data = dir.data();
+    let out = dir.path().join("out");
     assert_eq!(Node::start(&data).terminate(), 0);
     let mut identity = fs::read(data.join("identity")).unwrap();
     identity[4..6].copy_from_slice(&1u16.to_le_bytes());

@@ -64,7 +64,8 @@ fn a_second_process_on_one_directory_is_refused() {
 
 #[test]
 fn an_address_in_use_is_named() {
-    let (first, second) = (TestDir::new(), TestDir::new());
+    let first = TestDir::new();
+    let second = TestDir::new();
     let node = Node::start(&first.data());
     for flag in ["--kafka", "--http"] {
         let (code, error) = refused(&serve(&second.data()).args([flag, &node.kafka.to_string()]).output().unwrap());

@@ -92,7 +92,8 @@ fn bucket_storage_without_a_bucket_is_an_invalid_setting() {
 
 #[test]
 fn a_node_without_credentials_gives_up_on_silent_instance_metadata() {
-    let (silent, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), TestDir::new());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let dir = TestDir::new();
     let address = format!("http://{}", silent.local_addr().unwrap());
     let mut command = member(&dir, Vec::new());
     command.args(["--bucket", "s3://logs", "--bucket-endpoint", &address, "--rocketmq", "127.0.0.1:0"]);

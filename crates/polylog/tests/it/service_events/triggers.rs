@@ -24,7 +24,8 @@ fn add_bus(node: &Node) {
 }
 
 fn produce(node: &Node, numbers: Range<usize>) {
-    let (mut client, values) = (Client::connect(node.kafka), Vec::from_iter(numbers.map(|it| it.to_string())));
+    let mut client = Client::connect(node.kafka);
+    let values = Vec::from_iter(numbers.map(|it| it.to_string()));
     for chunk in values.chunks(50) {
         client.produce("bus", &Vec::from_iter(chunk.iter().map(String::as_bytes)));
     }

@@ -128,7 +128,8 @@ impl Client {
     pub fn try_open_transaction(&mut self, id: &str, topic: &str, values: &[&[u8]]) -> Result<EndTxnRequest, i16> {
         let begin = InitProducerIdRequest::default().with_transactional_id(Some(name(id).into()));
         let begun = self.call(4, &begin.with_transaction_timeout_ms(600_000));
-        let (producer_id, producer_epoch) = (ProducerId(begun.producer_id.0), ProducerEpoch(begun.producer_epoch));
+        let producer_id = ProducerId(begun.producer_id.0);
+        let producer_epoch = ProducerEpoch(begun.producer_epoch);
         let batch = batch::build(&records(values), Numbering { producer_id, producer_epoch, base_sequence: 0 });
         let mut request = produce_request(topic, values).with_transactional_id(Some(name(id).into()));
         request.topic_data[0].partition_data[0].records = Some(batch::transactional(&batch).bytes().clone());
@@ -146,7 +147,8 @@ impl Client {
 
     /// Reads partition 0 from `offset` to the end.
     pub fn fetch_all(&mut self, topic: &str, mut offset: i64) -> Vec<Bytes> {
-        let (mut values, began) = (Vec::new(), Instant::now());
+        let mut values = Vec::new();
+        let began = Instant::now();
         loop {
             let answer = self.call(FETCH_VERSION, &fetch_request(topic, offset));
             let partition = &answer.responses[0].partitions[0];

@@ -71,7 +71,8 @@ impl Socket {
     }
 
     pub fn accept(&self) -> (Request, UnixStream) {
-        let (stream, mut line) = (self.0.accept().unwrap().0, String::new());
+        let stream = self.0.accept().unwrap().0;
+        let mut line = String::new();
         stream.set_read_timeout(Some(LONG)).unwrap();
         BufReader::new(&stream).read_line(&mut line).unwrap();
         (serde_json::from_str(&line).unwrap(), stream)
@@ -91,12 +92,15 @@ pub fn await_close(stream: &mut UnixStream) {
 /// Sends `VERB path [body]`. `login` is `user:password`, or else a bearer token.
 pub fn call(address: impl std::net::ToSocketAddrs, login: &str, request: &str) -> (u16, Value) {
     let mut words = request.splitn(3, ' ');
-    let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+    let verb = words.next().unwrap();
+    let path = words.next().unwrap();
+    let body = words.next().unwrap_or("");
     let proof = match login.contains(':') {
         true => format!("Basic {}", model::base64::write(login.as_bytes())),
         false => format!("Bearer {login}"),
     };
-    let (mut stream, mut text) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut text = String::new();
     stream.set_read_timeout(Some(LONG)).unwrap();
     let head = format!("{verb} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {proof}\r\nConnection: close\r\n");
     write!(stream, "{head}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();

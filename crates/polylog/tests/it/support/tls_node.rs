@@ -43,7 +43,8 @@ impl TlsNode {
             let bound: SocketAddr = node.ready[protocol][at]["address"].as_str().unwrap().parse().unwrap();
             SocketAddr::from(([127, 0, 0, 1], bound.port()))
         };
-        let (kafka, kafka_with_certificates) = (address("kafka", 1), address("kafka", 2));
+        let kafka = address("kafka", 1);
+        let kafka_with_certificates = address("kafka", 2);
         TlsNode { amqp_with_certificates: address("amqp", 1), kafka, kafka_with_certificates, node, dir }
     }
 }

@@ -60,7 +60,9 @@ impl<S: Read + Write> WebClient<S> {
     /// Sends `METHOD TARGET [BODY]`.
     pub fn say(&mut self, request: &str) {
         let mut words = request.splitn(3, ' ');
-        let (method, target, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+        let method = words.next().unwrap();
+        let target = words.next().unwrap();
+        let body = words.next().unwrap_or("");
         let headers: String = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         self.write(&format!("{method} {target} HTTP/1.1\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len()));
     }

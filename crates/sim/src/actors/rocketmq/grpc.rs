@@ -95,7 +95,8 @@ fn encode(request: Request) -> (Method, Vec<u8>) {
             (Method::AckMessage, AckMessageRequest { group: named(group.name()), topic, entries }.encode_to_vec())
         }
         Request::ChangeInvisible { group, receipt: receipt_handle, invisible_ms } => {
-            let (group, invisible_duration) = (named(group.name()), Time::from_ms(invisible_ms));
+            let group = named(group.name());
+            let invisible_duration = Time::from_ms(invisible_ms);
             let request =
                 ChangeInvisibleDurationRequest { group, topic, receipt_handle, invisible_duration, suspend: false };
             (Method::ChangeInvisibleDuration, request.encode_to_vec())
@@ -145,7 +146,8 @@ fn delivery(WireMessage { system_properties: system, body, .. }: WireMessage) ->
 }
 
 fn all<M: Message + Default>(content: &[u8]) -> Result<Vec<M>, String> {
-    let (mut framed, mut messages) = (Framed(content.into()), Vec::new());
+    let mut framed = Framed(content.into());
+    let mut messages = Vec::new();
     while let Some(bytes) = framed.pop().map_err(|status| status.message)? {
         messages.push(M::decode(bytes).map_err(|error| error.to_string())?);
     }

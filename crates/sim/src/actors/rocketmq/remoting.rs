@@ -72,7 +72,8 @@ impl Remoting {
     }
 
     fn send(&self, message: usize, kind: Kind) -> Frame {
-        let (mut all, mut queue) = (Properties::default(), message % self.queue_count);
+        let mut all = Properties::default();
+        let mut queue = message % self.queue_count;
         all.push(properties::UNIQUE_KEY, &message.to_string());
         match kind {
             Kind::Plain => {}

@@ -113,7 +113,8 @@ fn declare(out: &mut BytesMut, number: usize, way: RouteKind) {
         ..ExchangeDeclare::default()
     };
     amqp::say(out, declare);
-    let (routing_key, arguments) = ("key".into(), Table::EMPTY);
+    let routing_key = "key".into();
+    let arguments = Table::EMPTY;
     amqp::say(out, QueueBind { queue, exchange, routing_key, nowait: true, arguments });
 }
 
@@ -229,7 +230,8 @@ impl<'a> Run<'a> {
     }
 
     fn heard(&mut self, client: usize, link: u64, heard: Received) -> Checked {
-        let (now_us, life) = (self.world.clock.us(), self.world.lives());
+        let now_us = self.world.clock.us();
+        let life = self.world.lives();
         let state = &mut self.clients[client];
         match (heard, &mut state.kind) {
             (Received::Method(Method::BasicAck(ack)), Kind::Producer { open, .. }) => {

@@ -120,7 +120,8 @@ impl Judge {
         at_ms: u64,
     ) {
         for content in contents {
-            let (content, fate) = (*content, Fate::Unknown);
+            let content = *content;
+            let fate = Fate::Unknown;
             let sent = Sent { content, partition, at_ms, fate, numbering, compression, offset: None };
             self.sent.insert(content.number, sent);
         }
@@ -181,7 +182,8 @@ impl Judge {
     pub fn asks(&mut self, partition: PartitionId, from: u64) -> Pending {
         self.moment += 1;
         let place = self.places.entry(partition).or_default();
-        let (start_floor, high_floor) = (place.start_floor, place.high_floor);
+        let start_floor = place.start_floor;
+        let high_floor = place.high_floor;
         Pending { partition, from, moment: self.moment, start_floor, high_floor }
     }
 
@@ -229,7 +231,8 @@ impl Judge {
         let mut next = from;
         let mut seen = Vec::new();
         for (index, batch) in got.iter().enumerate() {
-            let (base, end) = (batch.header.base_offset.0, batch.header.next_offset().0);
+            let base = batch.header.base_offset.0;
+            let end = batch.header.next_offset().0;
             if end <= next || end > high || (index > 0 && base < next) {
                 return Err(format!(
                     "a read from {from} of partition {partition}, high {high}: a batch of {base}..{end} where {next} \

@@ -425,7 +425,8 @@ impl<'a> Run<'a> {
         let Some(pending_batch) = outbox.pending_batch(op).cloned() else {
             return Err(format!("send {op} was answered twice: {outcome:?}"));
         };
-        let (front, numbered) = (outbox.is_front(op), outbox.numbered);
+        let front = outbox.is_front(op);
+        let numbered = outbox.numbered;
         match outcome {
             Ok(published) => {
                 if published.duplicate && pending_batch.tries == 1 {
@@ -528,7 +529,8 @@ impl<'a> Run<'a> {
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let sent = run.producers.iter().all(|producer| producer.boxes.values().all(Outbox::is_empty));
-            let (open, idle) = (run.asked.len(), run.world.idle());
+            let open = run.asked.len();
+            let idle = run.world.idle();
             (!sent || open > 0 || !idle).then(|| format!("{open} requests are open, all sent: {sent}, idle: {idle}"))
         })
     }

@@ -41,7 +41,8 @@ impl Run<'_> {
         let end_us = self.world.clock.us() + SETTLE_US_MAX;
         loop {
             self.ask(shard, Asked::Awaited, command.clone());
-            let (ticket, mut pace_us) = (Ticket(self.tickets), 250);
+            let ticket = Ticket(self.tickets);
+            let mut pace_us = 250;
             self.turn()?;
             while self.asked.contains_key(&ticket) && self.world.clock.us() < end_us {
                 self.run_for(pace_us)?;
@@ -70,7 +71,8 @@ impl Run<'_> {
         &mut self,
         Placement { partition, shard, .. }: Placement,
     ) -> Result<Vec<usize>, String> {
-        let (mut numbers, isolation) = (Vec::new(), Isolation::Committed);
+        let mut numbers = Vec::new();
+        let isolation = Isolation::Committed;
         loop {
             let from = Offset(numbers.len() as u64);
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
@@ -93,7 +95,8 @@ impl Run<'_> {
 
     /// The numbers of the first unsettled events in a queue, up to about `count_max`.
     pub(super) fn read_queue(&mut self, name: &str, count_max: usize) -> Result<Vec<usize>, String> {
-        let (mut numbers, mut from) = (Vec::new(), 0);
+        let mut numbers = Vec::new();
+        let mut from = 0;
         loop {
             let records_max = count_max.min(RECORDS_MAX as usize) as u32;
             let accept = |reply| if let Reply::Browsed(Ok(got)) = reply { Some(got) } else { None };

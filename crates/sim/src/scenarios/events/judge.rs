@@ -116,7 +116,8 @@ impl Ending<'_> {
 
     /// The lists together hold each matching event once, and each list keeps the order of the bus's partitions.
     fn check_target(&self, target: &str, colour: Option<Colour>, lists: &[Vec<usize>]) -> Checked {
-        let (mut missing, mut found): (BTreeSet<usize>, _) = (self.matching(colour).collect(), BTreeSet::new());
+        let mut missing: BTreeSet<usize> = self.matching(colour).collect();
+        let mut found = BTreeSet::new();
         for list in lists {
             let mut last_offsets = BTreeMap::new();
             for number in list {
@@ -142,7 +143,8 @@ impl Ending<'_> {
         for (index, partition) in self.contents["bus"].iter().enumerate() {
             let places = self.all("again").filter_map(|number| self.places.get(&number).copied());
             let offsets: Vec<usize> = places.filter(|(own, _)| *own == index).map(|(_, offset)| offset).collect();
-            let (mut next, mut unused) = (0, replays.to_vec());
+            let mut next = 0;
+            let mut unused = replays.to_vec();
             for offset in offsets.iter().copied() {
                 let replay = unused.iter().position(|from| *from == offset as u64).filter(|_| offset < next);
                 match replay {

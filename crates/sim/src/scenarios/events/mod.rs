@@ -190,7 +190,8 @@ impl<'a> Run<'a> {
         })?;
         self.declare(&stage::small_queue())?;
         self.come_to_rest()?;
-        let (replay, tickets) = (self.replay(0), self.tickets);
+        let replay = self.replay(0);
+        let tickets = self.tickets;
         self.insist(ShardId::META, &replay, |reply| Replay::answer(reply).ok())?;
         // Each repetition of the command may have been another replay.
         self.judge.replays.extend((tickets + 1..self.tickets).map(|_| 0));
@@ -199,7 +200,8 @@ impl<'a> Run<'a> {
 
     /// Waits until two looks in a row find no work, and the same ends of the topics.
     fn come_to_rest(&mut self) -> Checked {
-        let (end_us, mut before) = (self.world.clock.us() + SETTLE_US_MAX, None);
+        let end_us = self.world.clock.us() + SETTLE_US_MAX;
+        let mut before = None;
         for look in 0.. {
             // The answer 410 of an earlier request may pause a webhook after the end of the faults.
             for (kind, name, _) in self.definitions().into_iter().filter(|_| look % 4 == 0) {
@@ -258,7 +260,8 @@ impl<'a> Run<'a> {
     /// The endpoint `silent` takes all the requests that it can get, and keeps each for minutes.
     fn check_isolation(&mut self) -> Checked {
         let [_, plain, silent, _] = stage::webhooks(self.options);
-        let (in_flight_max, timeout_ms) = (IN_FLIGHT_MAX, TIMEOUT_MS_MAX);
+        let in_flight_max = IN_FLIGHT_MAX;
+        let timeout_ms = TIMEOUT_MS_MAX;
         self.save(&stage::put_webhook(Webhook { in_flight_max, timeout_ms, age_ms_max: timeout_ms, ..silent }))?;
         for count in [20, 1] {
             let first = self.judge.events.len();

@@ -33,7 +33,8 @@ pub fn topic_id(name: &str) -> TopicId {
 pub fn topics(options: &Options) -> [(&'static str, Command); 4] {
     let counts = [("bus", options.bus_partitions), ("out", options.out_partitions), ("spin", 1), ("loop", 1)];
     counts.map(|(name, partition_count)| {
-        let (topic, settings) = (topic_id(name), TopicSettings::default());
+        let topic = topic_id(name);
+        let settings = TopicSettings::default();
         let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
         (name, Command::DeclareTopic(declare))
     })
@@ -43,7 +44,8 @@ pub fn topics(options: &Options) -> [(&'static str, Command); 4] {
 pub fn routes() -> Vec<Command> {
     let queues = ["whole", "bound", "again", "drained"].map(|name| queue(name, QueueSettings::default()));
     let ends = [("x", "bound"), ("back", "spin")].into_iter().flat_map(|(exchange, destination)| {
-        let (id, name) = (TopicId([!exchange.as_bytes()[0]; 16]), Arc::<str>::from(exchange));
+        let id = TopicId([!exchange.as_bytes()[0]; 16]);
+        let name = Arc::<str>::from(exchange);
         let settings = Some(Arc::new(RoutedTopicSettings::plain(routing::Kind::Fanout)));
         let declare = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
         let destination = BindTo::Queue(destination.into());
@@ -79,8 +81,8 @@ pub fn webhooks(options: &Options) -> [Webhook; 4] {
 
 pub fn triggers() -> [Trigger; 6] {
     let to = |to| Target { to, transform: None };
-    let (queue, webhook) =
-        (|name: &str| to(Destination::Queue(name.into())), |name: &str| to(Destination::Webhook(name.into())));
+    let queue = |name: &str| to(Destination::Queue(name.into()));
+    let webhook = |name: &str| to(Destination::Webhook(name.into()));
     let exchange = |name: &str| to(Destination::Exchange { name: name.into(), key: None });
     let only_data = Target { transform: Some(TransformText::Path("$.data".into())), ..exchange("x") };
     let trigger = |name: &str, topic: &str, pattern: &str, targets| Trigger {

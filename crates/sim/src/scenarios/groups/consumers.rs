@@ -103,7 +103,8 @@ impl<'a> Run<'a> {
         world.judges_deadlines = true;
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
-        let (profiles, late) = (options.profiles.clone(), storage.odds.swarm.has(Fault::Late));
+        let profiles = options.profiles.clone();
+        let late = storage.odds.swarm.has(Fault::Late);
         Run {
             world,
             options,
@@ -235,7 +236,8 @@ impl<'a> Run<'a> {
     }
 
     fn beaten(&mut self, client: usize, asked_us: u64, answer: ConsumerGroupHeartbeatResponse) -> Checked {
-        let (now_us, session_us) = (self.world.clock.us(), self.session_us());
+        let now_us = self.world.clock.us();
+        let session_us = self.session_us();
         let Client { member, due_us, .. } = &mut self.clients[client];
         *due_us = now_us + self.rng.magnitude(14);
         match answer.error_code {
@@ -318,7 +320,8 @@ impl Wired for Run<'_> {
     }
 
     fn act_as(&mut self, client: usize) -> Result<bool, String> {
-        let (busy, now_us) = (self.hear(client)?, self.world.clock.us());
+        let busy = self.hear(client)?;
+        let now_us = self.world.clock.us();
         match self.clients[client].line.waiting_since_us() {
             Some(since_us) if since_us + PATIENCE_US <= now_us => self.cut(client, false),
             Some(_) => return Ok(busy),

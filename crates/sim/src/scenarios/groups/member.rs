@@ -234,7 +234,9 @@ pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Assignment)> {
     if said.next()?.parse::<u32>().ok()? != group {
         return None;
     }
-    let (generation, op, all) = (said.next()?.parse().ok()?, said.next()?.parse().ok()?, said.next()?.parse().ok()?);
+    let generation = said.next()?.parse().ok()?;
+    let op = said.next()?.parse().ok()?;
+    let all = said.next()?.parse().ok()?;
     let whose = said.next()?.to_owned();
     let mut partitions = Vec::new();
     for topic in &message.assigned_partitions {
@@ -416,7 +418,8 @@ impl Run<'_> {
     fn join(&mut self, client: usize) {
         let now_us = self.world.clock.us();
         let topics = (0..self.options.topics).map(|topic| name_of(topic).0).collect();
-        let (session_ms, rebalance_ms) = (self.options.session_timeout_ms, self.options.rebalance_timeout_ms);
+        let session_ms = self.options.session_timeout_ms;
+        let rebalance_ms = self.options.rebalance_timeout_ms;
         let is_static = self.member(client).is_some_and(|member| member.instance.is_some());
         let Some(version) = self.version::<JoinGroupRequest>(client, if is_static { 5 } else { 0 }, i16::MAX) else {
             return;
@@ -857,7 +860,8 @@ impl Run<'_> {
 
     /// Checks that the group was empty when it accepted a non-member's commit.
     fn alone(&mut self, who: &Credentials, asked_us: u64) -> Checked {
-        let (now_us, grace_us) = (self.world.clock.us(), self.grace_us());
+        let now_us = self.world.clock.us();
+        let grace_us = self.grace_us();
         let there = self
             .members()
             .find(|(_, member)| member.group == who.group && member.surely_there(asked_us, now_us, grace_us));
@@ -882,7 +886,8 @@ impl Run<'_> {
     pub(super) fn recall(&mut self, client: usize, group: u32, keys: &[Key], all: bool) {
         let Some(version) = self.version::<OffsetFetchRequest>(client, if all { 2 } else { 1 }, 9) else { return };
         let now_us = self.world.clock.us();
-        let (reader, stable) = (self.clients[client].number, self.clients[client].rng.percent(50));
+        let reader = self.clients[client].number;
+        let stable = self.clients[client].rng.percent(50);
         let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
         let mut parts = Vec::new();
         for key in keys {

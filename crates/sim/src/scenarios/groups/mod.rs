@@ -205,7 +205,8 @@ impl<'a> Run<'a> {
                 clients.push(Client::new(Kind::Member(Member::new(group, instance)), number, setup.seed));
             }
         }
-        let (profiles, late) = (options.profiles.clone(), storage.odds.swarm.has(Fault::Late));
+        let profiles = options.profiles.clone();
+        let late = storage.odds.swarm.has(Fault::Late);
         Run {
             world,
             options,
@@ -481,7 +482,8 @@ impl<'a> Run<'a> {
     /// Explains why a group is not stable. A stable group has one generation, recent heartbeats and one owner per
     /// assigned partition.
     fn unrest(&self) -> Option<String> {
-        let (now_us, grace_us) = (self.world.clock.us(), self.grace_us());
+        let now_us = self.world.clock.us();
+        let grace_us = self.grace_us();
         for group in 0..self.options.members.len() as u32 {
             let members: Vec<(usize, &Member)> =
                 self.members().filter(|(_, member)| member.group == group && member.present()).collect();

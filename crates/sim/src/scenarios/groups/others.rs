@@ -418,7 +418,8 @@ impl Run<'_> {
             (Task::Remove { .. }, 0) => self.world.sightings.saw("topic with offsets deleted"),
             (Task::DeleteGroup { group }, 0) => {
                 self.world.sightings.saw("group deleted");
-                let (now_us, grace_us) = (self.world.clock.us(), self.grace_us());
+                let now_us = self.world.clock.us();
+                let grace_us = self.grace_us();
                 let there = self
                     .members()
                     .find(|(_, member)| member.group == *group && member.surely_there(asked_us, now_us, grace_us));

@@ -748,7 +748,8 @@ impl<'a> Run<'a> {
                     position
                         .is_none_or(|position| position < acked || highs.get(key).is_none_or(|high| position < *high))
                 })?;
-            let (at, acked) = (positions.get(&behind), run.acked.get(&behind));
+            let at = positions.get(&behind);
+            let acked = run.acked.get(&behind);
             Some(format!("{who} is at {at:?} of {behind:?}, acknowledged are {acked:?}"))
         })
     }

@@ -618,7 +618,8 @@ impl<'a> Run<'a> {
             }
             return Err(format!("op {op} was answered twice: {outcome:?}"));
         };
-        let (front, numbered) = (outbox.is_front(op), outbox.numbered);
+        let front = outbox.is_front(op);
+        let numbered = outbox.numbered;
         match outcome {
             Ok(published) => {
                 if published.duplicate {
@@ -771,7 +772,8 @@ impl<'a> Run<'a> {
         let at_us = self.world.clock.us();
         match outcome {
             Ok(read) => {
-                let (start, high) = (read.start.0, read.high.0);
+                let start = read.start.0;
+                let high = read.high.0;
                 let total: usize = read.pieces.iter().map(|piece| piece.len()).sum();
                 if total != read.bytes {
                     return Err(format!("op {op}: {} bytes announced, {total} given", read.bytes));
@@ -896,7 +898,8 @@ impl<'a> Run<'a> {
             let sends: usize = run.producers.iter().flat_map(|producer| producer.boxes.values().map(Outbox::len)).sum();
             let woken = run.readers.iter().any(|reader| !reader.woken.is_empty());
             let idle = run.world.idle();
-            let (open, first) = (run.asked.len(), run.asked.iter().next());
+            let open = run.asked.len();
+            let first = run.asked.iter().next();
             (sends > 0 || open > 0 || woken || !idle).then(|| {
                 format!(
                     "{sends} sends and {open} other requests are open, a watch fired: {woken}, idle: {idle}: {first:?}"
@@ -1015,7 +1018,8 @@ impl<'a> Run<'a> {
                             }
                         });
                     }
-                    let (start, high) = (read.start.0, read.high.0);
+                    let start = read.start.0;
+                    let high = read.high.0;
                     self.history.push(at_us, Event::ReadOk { op, start: Some(start), high: Some(high) });
                     self.check_start(partition, start)?;
                     let seen = self.seen.entry(partition).or_default();

@@ -69,7 +69,8 @@ impl Lease {
     /// The request in flight may or may not have taken effect.
     pub fn lose_answer(&mut self, now_ms: u64) {
         let Some((verb, asked_ms)) = self.asked.take() else { return };
-        let (old, new) = (self.known, self.known.after(verb, asked_ms, now_ms));
+        let old = self.known;
+        let new = self.known.after(verb, asked_ms, now_ms);
         self.known = Known {
             held_ms: old.held_ms.min(new.held_ms),
             valid_ms: old.valid_ms.min(new.valid_ms),

@@ -163,7 +163,8 @@ impl<'a> Run<'a> {
     }
 
     fn poll(&mut self, poll: Poll) {
-        let (rules, shard) = (self.options.groups[poll.group], self.topic[poll.partition].shard);
+        let rules = self.options.groups[poll.group];
+        let shard = self.topic[poll.partition].shard;
         let rotated = self.topic.iter().cycle().skip(poll.partition).take(self.topic.len());
         let sources = rotated.filter(|place| place.shard == shard).map(|place| Source::Partition(place.partition));
         let acquire = Acquire {
@@ -197,7 +198,8 @@ impl<'a> Run<'a> {
     }
 
     fn answered(&mut self, request: Request, reply: Reply) -> Checked {
-        let (now_ms, life) = (self.now_ms(), self.world.lives());
+        let now_ms = self.now_ms();
+        let life = self.world.lives();
         match (request, reply) {
             (Request::Direct, reply) => self.answer = Some(reply),
             (Request::Publish { numbers }, Reply::Published(Ok(published))) => {
@@ -249,7 +251,8 @@ impl<'a> Run<'a> {
     /// Acknowledges records until the group's floor reaches the partition's end.
     fn drain(&mut self, poll: Poll) -> Checked {
         let Placement { partition, shard, .. } = self.topic[poll.partition];
-        let (group, action) = (Some(group_name(poll.group)), LedgerAction::Open(Start::First));
+        let group = Some(group_name(poll.group));
+        let action = LedgerAction::Open(Start::First);
         let open = Command::Ledgers(Box::new(Manage { group, partitions: vec![partition], action }));
         let end_us = self.world.clock.us() + SETTLE_US_MAX;
         while self.world.clock.us() < end_us {
@@ -268,7 +271,8 @@ impl<'a> Run<'a> {
     fn check_group(&mut self, group: usize) -> Checked {
         let Placement { partition, shard, .. } = self.dead[group];
         let audit = Acquire::plain("audit".into(), vec![Source::Partition(partition)], u64::MAX);
-        let (mut dead, end_us) = (Vec::new(), self.world.clock.us() + SETTLE_US_MAX);
+        let mut dead = Vec::new();
+        let end_us = self.world.clock.us() + SETTLE_US_MAX;
         loop {
             match self.call(shard, Command::Acquire(Box::new(audit.clone())))? {
                 Some(Reply::Acquired(Ok(acquired))) if acquired.records.is_empty() => break,
@@ -294,7 +298,9 @@ impl<'a> Run<'a> {
     fn check_find(&mut self, number: usize) -> Checked {
         let Published { partition, offset: Some(offset), .. } = self.judge.records[number] else { return Ok(()) };
         let Placement { partition, shard, .. } = self.topic[partition];
-        let (kind, term, times_ms) = (TermKind::Id, number.to_string().into(), 0..=i64::MAX);
+        let kind = TermKind::Id;
+        let term = number.to_string().into();
+        let times_ms = 0..=i64::MAX;
         let find = Find { partition, kind, term, times_ms, before: None, records_max: 2, bytes_max: u32::MAX };
         match self.call(shard, Command::Find(Box::new(find)))? {
             Some(Reply::Found(Ok(found))) if found.records.iter().map(|found| found.offset.0).eq([offset]) => Ok(()),

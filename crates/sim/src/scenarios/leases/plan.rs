@@ -93,7 +93,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     if let Some(trouble) = options.around.odds.trouble(rng) {
         return Step::Trouble(trouble);
     }
-    let (partition, ms) = (rng.below(options.partitions.into()) as usize, rng.pick(&[5, 50, 400, 3_000]));
+    let partition = rng.below(options.partitions.into()) as usize;
+    let ms = rng.pick(&[5, 50, 400, 3_000]);
     match rng.below(100) {
         0..25 => Step::Publish {
             partition,

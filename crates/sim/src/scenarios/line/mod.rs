@@ -60,7 +60,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let mut rng = Rng::of(setup.seed, 3);
     let world = World::new(setup.seed, options.settings.clone(), options.knobs.clone());
     let mut service = Service::new(setup.seed, HEAD, profiles(options.odds.swarm, &mut rng), false);
-    let (link, machine) = (service.open(&world, STREAM), open_machine(&world));
+    let link = service.open(&world, STREAM);
+    let machine = open_machine(&world);
     let plan = (0..80).map(|_| {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
         Planned { gap_us: rng.magnitude(18), step: options.odds.trouble(&mut rng).map_or(publish, Step::Trouble) }
@@ -91,7 +92,8 @@ impl Run {
     fn hear(&mut self, client: usize, call: usize, answer: &str) -> Checked {
         let client = &mut self.clients[client];
         let request = client.sent.get(call.wrapping_sub(1)).ok_or("an answer to a call that nobody made")?;
-        let (request, answer): (Vec<_>, Vec<_>) = (request.split(' ').collect(), answer.split(' ').collect());
+        let request: Vec<_> = request.split(' ').collect();
+        let answer: Vec<_> = answer.split(' ').collect();
         let mut seen = None;
         match (&request[..], &answer[..]) {
             (["PUB", _, text], ["OK", offset]) => (client.has_ack, seen) = (true, Some((*offset, *text))),
@@ -190,7 +192,8 @@ impl Drive for Run {
             | Output::Wake { holder: MACHINE_HOLDER, .. }
             | Output::Notice { holder: MACHINE_HOLDER, .. } = output
             {
-                let (now, (_, event)) = (self.world.clock.now(), service::event(output));
+                let now = self.world.clock.now();
+                let (_, event) = service::event(output);
                 self.flow.observe(&event);
                 self.machine.handle_event(now, self.world.process().catalog(), event);
             } else {

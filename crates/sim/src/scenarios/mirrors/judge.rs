@@ -121,7 +121,8 @@ impl Book {
         }
         let is_exact = self.promotion_count == 0;
         let logged = counted(home.topics[0].iter().flatten().map(|seen| seen.number));
-        let (queued, fed) = (counted(home.queues[..2].concat().into_iter()), counted(home.queues[2].iter().copied()));
+        let queued = counted(home.queues[..2].concat().into_iter());
+        let fed = counted(home.queues[2].iter().copied());
         for (number, (target, fate)) in (0..).zip(&self.records) {
             let count = |counts: &BTreeMap<u64, usize>| counts.get(&number).copied().unwrap_or(0);
             let is_orphan = orphans.of_topics.contains(&number) || orphans.of_queues.contains(&number);
@@ -182,7 +183,8 @@ impl Contents {
             partitions.iter().map(own).collect::<Vec<_>>()
         };
         for (at, name) in [(0, "log"), (2, "brief")] {
-            let (here, there) = (by_offset(&self.topics[at]), by_offset(&mirror.topics[at]));
+            let here = by_offset(&self.topics[at]);
+            let there = by_offset(&mirror.topics[at]);
             // A mirror does not trim its orphans, nor the records behind them.
             let may_begin_earlier = name == "brief" && !is_exact;
             let agree = |(own, other): (&Vec<_>, &Vec<_>)| {
@@ -211,7 +213,8 @@ impl Contents {
 impl Run {
     /// Returns the home site. Fails while the links have work left, and for ever after a violation.
     pub(super) async fn judge(&self) -> Result<usize, String> {
-        let (home, mut orphans) = (self.settle().await?, Orphans::default());
+        let home = self.settle().await?;
+        let mut orphans = Orphans::default();
         for site in 0..self.stage.site_count() {
             self.add_orphans_of_topics(site, &mut orphans.of_topics).await?;
             self.add_orphans_of_queues(site, &mut orphans.of_queues)

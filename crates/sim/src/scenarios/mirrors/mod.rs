@@ -200,7 +200,8 @@ impl Run {
         let Some(seen) = ask_standing(&client, logs::Request::Standing).await else { return Ok(()) };
         let reports = links.iter().map(|shown| &shown.status.report);
         let terms = reports.clone().filter_map(|report| report.other_site.as_ref()?.term);
-        let (term, home) = (terms.fold(seen.term, u64::max) + 1, self.stage.with_site(site, |site| site.id));
+        let term = terms.fold(seen.term, u64::max) + 1;
+        let home = self.stage.with_site(site, |site| site.id);
         let next = Standing { role: SiteRole::Home, term, home };
         let (to, gap_offsets) = match seen.role {
             SiteRole::Mirror => (next, Some(logs::gap_offsets(u64::MAX))),
@@ -221,7 +222,8 @@ impl Run {
         let stage = &self.stage;
         let attempt = async || {
             let standings: Vec<_> = (0..stage.site_count()).map(|site| self.standing(site)).collect();
-            let (homes, mut has_order) = (self.sites_with(SiteRole::Home), false);
+            let homes = self.sites_with(SiteRole::Home);
+            let mut has_order = false;
             for site in homes.iter().copied().chain(0..stage.site_count()) {
                 let links = stage.connect(site).links().await.unwrap_or_default();
                 has_order |= links.iter().any(|shown| shown.link.order.is_some());

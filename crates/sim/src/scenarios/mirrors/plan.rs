@@ -159,7 +159,8 @@ fn step(rng: &mut Rng, options: &Options) -> Step {
 }
 
 fn work(rng: &mut Rng, options: &Options) -> Work {
-    let (index, count) = (rng.below(6) as usize, rng.pick(&[1, 1, 2, 5]));
+    let index = rng.below(6) as usize;
+    let count = rng.pick(&[1, 1, 2, 5]);
     match rng.below(100) {
         0..6 => Work::Copy,
         6..18 => Work::Publish { index, count, bytes: rng.magnitude(options.sites.around.payload_bits) as usize },

@@ -31,7 +31,8 @@ const ATTEMPTS_MAX: usize = 12;
 impl Run {
     pub(super) async fn work(&self, at: At, work: Work) -> Checked {
         let site = self.choose(at);
-        let (client, standing) = (&self.stage.connect(site), self.standing(site));
+        let client = &self.stage.connect(site);
+        let standing = self.standing(site);
         self.book.borrow_mut().saw_term(site, standing.map_or(0, |standing| standing.term))?;
         match work {
             Work::Publish { index, count, bytes } => {
@@ -51,7 +52,8 @@ impl Run {
             }
             Work::Commit => self.commit(client).await,
             Work::Transact { count, pause_ms, marker } => {
-                let (numbers, now_ms) = (self.book.borrow_mut().number(Target::Log, count), self.stage.now_ms());
+                let numbers = self.book.borrow_mut().number(Target::Log, count);
+                let now_ms = self.stage.now_ms();
                 let placed =
                     |number| Some((client.placement("log", number as usize)?.1, record(number, "k", 0, now_ms)));
                 let Some(records) = numbers.clone().map(placed).collect() else { return Ok(()) };
@@ -92,7 +94,8 @@ impl Run {
         let Some((index, place)) = client.placement(topic, index) else { return Ok(None) };
         let is_repeatable = batch.header().idempotent();
         let reply = client.ask(place.shard, Command::Publish(sites::publish(place.partition, batch))).await;
-        let (mut book, fate) = (self.book.borrow_mut(), Fate::of_publish(reply.as_ref()));
+        let mut book = self.book.borrow_mut();
+        let fate = Fate::of_publish(reply.as_ref());
         if fate == Fate::Acknowledged || !is_repeatable {
             book.settle(numbers.clone(), fate);
         }
@@ -111,7 +114,8 @@ impl Run {
         };
         let numbers = self.book.borrow_mut().number(Target::Log, 1);
         let numbering = Numbering { producer_id: ready.id, producer_epoch: ready.epoch, base_sequence: 0 };
-        let (batch, mut first_site) = (self.batch(numbers.clone(), "k", 0, numbering), None);
+        let batch = self.batch(numbers.clone(), "k", 0, numbering);
+        let mut first_site = None;
         for attempt in 0..ATTEMPTS_MAX {
             let site = self.choose(At::Home(attempt));
             self.stage.saw_if(*first_site.get_or_insert(site) != site, "publish repeated at another site");
@@ -126,7 +130,8 @@ impl Run {
     }
 
     async fn copy(&self, client: &Client) -> Option<()> {
-        let (from, (_, place)) = (copy_position(client).await?, client.placement("log", 0)?);
+        let from = copy_position(client).await?;
+        let (_, place) = client.placement("log", 0)?;
         let number = self.book.borrow_mut().copied_at(from.0 as usize);
         let batch = Some(self.batch(number..number + 1, "k", 0, ORIGIN.numbering()));
         let append = copies::Append { partition: place.partition, source: EDGE, from, to: from.plus(1), batch };
@@ -138,7 +143,8 @@ impl Run {
     /// The commit's metadata is the number of the record before the committed offset.
     async fn commit(&self, client: &Client) -> Checked {
         let numbers = self.book.borrow_mut().number(Target::Log, 1);
-        let (number, batch) = (numbers.start, self.batch(numbers.clone(), "k", 0, ORIGIN.numbering()));
+        let number = numbers.start;
+        let batch = self.batch(numbers.clone(), "k", 0, ORIGIN.numbering());
         let Some(offset) = self.append(client, ("log", 0), numbers, batch).await? else { return Ok(()) };
         let metadata = number.to_string().into();
         let partitions = vec![CommitPartition { partition: 0, offset: offset as i64 + 1, leader_epoch: -1, metadata }];
@@ -181,7 +187,8 @@ impl Run {
     async fn consume(&self, client: &Client, hold_ms: u64, end: Ending) -> Checked {
         let take = Command::Take { queue: "work".into(), no_ack: false };
         let Some(Reply::Taken(Ok(Some(taken)))) = client.ask_cell(take).await else { return Ok(()) };
-        let (number, standing) = (number_in(&taken.delivery.record)?, self.standing(client.site));
+        let number = number_in(&taken.delivery.record)?;
+        let standing = self.standing(client.site);
         self.stage.sleep(hold_ms * 1000).await;
         let how = match end {
             // The node closes a site's clients when the site changes its role.
@@ -226,7 +233,10 @@ impl Run {
     /// Reads all batches of a partition of `log`, with those of open transactions. `None` if the site stops answering.
     pub(super) async fn read(&self, client: &Client, index: usize) -> Result<Option<Vec<Seen>>, String> {
         let Some((index, place)) = client.placement("log", index) else { return Ok(None) };
-        let (partition, mut from, isolation, mut all) = (place.partition, Offset(0), Isolation::High, Vec::new());
+        let partition = place.partition;
+        let mut from = Offset(0);
+        let isolation = Isolation::High;
+        let mut all = Vec::new();
         loop {
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             let Some(Reply::Read(Ok(got))) = client.ask(place.shard, Command::Read(read)).await else {
@@ -250,12 +260,14 @@ impl Run {
             client.ask_cell(sites::topic(id, "brief", 1, TopicSettings::default())).await;
             return Ok(());
         };
-        let (place, seen_partition_count) = (topic.partitions[0], topic.partitions.len() as u32);
+        let place = topic.partitions[0];
+        let seen_partition_count = topic.partitions.len() as u32;
         match choice {
             0 => client.ask_cell(Command::DeleteTopic { topic: topic.id }).await,
             1 | 2 => client.ask(place.shard, Command::Trim(Trim { partition: place.partition, before: None })).await,
             3 => {
-                let (seen, partition_count) = (topic.settings.clone(), seen_partition_count + 1);
+                let seen = topic.settings.clone();
+                let partition_count = seen_partition_count + 1;
                 let settings = TopicSettings { batch_bytes_max: 100_000 + numbers.start as u32, ..seen.clone() };
                 let topic = topic.id;
                 let alter =
@@ -276,7 +288,8 @@ impl Run {
         if !self.sites_with(kernel::mirror::SiteRole::Home).contains(&client.site) {
             return;
         }
-        let (key, before) = (FactKey::User(name.into()), access.user(name).map(|account| (**account).clone()));
+        let key = FactKey::User(name.into());
+        let before = access.user(name).map(|account| (**account).clone());
         let credentials = vec![format!("password {}", client.ctx.holder).into()];
         let account = Account { credentials, ..before.unwrap_or_default() };
         let mut changes = vec![(key.clone(), (!is_deleted).then_some(Fact::User(account)))];
@@ -310,7 +323,8 @@ async fn ask_groups(client: &Client, ask: &Ask) -> Option<Answer> {
 
 /// The number of the record behind which the group stands, if the group has committed. `None` without an answer.
 pub(super) async fn committed_number(client: &Client) -> Option<Option<u64>> {
-    let (group, member_id) = (GROUP.into(), "".into());
+    let group = GROUP.into();
+    let member_id = "".into();
     let fetch = FetchOffsets { group, topics: None, member_id, member_epoch: -1, require_stable: false };
     let Answer::FetchedOffsets(fetched) = ask_groups(client, &Ask::FetchOffsets(fetch)).await? else { return None };
     let mut offsets = fetched.topics.iter().flat_map(|topic| &topic.partitions);

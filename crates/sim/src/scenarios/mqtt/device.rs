@@ -228,7 +228,8 @@ impl Device {
 
     fn connect(&mut self, scene: &mut Scene) {
         let link = scene.service.open(&scene.world, self.number);
-        let (will, life) = (scene.judge.create(Kind::Will { due_us: None }, Qos::ExactlyOnce), scene.world.lives());
+        let will = scene.judge.create(Kind::Will { due_us: None }, Qos::ExactlyOnce);
+        let life = scene.world.lives();
         let packet = self.profile.terms.connect(&format!("device-{}", self.number), WILL_TOPIC, &payload(will, 0));
         scene.service.send(&scene.world, link, packet.into());
         self.unclosed.insert(link, (will, scene.world.clock.us()));
@@ -400,7 +401,8 @@ impl Device {
     fn publish(&mut self, scene: &mut Scene, qos: Qos, bytes: usize, retain: bool, is_shared: bool) -> Vec<u8> {
         let (kind, level) =
             if is_shared { (Kind::Shared, "jobs") } else { (Kind::Plain { publisher: self.number }, "all") };
-        let (message, topic) = (scene.judge.create(kind, qos), format!("{level}/{}", self.number));
+        let message = scene.judge.create(kind, qos);
+        let topic = format!("{level}/{}", self.number);
         let is_free = |id: &u16| self.flights.iter().all(|flight| flight.publish.packet_id != *id);
         let packet_id = (1..SUBSCRIBE_ID).find(is_free).expect("a plan has fewer messages than packet ids");
         scene.world.clock.note(61, [message as u64, 0, 0], format_args!("message {message} has the id {packet_id}"));
@@ -437,7 +439,9 @@ impl Device {
 
     fn receive(&mut self, scene: &mut Scene, publish: &Publish) -> Checked {
         let Publish { qos, retain, dup, packet_id, .. } = *publish;
-        let (device, message, now_us) = (self.number, message_in(&publish.payload)?, scene.world.clock.us());
+        let device = self.number;
+        let message = message_in(&publish.payload)?;
+        let now_us = scene.world.clock.us();
         let text = format_args!("device {device} <- message {message}, {qos:?}, id {packet_id}, dup {dup}");
         scene.world.clock.note(62, [device as u64, message as u64, 0], text);
         match self.received.get(&packet_id) {

@@ -67,9 +67,11 @@ fn phases(crowd: &mut Crowd<Device>, plan: &[(usize, Planned<Step<Action>>)]) ->
 
 /// The witness keeps its session and subscribes at QoS 2, and so sees every loss and every duplicate.
 fn draw_profile(rng: &mut Rng, is_witness: bool) -> Profile {
-    let (version, is_durable) = (rng.pick(&[Version::V311, Version::V5, Version::V5]), is_witness || rng.percent(70));
+    let version = rng.pick(&[Version::V311, Version::V5, Version::V5]);
+    let is_durable = is_witness || rng.percent(70);
     let will_delay_s = u32::from(version == Version::V5 && is_durable && rng.percent(40));
-    let (keep_alive_s, receive_max) = (rng.pick(&[0, 2, 4]), rng.pick(&[1, 4, 100]));
+    let keep_alive_s = rng.pick(&[0, 2, 4]);
+    let receive_max = rng.pick(&[1, 4, 100]);
     let qos = if is_witness || rng.percent(60) { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
     let terms = Terms { version, is_durable, keep_alive_s, receive_max, will_delay_s };
     Profile { terms, qos, shares: is_witness || (is_durable && rng.percent(50)) }

@@ -26,7 +26,8 @@ const OPERATOR: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId
 impl Run<'_> {
     /// Creates the witness and the second namespace, and sends all later operations to that namespace.
     pub(super) fn enter_second_cell(&mut self) -> Checked {
-        let (topic, settings) = (TopicId([8; 16]), TopicSettings::default());
+        let topic = TopicId([8; 16]);
+        let settings = TopicSettings::default();
         let topic = DeclareTopic { topic, name: TOPIC.into(), partition_count: 2, settings, validate_only: false };
         let queue = DeclareQueue { name: name(0), settings: Some(Arc::default()), by_policy: false };
         let row = (FactKey::Namespace(SECOND.into()), Some(Fact::Namespace(Namespace::default())));

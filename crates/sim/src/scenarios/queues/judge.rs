@@ -260,7 +260,8 @@ impl Judge {
         let what = || format!("record {number} of queue {queue} at {:?}, given to {who}", lease.handle);
         self.check_place(queue, &given).map_err(|wrong| format!("{}: {wrong}", what()))?;
         self.check_consumer(queue, &given).map_err(|wrong| format!("{}: {wrong}", what()))?;
-        let (life, left) = (self.life, self.left);
+        let life = self.life;
+        let left = self.left;
         let Some(record) = self.records.get_mut(&(queue, number)) else {
             return Err(format!("{}: it was never sent", what()));
         };
@@ -331,7 +332,8 @@ impl Judge {
     }
 
     pub fn settled(&mut self, queue: u32, number: u64, lease: Lease, how: SettleAction) {
-        let (life, turn) = (self.life, self.turn);
+        let life = self.life;
+        let turn = self.turn;
         let Some(record) = self.records.get_mut(&(queue, number)) else { return };
         if record.held.is_none_or(|(_, held)| held != lease) {
             return;

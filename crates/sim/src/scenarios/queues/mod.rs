@@ -203,7 +203,8 @@ impl<'a> Run<'a> {
     fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: RequestKind, command: Command) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        let (at_us, turn) = (self.world.clock.us(), self.judge.turn);
+        let at_us = self.world.clock.us();
+        let turn = self.judge.turn;
         self.asked.insert(ticket, Pending { what, who: ctx.holder.0, at_us, turn });
         self.world.process().submit(shard, ctx, ticket, command);
         ticket
@@ -328,7 +329,8 @@ impl<'a> Run<'a> {
     fn bind(&mut self, who: ClientId, queue: u32) {
         let admin = self.ctx(ADMIN);
         if self.world.process().catalog().by_name(&admin, TOPIC).is_none() {
-            let (id, name) = (TopicId([7; 16]), Arc::<str>::from(TOPIC));
+            let id = TopicId([7; 16]);
+            let name = Arc::<str>::from(TOPIC);
             let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Direct)));
             let exchange = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
             self.ask(ADMIN, RequestKind::Topic, Command::DeclareRoutedTopic(exchange));
@@ -544,7 +546,9 @@ impl<'a> Run<'a> {
             return Err(format!("queue {queue} delivered a record that was never sent: {delivery:?}"));
         };
         let consumer = delivery.consumer.map(|consumer| consumer.0);
-        let (lease, redelivered, is_late) = (delivery.lease, delivery.redelivered, self.user(who).is_none());
+        let lease = delivery.lease;
+        let redelivered = delivery.redelivered;
+        let is_late = self.user(who).is_none();
         self.judge.given(queue, ObservedDelivery { who, consumer, lease, number, redelivered, no_ack, is_late })?;
         let records_max = consumer.and_then(|consumer| self.judge.records_max(queue, who, consumer));
         let Some(user) = self.user(who).filter(|_| !no_ack) else { return Ok(()) };
@@ -600,7 +604,8 @@ impl<'a> Run<'a> {
     /// Waits until all requests are answered and the process is idle.
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
-            let (open, idle) = (run.asked.len(), run.world.idle());
+            let open = run.asked.len();
+            let idle = run.world.idle();
             (open > 0 || !idle)
                 .then(|| format!("{open} requests are open, idle: {idle}: {:?}", run.asked.values().next()))
         })

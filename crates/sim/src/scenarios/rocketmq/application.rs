@@ -120,7 +120,8 @@ impl Client for Application {
     }
 
     fn act(&mut self, scene: &mut Scene) -> Result<bool, String> {
-        let (mut busy, now) = (self.hear(scene)?, scene.world.clock.now());
+        let mut busy = self.hear(scene)?;
+        let now = scene.world.clock.now();
         if self.connection.is_none() {
             self.connect(scene);
         }
@@ -151,7 +152,9 @@ impl Client for Application {
 
 impl Application {
     pub fn new(seed: u64, number: usize, profile: Profile) -> Application {
-        let (rng, planned, open) = (Rng::of(seed, 2000 + number as u64), BTreeMap::new(), BTreeMap::new());
+        let rng = Rng::of(seed, 2000 + number as u64);
+        let planned = BTreeMap::new();
+        let open = BTreeMap::new();
         Application {
             number,
             profile,

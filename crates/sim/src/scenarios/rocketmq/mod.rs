@@ -72,7 +72,8 @@ fn phases(crowd: &mut Crowd<Application>, plan: &[(usize, Planned<Step<Action>>)
 
 /// The first profile speaks Remoting, as the operator must.
 fn draw_profiles(rng: &mut Rng) -> Vec<Profile> {
-    let (queue_count, mut profiles) = (rng.pick(&[1, 2, 4]), Vec::new());
+    let queue_count = rng.pick(&[1, 2, 4]);
+    let mut profiles = Vec::new();
     for group in Group::ALL {
         let encoding = rng.pick(&[Encoding::Json, Encoding::Binary]);
         for protocol in [Protocol::Remoting { encoding, queue_count }, Protocol::Grpc] {

@@ -37,7 +37,8 @@ pub struct Found {
 
 pub fn judge(sent: &BTreeMap<u64, Sent>, found: &Found) -> Checked {
     let source = once_each("source", &found.source.concat())?;
-    let (sink, queue) = (once_each("sink", &found.sink.concat())?, once_each("queue", &found.queue)?);
+    let sink = once_each("sink", &found.sink.concat())?;
+    let queue = once_each("queue", &found.queue)?;
     for (id, record) in sent {
         let is_append = matches!(record.path, Path::Append { .. });
         let is_stored = if is_append { source.contains(id) } else { sink.contains(id) };

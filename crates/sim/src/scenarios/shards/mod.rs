@@ -119,7 +119,8 @@ fn settings() -> TopicSettings {
 }
 
 fn declare(id: u8, name: &str, partition_count: u32) -> Command {
-    let (topic, name) = (TopicId([id; 16]), name.into());
+    let topic = TopicId([id; 16]);
+    let name = name.into();
     Command::DeclareTopic(DeclareTopic { topic, name, partition_count, settings: settings(), validate_only: false })
 }
 
@@ -135,7 +136,8 @@ impl Run {
 
     /// Repeats a command, across crashes, until `accept` takes a reply.
     fn insist<T>(&mut self, shard: ShardId, command: &Command, accept: fn(Reply) -> Option<T>) -> Result<T, String> {
-        let (what, end_us) = (format!("{command:?}"), self.world.clock.us() + SETTLE_US_MAX);
+        let what = format!("{command:?}");
+        let end_us = self.world.clock.us() + SETTLE_US_MAX;
         while self.world.clock.us() < end_us {
             self.submit(shard, command.clone());
             if let Some(value) = self.await_answer(&what, |run| run.answer.take())?.and_then(accept) {
@@ -170,7 +172,9 @@ impl Run {
 
     fn bind(&mut self) -> Checked {
         for name in [QUEUE, SINK] {
-            let (destination, key, arguments) = (BindTo::Queue(name.into()), Arc::from(*b"#"), Arguments::default());
+            let destination = BindTo::Queue(name.into());
+            let key = Arc::from(*b"#");
+            let arguments = Arguments::default();
             self.change(&Command::Bind(Bind { source: SOURCE.into(), destination, key, arguments }))?;
         }
         self.is_bound = true;
@@ -217,7 +221,8 @@ impl Run {
             }
             Path::Route => to_cell(route(SINK, id)),
             Path::Delay => {
-                let (delay_ms, partition) = (Some(1 + id % 20), Some(id as u32 % PARTITIONS as u32));
+                let delay_ms = Some(1 + id % 20);
+                let partition = Some(id as u32 % PARTITIONS as u32);
                 to_cell(Route { delay_ms, insists_on_delay: true, partition, ..route(SINK, id) })
             }
             Path::DeadLetter => to_cell(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
@@ -247,7 +252,8 @@ impl Run {
         })?;
         self.check_leftovers()?;
         let mut read = |topic| self.placements(topic)?.iter().map(|at| self.read(*at)).collect::<Result<_, _>>();
-        let (source, sink) = (read(SOURCE)?, read(SINK)?);
+        let source = read(SOURCE)?;
+        let sink = read(SINK)?;
         let found = Found { source, sink, queue: self.take_all()?, noted };
         judge::judge(&self.sent, &found)
     }
@@ -255,7 +261,8 @@ impl Run {
     fn read(&mut self, Placement { partition, shard, .. }: Placement) -> Result<Vec<u64>, String> {
         let mut ids = Vec::new();
         loop {
-            let (from, isolation) = (Offset(ids.len() as u64), Isolation::High);
+            let from = Offset(ids.len() as u64);
+            let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             let bytes = self.insist(shard, &Command::Read(read), |reply| match reply {
                 Reply::Read(Ok(read)) => Some(Bytes::from(read.pieces.concat())),

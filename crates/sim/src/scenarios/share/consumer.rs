@@ -420,7 +420,8 @@ impl Consumer {
             INVALID_RECORD_STATE => {
                 scene.world.sightings.saw("acknowledgement of an ended lock refused");
                 // A shard's owner takes a broken link between nodes for the end of the connections behind that link.
-                let (now_ms, may_end_early) = (scene.world.clock.now().wall_ms, scene.world.layout().is_some());
+                let now_ms = scene.world.clock.now().wall_ms;
+                let may_end_early = scene.world.layout().is_some();
                 scene.judge.refused(&self.rules, all, now_ms, may_end_early)
             }
             _ => Ok(()),
@@ -432,7 +433,9 @@ impl Consumer {
         let mut counts: BTreeMap<i64, i16> = ranges
             .flat_map(|range| (range.first_offset..=range.last_offset).map(|offset| (offset, range.delivery_count)))
             .collect();
-        let (partition, now, mut keys) = (data.partition_index, scene.world.clock.now(), Vec::new());
+        let partition = data.partition_index;
+        let now = scene.world.clock.now();
+        let mut keys = Vec::new();
         walk(data.records.unwrap_or_default(), |offset, record| {
             let Some(count) = counts.remove(&offset) else { return Ok(()) };
             let lock =
@@ -458,7 +461,8 @@ impl Consumer {
             35..42 => Verdict::Reject,
             _ => Verdict::Accept,
         };
-        let (is_late, some_us) = (self.rng.percent(25), self.rng.magnitude(17));
+        let is_late = self.rng.percent(25);
+        let some_us = self.rng.magnitude(17);
         let pause_us = if is_late { self.rules.lock_ms * 1000 - some_us } else { some_us };
         self.held.push((lock, verdict, now_us + pause_us));
     }

@@ -49,8 +49,11 @@ pub struct Application {
 
 impl Application {
     pub fn new(seed: u64, number: usize) -> Application {
-        let (rng, tasks, input) = (Rng::of(seed, 200 + number as u64), VecDeque::new(), Vec::new());
-        let (connection, asked_us) = (None, None);
+        let rng = Rng::of(seed, 200 + number as u64);
+        let tasks = VecDeque::new();
+        let input = Vec::new();
+        let connection = None;
+        let asked_us = None;
         Application { number, rng, tasks, is_draining: false, connection, input, asked_us, failure_count: 0, due_us: 0 }
     }
 
@@ -152,7 +155,8 @@ impl Application {
 
     /// Deletes the messages in order. Until the drain, the application sometimes gives up in between.
     fn take_messages(&mut self, scene: &mut Scene<Self>, place: Place, messages: &Value, asked_us: u64) -> Checked {
-        let (mut numbers, mut deletes) = (Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut deletes = Vec::new();
         for message in messages.as_array().into_iter().flatten() {
             let number = text(message, "Body")?.split(' ').next().and_then(|number| number.parse().ok());
             let number = number.ok_or_else(|| format!("a damaged message: {message}"))?;
@@ -185,7 +189,8 @@ impl Client for Application {
     }
 
     fn act(&mut self, scene: &mut Scene<Self>) -> Result<bool, String> {
-        let (now_us, mut busy) = (scene.world.clock.us(), false);
+        let now_us = scene.world.clock.us();
+        let mut busy = false;
         while let Some(arrival) = self.connection.and_then(|id| scene.service.arrived(now_us, id)) {
             busy = true;
             match arrival {

@@ -22,7 +22,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let layout = setup.layout.or(setup.seed.is_multiple_of(4).then_some(Layout::Cluster));
     let (setup, mut rng) = (&Setup { layout, ..setup.clone() }, Rng::of(setup.seed, 25));
     let environment = Environment::draw(setup, &mut rng, || Web::coordinators(&Default::default()));
-    let (count, receives_max) = (rng.within(2..5) as usize, rng.pick(&[1, 2, 5]));
+    let count = rng.within(2..5) as usize;
+    let receives_max = rng.pick(&[1, 2, 5]);
     let plan = environment.plan(&mut rng, count, draw_action);
     let applications = (0..count).map(|number| Application::new(setup.seed, number)).collect();
     let node = NodeInfo { queue_arguments: Amqp::queue_arguments(), ..NodeInfo::default() };

@@ -90,7 +90,8 @@ impl Dialect for KafkaWire {
 
     fn publish(&mut self, message: usize) -> Bytes {
         // Retention would remove a record from 1970.
-        let (first, wall_ms) = (value::first_of_client(0) + message as u64, Clock::default().now().wall_ms);
+        let first = value::first_of_client(0) + message as u64;
+        let wall_ms = Clock::default().now().wall_ms;
         let batch = records::batch(first, 1, PADDING_BYTES, wall_ms as i64, 0, Numbering::NONE);
         let partition = PartitionProduceData::default().with_records(Some(batch.bytes().clone()));
         let topic = TopicProduceData::default().with_name(kafka_topic()).with_partition_data(vec![partition]);
@@ -154,7 +155,8 @@ impl Dialect for AmqpWire {
     }
 
     fn publish(&mut self, message: usize) -> Bytes {
-        let (mut out, method) = (BytesMut::new(), BasicPublish { routing_key: NAME.into(), ..BasicPublish::default() });
+        let mut out = BytesMut::new();
+        let method = BasicPublish { routing_key: NAME.into(), ..BasicPublish::default() };
         amqp::publish(&mut out, method, None, &payload(message, PADDING_BYTES));
         out.freeze()
     }
@@ -209,7 +211,9 @@ impl Dialect for MqttWire {
     }
 
     fn publish(&mut self, message: usize) -> Bytes {
-        let (topic, payload, packet_id) = (NAME.to_owned(), payload(message, PADDING_BYTES), message as u16);
+        let topic = NAME.to_owned();
+        let payload = payload(message, PADDING_BYTES);
+        let packet_id = message as u16;
         let publish = mqtt::Publish { topic, qos: Qos::AtLeastOnce, retain: false, dup: false, packet_id, payload };
         TERMS.publish(&publish).into()
     }

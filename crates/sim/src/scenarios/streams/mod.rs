@@ -108,7 +108,8 @@ fn outrun<D: Dialect>(crowd: &mut Crowd<App<D>>, rng: &mut Rng, fills_disk: bool
 }
 
 fn outlast<D: Dialect>(crowd: &mut Crowd<App<D>>, rng: &mut Rng, mishaps: &[Mishap]) -> Checked {
-    let (seats, shard_count) = (crowd.scene.world.seats(), crowd.scene.world.settings().shard_count);
+    let seats = crowd.scene.world.seats();
+    let shard_count = crowd.scene.world.settings().shard_count;
     let shard = if rng.percent(70) { ShardId::META } else { ShardId(rng.below(shard_count.into()) as u32) };
     let victim = crowd.scene.world.fleet().holders(shard)[0];
     crowd.scene.judge.victim = Some(victim);
@@ -149,7 +150,8 @@ struct Judge {
 
 impl Judge {
     fn arrived(&mut self, message: usize) -> Checked {
-        let (count, number) = (&mut self.arrived_counts[message / MESSAGES_MAX], message % MESSAGES_MAX);
+        let count = &mut self.arrived_counts[message / MESSAGES_MAX];
+        let number = message % MESSAGES_MAX;
         if number > *count {
             return Err(format!("a stream is out of order: message {number} arrived before message {count}"));
         }

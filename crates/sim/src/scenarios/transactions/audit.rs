@@ -23,7 +23,8 @@ impl Run<'_> {
     pub(super) fn finish(&mut self) -> Checked {
         self.end_faults()?;
         self.run_for(1_000 * u64::from(self.options.timeout_ms) + GRACE_US)?;
-        let (mut is_blocked, mut uncompacted) = (false, Ok(()));
+        let mut is_blocked = false;
+        let mut uncompacted = Ok(());
         for partition in 0..self.scene.places.len() as Partition {
             let port = self.reading_port();
             is_blocked |= self.read_whole(partition, port)?.marks.is_some_and(|marks| marks.stable < marks.high);
@@ -64,7 +65,8 @@ impl Run<'_> {
 
     /// Repeats a request until the broker answers.
     fn ask(&mut self, caller: &mut Caller, request: Request) -> Result<Answer, String> {
-        let (what, end_us) = (format!("{request:?}"), self.scene.now_us() + CATCH_UP_US_MAX);
+        let what = format!("{request:?}");
+        let end_us = self.scene.now_us() + CATCH_UP_US_MAX;
         caller.call(&mut self.scene, request, 0);
         while self.scene.now_us() < end_us {
             match caller.poll(&mut self.scene)? {
@@ -80,7 +82,8 @@ impl Run<'_> {
 
     /// Returns all pages in one. A new connection has no old marks.
     fn read_whole(&mut self, partition: Partition, port: Box<dyn Port>) -> Result<Page, String> {
-        let (mut caller, mut whole) = (Caller::new(port), Page::default());
+        let mut caller = Caller::new(port);
+        let mut whole = Page::default();
         loop {
             let from = whole.next;
             match self.ask(&mut caller, Request::Read { partition, from, bytes_max: 1 << 20, wait_ms: 0 })? {

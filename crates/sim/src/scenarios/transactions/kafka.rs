@@ -81,7 +81,9 @@ impl KafkaPort {
 
     /// Returns the request's connection and bytes.
     fn encode(&mut self, scene: &mut Scene, request: &Request) -> (u64, Bytes) {
-        let (destination, bumps, width) = (self.destination(request), self.bumps, scene.width);
+        let destination = self.destination(request);
+        let bumps = self.bumps;
+        let width = scene.width;
         let Connection { link, line } = self.connections.entry(destination).or_insert_with(|| {
             let seat = match destination {
                 Destination::Leader(partition) if scene.rng.percent(70) => scene.leader(partition),
@@ -125,7 +127,8 @@ impl KafkaPort {
                 line.ask(0, any(0..5), &join, ())
             }
             Request::Publish { writer, partition, ref batches } => {
-                let (id, version) = (writer.map(|(name, _)| transactional_id(name)), version(3..12, 12..14));
+                let id = writer.map(|(name, _)| transactional_id(name));
+                let version = version(3..12, 12..14);
                 let ask =
                     |batch| line.ask(0, version, &produce(id.clone(), scene.locate(partition), batch, version), ());
                 batches.iter().flat_map(ask).collect()
@@ -159,7 +162,8 @@ impl KafkaPort {
                 line.ask(0, 7, &recall.with_require_stable(true), ())
             }
             Request::Read { partition, from, bytes_max, wait_ms } => {
-                let ((topic, index), version) = (scene.locate(partition), any(5..18));
+                let (topic, index) = scene.locate(partition);
+                let version = any(5..18);
                 let wanted = FetchPartition::default().with_partition(index).with_fetch_offset(from as i64);
                 let entry =
                     FetchTopic::default().with_partitions(vec![wanted.with_partition_max_bytes(bytes_max as i32)]);
@@ -294,7 +298,8 @@ fn interpret(scene: &mut Scene, request: &Request, response: wire::Answer, bumps
 
 /// Drops markers and aborted batches, as every `read_committed` consumer does.
 fn page(partition: &PartitionData, from: u64, is_cluster: bool) -> Result<Page, String> {
-    let (mut listed, mut aborting) = (partition.aborted_transactions.clone().unwrap_or_default(), BTreeSet::new());
+    let mut listed = partition.aborted_transactions.clone().unwrap_or_default();
+    let mut aborting = BTreeSet::new();
     let page = Page::of(partition.records.clone().unwrap_or_default(), from, |header, first| {
         let begun = listed.extract_if(.., |aborted| aborted.first_offset < header.next_offset().0 as i64);
         aborting.extend(begun.map(|aborted| aborted.producer_id.0));
@@ -303,6 +308,7 @@ fn page(partition: &PartitionData, from: u64, is_cluster: bool) -> Result<Page, 
         }
         !(header.control() || (header.transactional() && aborting.contains(&header.producer_id.0)))
     })?;
-    let ((start, high), stable) = (current_marks(partition, is_cluster), partition.last_stable_offset as u64);
+    let (start, high) = current_marks(partition, is_cluster);
+    let stable = partition.last_stable_offset as u64;
     Ok(Page { marks: start.zip(high).map(|(start, high)| Marks { start, stable, high }), ..page })
 }

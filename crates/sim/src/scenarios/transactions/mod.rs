@@ -81,7 +81,8 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn new(setup: &Setup, options: &'a Options) -> Run<'a> {
-        let (around, swarm) = (&options.around, options.around.odds.swarm);
+        let around = &options.around;
+        let swarm = options.around.odds.swarm;
         let mut world = World::new(setup.seed, around.settings.clone(), around.knobs.clone());
         world.storm_one_in = around.storm_one_in;
         world.rival_at_death = swarm.has(Fault::Rival);
@@ -94,7 +95,8 @@ impl<'a> Run<'a> {
 
     /// Repeats a command, across crashes, until `accept` takes a reply.
     fn insist<T>(&mut self, submission: &Submission, accept: impl Fn(Reply) -> Option<T>) -> Result<T, String> {
-        let (what, end_us) = (format!("{:?}", submission.1), self.scene.now_us() + SETTLE_US_MAX);
+        let what = format!("{:?}", submission.1);
+        let end_us = self.scene.now_us() + SETTLE_US_MAX;
         while self.scene.now_us() < end_us {
             let holder = self.submit(submission.clone());
             let reply = self.await_answer(&what, |run| match run.scene.direct.hear(holder) {
@@ -134,7 +136,8 @@ impl<'a> Run<'a> {
             stored: (topic == Topic::Table).then(|| ("cleanup.policy".into(), "compact".into())).into_iter().collect(),
             ..TopicSettings::default()
         };
-        let (name, partition_count) = (topic.name().into(), self.options.width);
+        let name = topic.name().into();
+        let partition_count = self.options.width;
         let declare = DeclareTopic { topic: topic.id(), name, partition_count, settings, validate_only: false };
         self.change(Command::DeclareTopic(declare))?;
         self.wait(20_000, SETTLE_US_MAX, |Run { scene, .. }| {
@@ -151,7 +154,9 @@ impl<'a> Run<'a> {
         let settings = Some(Arc::default());
         self.change(Command::DeclareQueue(DeclareQueue { name: queue.into(), settings, by_policy: false }))?;
         for topic in &Topic::ALL[..topic_count] {
-            let (destination, key, arguments) = (BindTo::Queue(queue.into()), Arc::from(*b"#"), Arguments::default());
+            let destination = BindTo::Queue(queue.into());
+            let key = Arc::from(*b"#");
+            let arguments = Arguments::default();
             self.change(Command::Bind(Bind { source: topic.name().into(), destination, key, arguments }))?;
         }
         let partitions = 0..topic_count as u32 * self.scene.width;
@@ -181,7 +186,8 @@ impl<'a> Run<'a> {
             waiting.map(|listener| format!("subscriber {} cannot subscribe", listener.number()))
         })?;
         for topic in Topic::ALL {
-            let (port, bytes_max) = (self.reading_port(), self.scene.rng.pick(&[1, 3_000, 1 << 20]));
+            let port = self.reading_port();
+            let bytes_max = self.scene.rng.pick(&[1, 3_000, 1 << 20]);
             self.readers.push(Reader::follower(port, self.scene.partitions(topic).start, bytes_max));
         }
         Ok(())
@@ -242,8 +248,11 @@ impl<'a> Run<'a> {
     }
 
     fn search(&self, partition: Partition, value: Value) -> Submission {
-        let (place, term) = (self.scene.places[partition as usize], value.to_string().into());
-        let (partition, kind, times_ms) = (place.partition, TermKind::Id, 0..=i64::MAX);
+        let place = self.scene.places[partition as usize];
+        let term = value.to_string().into();
+        let partition = place.partition;
+        let kind = TermKind::Id;
+        let times_ms = 0..=i64::MAX;
         let find = Find { partition, kind, term, times_ms, before: None, records_max: 2, bytes_max: u32::MAX };
         (place.shard, Command::Find(Box::new(find)))
     }
@@ -309,7 +318,8 @@ impl<'a> Run<'a> {
         let writers = self.writers.iter_mut().map(|writer| &mut writer.caller);
         let callers: Vec<_> =
             writers.chain(self.readers.iter_mut().map(|reader| &mut reader.caller)).chain(&mut self.appends).collect();
-        let (first_caller, count) = (self.listeners.len(), self.listeners.len() + callers.len());
+        let first_caller = self.listeners.len();
+        let count = self.listeners.len() + callers.len();
         for (_, caller) in (first_caller..).zip(callers).filter(|(number, _)| selects(*number, count)) {
             caller.interrupt(&mut self.scene);
         }
@@ -346,7 +356,8 @@ impl Drive for Run<'_> {
     }
 
     fn step(&mut self, step: Step) -> Checked {
-        let (width, partition_count) = (self.scene.width, self.scene.places.len() as u32);
+        let width = self.scene.width;
+        let partition_count = self.scene.places.len() as u32;
         match step {
             Step::Transact { name, job } => self.transact(name, job)?,
             Step::Succeed { name, leaves_zombie } => {
@@ -359,7 +370,8 @@ impl Drive for Run<'_> {
             Step::Append { partition, salt } => self.append(partition % partition_count, salt),
             Step::Route { index, salt } => self.route(index % width, salt),
             Step::Visit { partition, percent, bytes_max } => {
-                let (partition, port) = (partition % partition_count, self.reading_port());
+                let partition = partition % partition_count;
+                let port = self.reading_port();
                 let from = self.offset_at(partition, percent);
                 self.readers.push(Reader::visitor(&mut self.scene, port, partition, from, bytes_max));
             }
@@ -370,7 +382,8 @@ impl Drive for Run<'_> {
             }
             Step::Trim { index, percent } => {
                 let partition = self.scene.partitions(Topic::Brief).start + index % width;
-                let (place, before) = (self.scene.places[partition as usize], self.offset_at(partition, percent));
+                let place = self.scene.places[partition as usize];
+                let before = self.offset_at(partition, percent);
                 let trim = Trim { partition: place.partition, before: Some(Offset(before)) };
                 let holder = self.submit((place.shard, Command::Trim(trim)));
                 self.errands.push((holder, None));
@@ -412,7 +425,8 @@ impl Drive for Run<'_> {
             self.append(partition, salt);
         }
         for partition in std::mem::take(&mut self.scene.to_watch) {
-            let (port, from) = (Dialect::Kernel.port(&mut self.scene), self.offset_at(partition, 100));
+            let port = Dialect::Kernel.port(&mut self.scene);
+            let from = self.offset_at(partition, 100);
             self.readers.push(Reader::watcher(&mut self.scene, port, partition, from));
         }
         self.hear_errands()?;

@@ -65,16 +65,19 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
         }
         Request::Stage { name, writer, position: Position { offset, staged_by } } => {
             let input = [&[name as u8][..], &offset.to_le_bytes(), &staged_by.to_le_bytes()].concat().into();
-            let (transaction, producer) = (in_transaction(name), producer_of(writer));
+            let transaction = in_transaction(name);
+            let producer = producer_of(writer);
             to_cell(Command::CoordinatorIn { transaction, producer, which: POSITIONS, input })
         }
         Request::End { name, writer, commits } => {
-            let (name, marker) = (writer_name(name), if commits { Marker::Commit } else { Marker::Abort });
+            let name = writer_name(name);
+            let marker = if commits { Marker::Commit } else { Marker::Abort };
             decide(transaction::Request::End { name, producer: producer_of(writer), marker, bumps: true })
         }
         Request::Recall { name } => to_cell(Command::Coordinator { which: POSITIONS, input: vec![name as u8].into() }),
         Request::Read { partition, from, bytes_max, .. } => {
-            let (place, from) = (scene.places[partition as usize], Offset(from));
+            let place = scene.places[partition as usize];
+            let from = Offset(from);
             let read = Read { partition: place.partition, from, bytes_max, isolation, leader_epoch: None, watch: None };
             vec![(place.shard, Command::Read(read))]
         }
@@ -138,7 +141,8 @@ impl NativePort {
 
 impl Port for NativePort {
     fn send(&mut self, scene: &mut Scene, request: &Request) {
-        let (holder, submissions) = (self.holder(scene), submissions(scene, request));
+        let holder = self.holder(scene);
+        let submissions = submissions(scene, request);
         scene.direct.send(holder, submissions);
     }
 

@@ -165,7 +165,8 @@ pub enum Step {
 /// Asking for two shards gives four, as a bucket has by default.
 pub fn draw(setup: &Setup) -> (Options, Vec<Planned<Step>>) {
     let shard_count = if setup.shard_count == 2 && setup.layout.is_none() { 4 } else { setup.shard_count };
-    let ((mut around, _), mut rng) = (draw_options(setup.seed, shard_count), Rng::of(setup.seed, 33));
+    let (mut around, _) = draw_options(setup.seed, shard_count);
+    let mut rng = Rng::of(setup.seed, 33);
     around.settings.coordinators = || {
         let mut all = subscribers::coordinators();
         all.push(Box::<Positions>::default());
@@ -191,7 +192,8 @@ pub fn draw(setup: &Setup) -> (Options, Vec<Planned<Step>>) {
         listeners: [70, 40, 40].map(|percent| rng.percent(percent)),
         around,
     };
-    let (delay_percent, gap_bits) = (rng.pick(&[0, 30, 60]), rng.pick(&[10, 14, 17]));
+    let delay_percent = rng.pick(&[0, 30, 60]);
+    let gap_bits = rng.pick(&[10, 14, 17]);
     let planned = |_| Planned { gap_us: rng.magnitude(gap_bits), step: draw_step(&mut rng, &options, delay_percent) };
     let mut plan: Vec<_> = (0..60).map(planned).collect();
     // The last crash meets a transaction that only its timeout can end.
@@ -205,7 +207,8 @@ fn draw_step(rng: &mut Rng, options: &Options, delay_percent: u64) -> Step {
     if let Some(trouble) = options.around.odds.trouble(rng) {
         return Step::Trouble(trouble);
     }
-    let (name, index) = (rng.below(options.dialects.len() as u64) as usize, rng.below(3_600) as u32);
+    let name = rng.below(options.dialects.len() as u64) as usize;
+    let index = rng.below(3_600) as u32;
     match rng.below(100) {
         0..42 => Step::Transact { name, job: draw_job(rng, options, delay_percent) },
         42..47 => Step::Succeed { name, leaves_zombie: rng.percent(70) },
@@ -228,7 +231,8 @@ fn draw_job(rng: &mut Rng, options: &Options, delay_percent: u64) -> Job {
         reaction: rng.pick(&[Reaction::Retry, Reaction::Retry, Reaction::Retry, Reaction::Abort, Reaction::Die]),
         arrival: if rng.percent(40) { Arrival::BeforeLaterEnd } else { Arrival::AfterAnswers(rng.magnitude(4)) },
     };
-    let (consumes, odds) = (rng.percent(50) || delay.verb == Stage, &options.around.odds);
+    let consumes = rng.percent(50) || delay.verb == Stage;
+    let odds = &options.around.odds;
     let crash = (if rng.percent(odds.power_percent) { Death::Power } else { Death::Kill }, 1 + rng.magnitude(3));
     Job {
         salt: rng.bits(),

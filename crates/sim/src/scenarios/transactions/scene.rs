@@ -101,7 +101,9 @@ const STRAY_LINGERS_US: u64 = 1_000_000;
 impl Scene {
     pub fn new(world: World, kafka: Service<Kafka>, width: u32, rng: Rng) -> Scene {
         let (direct, history, places, to_append, to_watch, delayed, spent) = Default::default();
-        let (is_busy, is_healed, last_number) = (false, false, 0);
+        let is_busy = false;
+        let is_healed = false;
+        let last_number = 0;
         Scene {
             world,
             kafka,
@@ -161,7 +163,9 @@ impl Scene {
     pub fn draft(&mut self, rng: &mut Rng, source: Source, partition: Partition, count: u64) -> Vec<Draft> {
         let is_compacted = self.locate(partition).0 == Topic::Table;
         let one = |_| {
-            let (value, key, is_tombstone) = (self.number(), rng.below(KEYS), is_compacted && rng.percent(15));
+            let value = self.number();
+            let key = rng.below(KEYS);
+            let is_tombstone = is_compacted && rng.percent(15);
             self.note(Event::Write(Write { value, source, partition, key: is_compacted.then_some(key), is_tombstone }));
             let record = NewRecord {
                 timestamp_ms: self.world.clock.now().wall_ms as i64,
@@ -200,7 +204,8 @@ impl Scene {
 
     /// Sends the delayed requests that are due, or all of them once the faults have ended.
     pub fn release_strays(&mut self) {
-        let (now_us, is_healed) = (self.now_us(), self.is_healed);
+        let now_us = self.now_us();
+        let is_healed = self.is_healed;
         while let Some(at) = self.delayed.iter().position(|delayed| delayed.arrival == DUE || is_healed) {
             self.is_busy = true;
             self.world.sightings.saw("delayed request arrived");

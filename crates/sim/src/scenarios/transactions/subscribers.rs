@@ -104,7 +104,8 @@ impl<D: Dialect> Listener for Client<D> {
 
     fn act(&mut self, scene: &mut Scene) -> Checked {
         scene.is_busy |= self.service.serve(&mut scene.world)?;
-        let (mut out, mut all) = (BytesMut::new(), Vec::new());
+        let mut out = BytesMut::new();
+        let mut all = Vec::new();
         if self.link.is_none() && self.connect_us <= scene.now_us() {
             self.link = Some((self.service.open(&scene.world, self.number as usize), D::greet(self.queue, &mut out)));
         }
@@ -257,7 +258,8 @@ impl Dialect for RocketmqWire {
     }
 
     fn read(&mut self, bytes: &Bytes, out: &mut BytesMut) -> Result<Vec<Heard>, String> {
-        let (mut heard, group) = (Vec::new(), Group::Concurrent);
+        let mut heard = Vec::new();
+        let group = Group::Concurrent;
         for one in self.wire.read(bytes)? {
             let rocketmq::Heard::Answer { call, answer } = one else {
                 return Err("a check without a half message".into());

@@ -77,9 +77,11 @@ impl Dialect {
 
 impl Writer {
     pub fn new(scene: &mut Scene, name: usize, dialect: Dialect, timeout_ms: u32) -> Writer {
-        let (bumps, port) = (dialect != Dialect::OldKafka, dialect.port(scene));
+        let bumps = dialect != Dialect::OldKafka;
+        let port = dialect.port(scene);
         let (jobs, is_zombie, is_dead, commit_count, identity, sequences, work) = Default::default();
-        let (caller, process) = (Caller::new(port), scene.number());
+        let caller = Caller::new(port);
+        let process = scene.number();
         Writer {
             name,
             caller,
@@ -120,7 +122,8 @@ impl Writer {
     }
 
     fn plan(&self, scene: &mut Scene, job: Job) -> Work {
-        let (mut rng, mut tasks) = (Rng::new(job.salt), VecDeque::new());
+        let mut rng = Rng::new(job.salt);
+        let mut tasks = VecDeque::new();
         if self.identity.is_none() {
             tasks.push_back(Task::Begin);
         }
@@ -212,11 +215,13 @@ impl Writer {
 
     /// `None` if the task has nothing to ask.
     fn request(&mut self, scene: &mut Scene, task: Task) -> Option<Request> {
-        let (name, work) = (self.name, self.work.as_mut()?);
+        let name = self.name;
+        let work = self.work.as_mut()?;
         if task == Task::Begin {
             return Some(Request::Begin { name, timeout_ms: self.timeout_ms, seen: self.identity });
         }
-        let (writer, transaction) = (self.identity?, work.transaction);
+        let writer = self.identity?;
+        let transaction = work.transaction;
         Some(match task {
             Task::Begin | Task::Vanish => return None,
             Task::Recall | Task::RecallAgain => {
@@ -224,7 +229,8 @@ impl Writer {
                 Request::Recall { name }
             }
             Task::Consume => {
-                let (partition, bytes_max) = (name as u32 % scene.width, work.rng.pick(&[1, 2_000, 100_000]));
+                let partition = name as u32 % scene.width;
+                let bytes_max = work.rng.pick(&[1, 2_000, 100_000]);
                 Request::Read { partition, from: work.position, bytes_max, wait_ms: 0 }
             }
             Task::Join(partition) if work.joined.contains(&partition) => return None,
@@ -237,8 +243,8 @@ impl Writer {
             }
             Task::Publish(partition) => {
                 work.written.insert(partition);
-                let (sequence, batch_count) =
-                    (self.sequences.entry(partition).or_default(), work.rng.pick(&[1, 1, 2, 3]));
+                let sequence = self.sequences.entry(partition).or_default();
+                let batch_count = work.rng.pick(&[1, 1, 2, 3]);
                 let batch = |_| {
                     let count = 1 + work.rng.magnitude(2);
                     let drafts = scene.draft(&mut work.rng, Source::Transaction(transaction), partition, count);

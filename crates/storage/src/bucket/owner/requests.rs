@@ -106,7 +106,8 @@ pub(super) struct Requests {
 
 impl Requests {
     pub fn new(config: OwnerConfig) -> Requests {
-        let (attempts, random) = (Retrier::new(config.nonce, 0), Random::new(config.nonce));
+        let attempts = Retrier::new(config.nonce, 0);
+        let random = Random::new(config.nonce);
         Requests { config, attempts, random, failing: BTreeMap::new() }
     }
 

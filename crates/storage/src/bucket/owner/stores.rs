@@ -210,7 +210,8 @@ impl LogStores {
                 _ => None,
             };
             let is_in_use = !is_twin && id.is_some_and(|id| in_use.contains(id));
-            let (backlog_bytes, copies_skipped) = (store.backlog_bytes(), store.copies_skipped);
+            let backlog_bytes = store.backlog_bytes();
+            let copies_skipped = store.copies_skipped;
             LogStoreHealth { id, is_in_use, trouble, backlog_bytes, copies_skipped }
         };
         self.all.iter().enumerate().map(of).collect()

@@ -268,7 +268,8 @@ impl TakeOver {
             return Err("`polylog salvage` is repairing the shard. Run that command again if it has ended".to_owned());
         }
         if head.first != expected {
-            let (key, first) = (names::wal(head.shard, head.epoch, head.seq), head.first);
+            let key = names::wal(head.shard, head.epoch, head.seq);
+            let first = head.first;
             return Err(format!(
                 "{key} starts at frame {first}, not {expected}: a checkpoint or log object is missing"
             ));
@@ -385,7 +386,8 @@ impl TakeOver {
         requests: &mut Requests,
         stores: &mut LogStores,
     ) -> Result<(), String> {
-        let (survey, was_used) = (&self.survey, self.was_used(place, from));
+        let survey = &self.survey;
+        let was_used = self.was_used(place, from);
         let has_quorum = survey.complete_count(self.stores) >= self.fences_needed();
         let is_fenced = survey.fence_count(self.stores, place) >= self.fences_needed();
         let is_blocked = survey.fenced == Some(place) && survey.damage(place).is_some();
@@ -401,7 +403,8 @@ impl TakeOver {
         } else if (was_used || is_blocked) && !survey.is_exhausted() {
             self.awaited = Some(Awaited::LogStores);
         } else if was_used || is_blocked {
-            let (key, frame) = (requests.key(place), self.log.next.max(from));
+            let key = requests.key(place);
+            let frame = self.log.next.max(from);
             let gone =
                 || format!("{key} was deleted from the log stores; remove any lifecycle rule from their buckets");
             return Err(format!("{} (the log needs frame {frame})", survey.damage(place).unwrap_or_else(gone)));

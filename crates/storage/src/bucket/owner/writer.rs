@@ -302,14 +302,18 @@ impl Writer {
 
     /// Starts the next object, with as many staged frames as fit.
     fn put_frames(&mut self, now_us: u64, requests: &mut Requests, stores: &mut LogStores) {
-        let (mut head, tuning) = (self.next_head(now_us, Kind::Frames), self.config.tuning);
+        let mut head = self.next_head(now_us, Kind::Frames);
+        let tuning = self.config.tuning;
         head.stores_print = self.stores.print();
-        let (mut frames, mut bytes) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut bytes = 0;
         while let Some(body) = self.staged.pop_front_if(|_| bytes < tuning.object_bytes_max.max(1)) {
             bytes += body.len();
             frames.push(body);
         }
-        let (place, parts, overdue_us) = ((head.epoch, head.seq), head.enclose(&frames), self.hedge_us(now_us, bytes));
+        let place = (head.epoch, head.seq);
+        let parts = head.enclose(&frames);
+        let overdue_us = self.hedge_us(now_us, bytes);
         let needed = if planted(Bug::AckedWithOneCopy) { 1 } else { self.stores.copies_needed() };
         let unanswered = stores.copy(now_us, self.stores, place, &parts);
         let copies =
@@ -395,7 +399,8 @@ impl Writer {
                 Kind::Frames => {
                     durable = Some(WalDone::Durable { through: Lsn(head.next().0 - 1) });
                     // The object stays until a checkpoint holds the first frame of the next object.
-                    let (place, obsolete_at) = ((head.epoch, head.seq), head.next().next());
+                    let place = (head.epoch, head.seq);
+                    let obsolete_at = head.next().next();
                     self.stored.push_back(Stored { place, obsolete_at, home, is_sent_to_bucket });
                     if home == Home::LogStores {
                         let spill_due_us = now_us.saturating_add(self.config.tuning.log_age_us_max);

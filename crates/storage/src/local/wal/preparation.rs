@@ -158,7 +158,8 @@ impl SlotPreparation {
 
     /// The file being written. A shrunk slot is built under a temporary name.
     fn file(&self) -> FileName {
-        let (shard, slot) = (self.header.shard, self.header.slot + self.at);
+        let shard = self.header.shard;
+        let slot = self.header.slot + self.at;
         match self.how {
             PrepareMode::CutDown => FileName::WalSlotNew { shard, slot },
             PrepareMode::Fill | PrepareMode::Allocate => FileName::WalSlot { shard, slot },
@@ -401,7 +402,8 @@ mod tests {
             ExistingFile::Nothing,
             PrepareMode::Fill,
         );
-        let (mut failed, mut made_anew) = (false, false);
+        let mut failed = false;
+        let mut made_anew = false;
         let again = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
         let told = again.clone();
         disk.fail(move |op| {
@@ -476,7 +478,8 @@ mod tests {
         for failing in 0..24 {
             for error in [DiskError::NoSpace, DiskError::Io("input/output error".into())] {
                 let disk = TestDisk::new();
-                let (mut count, looked_at) = (0, disk.clone());
+                let mut count = 0;
+                let looked_at = disk.clone();
                 let mut are_named = false;
                 disk.fail(move |op| {
                     are_named |= matches!(op, DiskOp::Allocate { .. } | DiskOp::WriteAt { .. });

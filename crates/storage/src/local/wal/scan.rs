@@ -228,7 +228,8 @@ fn used_slots(question: SurveyRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(S
         .collect();
     used.sort_by_key(|(header, _)| std::cmp::Reverse(header.life));
     for pair in used.windows(2) {
-        let ((younger, _), (older, _)) = (pair[0], pair[1]);
+        let (younger, _) = pair[0];
+        let (older, _) = pair[1];
         if (younger.life.epoch, younger.life.turn) == (older.life.epoch, older.life.turn) {
             let why = format!("the slot has the same epoch and turn as slot {}", older.slot);
             return Err(corrupt(question.shard, younger.slot, 0, why));
@@ -382,7 +383,8 @@ struct Walk {
 
 impl Walk {
     fn over(question: SurveyRequest<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
-        let (from, covers) = (question.from.0.max(1), &evidence.covers);
+        let from = question.from.0.max(1);
+        let covers = &evidence.covers;
         let mut walk = Walk { end: from - 1, anchored: evidence.used.is_empty(), ..Walk::default() };
         let start = covers
             .iter()

@@ -149,7 +149,8 @@ fn cut_at_every_byte_of_the_last_two_frames_nothing_durable_is_lost_and_nothing_
     let (second_slot, second_at, second_bytes) = place_of(&after, last + 2);
     assert_eq!(slot, second_slot, "the case needs both in one slot");
     assert_eq!(second_at, first_at + first_bytes);
-    let (old, new) = (before.bytes(file(slot)).unwrap(), after.bytes(file(slot)).unwrap());
+    let old = before.bytes(file(slot)).unwrap();
+    let new = after.bytes(file(slot)).unwrap();
     assert!(old[first_at as usize..(second_at + second_bytes) as usize].iter().any(|byte| *byte != 0), "stale frames");
 
     let head = frame::HEADER_BYTES as u64;
@@ -451,7 +452,8 @@ fn on_a_full_disk_one_slot_is_kept_back_for_the_next_open() {
         let (mut wal, _) = open(&disk, 1);
         prepare_all(&mut wal);
         disk.room(Some(stored_bytes(&disk)));
-        let (mut last, mut durable) = (0, 0);
+        let mut last = 0;
+        let mut durable = 0;
         for life in 0..20 {
             while !wal.figures().waiting_for_slot {
                 last += 1;
@@ -761,7 +763,8 @@ fn slots_can_be_prepared_elsewhere() {
     let mut preparation = wal.take_preparation().expect("one to lend");
     wal.preparation_fails(StorageError::NoSpace { name: "slot".into() });
     assert_eq!(wal.poll_done(), None);
-    let (mut last, mut done) = (prepared, None);
+    let mut last = prepared;
+    let mut done = None;
     while !matches!(done, Some(WalDone::Room { is_there: false, .. })) {
         assert!(matches!(done, None | Some(WalDone::Durable { .. })), "{done:?}");
         last += 1;
@@ -791,7 +794,8 @@ fn check_lent(disk: &TestDisk, lent: &[LentSlot], bytes: usize) {
 /// A WAL that has lent `slots` slots and trimmed everything else. Also returns the last frame number.
 fn lent(disk: &TestDisk, slots: usize) -> (LocalWal<TestDisk>, Vec<LentSlot>, u64) {
     let (mut wal, _) = open(disk, 1);
-    let (mut lent, mut last) = (Vec::new(), 0);
+    let mut lent = Vec::new();
+    let mut last = 0;
     while lent.len() < slots {
         prepare_all(&mut wal);
         last += 1;
@@ -894,7 +898,8 @@ fn a_lent_file_that_is_missing_stops_the_start() {
 fn a_slot_lent_before_the_checkpoint_that_names_it_is_still_the_log() {
     for seed in 0..20 {
         let disk = TestDisk::new();
-        let (mut wal, mut lent) = (open(&disk, 1).0, Vec::new());
+        let mut wal = open(&disk, 1).0;
+        let mut lent = Vec::new();
         let mut last = 0;
         while lent.len() < 3 {
             prepare_all(&mut wal);
@@ -913,7 +918,8 @@ fn a_slot_lent_before_the_checkpoint_that_names_it_is_still_the_log() {
 #[test]
 fn a_slot_lent_by_a_checkpoint_after_which_the_log_was_not_trimmed_is_not_written() {
     let disk = TestDisk::new();
-    let (mut wal, mut lent) = (open(&disk, 1).0, Vec::new());
+    let mut wal = open(&disk, 1).0;
+    let mut lent = Vec::new();
     let mut last = 0;
     while lent.is_empty() {
         prepare_all(&mut wal);
@@ -948,7 +954,8 @@ fn a_slot_is_lent_only_when_the_one_behind_it_is_durable() {
         let (mut wal, _) = LocalWal::open(disk.clone().late(3), options(), Lsn(last + 1)).unwrap();
         wal.lend(Lsn(last));
         prepare_all(&mut wal);
-        let (mut end, mut lent) = (last, Vec::new());
+        let mut end = last;
+        let mut lent = Vec::new();
         while lent.is_empty() {
             end += 1;
             append(&mut wal, end, 5000);
@@ -999,7 +1006,8 @@ fn a_lent_slot_is_read_on_return_but_not_at_startup() {
         disk.set_bytes(file(slot.slot), bytes);
     }
     let read = Arc::new(AtomicU64::new(0));
-    let (told, lent) = (read.clone(), numbers.clone());
+    let told = read.clone();
+    let lent = numbers.clone();
     disk.fail(move |op| {
         let is_read = matches!(op, DiskOp::ReadAt { file: FileName::WalSlot { slot, .. }, .. } if lent.contains(slot));
         told.fetch_add(u64::from(is_read), Ordering::Relaxed);
@@ -1080,7 +1088,8 @@ fn damage_in_a_lent_slot_does_not_affect_the_wal() {
 #[test]
 fn on_a_full_disk_nothing_is_lent_that_the_log_would_miss() {
     let disk = TestDisk::new();
-    let (mut wal, mut last) = (open(&disk, 1).0, 0);
+    let mut wal = open(&disk, 1).0;
+    let mut last = 0;
     prepare_all(&mut wal);
     disk.room(Some(stored_bytes(&disk)));
     for _ in 0..100 {
@@ -1226,7 +1235,8 @@ fn a_disk_that_cannot_allocate_has_its_slots_filled_and_one_without_space_is_ask
         let (mut wal, _, last) = lent(&disk, 1);
         prepare_all(&mut wal);
         let asked = Arc::new(AtomicU64::new(0));
-        let (told, answer) = (asked.clone(), refusal.clone());
+        let told = asked.clone();
+        let answer = refusal.clone();
         disk.fail(move |op| {
             let allocates = matches!(op, DiskOp::Allocate { .. });
             (allocates && told.fetch_add(1, Ordering::Relaxed) < 2).then(|| answer.clone())

@@ -179,7 +179,8 @@ impl<D: Disk> LocalWal<D> {
         let Some((first, body)) = self.staged.front() else {
             return !is_flushing && ((self.settle && self.start_proof()) || self.start_shrinking());
         };
-        let (first, needed) = (*first, frame::frame_bytes(body.len()));
+        let first = *first;
+        let needed = frame::frame_bytes(body.len());
         if is_flushing && !self.may_overlap(first) {
             return false;
         }
@@ -227,7 +228,8 @@ impl<D: Disk> LocalWal<D> {
             if self.write_at + needed > room || (frames > 0 && bytes + size > FLUSH_BYTES_MAX) {
                 break;
             }
-            let (lsn, body) = (*lsn, body.clone());
+            let lsn = *lsn;
+            let body = body.clone();
             self.staged.pop_front();
             self.put_frame(&mut writer, FrameKind::Data, lsn, body);
             self.staged_bytes -= size;

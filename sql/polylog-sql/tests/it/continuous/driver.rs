@@ -67,7 +67,8 @@ impl Driver {
     pub fn new(text: &str, delay_ms: u64, options: Options, partition_count: usize) -> Driver {
         let recipe = (text.to_owned(), delay_ms, options);
         let job = start(&recipe, partition_count, State::new());
-        let (state, latest) = (State::new(), BTreeMap::new());
+        let state = State::new();
+        let latest = BTreeMap::new();
         Driver { job, state, rejects: Vec::new(), appended: Vec::new(), latest, recipe, partition_count }
     }
 

@@ -31,7 +31,8 @@ impl Late {
         let is_late = |record: &&Record| {
             let earlier = records.iter().filter(|it| it.partition == record.partition && it.offset < record.offset);
             let Some(highest) = earlier.filter_map(|it| it.time).max() else { return false };
-            let (time, watermark) = (record.time.unwrap(), highest - DELAY_MS as i64 * 1000);
+            let time = record.time.unwrap();
+            let watermark = highest - DELAY_MS as i64 * 1000;
             match self {
                 Late::Never | Late::Delayed => false,
                 Late::Behind => time < watermark,
@@ -79,7 +80,8 @@ fn run(text: &str, rule: Late, seed: u64, crash: Crash) -> Run {
 
     let total: usize = logs.iter().map(|(_, log)| log.len()).sum();
     let mut crashes = vec![total / 2 + dice.below(total / 2), total / 4 + dice.below(total / 4)];
-    let (batch_max, epoch_max) = ([3, 10, 30][dice.below(3)], 1 + dice.below(3));
+    let batch_max = [3, 10, 30][dice.below(3)];
+    let epoch_max = 1 + dice.below(3);
     let mut positions = vec![0; logs.len()];
     let mut committed = positions.clone();
     while positions.iter().sum::<usize>() < total {
@@ -125,7 +127,8 @@ fn check(rule: Late, text: &str) {
         let again = format!("{text}\nrepeat: SQL_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
         let result = driver.result();
         let only = |rows: &[String], others: &[String]| rows.iter().find(|row| !others.contains(row)).cloned();
-        let (extra, missing) = (only(&result, &expected), only(&expected, &result));
+        let extra = only(&result, &expected);
+        let missing = only(&expected, &result);
         assert!(result == expected, "only in the job: {extra:?}\nonly in the query: {missing:?}\n{again}");
         assert!(seed > 0 || was_prompt, "no output before the end: {again}");
         assert!(driver.rejects.iter().all(|reject| reject.is_late), "{:?}\n{again}", driver.rejects);

@@ -67,7 +67,9 @@ pub fn batch_of(table: usize, records: &[Record]) -> RecordBatch {
         |of: fn(&Record) -> Option<String>| -> ArrayRef { Arc::new(records.iter().map(of).collect::<StringArray>()) };
     let times = records.iter().map(|record| record.time).collect::<TimestampMicrosecondArray>().with_timezone("UTC");
     let times: ArrayRef = Arc::new(times);
-    let (id, key, value) = (numbers(|it| Some(it.offset)), numbers(|it| it.key), numbers(|it| it.value));
+    let id = numbers(|it| Some(it.offset));
+    let key = numbers(|it| it.key);
+    let value = numbers(|it| it.value);
     let word = texts(|it| it.value.map(|value| ["OR", "ID", "CA", "WA"][value as usize % 4].to_owned()));
     let small = numbers(|it| Some(it.offset % 7));
     let mut columns = match TABLES[table] {
@@ -103,7 +105,8 @@ pub fn inputs(delay_ms: u64) -> Vec<Input> {
     let input = |(table, name): (usize, &&str)| {
         let schema = batch_of(table, &[]).schema();
         let time_column = if schema.index_of("ts").is_ok() { "ts" } else { "datetime" }.to_owned();
-        let (is_compacted, is_updating) = (table == C, *name == "view");
+        let is_compacted = table == C;
+        let is_updating = *name == "view";
         Input { name: name.to_string(), schema, time_column, delay_ms, is_compacted, is_updating }
     };
     TABLES.iter().enumerate().map(input).collect()

@@ -15,7 +15,8 @@ fn reason(outcome: Result<(), Trouble>) -> String {
 fn of_two_writers_with_the_same_records_only_one_commits() {
     let lake = Lake::new();
     lake.write_numbers(0..10);
-    let (mut stopped, mut replacement) = (lake.open(), lake.open());
+    let mut stopped = lake.open();
+    let mut replacement = lake.open();
     read_all(&mut stopped);
     catch_up(&mut replacement);
     assert_eq!(stopped.commit(), Err(Trouble::Overtaken));
@@ -40,7 +41,8 @@ fn of_two_writers_with_the_same_records_only_one_commits() {
 #[test]
 fn a_writer_that_slept_until_its_next_version_was_swept_commits_nothing() {
     let lake = Lake::new();
-    let (mut asleep, mut replacement) = (lake.open(), lake.open());
+    let mut asleep = lake.open();
+    let mut replacement = lake.open();
     lake.write_numbers(0..2);
     read_all(&mut asleep);
     catch_up(&mut replacement);
@@ -62,7 +64,8 @@ fn a_crash_between_the_steps_of_a_commit_repeats_and_loses_nothing() {
     let steps = [".metadata.json", "snap-", "-m0.avro", ".parquet"];
     for (round, end) in (2..=10).step_by(2).enumerate() {
         let mut keeper = lake.open();
-        let (before, old_hint) = (lake.names("metadata"), std::fs::read(&hint).unwrap());
+        let before = lake.names("metadata");
+        let old_hint = std::fs::read(&hint).unwrap();
         let before = [before, files(&keeper).into_iter().map(PathBuf::from).collect()].concat();
         lake.write_numbers(end - 2..end);
         catch_up(&mut keeper);
@@ -85,7 +88,8 @@ fn a_crash_between_the_steps_of_a_commit_repeats_and_loses_nothing() {
 #[test]
 fn a_table_has_no_record_of_an_open_or_aborted_transaction() {
     let lake = Lake::new();
-    let (mut client, mut keeper) = (lake.broker.kafka().unwrap(), lake.open());
+    let mut client = lake.broker.kafka().unwrap();
+    let mut keeper = lake.open();
     let mut write = |body: &'static str, commits: bool| {
         // A new producer aborts the open transaction of its id.
         let mut producer = TransactionalProducer::begin(&mut client, "writer", Duration::from_secs(60)).unwrap();

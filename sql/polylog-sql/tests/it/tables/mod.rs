@@ -80,8 +80,8 @@ impl Lake {
 
     fn write_to(&self, partition: i32, records: impl IntoIterator<Item = NewRecord>) {
         let mut client = self.broker.kafka().unwrap();
-        let (topic, options) =
-            (client.topic("t").unwrap(), ProducerOptions { acks: Acks::All, compression: Compression::None });
+        let topic = client.topic("t").unwrap();
+        let options = ProducerOptions { acks: Acks::All, compression: Compression::None };
         let mut producer = Producer::new(&mut client, topic, options).unwrap();
         records.into_iter().for_each(|record| producer.add(&mut client, 0, Some(partition), record).unwrap());
         producer.finish(&mut client).unwrap();
@@ -122,7 +122,8 @@ impl Lake {
     fn assert_like_the_log(&self, columns_and_filters: &[(&str, &str)]) {
         for (columns, filter) in columns_and_filters {
             let sql = format!("SELECT {columns} FROM t WHERE {filter}");
-            let (mut with, mut without) = (self.query(&sql), self.try_query(Arc::new(NoHistory), &sql).unwrap());
+            let mut with = self.query(&sql);
+            let mut without = self.try_query(Arc::new(NoHistory), &sql).unwrap();
             with.sort();
             without.sort();
             assert!(!without.is_empty(), "{sql}");

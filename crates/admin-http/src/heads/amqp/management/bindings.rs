@@ -29,7 +29,8 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
         }
         _ => return Err(not_found()),
     };
-    let (admin, vhost) = (request.admin, path.get(1).copied());
+    let admin = request.admin;
+    let vhost = path.get(1).copied();
     match (request.verb, vhost, ends.source.zip(ends.destination), rest) {
         ("GET", _, _, []) => {
             let fetch = |query| async move { admin.bindings(vhost, ends, &query).await };

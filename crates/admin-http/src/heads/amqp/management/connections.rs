@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 pub const AMQP: Option<&str> = Some("amqp");
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
-    let (admin, vhost) = (request.admin, path.get(1).copied());
+    let admin = request.admin;
+    let vhost = path.get(1).copied();
     match (request.verb, path) {
         ("GET", ["connections"] | ["vhosts", _, "connections"]) => {
             let fetch = |query| async move { admin.connections(vhost, AMQP, &query).await };

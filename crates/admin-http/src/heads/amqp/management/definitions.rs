@@ -127,7 +127,8 @@ fn export_access(admin: &Admin) -> Result<Value> {
     let all = &Query::all();
     let users = admin.users(all)?.map(|user| Ok(users::definition(&user, &admin.credentials(&user.name)?)));
     let users: Vec<Value> = users.rows.into_iter().collect::<Result<_>>()?;
-    let (mut granted, mut rules) = (admin.permissions(None, None, all)?.rows, admin.rules(None, None, all)?.rows);
+    let mut granted = admin.permissions(None, None, all)?.rows;
+    let mut rules = admin.rules(None, None, all)?.rows;
     granted.retain(|permission| permission.stored);
     rules.retain(|rule| rule.stored);
     // An import that stops halfway must not leave an allowance without its denials.
@@ -223,8 +224,8 @@ struct Import<'a> {
 impl Import<'_> {
     async fn row(&mut self, part: &str, row: Body<'_>) -> Result<()> {
         let admin = self.admin;
-        let (vhost, name) =
-            (self.vhost.or(row.text("vhost")).or(self.origin).ok_or_else(|| missing("vhost")), row.required("name"));
+        let vhost = self.vhost.or(row.text("vhost")).or(self.origin).ok_or_else(|| missing("vhost"));
+        let name = row.required("name");
         if let Some(head) = admin.key_dialects().iter().find(|head| head.definition_parts().contains(&part)) {
             let mut fields = row.0.as_object().cloned().unwrap_or_default();
             fields.remove("vhost");
@@ -265,7 +266,8 @@ impl Import<'_> {
                 .map(drop),
             ("parameters", VHOST_LIMITS) => self.limits(Limited::Namespace(vhost?), row.child("value")).await,
             ("exchanges" | "queues", _) if let Some(reason) = obstacle(part, row) => {
-                let (vhost, name) = (vhost?, name?);
+                let vhost = vhost?;
+                let name = name?;
                 self.skip(format!("{name:?} of the {part} in vhost {vhost:?}: {reason}"));
                 self.absent.insert((vhost.to_owned(), name.to_owned()));
                 Ok(())

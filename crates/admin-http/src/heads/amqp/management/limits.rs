@@ -15,7 +15,8 @@ pub const OF_USERS: Names = [("max-connections", Measure::Connections), ("max-ch
 pub const OF_VHOSTS: Names = [("max-connections", Measure::Connections), ("max-queues", Measure::Queues)];
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
-    let (admin, is_user) = (request.admin, path.first() == Some(&"user-limits"));
+    let admin = request.admin;
+    let is_user = path.first() == Some(&"user-limits");
     match (request.verb, path) {
         ("GET", [_] | [_, _]) => {
             let (owner, all) = match is_user {

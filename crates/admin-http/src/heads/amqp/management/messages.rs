@@ -86,7 +86,8 @@ async fn test_aliveness(request: &Request<'_>, vhost: &str) -> Answer {
     let admin = request.admin;
     let queue = NewQueue { durable: Some(false), auto_delete: None, arguments: None };
     admin.declare_queue(vhost, ALIVENESS_QUEUE, &queue).await?;
-    let (key, payload) = (Some(ALIVENESS_QUEUE.to_owned()), "test_message".to_owned());
+    let key = Some(ALIVENESS_QUEUE.to_owned());
+    let payload = "test_message".to_owned();
     let published =
         admin.publish(vhost, NewMessage { exchange: None, key, properties: None, payload, encoding: None }).await?;
     let take = Take { settlement: Some(Settlement::Ack), ..Take::default() };

@@ -51,7 +51,8 @@ async fn nodes(request: &Request<'_>) -> Vec<Value> {
         row["partitions"] =
             Vec::from_iter((member.is_running() && !member.reachable).then(|| request.node_name())).into();
     }
-    let (mut rows, own) = (Vec::from_iter(rows.into_values()), request.node_name());
+    let mut rows = Vec::from_iter(rows.into_values());
+    let own = request.node_name();
     rows.sort_by_key(|row| row["name"] != own);
     rows
 }

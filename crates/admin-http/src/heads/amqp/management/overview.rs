@@ -65,18 +65,20 @@ impl Sums {
         }
         // A sum counts each publish once, whatever the number of queues that the publish reaches.
         totals.traffic.published = totals.received;
-        let (lengths, counters) =
-            (rates::lengths(totals.ready, totals.unacknowledged), rates::counters(&totals.traffic));
+        let lengths = rates::lengths(totals.ready, totals.unacknowledged);
+        let counters = rates::counters(&totals.traffic);
         Ok(Sums { queues: totals.queues, consumers: totals.consumers, lengths, counters })
     }
 }
 
 async fn overview(request: &Request<'_>) -> Result<Value> {
-    let (admin, mut sums) = (request.admin, Sums::of(request, None).await?);
+    let admin = request.admin;
+    let mut sums = Sums::of(request, None).await?;
     let connections = admin.connections(None, AMQP, &Query::all()).await?.rows;
     let exchange_count = admin.exchanges(None, &Query { limit: 1, ..Query::all() }).await?.total;
     let subject = Subject::Overview { user: admin.whoami()?.name };
-    let (node, version) = (request.node_name(), head_amqp::Settings::default().version);
+    let node = request.node_name();
+    let version = head_amqp::Settings::default().version;
     let mut listeners = Vec::new();
     if admin.has(Right::Monitor) {
         listeners.extend(request.pages.listeners.get().into_iter().flatten().map(|found| listener(request, found)));
@@ -129,7 +131,8 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
 pub fn listener(request: &Request<'_>, listener: &ListenerShape) -> Value {
     let (host, port) = listener.address.rsplit_once(':').unwrap_or((&listener.address, "0"));
     let protocol = format!("{}{}", listener.protocol, if listener.tls { "/ssl" } else { "" });
-    let (host, port) = (host.trim_matches(['[', ']']), port.parse::<u16>().unwrap_or(0));
+    let host = host.trim_matches(['[', ']']);
+    let port = port.parse::<u16>().unwrap_or(0);
     json!({ "node": request.node_name(), "protocol": protocol, "ip_address": host, "port": port })
 }
 

@@ -26,7 +26,8 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     let Request { admin, listing, .. } = request;
     match (request.verb, path) {
         ("GET", [] | [_]) => {
-            let (vhost, homes) = (path.first().copied().filter(|vhost| *vhost != "detailed"), request.homes()?);
+            let vhost = path.first().copied().filter(|vhost| *vhost != "detailed");
+            let homes = request.homes()?;
             // Like RabbitMQ's, a plain list reads no messages.
             let has_heads = path == ["detailed"] || listing.names_column(HEAD_TIMESTAMP);
             let fetch = |query| async move {

@@ -96,7 +96,8 @@ impl Rates {
         if table.sample_count >= SAMPLES_MAX {
             *table = Table::default();
         }
-        let (Table { histories, sample_count }, kind) = (&mut *table, key.1);
+        let Table { histories, sample_count } = &mut *table;
+        let kind = key.1;
         let history = histories.entry(key).or_default();
         *sample_count -= history.len();
         take_sample(history, kind, figures, now);
@@ -130,10 +131,12 @@ fn take_sample(history: &mut VecDeque<Sample>, kind: Figures, figures: &[(&str, 
 }
 
 fn details(history: &VecDeque<Sample>, index: usize, now: Moment) -> Value {
-    let (newest, rate) = (&history[0], history[0].values[index].1);
+    let newest = &history[0];
+    let rate = history[0].values[index].1;
     let Some(age) = now.age else { return json!({ "rate": rate }) };
     let samples: Vec<&Sample> = history.iter().take_while(|sample| newest.at - sample.at <= age).collect();
-    let (value, oldest) = (|sample: &Sample| sample.values[index].0, samples[samples.len() - 1]);
+    let value = |sample: &Sample| sample.values[index].0;
+    let oldest = samples[samples.len() - 1];
     let point = |sample: &&Sample| {
         let timestamp = now.started_at_ms + sample.at.as_millis() as u64;
         json!({ "sample": value(sample), "timestamp": timestamp })

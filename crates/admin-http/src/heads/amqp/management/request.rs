@@ -30,7 +30,8 @@ impl Request<'_> {
     /// Lists each figure with its rate, and with its samples if the request names an age.
     pub fn with_rates(&self, subject: Subject, kind: Figures, figures: &[(&str, u64)]) -> Value {
         let age = self.listing.seconds(if kind == Figures::Lengths { "lengths_age" } else { "msg_rates_age" });
-        let (uptime, started_at_ms) = (self.pages.about.started.elapsed(), self.pages.about.started_at_ms);
+        let uptime = self.pages.about.started.elapsed();
+        let started_at_ms = self.pages.about.started_at_ms;
         let (stats, lacks_sample) =
             self.rates.detailed((subject, kind), figures, Moment { uptime, started_at_ms, age });
         self.lacks_sample.fetch_or(lacks_sample, Ordering::Relaxed);

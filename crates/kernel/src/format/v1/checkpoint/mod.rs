@@ -207,7 +207,8 @@ impl Writer {
 }
 
 fn block_crc(name: BlobName, block_head: &[u8; BLOCK_HEAD_BYTES], stored: &[u8]) -> u32 {
-    let (shard, number) = (name.shard.0.to_le_bytes(), name.number.to_le_bytes());
+    let shard = name.shard.0.to_le_bytes();
+    let number = name.number.to_le_bytes();
     crc::crc32c_of([shard.as_slice(), &number, &block_head[..16], stored])
 }
 
@@ -300,7 +301,9 @@ pub fn salvage(bytes: &[u8], name: BlobName) -> SalvagedCheckpoint {
     }
     let mut raw = vec![0; BLOCK_RAW_BYTES];
     let mut carried: Vec<u8> = Vec::new();
-    let (mut objects, mut index, mut in_damage) = (Objects::default(), 0, false);
+    let mut objects = Objects::default();
+    let mut index = 0;
+    let mut in_damage = false;
     while at < bytes.len() {
         match read_block(name, bytes.get(at..).unwrap_or_default(), &mut raw) {
             Ok(block) if block.index >= index => {
@@ -384,7 +387,9 @@ fn read_block(name: BlobName, bytes: &[u8], raw: &mut [u8]) -> Result<BlockRead,
     let word = |from: usize| {
         u32::from_le_bytes([block_head[from], block_head[from + 1], block_head[from + 2], block_head[from + 3]])
     };
-    let (index, raw_bytes, stored_bytes) = (word(0), word(4) as usize, word(8) as usize);
+    let index = word(0);
+    let raw_bytes = word(4) as usize;
+    let stored_bytes = word(8) as usize;
     let first_object_at = word(12) as usize;
     let stored = after.get(..stored_bytes).ok_or("a block extends beyond the file")?;
     if raw_bytes == 0 || raw_bytes > BLOCK_RAW_BYTES || stored_bytes > STORED_BYTES_MAX || first_object_at > raw_bytes {
@@ -431,7 +436,8 @@ fn read_state(bytes: &[u8], name: BlobName) -> Result<(CheckpointState, usize), 
         KIND_DELTA => false,
         _ => return Err(nonsense()),
     };
-    let (base_number, previous) = (wide(16), (fixed[1] == 1).then_some(wide(24)));
+    let base_number = wide(16);
+    let previous = (fixed[1] == 1).then_some(wide(24));
     let links = if is_base {
         base_number == name.number
     } else {

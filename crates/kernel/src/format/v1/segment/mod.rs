@@ -369,7 +369,8 @@ fn slots_of(blocks: &[Block]) -> Option<Vec<LentBytes>> {
     places.dedup();
     let mut slots: Vec<LentBytes> = Vec::new();
     for (place, bytes) in places {
-        let (slot, end) = (place.slot()?, place.pos() + u64::from(bytes));
+        let slot = place.slot()?;
+        let end = place.pos() + u64::from(bytes);
         match slots.last_mut().filter(|last| last.slot == slot) {
             Some(last) if last.bytes > place.pos() => return None,
             Some(last) => last.bytes = end,
@@ -863,7 +864,8 @@ pub struct Section {
 
 /// Reads the section table and checks every section, known or not. `footer` are the bytes at [`Trailer::footer`].
 pub fn decode_sections<'a>(trailer: &Trailer, footer: &'a [u8]) -> Result<Vec<(Section, &'a [u8])>, FormatError> {
-    let (sections_bytes, at) = ((trailer.table_at - trailer.sections_at) as usize, trailer.table_at);
+    let sections_bytes = (trailer.table_at - trailer.sections_at) as usize;
+    let at = trailer.table_at;
     let (mut rest, table) = footer
         .split_at_checked(sections_bytes)
         .filter(|(_, table)| table.len() == usize::from(trailer.sections) * TABLE_ENTRY_BYTES)
@@ -936,7 +938,10 @@ struct IndexSections<'a> {
 
 /// Finds the index sections. An unknown mandatory section means that a newer version wrote the file.
 fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Result<IndexSections<'a>, FormatError> {
-    let (mut runs, mut blocks, mut places, mut terms) = (None, None, None, Vec::new());
+    let mut runs = None;
+    let mut blocks = None;
+    let mut places = None;
+    let mut terms = Vec::new();
     for (section, body) in sections {
         match section.tag {
             SECTION_RUNS => runs = Some((section.at, *body)),
@@ -962,7 +967,8 @@ fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Re
 }
 
 fn assemble(trailer: &Trailer, known: IndexSections<'_>, file_bytes: u64) -> Result<SegmentIndex, FormatError> {
-    let ((runs_at, mut run_bytes), (blocks_at, mut block_bytes)) = (known.runs, known.blocks);
+    let (runs_at, mut run_bytes) = known.runs;
+    let (blocks_at, mut block_bytes) = known.blocks;
     let mut places = known.places;
     let mut index = SegmentIndex {
         number: trailer.name.number,

@@ -107,7 +107,8 @@ pub(super) fn encode_section(tables: &[TermTable]) -> Vec<u8> {
 
 /// Decodes section 4. `None` if the section is malformed, or the tables overlap or leave the data area.
 pub(super) fn decode_section(bytes: &[u8], mut data: Range<u64>) -> Option<Vec<TermTable>> {
-    let (mut fields, mut tables) = (Fields::of(bytes), Vec::new());
+    let mut fields = Fields::of(bytes);
+    let mut tables = Vec::new();
     while !fields.is_empty() {
         let at = fields.varint();
         let covered = (0..fields.count(8)).map(|_| fields.u32()..fields.u32()).collect();
@@ -166,7 +167,8 @@ impl TermWriter {
 
     /// Ends the table, whose bytes the caller writes at position `at`. `None` if no indexed batch was added.
     pub(super) fn finish(&mut self, at: u64) -> Option<(TermTable, Vec<u8>)> {
-        let (mut postings, covered) = (std::mem::take(&mut self.postings), std::mem::take(&mut self.covered));
+        let mut postings = std::mem::take(&mut self.postings);
+        let covered = std::mem::take(&mut self.covered);
         covered.first()?;
         postings.sort_unstable();
         postings.dedup();

@@ -22,7 +22,8 @@ struct Piece {
 fn write(pieces: &[Piece]) -> (Vec<u8>, SegmentIndex) {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for piece in pieces {
-        let (base, last) = (Offset(piece.base), Offset(piece.last));
+        let base = Offset(piece.base);
+        let last = Offset(piece.last);
         writer.push(PartitionId(piece.partition), &piece.bytes, base, last, piece.timestamp_ms);
     }
     let (parts, index) = writer.finish();
@@ -79,7 +80,8 @@ fn pieces() -> impl Strategy<Value = Vec<Piece>> {
     let bytes = prop_oneof![16 => 61..3_000usize, 3 => 20_000..70_000usize, 1 => 300_000..1_100_000usize];
     let step = (0..4u64, 0..3u64, 1..500u64, any::<i64>(), bytes);
     proptest::collection::vec(step, 0..60).prop_map(|steps| {
-        let (mut partition, mut next) = (0, 0);
+        let mut partition = 0;
+        let mut next = 0;
         steps
             .into_iter()
             .map(|(skip, gap, count, timestamp_ms, bytes)| {
@@ -467,7 +469,9 @@ fn write_lent(pieces: &[Piece]) -> (Vec<u8>, Slots, SegmentIndex) {
     }
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for (piece, place) in pieces.iter().zip(places) {
-        let (partition, base, last) = (PartitionId(piece.partition), Offset(piece.base), Offset(piece.last));
+        let partition = PartitionId(piece.partition);
+        let base = Offset(piece.base);
+        let last = Offset(piece.last);
         match place {
             Some(place) => writer.push_lent(partition, &piece.bytes, place, (base, last), piece.timestamp_ms),
             None => writer.push(partition, &piece.bytes, base, last, piece.timestamp_ms),

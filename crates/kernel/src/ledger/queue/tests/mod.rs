@@ -309,7 +309,10 @@ impl Check {
                 }
             }
             Verb::Limits(ttl_ms, records_max, bytes_max, overflow) => {
-                let (ttl_ms, records_max, bytes_max, overflow) = (*ttl_ms, *records_max, *bytes_max, *overflow);
+                let ttl_ms = *ttl_ms;
+                let records_max = *records_max;
+                let bytes_max = *bytes_max;
+                let overflow = *overflow;
                 let before = Settings::clone(self.ledger.settings());
                 let settings = Arc::new(Settings { ttl_ms, records_max, bytes_max, overflow, ..before });
                 self.ledger.set_settings(settings.clone());

@@ -117,7 +117,8 @@ impl FollowOps<'_> {
     }
 
     fn put_topic(&mut self, ctx: &Ctx, topic: Topic, partition_count: u32, fork: u64) -> Result<(), Error> {
-        let (Topic { id, name, settings, owner, .. }, why) = (topic, self.why_kept(ctx, fork));
+        let Topic { id, name, settings, owner, .. } = topic;
+        let why = self.why_kept(ctx, fork);
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         match self.placements.with(self.journal).put_mirrored_topic(self.now, ctx, (&wanted, owner), Some(why)) {
             Ok(()) => self.queues.with(self.journal).subscribe_mirrored(ctx.namespace, &name),
@@ -189,7 +190,8 @@ impl FollowOps<'_> {
             return Err(Error::Malformed);
         }
         let objects = self.objects(ctx);
-        let (filed_under, known) = (objects.filed_under(is_delay), objects.queue_named(&name));
+        let filed_under = objects.filed_under(is_delay);
+        let known = objects.queue_named(&name);
         let before = known.and_then(|id| objects.queue(id));
         let before = before.map(|(_, live, _)| Footprint::of_queue(&name.text, &live.queue.settings));
         let more = Footprint::of_queue(&name.text, &queue.settings).beyond(before.unwrap_or_default());
@@ -209,7 +211,8 @@ impl FollowOps<'_> {
             }
         };
         let objects = self.objects(ctx);
-        let (count, branch) = (objects.delay_count(id), objects.state.lineages().branch(ctx.namespace));
+        let count = objects.delay_count(id);
+        let branch = objects.state.lineages().branch(ctx.namespace);
         if objects.lineage(id) != lineage {
             self.journal.log(lineage.received(id, branch));
         }

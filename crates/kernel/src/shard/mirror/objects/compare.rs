@@ -41,7 +41,8 @@ impl Comparison {
                     return Ok(());
                 }
                 None => {
-                    let (lineages, namespace) = (objects.state.lineages(), objects.namespace);
+                    let lineages = objects.state.lineages();
+                    let namespace = objects.namespace;
                     let fork = lineages.branch(namespace).fork;
                     let orphans_from = (row.lineage.fork != fork).then(|| lineages.shared_end(namespace, row.lineage));
                     Fact::QueueGone { name: row.name, fork, orphans_from }

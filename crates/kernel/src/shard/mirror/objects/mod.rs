@@ -147,7 +147,8 @@ impl FollowOps<'_> {
 
     /// A number that is never 0, and that no other site or promotion draws.
     fn random(&self, namespace: NamespaceId, seed: u64) -> u64 {
-        let (epoch, frame) = (self.journal.epoch().0.into(), self.journal.state().applied.0);
+        let epoch = self.journal.epoch().0.into();
+        let frame = self.journal.state().applied.0;
         // Two mirrors of one home can be alike in everything but their prefixes.
         let site = self.journal.config().producer_prefix.into();
         let numbers = [self.now.wall_ms, self.now.mono_us, site, namespace.0, epoch, frame, seed];
@@ -166,7 +167,8 @@ impl FollowOps<'_> {
     // At the home.
 
     fn begin(&mut self, ctx: &Ctx) -> Result<(), Error> {
-        let (namespace, key) = (ctx.namespace, (ctx.namespace, ctx.holder));
+        let namespace = ctx.namespace;
+        let key = (ctx.namespace, ctx.holder);
         self.forget_follower(key);
         if self.follows.followers.keys().filter(|(of, _)| *of == namespace).count() >= FOLLOWERS_MAX {
             return Err(Error::TooManyLinks);
@@ -258,7 +260,8 @@ impl FollowOps<'_> {
             if is_cell {
                 self.stamp(key.0, &mut page);
             }
-            let (answer, after) = (Answer::Page(page), self.journal.state().applied);
+            let answer = Answer::Page(page);
+            let after = self.journal.state().applied;
             self.follows.held.push(Held { to: (key.1, ticket), answer, after, transfer, topics: Vec::new() });
         }
     }
@@ -276,7 +279,8 @@ impl FollowOps<'_> {
         if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror && self.is_cell(ctx.namespace) {
             return Err(Error::NotMirror);
         }
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         if is_first {
             pieces = self.stamp_rows(ctx);
             self.follows.feeders.insert(ctx.namespace, (ctx.holder, Walk::START));
@@ -310,7 +314,8 @@ impl FollowOps<'_> {
         if !pieces.iter().any(|piece| has_records(piece)) {
             self.check_log_room()?;
         }
-        let (mut topics, transfer_before) = (Vec::new(), self.journal.last_transfer());
+        let mut topics = Vec::new();
+        let transfer_before = self.journal.last_transfer();
         // One frame keeps a round's settlements and notes together, as far as they fit.
         self.journal.begin_group(pieces.iter().map(Bytes::len).sum::<usize>().min(FRAME_BODY_BYTES_MAX));
         let applied = pieces.iter().try_for_each(|piece| {
@@ -347,7 +352,8 @@ impl FollowOps<'_> {
         for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.advance(key, None);
         }
-        let (journal, placements) = (&*self.journal, &*self.placements);
+        let journal = &*self.journal;
+        let placements = &*self.placements;
         let is_ready = |held: &mut Held| {
             held.topics.retain(|topic| placements.is_pending(*topic));
             held.topics.is_empty() && journal.has_confirmed(held.transfer)

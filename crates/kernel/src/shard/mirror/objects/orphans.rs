@@ -95,8 +95,8 @@ impl FollowOps<'_> {
 
     pub(super) fn drop_orphans(&mut self, ctx: &Ctx, id: PartitionId, before: u64) -> Result<(), Error> {
         let (queue, ledger) = self.orphans(ctx, id)?;
-        let (outcomes, has_more) =
-            (ledger.settling_below(before), ledger.unsettled_ranges(before.min(ledger.end()), 0).1);
+        let outcomes = ledger.settling_below(before);
+        let has_more = ledger.unsettled_ranges(before.min(ledger.end()), 0).1;
         self.check_log_room()?;
         let object = queue.map_or("messages without a queue".to_owned(), |name| format!("queue {name}"));
         if has_more.is_none() {
@@ -137,7 +137,8 @@ impl FollowOps<'_> {
     fn continue_orphan_read(&mut self, mut read: OrphanRead) {
         let mut facts = Vec::new();
         let stop = read.span.copy(self.journal, READ_BYTES, &mut facts);
-        let (mut orphans, now_ms) = (Vec::new(), self.queues.with(self.journal).queue_time(self.now).wall_ms);
+        let mut orphans = Vec::new();
+        let now_ms = self.queues.with(self.journal).queue_time(self.now).wall_ms;
         for fact in &facts {
             let Fact::Records(_, run) = fact else { continue };
             let records = Records::of(&run.batch.bytes()[HEADER_BYTES..], run.batch.header()).map_while(Result::ok);

@@ -86,13 +86,15 @@ struct Run {
 
 impl Span {
     pub fn new(id: PartitionId, queue: QueueRef, offsets: Range<u64>, wanted: Vec<(Range<u64>, u8)>) -> Span {
-        let (covered, end) = (offsets.start, offsets.end);
+        let covered = offsets.start;
+        let end = offsets.end;
         Span { id, queue, covered, end, wanted: wanted.into(), has_lost: false, cold: Cold::default() }
     }
 
     /// Adds facts of about `bytes_max` to `out`. The span's frames must be closed.
     pub fn copy(&mut self, journal: &Journal, bytes_max: usize, out: &mut Vec<Fact>) -> Stop {
-        let (mut run, mut bytes) = (None, 0);
+        let mut run = None;
+        let mut bytes = 0;
         let stop = loop {
             let Some(key) = self.wanted.front().map(|(keys, _)| keys.start) else { break Stop::Done };
             if bytes >= bytes_max {
@@ -161,12 +163,14 @@ impl Span {
         let Some(partition) = journal.state().partitions.get(self.id) else {
             return Stored::Nothing { end: self.end, is_freed: true };
         };
-        let (tail, entry) = (journal.tail(), partition.tail.get(partition.tail_index(Offset(key))));
+        let tail = journal.tail();
+        let entry = partition.tail.get(partition.tail_index(Offset(key)));
         if let Some(entry) = entry.filter(|entry| entry.base.0 <= key)
             && let Some(bytes) = tail.batch_as_logged(entry)
             && let Some(header) = Header::read(&bytes)
         {
-            let (origin, arrival_ms) = (tail.origin(entry), tail.appended_ms(entry));
+            let origin = tail.origin(entry);
+            let arrival_ms = tail.appended_ms(entry);
             return Stored::Batch { bytes, header, base: entry.base.0, origin, arrival_ms };
         }
         if key < partition.visible_start.0 {
@@ -225,7 +229,8 @@ impl Span {
         let Some(Run { builder, first, lane, origin, numbering, arrivals_ms, awaiting }) = run else { return };
         self.skip_to(first, out);
         self.covered = first + builder.count() as u64;
-        let (batch, awaiting) = (builder.finish(numbering), awaiting.into_iter().collect());
+        let batch = builder.finish(numbering);
+        let awaiting = awaiting.into_iter().collect();
         let records = QueueRecords { first, lane, origin, arrival_ms: arrivals_ms.end, awaiting, batch };
         out.push(Fact::Records(self.queue.clone(), records));
     }

@@ -231,7 +231,8 @@ impl Draft {
 
 impl Round {
     fn cut(objects: Objects<'_>, marks: &mut Marks, round_count: usize) -> Round {
-        let (mut round, mut left) = (Round::default(), RANGES_MAX);
+        let mut round = Round::default();
+        let mut left = RANGES_MAX;
         while left > 0
             && let Some((id, from)) = marks.records.pop_first()
         {
@@ -253,7 +254,8 @@ impl Round {
     }
 
     fn take_closing(&mut self, objects: Objects<'_>, marks: &mut Marks, round_count: usize) {
-        let (mut bytes, mut too_large) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut too_large = Vec::new();
         for kind in (round_count..round_count + Closing::KIND_COUNT).map(|turn| turn % Closing::KIND_COUNT) {
             while bytes < PAGE_BYTES
                 && let Some(mark) = Closing::pop(marks, kind)

@@ -214,7 +214,9 @@ impl<'a> Objects<'a> {
 
     pub fn definition(self, id: PartitionId, history: History) -> Option<Fact> {
         let (_, live, QueueName { is_delay, .. }) = self.queue(id)?;
-        let (queue, lineage, generation) = ((*live.queue).clone(), self.lineage(id), self.delay_count(id).generation);
+        let queue = (*live.queue).clone();
+        let lineage = self.lineage(id);
+        let generation = self.delay_count(id).generation;
         Some(Fact::Queue(QueueDefinition { queue, is_delay, lineage, generation, history }))
     }
 
@@ -261,7 +263,8 @@ impl<'a> Objects<'a> {
 
     /// The digests of the namespace's notes that hold a client's message.
     pub fn message_digests(self) -> Vec<u64> {
-        let (mut walk, mut digests) = (Walk::Notes { which: 0, after: None }, Vec::new());
+        let mut walk = Walk::Notes { which: 0, after: None };
+        let mut digests = Vec::new();
         while !matches!(walk, Walk::Over) {
             walk.step(self, &mut |object| {
                 if let Object::Note(which, key) = object
@@ -294,8 +297,10 @@ impl<'a> Objects<'a> {
         let (digest, deletion) = match *object {
             Object::Queue(id) => return self.queue_row(id).map(Fact::HasQueue),
             Object::Ledger(id, group) => {
-                let (partition, digest) = (self.log(id)?, self.ledger(id, group)?.digest());
-                let (topic, index) = (partition.hosted.topic, partition.index);
+                let partition = self.log(id)?;
+                let digest = self.ledger(id, group)?.digest();
+                let topic = partition.hosted.topic;
+                let index = partition.index;
                 (digest, Fact::Ledger { topic, index, group: group.clone(), snapshot: None })
             }
             Object::Topic(topic) => (Objects::topic_fact(topic, 0).digest(), Fact::TopicGone { id: topic.id, fork: 0 }),

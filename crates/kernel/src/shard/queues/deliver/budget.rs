@@ -84,7 +84,8 @@ impl Records for PaidRecords<'_, '_> {
     }
 
     fn pay(&self, consumer: Option<ConsumerId>) -> bool {
-        let (purse, bytes) = (self.purse, record_price(self.records.last_bytes()));
+        let purse = self.purse;
+        let bytes = record_price(self.records.last_bytes());
         if purse.funds.is_some() && purse.pay_from_funds(consumer, bytes) {
             return true;
         }
@@ -164,7 +165,8 @@ impl QueueOps<'_> {
     /// Makes a take or a peek wait for its record, which is on disk.
     pub(in crate::shard::queues) fn read_for_take(&mut self, taker: Taker, key: u64) {
         let Taker { queue, holder, ticket, .. } = taker;
-        let (bytes, bytes_max) = (self.read_bytes(queue, key, 0), self.journal.price_max(holder, ticket));
+        let bytes = self.read_bytes(queue, key, 0);
+        let bytes_max = self.journal.price_max(holder, ticket);
         if bytes > bytes_max {
             return self.journal.demand(holder, bytes + RECORD_OVERHEAD_BYTES, taker.starved());
         }
@@ -184,8 +186,8 @@ impl QueueOps<'_> {
     /// Answers the reservations that have ended or cannot be used now. Call this after the drain's deliveries.
     pub(super) fn return_reservations(&mut self) {
         if !self.queues.reservations.by_queue.is_empty() {
-            let (mut by_queue, can_deliver) =
-                (std::mem::take(&mut self.queues.reservations.by_queue), self.can_deliver());
+            let mut by_queue = std::mem::take(&mut self.queues.reservations.by_queue);
+            let can_deliver = self.can_deliver();
             let has_turn = |id| can_deliver && self.queue(id).is_some_and(|live| live.has_turn || live.is_postponed);
             let idle = by_queue.extract_if(.., |id, _| !has_turn(*id) && !self.queues.reading.contains(id));
             let idle: Vec<_> = idle.flat_map(|(_, funds)| funds.into_values()).map(|funds| funds.reservation).collect();

@@ -198,7 +198,8 @@ impl QueueOps<'_> {
         self.pause(&pauses);
         for leases in self.own_leases(ctx, &settle.leases).chunk_by(|one, next| one.queue == next.queue) {
             let Some(live) = leases.first().and_then(|lease| self.queue_with_turn(lease.queue)) else { continue };
-            let (ledger, decided) = (&mut live.ledger, &mut live.decided);
+            let ledger = &mut live.ledger;
+            let decided = &mut live.decided;
             let mut ended = 0;
             for Lease { handle, .. } in leases {
                 let is_ended = match settle.how {
@@ -238,7 +239,8 @@ impl QueueOps<'_> {
         self.pause(&pauses);
         let received = self.own_leases(ctx, &handshake.received);
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
-        let (ledger, decided) = (&mut live.ledger, &mut live.decided);
+        let ledger = &mut live.ledger;
+        let decided = &mut live.decided;
         for lease in received.iter().filter(|lease| lease.queue == id) {
             let _was_held = ledger.half(lease.handle, 0, decided);
         }

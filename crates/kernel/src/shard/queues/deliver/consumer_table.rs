@@ -214,7 +214,8 @@ pub(in crate::shard::queues) struct MovedConsumers {
 impl ConsumerTable {
     pub(in crate::shard::queues) fn hand_over(&self) -> MovedConsumers {
         let ConsumerTable { by_number, holders, number } = self;
-        let (by_number, holders) = (by_number.clone().into_iter().collect(), holders.clone().into_iter().collect());
+        let by_number = by_number.clone().into_iter().collect();
+        let holders = holders.clone().into_iter().collect();
         MovedConsumers { by_number, holders, number: *number }
     }
 

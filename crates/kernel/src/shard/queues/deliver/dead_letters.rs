@@ -236,7 +236,8 @@ impl QueueOps<'_> {
         to: Option<&Arc<str>>,
         settle_bytes: usize,
     ) -> Handover {
-        let (id, origin) = (given_up.queue, Origin::of_stored(given_up.batch.header()));
+        let id = given_up.queue;
+        let origin = Origin::of_stored(given_up.batch.header());
         let fate = match to {
             _ if self.journal.takes_no_publishes() || !self.journal.has_room_for_notes() => None,
             Some(name) => self.letter_for_queue(now, given_up, name).map(Disposition::Goes),
@@ -301,7 +302,8 @@ impl QueueOps<'_> {
     }
 
     fn append_letter(&mut self, now: Now, letter: &Letter, origin: Origin, when_full: WhenFull) {
-        let (Letter { queues, due_ms, .. }, incoming) = (letter, letter.batch(origin));
+        let Letter { queues, due_ms, .. } = letter;
+        let incoming = letter.batch(origin);
         match (due_ms, &queues[..]) {
             (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), incoming),
             _ => self.append_to_each(now, queues, incoming, when_full),
@@ -329,7 +331,8 @@ impl QueueOps<'_> {
         counted_by: &mut Option<PartitionId>,
     ) -> Option<Disposition> {
         let live = self.queue(id)?;
-        let (namespace, queue) = (live.namespace, live.queue.clone());
+        let namespace = live.namespace;
+        let queue = live.queue.clone();
         let fields = match found.fields {
             RecordBytes::Here(fields) => fields,
             RecordBytes::Open(range) => Bytes::copy_from_slice(self.journal.open_frame().get(range)?),
@@ -344,7 +347,8 @@ impl QueueOps<'_> {
             Some(DelayedRoute { sender: Some(_), .. }) if self.awaits_access() => Some(Disposition::Stays),
             Some(later) => {
                 *counted_by = later.queue.map(|(queue, _)| queue);
-                let (namespace, topic) = (delays::twin_namespace(namespace), later.topic.clone());
+                let namespace = delays::twin_namespace(namespace);
+                let topic = later.topic.clone();
                 let undeliverable = |reason| Disposition::Undeliverable(Dropped { namespace, topic, reason });
                 if self.is_recalled(namespace, &later, record_meta.arrival_ms) {
                     return Some(undeliverable(DropReason::Recalled));
@@ -508,7 +512,8 @@ impl QueueOps<'_> {
             let Some(live) = self.queue(id).filter(|_| self.journal.log_room() != LogRoom::ForConsumers) else {
                 continue;
             };
-            let (namespace, queue) = (live.namespace, live.queue.clone());
+            let namespace = live.namespace;
+            let queue = live.queue.clone();
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(mut letter) = letter.ok().filter(|letter| self.can_send(letter)) else { continue };

@@ -159,18 +159,23 @@ impl QueueOps<'_> {
             return false;
         }
         let mut granted = std::mem::take(&mut self.queues.granted);
-        let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut pauses = Vec::new();
+        let mut given_up = Vec::new();
         let records_max = TURN_RECORDS_MAX.min(*records_left);
         let waits_for_delays = self.waits_for_intervals(id);
-        let (purse, mut starving) = (self.open_purse(id), Vec::new());
+        let purse = self.open_purse(id);
+        let mut starving = Vec::new();
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
             self.close_purse(id, purse, false);
             return false;
         };
         let paid_records = PaidRecords { records: &queue_records, purse: &purse };
         let mut inspects_head = needs_head(live) && !waits_for_delays;
-        let (mut has_more, mut moved) = (true, Flow::default());
-        let (is_arranged, mut batch) = (live.ledger.is_arranged(), Vec::new());
+        let mut has_more = true;
+        let mut moved = Flow::default();
+        let is_arranged = live.ledger.is_arranged();
+        let mut batch = Vec::new();
         while granted.len() + starving.len() < records_max {
             let step = match inspects_head {
                 true if is_arranged => {
@@ -303,7 +308,8 @@ impl QueueOps<'_> {
             let mut records_left = TURN_RECORDS_MAX;
             self.turn(now, id, &mut records_left);
         }
-        let (mut late, mut given_up) = (Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut given_up = Vec::new();
         let purse = Purse::new(self.journal.price_max(holder, ticket));
         let taken = loop {
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
@@ -331,7 +337,8 @@ impl QueueOps<'_> {
         }
         self.journal.spend_spare(purse.spent_bytes());
         let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
-        let (taken, taken_no_ack) = (u64::from(!no_ack), u64::from(no_ack));
+        let taken = u64::from(!no_ack);
+        let taken_no_ack = u64::from(no_ack);
         self.count_flow(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
         let live = self.queue(id);
         let after = found.lsn.max(live.map_or(Lsn(0), |live| live.deliver_after));
@@ -399,7 +406,8 @@ impl QueueOps<'_> {
         if ranges.len() <= RANGES_AN_ENTRY_MAX {
             return self.journal.log_folded(&Entry::Outcome { queue, outcome });
         }
-        let (mut last, mut bytes) = (Lsn(0), *bytes);
+        let mut last = Lsn(0);
+        let mut bytes = *bytes;
         for ranges in ranges.chunks(RANGES_AN_ENTRY_MAX) {
             let bytes = std::mem::take(&mut bytes);
             let outcome = Outcome::Settled { lane: *lane, why: *why, ranges: ranges.to_vec(), bytes };

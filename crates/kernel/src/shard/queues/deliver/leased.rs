@@ -157,7 +157,8 @@ impl QueueOps<'_> {
         let frontier = self.journal.state().partitions.get(id).map_or(0, |partition| partition.start.0);
         let Summary { stamp, totals, .. } = *ledger.summary();
         let summary = Summary { frontier, stamp, totals, ..Summary::default() };
-        let (group, delta) = (Arc::<str>::from(QUEUE_GROUP), Box::new(Delta { summary, entries: Vec::new() }));
+        let group = Arc::<str>::from(QUEUE_GROUP);
+        let delta = Box::new(Delta { summary, entries: Vec::new() });
         let delete = Entry::LedgerDelete { partition: id, group: group.clone() };
         self.journal.log_group(vec![delete, Entry::LedgerPut { partition: id, group, delta }]);
         self.journal.wake_polls(id);

@@ -56,7 +56,8 @@ impl QueueOps<'_> {
         self.queues.moving.retain(|id, until_us| *id != source && now.mono_us < *until_us);
         // Earlier outcomes are logged first, so that each group holds only one move.
         self.log_decided(source);
-        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        let mut outcomes = Vec::new();
+        let mut bytes = 0;
         for key in request.offsets.iter().copied().take(RECORDS_MAX) {
             let has_room =
                 if destination.is_some() { self.journal.has_room() } else { self.journal.has_room_for_consumers() };

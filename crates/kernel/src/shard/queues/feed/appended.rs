@@ -261,7 +261,9 @@ impl QueueOps<'_> {
     fn feed_from(&mut self, now: Now, partition: PartitionId, origin: Origin, batch: &Batch) -> Option<Feed> {
         let hosted = &self.journal.state().partitions.get(partition)?.hosted;
         if self.feeds_cell(hosted, partition) {
-            let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), batch.clone());
+            let namespace = hosted.namespace;
+            let topic = hosted.name.clone();
+            let batch = batch.clone();
             return Some(Feed::ToCell(hosted.home(partition), Transfer::Feed { namespace, topic, origin, batch }));
         }
         let source = self.source(hosted.namespace, &hosted.name, origin)?;
@@ -329,7 +331,8 @@ impl QueueOps<'_> {
             self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unreadable, count);
             return Vec::new();
         };
-        let (mut copies, numbering) = (Vec::new(), provenance::inherited(batch.header(), source.origin));
+        let mut copies = Vec::new();
+        let numbering = provenance::inherited(batch.header(), source.origin);
         let mut open: Option<OpenCopy> = None;
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
             let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
@@ -343,7 +346,8 @@ impl QueueOps<'_> {
             if may_convert && set.queues.iter().any(is_conversion) {
                 let mut queues = set.queues.to_vec();
                 if let Some(conversions) = conversions.as_deref_mut() {
-                    let (keys, alone) = (vec![inner.slice_ref(subject)], numbered_batch_of_one(&record, numbering));
+                    let keys = vec![inner.slice_ref(subject)];
+                    let alone = numbered_batch_of_one(&record, numbering);
                     let route = &Route::plain(source.name.clone(), keys, alone, source.origin);
                     let passing = Passing { namespace: source.namespace, route, user: None };
                     self.convert_all(now, &mut queues, passing, conversions);

@@ -237,7 +237,8 @@ impl QueueOps<'_> {
             return true;
         }
         let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
-        let (origin, batch) = (Origin::of_stored(source), records.finish(provenance::kept(source)));
+        let origin = Origin::of_stored(source);
+        let batch = records.finish(provenance::kept(source));
         if planted(Bug::OwedFedTwice) {
             self.feed_stored(now, id, (origin, &batch), 0, |_| {});
             self.journal.close_frame();

@@ -27,12 +27,15 @@ impl QueueOps<'_> {
 
     pub(in crate::shard::queues) fn browse_from(&mut self, now: Now, taker: Taker, mut next: u64, records_max: u32) {
         let Taker { queue: id, holder, ticket, .. } = taker;
-        let (mut after, price_max) = (self.queue_lsn(id), self.journal.price_max(holder, ticket).min(BYTES_MAX));
+        let mut after = self.queue_lsn(id);
+        let price_max = self.journal.price_max(holder, ticket).min(BYTES_MAX);
         let logged_end = self.journal.state().partitions.get(id).map_or(0, |partition| partition.next.0);
         let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
             return self.journal.reply_now(holder, ticket, Reply::Browsed(Err(QueueError::NoQueue)));
         };
-        let (end, mut price, mut collected) = (live.ledger.end().max(logged_end), 0, Vec::new());
+        let end = live.ledger.end().max(logged_end);
+        let mut price = 0;
+        let mut collected = Vec::new();
         for step in 0..=records_max {
             let Some((grant, standing)) = live.ledger.unsettled_from(holder, next) else {
                 next = next.max(end);
@@ -68,7 +71,8 @@ impl QueueOps<'_> {
             if self.has_timed_lease(now, id, grant.handle.key) {
                 (standing.state, standing.due_ms) = (RecordState::Leased, None);
             }
-            let (mut delivery, place) = (self.delivery(id, &grant, &found), found.place());
+            let mut delivery = self.delivery(id, &grant, &found);
+            let place = found.place();
             if let RecordBytes::Here(bytes) = place.fields {
                 delivery.record = bytes;
             }

@@ -102,7 +102,8 @@ impl QueueOps<'_> {
     #[cold]
     pub(in crate::shard::queues) fn count_drop(&mut self, id: PartitionId, reason: DropReason, count: u64) {
         if let Some(live) = self.queue(id) {
-            let (namespace, queue) = (live.namespace, live.queue.clone());
+            let namespace = live.namespace;
+            let queue = live.queue.clone();
             self.journal.count_queue_drop(namespace, &queue, reason, count);
         } else if let Some(log) = self.journal.state().topics.of_log(id).cloned() {
             self.journal.count_topic_drop(log.namespace, &log.name, reason, count);
@@ -120,7 +121,8 @@ impl QueueOps<'_> {
 
     /// Counts a client's publish for its routed topic.
     pub(in crate::shard::queues) fn count_publish(&mut self, namespace: NamespaceId, route: &Route, routed: Routed) {
-        let (by_topic, routes) = (&mut self.queues.totals.by_topic, &self.journal.state().routes);
+        let by_topic = &mut self.queues.totals.by_topic;
+        let routes = &self.journal.state().routes;
         // Many paths delete a routed topic, so one sweep here bounds the map.
         if by_topic.len() > 2 * routes.len() + TOPICS_MAX {
             by_topic.retain(|(namespace, name), _| name.is_empty() || routes.named(*namespace, name).is_some());
@@ -226,7 +228,8 @@ impl QueueOps<'_> {
     }
 
     fn would_reach(&mut self, ctx: &Ctx, route: &Route) -> Result<Surveyed, QueueError> {
-        let (namespace, Route { topic, keys, attributes, .. }) = (ctx.namespace, route);
+        let namespace = ctx.namespace;
+        let Route { topic, keys, attributes, .. } = route;
         if !topic.is_empty() && !may_see(ctx, Resource::Route { namespace, name: topic }) {
             return Err(QueueError::NoTopic);
         }
@@ -350,7 +353,8 @@ impl QueueOps<'_> {
 
     /// Returns `None` if the caller may not describe the queue.
     fn figures_of(&self, now: Now, ctx: &Ctx, live: &LiveQueue) -> Option<QueueFigures> {
-        let (namespace, name) = (live.namespace, &live.queue.name);
+        let namespace = live.namespace;
+        let name = &live.queue.name;
         let resource = Resource::Queue { namespace, name };
         (namespace == ctx.namespace && may_see(ctx, resource)).then(|| {
             let ledger = &live.ledger;

@@ -34,7 +34,8 @@ impl QueueOps<'_> {
                 RecordBytes::Open(range) => self.journal.open_frame().get(range.clone()),
             };
             let named = fields.and_then(|fields| message_id(&Record::of(fields, 0)?)).map(<[u8]>::to_vec);
-            let (step, offset) = (Step::of(Event::Delivered, grant.holder), grant.handle.key);
+            let step = Step::of(Event::Delivered, grant.holder);
+            let offset = grant.handle.key;
             self.trace(id, step, offset..offset + 1, named.as_deref());
         }
     }

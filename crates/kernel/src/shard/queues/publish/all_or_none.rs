@@ -39,7 +39,10 @@ impl QueueOps<'_> {
     pub(super) fn plan_all<'a>(&mut self, now: Now, ctx: &Ctx, routes: &'a [Route]) -> Result<Planned<'a>, QueueError> {
         // The verdicts of a holder would end with this command, before the coordinator can repeat its act.
         self.journal.ask_for(None);
-        let (mut plans, mut failed, mut taken, mut busy) = (Vec::new(), Vec::new(), Taken::default(), None);
+        let mut plans = Vec::new();
+        let mut failed = Vec::new();
+        let mut taken = Taken::default();
+        let mut busy = None;
         for (index, route) in (0..).zip(routes) {
             let planned = self.plan_checked(now, ctx, route).map_err(RouteFailure::Error);
             match planned.and_then(|plan| self.take_room(now, &plan, &mut taken).map(|()| plan)) {
@@ -78,7 +81,9 @@ impl QueueOps<'_> {
 
     /// Adds a plan to `taken` if every destination accepts all its records.
     fn take_room(&mut self, now: Now, plan: &Plan<'_>, taken: &mut Taken) -> Result<(), RouteFailure> {
-        let (batch, mut limited, mut volatile_bytes) = (&*plan.batch, Vec::new(), taken.volatile_bytes);
+        let batch = &*plan.batch;
+        let mut limited = Vec::new();
+        let mut volatile_bytes = taken.volatile_bytes;
         for id in plan.queues.iter().copied() {
             let Some(live) = self.queue(id) else {
                 let log = self.journal.state().topics.of_log(id);
@@ -113,7 +118,8 @@ impl QueueOps<'_> {
     fn take_places(&mut self, plan: &Plan<'_>, queues: &[PartitionId], taken: &mut Taken) -> Result<(), RouteFailure> {
         let inner = batch::inflate(plan.batch.bytes(), plan.batch.header());
         let inner = inner.map_err(|_| RouteFailure::Error(QueueError::Unreadable))?;
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for record in Records::of(&inner, plan.batch.header()).map_while(Result::ok) {
             (count, bytes) = (count + 1, bytes + record.value.map_or(0, <[u8]>::len) as u64);
             for id in queues {

@@ -49,7 +49,8 @@ impl QueueOps<'_> {
     /// A repeated batch is in the log already, and a stranger must learn nothing about a schema.
     fn would_append(&self, ctx: &Ctx, publish: &Publish) -> bool {
         self.journal.state().partitions.get(publish.partition).is_some_and(|partition| {
-            let (hosted, batch) = (&partition.hosted, &publish.batch);
+            let hosted = &partition.hosted;
+            let batch = &publish.batch;
             ctx.allows(auth::Resource::Topic { namespace: hosted.namespace, name: &hosted.name }, Action::Write)
                 && batch.bytes().len() <= hosted.batch_bytes_max as usize
                 && match producers::decide(&partition.producers, batch.header()) {
@@ -94,11 +95,14 @@ impl QueueOps<'_> {
 
     /// A delayed publish meets the checks of today's route, while its publisher still listens.
     fn add_questions(&mut self, now: Now, ctx: &Ctx, route: &Route, questions: &mut Vec<Question>) {
-        let (namespace, state) = (ctx.namespace, self.journal.state());
+        let namespace = ctx.namespace;
+        let state = self.journal.state();
         let routed = state.routes.named(namespace, &route.topic);
         for own in routed.iter().flat_map(|routed| &routed.settings.checks) {
             if route.keys.iter().any(|key| auth::key_matches(&own.filter, key)) {
-                let (topic, check, batch) = (route.topic.clone(), own.check.clone(), route.batch.clone());
+                let topic = route.topic.clone();
+                let check = own.check.clone();
+                let batch = route.batch.clone();
                 questions.push(Question { namespace, topic, check, batch, is_in_cell: true });
             }
         }
@@ -118,14 +122,16 @@ impl QueueOps<'_> {
 
     fn question(&self, namespace: NamespaceId, log: PartitionId, batch: &Batch) -> Option<Question> {
         let topics = &self.journal.state().topics;
-        let (check, topic) = (topics.check_of(namespace, log)?.clone(), topics.of_log(log)?.name.clone());
+        let check = topics.check_of(namespace, log)?.clone();
+        let topic = topics.of_log(log)?.name.clone();
         Some(Question { namespace, topic, check, batch: batch.clone(), is_in_cell: true })
     }
 
     /// Joins the verdicts on several forms of `count` records.
     fn sum_up(&mut self, now: Now, questions: &[Question], count: i32, asked: Asked) -> Screened {
         let Some(verdicts) = self.journal.validate(now, questions, asked) else { return Screened::Waits };
-        let (mut refuser, mut reasons) = (None, BTreeMap::new());
+        let mut refuser = None;
+        let mut reasons = BTreeMap::new();
         for (question, verdict) in questions.iter().zip(verdicts) {
             let flaws = match verdict {
                 Verdict::Valid => continue,
@@ -152,7 +158,8 @@ impl QueueOps<'_> {
         route: Route,
         mut rejection: Box<Rejection>,
     ) {
-        let (now, mut after) = (self.queues.clock.at(now), Lsn(0));
+        let now = self.queues.clock.at(now);
+        let mut after = Lsn(0);
         if let Some(batch) = without(&route.batch, route.origin, &rejection.flaws) {
             let route = Route { batch, ..route };
             let (routed, lsn) = match self.plan(now, ctx, &route) {
@@ -184,7 +191,8 @@ impl QueueOps<'_> {
         conversions.is_unavailable = verdicts.as_ref().is_some_and(|all| all.contains(&Verdict::Unavailable));
         conversions.awaits_verdict = verdicts.is_none() || conversions.is_unavailable;
         let verdicts = verdicts.unwrap_or_else(|| vec![Verdict::Unavailable; questions.len()]);
-        let (mut validated, topics) = (questions.into_iter().zip(verdicts), &self.journal.state().topics);
+        let mut validated = questions.into_iter().zip(verdicts);
+        let topics = &self.journal.state().topics;
         let mut converted = std::mem::take(&mut conversions.copies);
         for list in [copies, &mut converted] {
             for mut copy in std::mem::take(list) {
@@ -202,7 +210,8 @@ impl QueueOps<'_> {
                     let count = batch.header().record_count - rest.as_ref().map_or(0, |it| it.header().record_count);
                     conversions.count_drop(Dropped { namespace, topic, reason: DropReason::Invalid }, count as u64);
                     if let Some(batch) = rest {
-                        let (chosen, is_expendable) = (*chosen, *is_expendable);
+                        let chosen = *chosen;
+                        let is_expendable = *is_expendable;
                         list.push(QueueCopy { queues: vec![*log], batch, chosen, is_expendable });
                     }
                     false
@@ -226,7 +235,8 @@ impl QueueOps<'_> {
             return true;
         }
         let copy = QueueCopy { queues: queues.clone(), batch: batch.clone(), chosen: None, is_expendable: false };
-        let (mut copies, conversions) = (vec![copy], conversions.get_or_insert_default());
+        let mut copies = vec![copy];
+        let conversions = conversions.get_or_insert_default();
         self.sift(now, namespace, &mut copies, conversions);
         // The original copy comes last, behind any valid rest of a batch.
         *queues = copies.pop().map(|copy| copy.queues).unwrap_or_default();
@@ -263,7 +273,8 @@ pub(super) fn report_unheard(topic: &str, flaws: &[Flaw]) {
 
 /// The valid records of a batch. `None` if no record is left.
 fn without(batch: &Batch, origin: Origin, flaws: &[Flaw]) -> Option<Batch> {
-    let (inner, mut builder) = (batch::inflate(batch.bytes(), batch.header()).ok()?, Builder::default());
+    let inner = batch::inflate(batch.bytes(), batch.header()).ok()?;
+    let mut builder = Builder::default();
     for (index, record) in (0..).zip(Records::of(&inner, batch.header()).map_while(Result::ok)) {
         if check::reason_of(flaws, index).is_none() {
             builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));

@@ -182,7 +182,8 @@ impl QueueOps<'_> {
         if all.has_original(log) {
             return;
         }
-        let (name, is_expendable) = (self.converted_topic(binding), passing.route.is_expendable());
+        let name = self.converted_topic(binding);
+        let is_expendable = passing.route.is_expendable();
         for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
             let fed = self.plain_copies(now, (passing.namespace, &name), origin, &batch);
             let chosen = self.partition_by_key(log, &batch);
@@ -213,7 +214,8 @@ impl QueueOps<'_> {
 
     /// Stores the copies and notes, and counts the drops. A queue that refuses a copy counts that drop itself.
     pub(in crate::shard::queues) fn log_conversions(&mut self, now: Now, conversions: &Conversions) -> (Routed, Lsn) {
-        let (mut queues, mut last) = (0, Lsn(0));
+        let mut queues = 0;
+        let mut last = Lsn(0);
         for copy in &conversions.copies {
             let (routed, lsn) = self.append_to_each(now, &copy.queues, copy.batch(), WhenFull::Reject);
             (queues, last) = (queues + routed.queues, last.max(lsn));

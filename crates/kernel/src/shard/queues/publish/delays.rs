@@ -195,10 +195,13 @@ impl QueueOps<'_> {
         let due_ms = now.wall_ms.saturating_add(delay_ms);
         let Route { ttl_ms, partition, .. } = *route;
         let sender = route.sender.clone().or_else(|| Sender::of(&ctx.principal).map(Box::new));
-        let (topic, id, client) = (route.topic.clone(), route.id.clone(), route.client.clone());
+        let topic = route.topic.clone();
+        let id = route.id.clone();
+        let client = route.client.clone();
         let later = DelayedRoute { due_ms, topic, ttl_ms, partition, id, sender, client, queue };
         // Store the arrival time by the queue clock, because the publisher's clock may differ.
-        let (arrival_ms, keys) = (Some(now.wall_ms), route.keys.clone());
+        let arrival_ms = Some(now.wall_ms);
+        let keys = route.keys.clone();
         let record_meta =
             RecordMeta { arrival_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
         self.place_delayed(now, twin_namespace(namespace), None, due_ms, &record_meta, &route.batch).map(Some)

@@ -260,7 +260,8 @@ impl QueueOps<'_> {
             Some(conversions) => self.log_conversions(now, conversions),
             None => (Routed { queues: 0, refused: 0 }, Lsn(0)),
         };
-        let (namespace, chosen) = (ctx.namespace, plan.batch().chosen);
+        let namespace = ctx.namespace;
+        let chosen = plan.batch().chosen;
         let publisher = Publisher { namespace, ticket, route: route.clone(), chosen, routed, lsn };
         let fanout = self.new_fanout(Kind::Publish(Box::new(publisher)), &plan.queues, plan.batch());
         let fanouts = &mut self.queues.fanouts;

@@ -97,7 +97,8 @@ impl QueueOps<'_> {
         if let Some(Err(error)) = atomic.routes.first().map(|route| self.has_room_for_act((ctx, route), bytes, quota)) {
             return (Reply::Committed(Err(error)), Lsn(0));
         }
-        let (mut all, mut after) = (Vec::with_capacity(plans.len()), Lsn(0));
+        let mut all = Vec::with_capacity(plans.len());
+        let mut after = Lsn(0);
         for (route, plan) in atomic.routes.iter().zip(&plans) {
             let (routed, lsn) = self.execute_in_frame(now, (ctx, route), plan);
             all.push(routed);

@@ -127,7 +127,8 @@ impl QueueOps<'_> {
                 self.received(&route.batch, routed);
                 self.count_publish(ctx.namespace, route, routed);
                 if self.journal.state().topics.written_count > 0 && self.is_early(&plan, lsn) {
-                    let (to, bytes) = ((ctx.holder, ticket), route.batch.bytes().len());
+                    let to = (ctx.holder, ticket);
+                    let bytes = route.batch.bytes().len();
                     return self.journal.reply_when_written(lsn, to, Receipt::Routed(routed), bytes);
                 }
                 // A missing queue is an observation too: reply once its deletion is durable.
@@ -178,10 +179,13 @@ impl QueueOps<'_> {
     /// Authorizes and routes a publish without appending it.
     pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
-        let (origin, priority, is_expendable) = (route.origin, route.priority, route.is_expendable());
+        let origin = route.origin;
+        let priority = route.priority;
+        let is_expendable = route.is_expendable();
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
-            let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
+            let queues = vec![held.queue];
+            let batch = Cow::Owned(batch);
             return Ok(Plan {
                 queues,
                 batch,
@@ -287,7 +291,8 @@ impl QueueOps<'_> {
         incoming: QueueBatch<'_>,
         when_full: WhenFull,
     ) -> (Routed, Lsn) {
-        let (mut routed, mut last) = (Routed { queues: 0, refused: 0 }, Lsn(0));
+        let mut routed = Routed { queues: 0, refused: 0 };
+        let mut last = Lsn(0);
         let count = incoming.batch.header().record_count.max(0) as u32;
         if incoming.batch.bytes().len() > QUEUED_BYTES_MAX {
             queues.iter().for_each(|id| self.count_drop(*id, DropReason::TooLarge, count.into()));

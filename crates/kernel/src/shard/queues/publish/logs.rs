@@ -122,7 +122,8 @@ impl QueueOps<'_> {
 
 /// A log that was declared as a queue seeks and ages by arrival. A publisher's clock must not skip or delete a record.
 fn stamped_at_arrival(now: Now, batch: Cow<'_, Batch>) -> Cow<'_, Batch> {
-    let (header, now_ms) = (batch.header(), now.wall_ms as i64);
+    let header = batch.header();
+    let now_ms = now.wall_ms as i64;
     if [header.base_timestamp_ms, header.max_timestamp_ms].iter().all(|ms| ms.abs_diff(now_ms) < ARRIVAL_SLACK_MS) {
         return batch;
     }

@@ -42,7 +42,8 @@ impl QueueOps<'_> {
     }
 
     fn shedding_of(&self, live: &LiveQueue, incoming: QueueBatch<'_>) -> Option<Intake> {
-        let (is_idle, is_crowded) = (live.ledger.consumer_count() == 0, is_crowded(live, incoming));
+        let is_idle = live.ledger.consumer_count() == 0;
+        let is_crowded = is_crowded(live, incoming);
         let is_durable = live.queue.id.0 < VOLATILE_FROM;
         if !is_idle && !is_crowded && !is_durable {
             return None;
@@ -71,7 +72,8 @@ impl QueueOps<'_> {
             return self.storing(incoming);
         }
         // The queue's earlier deliveries wait for this frame at most.
-        let (after, mut last) = (self.queue_lsn(id), None);
+        let after = self.queue_lsn(id);
+        let mut last = None;
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
             let bytes = record.value.map_or(0, <[u8]>::len) as u32;
             let Some(grant) = self.queue_uncaptured(id).and_then(|live| live.ledger.pass(bytes, last)) else {
@@ -93,7 +95,9 @@ fn is_crowded(live: &LiveQueue, incoming: QueueBatch<'_>) -> bool {
     if live.ledger.is_empty() {
         return false;
     }
-    let (depth, limits, header) = (live.ledger.depth(), live.ledger.settings(), incoming.batch.header());
+    let depth = live.ledger.depth();
+    let limits = live.ledger.settings();
+    let header = incoming.batch.header();
     let divisor = live.queue.settings.life.expendable_divisor();
     let exceeds = |amount: u64, max: Option<u64>| max.is_some_and(|max| amount.saturating_mul(divisor) > max);
     depth.ready > 0

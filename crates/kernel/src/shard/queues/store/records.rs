@@ -227,7 +227,8 @@ fn in_frame(
     };
     let records = batch.get(batch::HEADER_BYTES..).ok_or(RecordLookup::Absent)?;
     let placed = record_at(records, &header, entry.base.0, key, mark).ok_or(RecordLookup::Absent)?;
-    let (start, end) = (placed.fields.start + batch::HEADER_BYTES, placed.fields.end + batch::HEADER_BYTES);
+    let start = placed.fields.start + batch::HEADER_BYTES;
+    let end = placed.fields.end + batch::HEADER_BYTES;
     let fields = match &closed {
         Some(batch) => RecordBytes::Here(batch.slice(start..end)),
         None => RecordBytes::Open(pos + start..pos + end),
@@ -428,7 +429,8 @@ impl VolatileRecords {
         lane: u8,
         batch: &batch::Batch,
     ) -> (Outcome, bool) {
-        let (base, count) = (self.next, batch.header().last_offset_delta.max(0) as u32 + 1);
+        let base = self.next;
+        let count = batch.header().last_offset_delta.max(0) as u32 + 1;
         self.next += u64::from(count);
         self.bytes += VolatileRecords::need(batch);
         let rest = BatchStorage::Here(batch.bytes().clone());
@@ -477,7 +479,8 @@ impl VolatileRecords {
         bytes_min: u64,
         payloads: &mut Payloads,
     ) -> Option<(ScratchFile, Bytes)> {
-        let (mut first, mut bytes) = (self.batches.len(), 0);
+        let mut first = self.batches.len();
+        let mut bytes = 0;
         while bytes < bytes_min {
             first = first.checked_sub(1)?;
             match &self.batches[first].rest {
@@ -499,7 +502,8 @@ impl VolatileRecords {
         self.bytes -= bytes + (taken.len() as u64 - 1) * HELD_OVERHEAD_BYTES;
         let count = taken.iter().map(|batch| batch.count).sum();
         let mut whole = VolatileBatch { count, ..taken.into_iter().next()? };
-        let (from, end) = (whole.base, whole.base + u64::from(whole.count));
+        let from = whole.base;
+        let end = whole.base + u64::from(whole.count);
         let away = ScratchFile { queue, number, bytes: out.len() as u32, from, end };
         whole.rest = BatchStorage::Away(away);
         self.batches.push_back(whole);

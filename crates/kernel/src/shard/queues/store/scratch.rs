@@ -279,7 +279,8 @@ impl QueueOps<'_> {
         if !self.is_in_use(file) {
             return;
         }
-        let (scratch, queue) = (&mut self.queues.scratch, self.queues.volatile.get_mut(&file.queue));
+        let scratch = &mut self.queues.scratch;
+        let queue = self.queues.volatile.get_mut(&file.queue);
         let Some((bytes, queue)) = bytes.zip(queue) else {
             scratch.has_unreadable_file = true;
             return;

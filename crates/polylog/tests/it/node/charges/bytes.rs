@@ -127,7 +127,8 @@ fn remoting_send_back(node: &Node) -> Sender<'_> {
 }
 
 fn remoting_reply(node: &Node) -> Sender<'_> {
-    let (mut client, id) = (RocketMqClient::connect(node), format!("c{}", unique()));
+    let mut client = RocketMqClient::connect(node);
+    let id = format!("c{}", unique());
     let heartbeat = json!({ "clientID": id, "producerDataSet": [{ "groupName": "p" }] });
     client.ok(&signed("guest", 34, "", &heartbeat.to_string()));
     let request = signed("guest", 324, &format!("properties=REPLY_TO_CLIENT:{id}"), &payload());
@@ -162,7 +163,8 @@ fn every_way_is_charged_and_waits_for_the_debt_on_the_same_and_on_a_new_connecti
     let dir = TestDir::new();
     let node = &Node::start(&dir.data());
     populate_for_ways(node);
-    let (mut escapes, mut rates) = (Vec::new(), 50..);
+    let mut escapes = Vec::new();
+    let mut rates = 50..;
     for ((name, _, connect), is_new) in WAYS.into_iter().flat_map(|way| [(way, false), (way, true)]) {
         // Each amount has an account of its own.
         set_quota(node, GUEST, "in_bytes_per_s", rates.next());
@@ -198,7 +200,8 @@ fn parallel_clients_that_publish_and_leave_share_one_rate_and_lose_nothing() {
     let mut subscriber = MqttClient::connect(node, "id=subscriber");
     subscriber.ask("subscribe 1 m:00");
     set_quota(node, GUEST, "in_bytes_per_s", Some(10 * MESSAGE_BYTES as u64));
-    let (began, mut clients) = (Instant::now(), [(); 16].map(|()| MqttClient::over(socket(node), 5)));
+    let began = Instant::now();
+    let mut clients = [(); 16].map(|()| MqttClient::over(socket(node), 5));
     for client in &mut clients {
         client.say(&format!("connect id=c{}; publish m x^{MESSAGE_BYTES}; disconnect", unique()));
         client.stream.shutdown(std::net::Shutdown::Write).unwrap();
@@ -216,7 +219,8 @@ fn stored_bytes(node: &Node) -> u64 {
 #[test]
 fn every_way_stops_at_the_quota_of_stored_bytes_until_a_consumer_or_a_deletion_makes_room() {
     const MAX: u64 = 1_000_000;
-    let (dir, shards) = (TestDir::new(), [("POLYLOG_SHARDS", "2")]);
+    let dir = TestDir::new();
+    let shards = [("POLYLOG_SHARDS", "2")];
     let mut node = Node::start_with(&dir.data(), &shards);
     populate_for_ways(&node);
     set_quota(&node, VHOST, "stored_bytes_max", Some(MAX));

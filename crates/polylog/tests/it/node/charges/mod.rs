@@ -24,14 +24,16 @@ type Outcome = Result<(), String>;
 
 /// Sends `VERB path` with a JSON body as `guest`.
 fn http(node: &Node, request: &str, body: &Value) -> Result<Value, String> {
-    let (mut stream, body) = (TcpStream::connect(node.http).unwrap(), body.to_string());
+    let mut stream = TcpStream::connect(node.http).unwrap();
+    let body = body.to_string();
     stream.set_read_timeout(Some(LONG)).unwrap();
     let headers = format!("Host: localhost\r\n{AS_GUEST}\r\nConnection: close\r\nContent-Type: application/json");
     let request = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
-    let (status, body) = (&text[9..12], text.split_once("\r\n\r\n").unwrap().1);
+    let status = &text[9..12];
+    let body = text.split_once("\r\n\r\n").unwrap().1;
     if status < "300" { Ok(body.parse().unwrap_or_default()) } else { Err(format!("{status} {body}")) }
 }
 

@@ -51,7 +51,8 @@ const DURABLE: [Kind; 5] = [
         kafka(Client::connect(tenant.node.kafka).call(8, &request).topics[0].partitions[0].error_code)
     }),
     ("Kafka transaction", |tenant, name| {
-        let (mut client, id) = (Client::connect(tenant.node.kafka), TransactionalId(format!("{name:_<1000}").into()));
+        let mut client = Client::connect(tenant.node.kafka);
+        let id = TransactionalId(format!("{name:_<1000}").into());
         let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
         let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
         kafka(begun.error_code)?;
@@ -158,7 +159,8 @@ fn every_kind_of_state_counts_against_its_user_even_after_a_restart() {
     populate(&node);
     let mut quotas = (1..).map(|step| step * 25_000);
     let mut fill_each = |node: &Node, count, kinds: &[Kind]| {
-        let (mut guest, mut ann) = (Tenant::new(node, "guest", count), Tenant::new(node, "ann", count));
+        let mut guest = Tenant::new(node, "guest", count);
+        let mut ann = Tenant::new(node, "ann", count);
         for kind in kinds {
             set_quota(node, ("user", "guest"), "declared_bytes_max", quotas.next());
             guest.fill(*kind, 30);
@@ -193,7 +195,8 @@ fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_DECLARED_BYTES_MAX", "1MiB")]);
     populate(&node);
-    let (mut guest, mut ann) = (Tenant::new(&node, "guest", 0), Tenant::new(&node, "ann", 0));
+    let mut guest = Tenant::new(&node, "guest", 0);
+    let mut ann = Tenant::new(&node, "ann", 0);
     MESSAGES.into_iter().for_each(|kind| guest.fill(kind, 60));
     MESSAGES.into_iter().for_each(|kind| assert_eq!(ann.add(kind), Ok(()), "{}", kind.0));
     for kind in DURABLE.into_iter().chain(SHARE).chain(VOLATILE) {
@@ -270,7 +273,8 @@ fn the_charge_for_volatile_state_ends_with_its_connection() {
         let quotas: serde_json::Value = node.get("/v1/quotas").1.parse().unwrap();
         quotas["quotas"][0]["usage"]["declared_bytes_max"].as_u64().unwrap()
     };
-    let (_resident, before_bytes) = (Tenant::new(node, "guest", 0), used_bytes());
+    let _resident = Tenant::new(node, "guest", 0);
+    let before_bytes = used_bytes();
     let mut visitor = Tenant { node, user: "ann", mqtt: Vec::new(), remoting: RocketMqClient::connect(node), count: 0 };
     for kind in [VOLATILE[0], DURABLE[1], VOLATILE[1]] {
         let less_bytes = used_bytes();

@@ -83,7 +83,8 @@ fn method(&Case { operation, name, own, .. }: &Case<'_>) -> Method {
 }
 
 pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
-    let (client, name) = (&mut connect(case.node, case.user), case.name);
+    let client = &mut connect(case.node, case.user);
+    let name = case.name;
     match case.operation {
         "publish" => publish(client, name, KEY, &json!({})),
         "publish with a delay" => publish(client, name, KEY, &json!({ "x-delay": 1 })),

@@ -246,7 +246,8 @@ fn administrators_read_the_system_namespace_with_every_protocol_and_change_nothi
     grant(&node, "ann", "tag superuser");
     add_user(&node, "bob");
     grant(&node, "bob", "permission .* .* .* %2F");
-    let (before, operator) = (lines(&node, "kind=change"), format!("--data-dir {}", dir.data().display()));
+    let before = lines(&node, "kind=change");
+    let operator = format!("--data-dir {}", dir.data().display());
 
     let mut client = kafka::connect(&node, "$system:ann");
     let first: Value = serde_json::from_slice(&client.fetch_all("audit", 0)[0]).unwrap();

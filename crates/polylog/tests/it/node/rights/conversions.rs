@@ -55,7 +55,8 @@ fn both_ways_keep_each_message_once_and_in_order_through_four_shards_and_a_kill(
             assert_eq!(gateway.ask(&format!("publish site/{site}/temp {round} qos=1 id=1")), "puback 1");
         }
         for partition in 0..4 {
-            let (name, value) = (format!("site/{partition}/cmd"), round.to_string());
+            let name = format!("site/{partition}/cmd");
+            let value = round.to_string();
             produce(&node, ("commands", partition), &name, &value, &[("mqtt-retain", "true")]);
         }
         node.kill();

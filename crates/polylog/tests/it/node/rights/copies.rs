@@ -78,14 +78,16 @@ const READS: [Way; 15] = [
         first_offset(node, name).is_some_and(|at| is_done(node, user, &format!("36 offset={at} delayLevel=-1")))
     }),
     ("gRPC pull", |node, user, name| {
-        let (group, message_queue) = (named("own-group"), QueueName { topic: named(name), id: 0 });
+        let group = named("own-group");
+        let message_queue = QueueName { topic: named(name), id: 0 };
         let wait = PullMessageRequest { long_polling_timeout: Some(Time::from_ms(1)), ..Default::default() };
         let pull = PullMessageRequest { group, message_queue, batch_size: 32, ..wait };
         let answers: Vec<PullMessageResponse> = by_grpc(node, user).answers("PullMessage", &pull);
         answers.iter().flat_map(|answer| &answer.message).any(|message| has_card(&message.body))
     }),
     ("gRPC receive", |node, user, name| {
-        let (group, message_queue) = (named(&unique("own")), QueueName { topic: named(name), id: 0 });
+        let group = named(&unique("own"));
+        let message_queue = QueueName { topic: named(name), id: 0 };
         let wait = ReceiveMessageRequest { long_polling_timeout: Some(Time::from_ms(1)), ..Default::default() };
         let receive = ReceiveMessageRequest { group, message_queue, batch_size: 32, auto_renew: true, ..wait };
         let answers: Vec<ReceiveMessageResponse> = by_grpc(node, user).answers("ReceiveMessage", &receive);
@@ -224,7 +226,8 @@ fn cross(ways: &[Way], places: &[(&str, &str)]) {
         add_user(&node, user);
         grants.split(';').for_each(|words| grant(&node, user, words));
     }
-    let (mut wrong, mut reached) = (Vec::new(), BTreeSet::new());
+    let mut wrong = Vec::new();
+    let mut reached = BTreeSet::new();
     for (name, original) in places {
         for (way, passes) in ways {
             for user in [*original, "member"] {

@@ -24,7 +24,8 @@ fn attempt(case: &Case<'_>) -> Result<bool, String> {
     client.sign(case.user, SECRET);
     let message_queue = QueueName { topic: topic.clone(), id: 0 };
     let endpoints = Endpoints { scheme: 1, addresses: vec![Address::default()] };
-    let (batch_size, long_polling_timeout) = (1, Some(Time::from_ms(1)));
+    let batch_size = 1;
+    let long_polling_timeout = Some(Time::from_ms(1));
     let status = match method {
         "QueryRoute" => client.status(method, &QueryRouteRequest { topic, endpoints }),
         "QueryAssignment" => client.status(method, &QueryAssignmentRequest { topic, group, endpoints }),

@@ -10,8 +10,11 @@ use std::net::TcpStream;
 /// Sends `VERB path [body]` with the login `user:password`, and returns status and body.
 pub fn send(node: &Node, login: &str, request: &str) -> (u16, String) {
     let mut words = request.splitn(3, ' ');
-    let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
-    let (login, length) = (base64::write(login.as_bytes()), body.len());
+    let verb = words.next().unwrap();
+    let path = words.next().unwrap();
+    let body = words.next().unwrap_or("");
+    let login = base64::write(login.as_bytes());
+    let length = body.len();
     let request = format!(
         "{verb} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Basic {login}\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"

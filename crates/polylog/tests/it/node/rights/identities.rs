@@ -50,7 +50,8 @@ fn a_grpc_signature_counts_only_for_a_recent_date() {
 fn a_rebound_name_gets_neither_the_trust_of_loopback_nor_the_known_password() {
     for admits_remote_guest in ["false", "true"] {
         let dir = TestDir::new();
-        let (mut command, log) = (serve(&dir.data()), dir.path().join("log"));
+        let mut command = serve(&dir.data());
+        let log = dir.path().join("log");
         command.args(["--http", "0.0.0.0:0", "--mqtt", "0.0.0.0:0"]);
         command.env("POLYLOG_INSECURE_ALLOW_REMOTE_GUEST", admits_remote_guest);
         let node = Node::attach(command.stdout(Stdio::piped()).stderr(File::create(&log).unwrap()).spawn().unwrap());

@@ -180,7 +180,8 @@ fn change_topic(client: &mut Client, case: &Case<'_>) -> Option<i16> {
 }
 
 fn use_group(client: &mut Client, case: &Case<'_>) -> Option<i16> {
-    let (name, id) = (case.name, text(case.name));
+    let name = case.name;
+    let id = text(case.name);
     Some(match case.operation {
         "FindCoordinator" => client.call(3, &FindCoordinatorRequest::default().with_key(text(name))).error_code,
         "JoinGroup" => client.call(5, &JoinGroupRequest::default().with_group_id(id)).error_code,

@@ -29,7 +29,8 @@ pub fn use_group(client: &mut Client, case: &Case<'_>) -> Option<i16> {
 }
 
 pub fn use_topic(client: &mut Client, case: &Case<'_>) -> Option<i16> {
-    let (group, name) = (case.own, case.name);
+    let group = case.own;
+    let name = case.name;
     Some(match case.operation {
         "ShareGroupHeartbeat for a topic" => join(client, group, name),
         "ShareFetch for a topic" => {

@@ -67,7 +67,8 @@ fn records(node: &Node, topics: &[&str]) -> String {
 fn stops_delayed_publishes(crashes: bool) {
     // A busy machine may need longer than the delay to add the denial. The attempt then proves nothing.
     let attempt = |delay_s: u64| {
-        let ((dir, node), began) = (prepare(), Instant::now());
+        let (dir, node) = prepare();
+        let began = Instant::now();
         for user in ["denied", "kept"] {
             WAYS.iter().for_each(|(way, ask)| ask(&node, user, &format!("{way}-{user}"), delay_s));
         }

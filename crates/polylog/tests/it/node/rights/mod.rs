@@ -135,7 +135,8 @@ fn populate(node: &Node) {
 /// Runs all rows of one protocol against a new node.
 fn check(node: &Node, protocol: &str, attempt: Attempt) {
     populate(node);
-    let (rows, mut wrong) = (lines(protocol), Vec::new());
+    let rows = lines(protocol);
+    let mut wrong = Vec::new();
     assert!(!rows.is_empty());
     let mut denial_count = node.denial_count();
     for (row, [objects, operation, allowed]) in rows.into_iter().enumerate() {

@@ -39,7 +39,8 @@ impl Proxy {
     }
 
     fn relay_to(&self, target: SocketAddr) -> SocketAddr {
-        let (listener, header) = (TcpListener::bind("127.0.0.1:0").unwrap(), self.0.clone());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let header = self.0.clone();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {

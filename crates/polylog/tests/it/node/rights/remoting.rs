@@ -60,7 +60,8 @@ fn a_signature_covers_one_request_with_all_its_fields_and_its_body() {
     add_user(&node, "ann");
     grant(&node, "ann", "allow all topic");
     grant(&node, "guest", "deny all topic");
-    let (mut connection, signed) = (RocketMqClient::connect(&node), request("ann", "10"));
+    let mut connection = RocketMqClient::connect(&node);
+    let signed = request("ann", "10");
     for forged in [signed.clone().with_body("other"), signed.clone().with("properties", "x"), request("", "10")] {
         assert_eq!(connection.call(&signed).code, code::SUCCESS);
         assert_eq!(connection.call(&forged).code, code::NO_PERMISSION);

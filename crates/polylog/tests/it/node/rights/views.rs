@@ -79,7 +79,8 @@ fn a_permission_shows_as_acls_that_kafka_cannot_delete() {
 #[test]
 fn malformed_acls_and_filters_are_refused_and_change_nothing() {
     let (_dir, node) = start();
-    let (client, valid) = (&mut Client::connect(node.kafka), || reading("ann", LITERAL, "t"));
+    let client = &mut Client::connect(node.kafka);
+    let valid = || reading("ann", LITERAL, "t");
     assert_eq!(create_acls(client, vec![reading("", LITERAL, "t"), valid()]), [INVALID_REQUEST, 0]);
     let before = administer(&node, "GET /v1/rules");
     let mut acls = vec![reading("a\u{1b}", LITERAL, "t"), reading("ann", MATCH, "t"), valid().with_resource_type(4)];

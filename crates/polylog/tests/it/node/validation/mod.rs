@@ -23,7 +23,9 @@ const INVALID_RECORD: i16 = 87;
 /// Sends `VERB path [body]` as `guest`.
 fn ask(node: &Node, request: &str) -> (u16, Value) {
     let mut words = request.splitn(3, ' ');
-    let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+    let verb = words.next().unwrap();
+    let path = words.next().unwrap();
+    let body = words.next().unwrap_or("");
     let mut stream = TcpStream::connect(node.http).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     let headers = "Host: localhost\r\nConnection: close\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
@@ -116,7 +118,8 @@ fn the_settings_choose_between_ids_and_content() {
     on_each_node(|node| {
         let settings = json!({ "confluent.value.schema.validation": "true", "schema.subject": "shared" });
         ok(node, &format!("PUT /v1/topics/t {}", json!({ "partition_count": 2, "settings": settings })));
-        let (place, foreign) = (("t", 1), register(node, "other", &json!({})));
+        let place = ("t", 1);
+        let foreign = register(node, "other", &json!({}));
         assert!(produce_one(node, place, &framed(foreign, "1")).contains("no version of the subject shared"));
         let id = register(node, "shared", &json!({ "type": "number" }));
         assert_eq!(produce_one(node, place, &framed(id, "x")), "stored");
@@ -153,7 +156,8 @@ fn large_and_small_batches_keep_their_order_beside_a_flood_of_unknown_ids() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     checked(&node, "t", 1);
-    let (mut flooder, mut client) = (Client::connect(node.kafka), Client::connect(node.kafka));
+    let mut flooder = Client::connect(node.kafka);
+    let mut client = Client::connect(node.kafka);
     let unknown: Vec<_> = (1_000..21_000).map(|id| record(Some(&framed(id, "1")))).collect();
     send(&mut flooder, ("t", 0), &batch::build(&unknown, Numbering::NONE));
     // Every third body is too large for the shard's thread.
@@ -206,7 +210,8 @@ fn a_schema_from_one_node_works_on_the_other_nodes_at_once() {
         ask(node, &format!("POST /v1/topics/t/records {record}")).0
     };
     for number in 0..4 {
-        let (registrar, publisher) = (&nodes[number % 2], &nodes[1 - number % 2]);
+        let registrar = &nodes[number % 2];
+        let publisher = &nodes[1 - number % 2];
         register(registrar, "t-value", &json!({ "const": number }));
         for partition in [0, 1] {
             assert_eq!(append(publisher, partition, &number.to_string()), 200);

@@ -29,7 +29,8 @@ fn publish_all(client: &mut AmqpClient, (exchange, key): (&str, &str), bodies: &
 
 /// True for each message that the broker acknowledges.
 pub(super) fn confirms(node: &Node, to: (&str, &str), bodies: &[&str]) -> Vec<bool> {
-    let (mut client, mut outcomes) = (AmqpClient::connect(node.amqp()), vec![None; bodies.len()]);
+    let mut client = AmqpClient::connect(node.amqp());
+    let mut outcomes = vec![None; bodies.len()];
     publish_all(&mut client, to, bodies);
     while outcomes.contains(&None) {
         let (tag, is_multiple, outcome) = match client.hear() {
@@ -88,13 +89,15 @@ fn kafka_names_each_invalid_record_and_stores_nothing_of_its_batch() {
 fn a_batch_behind_the_first_batch_of_a_transaction_is_checked_too() {
     on_each_node(|node| {
         checked(node, "t", 4);
-        let (mut client, id) = (Client::connect(node.kafka), TransactionalId(StrBytes::from_static_str("a")));
+        let mut client = Client::connect(node.kafka);
+        let id = TransactionalId(StrBytes::from_static_str("a"));
         let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
         let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
         let mut epoch = begun.producer_epoch;
         // In the second round, each partition knows the producer, and so knows the next sequence.
         for partition in [0, 1, 2, 3, 0, 1, 2, 3] {
-            let (producer_id, producer_epoch) = (ProducerId(begun.producer_id.0), ProducerEpoch(epoch));
+            let producer_id = ProducerId(begun.producer_id.0);
+            let producer_epoch = ProducerEpoch(epoch);
             let mut frames = Vec::new();
             for (base_sequence, body) in [(0, "1"), (1, "x")] {
                 let numbering = Numbering { producer_id, producer_epoch, base_sequence };
@@ -234,7 +237,8 @@ fn rocketmq_refuses_plain_batched_delayed_and_half_messages() {
             let entries = bodies.map(|body| [&[0; 19][..], &[1], body.as_bytes(), &[0; 2]].concat());
             request(320, "a=g b=t e=0 f=0 g=1 h=0 m=true").with_body(entries.concat())
         };
-        let (delayed, half) = ("TIMER_DELAY_MS=20", "TRAN_MSG=true,PGROUP=g,UNIQ_KEY=h");
+        let delayed = "TIMER_DELAY_MS=20";
+        let half = "TRAN_MSG=true,PGROUP=g,UNIQ_KEY=h";
         for invalid in [message("", "x"), batch(["1", "x"]), message(delayed, "x"), message(half, "x")] {
             let answer = client.call(&invalid);
             assert!(answer.code == code::MESSAGE_ILLEGAL && answer.remark.contains(REASON), "{answer:?}");

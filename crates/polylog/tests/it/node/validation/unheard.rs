@@ -85,7 +85,8 @@ fn a_share_group_gives_up_records_into_a_checked_topic() {
         ok(node, "PUT /v1/topics/jobs {}");
         checked(node, "dead", 1);
         assert_eq!(produce(node, ("jobs", 0), &[record(Some(b"x")), record(Some(b"1"))]), "stored");
-        let (mut connection, mut sharer) = (Connection::open(node.kafka, LONG).unwrap(), Sharer::new("g", "m", "jobs"));
+        let mut connection = Connection::open(node.kafka, LONG).unwrap();
+        let mut sharer = Sharer::new("g", "m", "jobs");
         for (name, value) in [
             ("share.auto.offset.reset", "earliest"),
             ("share.delivery.count.limit", "2"),

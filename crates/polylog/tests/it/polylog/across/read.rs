@@ -17,7 +17,9 @@ use std::time::{Instant, UNIX_EPOCH};
 /// Key, time, headers.
 pub(super) fn kafka(node: &Node, names: &Names, write: &dyn Fn()) -> Seen {
     write();
-    let (mut client, mut seen, started) = (Client::connect(node.kafka), Seen::new(), Instant::now());
+    let mut client = Client::connect(node.kafka);
+    let mut seen = Seen::new();
+    let started = Instant::now();
     let mut fetch = fetch_request_from(names.topic, PARTITIONS as i32, 0).with_min_bytes(1).with_max_wait_ms(10_000);
     while seen.len() < MESSAGES && started.elapsed() < LONG {
         for partition in client.call(12, &fetch).responses.remove(0).partitions {
@@ -42,7 +44,8 @@ pub(super) fn amqp(node: &Node, names: &Names, write: &dyn Fn()) -> Seen {
     let mut client = AmqpClient::connect(node.amqp());
     client.declare("q");
     for key in keys() {
-        let (exchange, routing_key) = (names.exchange.into(), key.as_str().into());
+        let exchange = names.exchange.into();
+        let routing_key = key.as_str().into();
         client.ask(1, QueueBind { queue: "q".into(), exchange, routing_key, ..QueueBind::default() });
     }
     write();
@@ -61,7 +64,9 @@ pub(super) fn amqp(node: &Node, names: &Names, write: &dyn Fn()) -> Seen {
 /// Born time, store time, properties. POP and pulls must agree, and a filter must select by tag.
 pub(super) fn rocketmq(node: &Node, Names { topic, .. }: &Names, write: &dyn Fn()) -> Seen {
     write();
-    let (mut client, mut seen, started) = (RocketMqClient::connect(node), Seen::new(), Instant::now());
+    let mut client = RocketMqClient::connect(node);
+    let mut seen = Seen::new();
+    let started = Instant::now();
     while seen.len() < MESSAGES && started.elapsed() < LONG {
         seen.extend(messages(&client.pop(&format!("topic={topic} pollTime=10000"))));
     }

@@ -23,7 +23,8 @@ pub(super) fn kafka(node: &Node) {
     for (n, key, is_full) in messages() {
         let full = [("subject", "paid"), ("region", "eu"), ("message-id", "m"), ("correlation-id", "c")];
         let headers = full.into_iter().filter(|_| is_full).map(|(name, value)| (name.into(), Some(value.into())));
-        let (key, value) = (Some(key.into()), Some(n.to_string().into()));
+        let key = Some(key.into());
+        let value = Some(n.to_string().into());
         let record = NewRecord { timestamp_ms: STATED_MS, key, value, headers: headers.collect() };
         let mut request = produce_request_to("orders", (n % PARTITIONS) as i32, &[b""]);
         request.topic_data[0].partition_data[0].records =

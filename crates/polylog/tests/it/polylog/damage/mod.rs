@@ -38,7 +38,8 @@ fn a_missing_segment_and_a_lost_end_of_the_log_have_a_way_forward() {
 #[ignore = "`cargo xtask stores` runs this test"]
 fn an_owner_hands_over_a_shard_without_a_segment_and_a_salvage_repairs_the_running_cluster() {
     let site = Site::filled(Mode::Bucket);
-    let (mut owner, standby) = (site.start(&[]).unwrap(), site.start_in("standby", &[]).unwrap());
+    let mut owner = site.start(&[]).unwrap();
+    let standby = site.start_in("standby", &[]).unwrap();
     site.bucket.change(|objects| objects.remove("0000/seg/00000001-00000001").unwrap());
     assert_eq!(owner.terminate(), 0);
     assert!(site.log("data").contains("a segment is damaged"), "{}", site.log("data"));
@@ -66,7 +67,8 @@ fn a_salvage_reports_the_missing_file_in_which_the_log_ended() {
     until(|| slots().any(|slot| slot > newest && slot.metadata().unwrap().len() > 0));
     node.kill();
     fs::remove_file(newest).unwrap();
-    let (source, target) = (dir.data(), dir.path().join("new"));
+    let source = dir.data();
+    let target = dir.path().join("new");
     let output = run(&["salvage", source.to_str().unwrap(), "--out", target.to_str().unwrap()]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.code() == Some(1) && text.contains("the file is missing"), "{text}");
@@ -90,7 +92,8 @@ fn a_start_refuses_without_the_master_key_until_a_running_node_has_put_the_key_b
     let (_, answer) = AmqpClient::log_in(second.amqp(), "guest", secret);
     assert!(matches!(answer, Received::Method(Method::ConnectionTune(_))), "{answer:?}");
 
-    let (key_file, config) = (site.dir.path().join("other.key"), site.dir.path().join("other.toml"));
+    let key_file = site.dir.path().join("other.key");
+    let config = site.dir.path().join("other.toml");
     fs::write(&key_file, model::base64::write(&[7; 32])).unwrap();
     fs::write(&config, format!("auth.key_file = {key_file:?}")).unwrap();
     let log = site.start_in("third", &["--config", config.to_str().unwrap()]).err().unwrap();
@@ -103,7 +106,8 @@ fn a_restore_drill_does_not_stop_an_idle_node_and_an_outdated_directory_takes_th
     let mut command = site.serve("data");
     command.env_remove("POLYLOG_TIER_COPY_AGE_MAX");
     let claims = || site.bucket.objects().into_keys().filter(|key| key.starts_with("tier/claim/")).collect::<Vec<_>>();
-    let (before, mut production) = (claims(), Node::from(command));
+    let before = claims();
+    let mut production = Node::from(command);
     until(|| claims().len() == 1 && claims() != before);
     assert_eq!(site.tool("restore URL --data-dir drill").0, 0);
     let log = site.start_in("drill", &[]).err().unwrap();

@@ -100,7 +100,8 @@ impl Site {
 
     /// Whether a heartbeat, a backup or a proof frame vouches for the last record.
     fn has_recorded_the_end(&self) -> bool {
-        let (objects, last) = (self.bucket.objects(), value(RECORD_COUNT - 1));
+        let objects = self.bucket.objects();
+        let last = value(RECORD_COUNT - 1);
         let below = |prefix: &'static str| objects.iter().filter(move |(key, _)| key.starts_with(prefix));
         match self.mode {
             Mode::Local => read_files(&self.dir.data().join("wal")).values().any(|slot| {

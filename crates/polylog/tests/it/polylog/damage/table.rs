@@ -110,7 +110,8 @@ fn names_of(site: &Site, place: Place, kind: Kind) -> Vec<String> {
 
 pub fn all_cells() -> Vec<Cell> {
     let mut cells = Vec::new();
-    let (directory, bucket) = (Place::Directory, Place::Bucket);
+    let directory = Place::Directory;
+    let bucket = Place::Bucket;
     for (mode, place) in
         [(Mode::Local, directory), (Mode::Tiered, directory), (Mode::Tiered, bucket), (Mode::Bucket, bucket)]
     {
@@ -134,7 +135,9 @@ pub fn all_cells() -> Vec<Cell> {
 
 /// Runs all cells, and then names every cell that failed.
 pub fn run(cells: Vec<Cell>) {
-    let (cell_count, line, failed) = (cells.len(), Mutex::new(cells.into_iter()), Mutex::new(Vec::new()));
+    let cell_count = cells.len();
+    let line = Mutex::new(cells.into_iter());
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..CELLS_AT_ONCE {
             scope.spawn(|| {
@@ -207,7 +210,8 @@ impl Cell {
         }
         let mut files = stored(site, self.place);
         let victim = pick(&files);
-        let (path, bytes) = (site.dir.data().join(&victim), files.get_mut(&victim).unwrap());
+        let path = site.dir.data().join(&victim);
+        let bytes = files.get_mut(&victim).unwrap();
         change(bytes);
         if self.is_missing { fs::remove_file(path) } else { fs::write(path, bytes) }.unwrap();
         victim
@@ -265,7 +269,8 @@ impl Cell {
 
     fn check_salvage_in_place(self, site: &Site) {
         let before = site.bucket.objects();
-        let ((fsck_code, found), (plan_code, plan)) = (site.tool("fsck URL"), site.tool("salvage URL"));
+        let (fsck_code, found) = site.tool("fsck URL");
+        let (plan_code, plan) = site.tool("salvage URL");
         assert!(site.bucket.objects() == before, "a check has changed the bucket");
         let report = site.tool("salvage URL --accept-loss");
         // Only the repair also saves records from the log objects that await deletion.
@@ -279,7 +284,8 @@ impl Cell {
     }
 
     fn check_restore(self, site: &Site, is_detached: bool) {
-        let (site, flag) = (site.copy(), if is_detached { " --detach" } else { "" });
+        let site = site.copy();
+        let flag = if is_detached { " --detach" } else { "" };
         let mut report = site.tool(&format!("restore URL --data-dir new{flag}"));
         if report.0 != 0 {
             let is_unseen = !self.is_missing && self.kind == Kind::Segment;

@@ -192,7 +192,8 @@ impl Clients<'_> {
     fn transact(&self, client: &mut Client, [id, topic, end, group]: [&str; 4], records: &[&str]) -> i16 {
         let begin = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));
         let begun = client.call(4, &begin.with_transaction_timeout_ms(900_000));
-        let (producer, epoch) = (begun.producer_id, begun.producer_epoch);
+        let producer = begun.producer_id;
+        let epoch = begun.producer_epoch;
         let numbering =
             Numbering { producer_id: ProducerId(producer.0), producer_epoch: ProducerEpoch(epoch), base_sequence: 0 };
         let mut produce = produce_request_to(topic, 0, &[b""]).with_transactional_id(Some(text(id).into()));

@@ -142,7 +142,8 @@ pub fn succeed(command: &mut Command) -> Vec<u8> {
 }
 
 pub fn read_files(root: &Path) -> Files {
-    let (mut files, mut paths) = (Files::new(), vec![root.to_owned()]);
+    let mut files = Files::new();
+    let mut paths = vec![root.to_owned()];
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));

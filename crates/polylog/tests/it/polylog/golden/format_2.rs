@@ -76,7 +76,8 @@ fn take(node: &Node, queue: &str, count: u32, ackmode: &str) -> Vec<Value> {
 }
 
 fn check_topic_and_group(node: &Node, run: &'static str) {
-    let (mut kafka, name) = (Client::connect(node.kafka), StrBytes::from_static_str(run));
+    let mut kafka = Client::connect(node.kafka);
+    let name = StrBytes::from_static_str(run);
     assert_eq!(kafka.make_topic(run).topics[0].partitions.len(), 2);
     assert_eq!(kafka.fetch_all(run, 0), ["one", "two"]);
     assert_eq!(kafka.produce(run, &[b"three"]), 2);

@@ -143,7 +143,8 @@ struct Census {
 }
 
 fn census(site: &Site) -> BTreeSet<String> {
-    let (mut census, (data, bucket)) = (Census::default(), site.contents());
+    let mut census = Census::default();
+    let (data, bucket) = site.contents();
     census.add_files("data", &data);
     census.add_files("bucket", &bucket);
     // An entry counts only if a start replays the entry.

@@ -47,7 +47,8 @@ fn every_command_refuses_a_newer_directory() {
             forge(&mut data);
             let forged = data.iter().filter(|(name, bytes)| original[*name] != **bytes);
             write_files(&site.dir.data(), &forged.map(|(name, bytes)| (name.clone(), bytes.clone())).collect());
-            let (before, target) = ((data, bucket), site.dir.path().join("salvaged"));
+            let before = (data, bucket);
+            let target = site.dir.path().join("salvaged");
             for command in [site.serve(0), site.fsck(), site.salvage(&target)] {
                 assert_refuses(&site, command, &words);
             }
@@ -68,7 +69,8 @@ fn every_command_refuses_a_bucket_with_a_newer_identity() {
         }
 
         let site = with_forged_bucket("tiered", &forge);
-        let (before, target) = (site.contents(), site.dir.path().join("restored"));
+        let before = site.contents();
+        let target = site.dir.path().join("restored");
         assert_refuses(&site, site.restore(&target), &words);
         assert_same(&site.contents(), &before, &words);
         assert!(!target.exists(), "{words}");
@@ -163,7 +165,8 @@ fn note_cases() -> Vec<Case> {
         checkpointed("kind 99 of coordinator 128", [128, UNKNOWN]),
     ];
     for coordinator in COORDINATORS {
-        let (which, next) = (coordinator as u8, note_kinds(coordinator).and_then(<[u8]>::last).map(|kind| kind + 1));
+        let which = coordinator as u8;
+        let next = note_kinds(coordinator).and_then(<[u8]>::last).map(|kind| kind + 1);
         cases.extend(next.map(|kind| logged(&format!("kind {kind} of coordinator {which}"), which, kind)));
     }
     cases

@@ -38,7 +38,8 @@ impl<'a> Player<'a> {
         let script = script.replace("\n ", " ").replace("RUN", run);
         let lines = script.lines().skip_while(|line| *line != format!("[{section}]")).skip(1);
         let lines = lines.take_while(|line| !line.starts_with('['));
-        let (mut answer, mut mismatches) = (None, Vec::new());
+        let mut answer = None;
+        let mut mismatches = Vec::new();
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some((name, pointer)) = line.strip_prefix("keep ").and_then(|rest| rest.split_once(' ')) {
                 let part = answer.as_ref().and_then(|answer: &Value| answer.pointer(pointer)).expect(line);
@@ -62,7 +63,8 @@ impl<'a> Player<'a> {
             Some((step, expected)) => (step.trim_end(), Some(serde_json::from_str(expected).expect(line))),
             None => (full.as_str(), None),
         };
-        let (awaited, began) = (step.strip_prefix("await "), Instant::now());
+        let awaited = step.strip_prefix("await ");
+        let began = Instant::now();
         loop {
             let answer = self.clients.perform(awaited.unwrap_or(step));
             let is_expected = match &expected {

@@ -44,7 +44,8 @@ impl MemoryBucket {
 fn respond(objects: &mut Objects, Message { head, body }: Message) -> Message {
     let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     let mut words = head.split(' ');
-    let (method, target) = (words.next().unwrap(), words.next().unwrap().replace("%2F", "/"));
+    let method = words.next().unwrap();
+    let target = words.next().unwrap().replace("%2F", "/");
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     match (method, relative(path), query) {
         ("PUT", key, "") if header("if-none-match").is_some() && objects.contains_key(key) => {
@@ -87,7 +88,8 @@ fn read(object: &[u8], range: Option<&str>, has_body: bool) -> Message {
     if range.is_some() && start >= end {
         return Message::error(416, "InvalidRange");
     }
-    let (last, count) = (end.saturating_sub(1), end - start);
+    let last = end.saturating_sub(1);
+    let count = end - start;
     let head = format!(
         "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {count}\r\n\
          Content-Range: bytes {start}-{last}/{len}\r\n\r\n"
@@ -97,10 +99,12 @@ fn read(object: &[u8], range: Option<&str>, has_body: bool) -> Message {
 
 fn list(objects: &Objects, query: &str) -> Message {
     let value = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)).map_or("", relative);
-    let (prefix, after) = (value("prefix="), value("start-after="));
+    let prefix = value("prefix=");
+    let after = value("start-after=");
     let mut page = String::new();
     for (key, object) in objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > after) {
-        let (size, time) = (object.len(), "<LastModified>2027-01-01T00:00:00Z</LastModified>");
+        let size = object.len();
+        let time = "<LastModified>2027-01-01T00:00:00Z</LastModified>";
         page += &format!("<Contents><Key>{PREFIX}/{key}</Key><Size>{size}</Size>{time}</Contents>");
     }
     Message::response(200, &format!("<ListBucketResult>{page}</ListBucketResult>"))

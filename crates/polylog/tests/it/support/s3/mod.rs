@@ -85,13 +85,15 @@ impl Bucket {
     pub fn expire_after_a_week(&self) -> bool {
         let rules = "<LifecycleConfiguration><Rule><ID>tidy</ID><Status>Enabled</Status><Filter></Filter>\
                      <Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>";
-        let (target, digest) = (format!("/{}?lifecycle=", self.name), [("content-md5", "wvFHFQqdwP+fUw1ow18N9Q==")]);
+        let target = format!("/{}?lifecycle=", self.name);
+        let digest = [("content-md5", "wvFHFQqdwP+fUw1ow18N9Q==")];
         self.server.call("PUT", &target, &digest, rules.as_bytes()).unwrap().status() != 501
     }
 
     /// A second way to this bucket, at first without a fault.
     pub fn proxy(&self) -> Proxy {
-        let (state, server) = (Arc::new(ProxyState::default()), self.server);
+        let state = Arc::new(ProxyState::default());
+        let server = self.server;
         let shared = state.clone();
         let address = wire::serve(move |request| shared.relay(server, &request));
         Proxy { url: self.url(), endpoint: format!("http://{address}"), state }
@@ -158,7 +160,8 @@ impl ProxyState {
     }
 
     fn is_due(&self, request: &Message) -> bool {
-        let (line, mut spoiled) = (request.head.lines().next().unwrap(), self.spoiled.lock().unwrap());
+        let line = request.head.lines().next().unwrap();
+        let mut spoiled = self.spoiled.lock().unwrap();
         !spoiled.remove(line) && spoiled.insert(line.to_owned())
     }
 }

@@ -93,7 +93,8 @@ impl Server {
         // These servers cannot report a port of their own choice. Below 32768, no listener on port 0 takes the port.
         let first = 20_000 + (std::process::id() % 1_000) as u16 * 10 + if script == GARAGE { 5 } else { 0 };
         let mut free = (first..).filter_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()?.local_addr().ok());
-        let (address, spare) = (free.next().unwrap(), free.next().unwrap());
+        let address = free.next().unwrap();
+        let spare = free.next().unwrap();
         let mut shell = Command::new("sh");
         shell.args(["-c", SUPERVISOR]).env("ADDRESS", address.to_string()).env("SPARE", spare.to_string());
         shell.envs([("START", script), ("PROGRAM", program), ("KEY", ACCESS_KEY), ("SECRET", SECRET_KEY)]);

@@ -43,7 +43,8 @@ impl Message {
 
 /// Answers one request on each connection, until the process ends. `None` closes the connection without a response.
 pub fn serve(respond: impl Fn(Message) -> Option<Message> + Send + Sync + 'static) -> SocketAddr {
-    let (listener, respond) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(respond));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let respond = Arc::new(respond);
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -58,7 +59,9 @@ pub fn serve(respond: impl Fn(Message) -> Option<Message> + Send + Sync + 'stati
 }
 
 fn read(stream: &TcpStream, len_default: u64) -> Option<Message> {
-    let (mut reader, mut head, mut body) = (BufReader::new(stream), String::new(), Vec::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
+    let mut body = Vec::new();
     while !head.ends_with("\r\n\r\n") {
         reader.read_line(&mut head).ok().filter(|count| *count > 0)?;
     }

@@ -19,7 +19,8 @@ const CLUSTER: [u8; 16] = [7; 16];
 const TRIP_US: u64 = 50_000;
 
 fn config(node: u32, after: u32, tuning: Tuning) -> OwnerConfig {
-    let (nonce, after) = (node.into(), ShardEpoch(after));
+    let nonce = node.into();
+    let after = ShardEpoch(after);
     OwnerConfig { shard: SHARD, cluster_id: CLUSTER, node, nonce, after, log_store_count: 0, tuning }
 }
 
@@ -348,7 +349,8 @@ fn a_failed_load_is_damage_only_without_a_successor() {
 fn an_owner_stands_still_without_the_store_and_then_goes_on() {
     let mut world = World::default();
     let mut node = world.write(0, 1);
-    let (since_us, error) = (world.now_us + TRIP_US, StoreError::Refused("the token has expired".into()));
+    let since_us = world.now_us + TRIP_US;
+    let error = StoreError::Refused("the token has expired".into());
     world.failure = Some(error.clone());
     node.append();
     world.pass(&mut node, super::LAPSE_US - 1_000_000);
