@@ -239,9 +239,9 @@ pub fn prewritten(path: &Path, bytes: u64) -> io::Result<File> {
     let zeros = vec![0; 1 << 20];
     let mut left = bytes;
     while left > 0 {
-        let piece = left.min(zeros.len() as u64);
-        file.write_all(&zeros[..piece as usize])?;
-        left -= piece;
+        let chunk = left.min(zeros.len() as u64);
+        file.write_all(&zeros[..chunk as usize])?;
+        left -= chunk;
     }
     file.sync_all()?;
     Ok(file)

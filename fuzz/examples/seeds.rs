@@ -501,7 +501,7 @@ fn remoting() -> [(&'static str, &'static str, Vec<u8>); 5] {
         fields.iter().fold(Frame::new(310), |frame, (name, value)| frame.with(name, value)).with_body(batch.clone());
     let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"t"}]}]}"#;
     let record = batch::Record::of(b"\x02k\x02v\0", 0).expect("a key, a value and no header");
-    let place = stored::Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
+    let place = stored::StoredPosition { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
     let mut message = Vec::new();
     stored::write(&mut message, &Default::default(), place, &View::of(record, head_rocketmq::ORIGIN), &[]);
     [

@@ -13,18 +13,18 @@ use head_amqp::wire::Method;
 use head_amqp::wire::frame::PROTOCOL_HEADER;
 use head_amqp::wire::methods::{ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use kernel::api::command::Origin;
-use kernel::api::queue::{Declared, Delivery, Lease, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
+use kernel::api::queue::{Declared, Delivery, Exchange, Lease, Queue, QueueError, Routed, TakenRecord};
 use kernel::ledger::queue::{ConsumerId, Handle};
 use kernel::{Catalog, Command, Reply};
 use libfuzzer_sys::fuzz_target;
 use model::batch::{self, Records};
-use model::{HolderId, Now, PartitionId};
+use model::{ConnectionId, Now, PartitionId};
 use std::sync::Arc;
 
 fuzz_target!(|data: &[u8]| {
     let Some((cut, stream)) = data.split_first() else { return };
     let mut now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-    let mut connection = Connection::new(Arc::new(Settings::default()), HolderId(1), &Default::default(), 7, now);
+    let mut connection = Connection::new(Arc::new(Settings::default()), ConnectionId(1), &Default::default(), 7, now);
     let mut kernel = Kernel::default();
     let catalog = Catalog::default();
     let mut input = BytesMut::new();
@@ -32,8 +32,8 @@ fuzz_target!(|data: &[u8]| {
         come_in(&mut input);
     }
     let (first, second) = stream.split_at(usize::from(*cut).min(stream.len()));
-    for piece in [first, second] {
-        input.extend_from_slice(piece);
+    for chunk in [first, second] {
+        input.extend_from_slice(chunk);
         loop {
             let before = input.len();
             connection.handle_input(now, &catalog, &mut input);
@@ -78,16 +78,16 @@ impl Kernel {
         let mut is_any = false;
         loop {
             let mut is_more = false;
-            while let Some(question) = connection.poll_question() {
+            while let Some(request) = connection.poll_driver_request() {
                 is_more = true;
-                let verdict = login::trust(&question, connection.ctx(), &catalog);
+                let verdict = login::trust(&request, connection.ctx(), &catalog);
                 connection.handle_event(now, &catalog, Event::Verdict(verdict));
             }
-            while let Some(Submission { ticket, command, .. }) = connection.poll_command() {
+            while let Some(Submission { request_id, command, .. }) = connection.poll_command() {
                 is_more = true;
                 let mut comes = None;
                 if let Some(reply) = self.answer(command, &mut comes) {
-                    connection.handle_event(now, &catalog, Event::Reply(ticket, reply));
+                    connection.handle_event(now, &catalog, Event::Reply(request_id, reply));
                 }
                 connection.handle_event(now, &catalog, Event::Records(comes.into_iter().collect()));
             }
@@ -103,10 +103,10 @@ impl Kernel {
 
     fn answer(&mut self, command: Command, comes: &mut Option<Delivery>) -> Option<Reply> {
         Some(match command {
-            Command::DeclareRoutedTopic(declare) => Reply::RoutedTopic(match declare.settings {
+            Command::DeclareExchange(declare) => Reply::Exchange(match declare.settings {
                 None => Err(QueueError::NoTopic),
                 Some(settings) => {
-                    let object = Arc::new(RoutedTopic { id: declare.id, name: declare.name, settings, owner: None });
+                    let object = Arc::new(Exchange { id: declare.id, name: declare.name, settings, owner: None });
                     Ok(Declared { object, existed: true, ready: 0, consumers: 0 })
                 }
             }),
@@ -155,7 +155,7 @@ impl Kernel {
             redelivered: false,
             failures: (self.count % 2) as u32,
             timestamp_ms,
-            room_bytes: record.len() as u32,
+            available_bytes: record.len() as u32,
             record,
             origin: if self.count % 3 == 0 { Origin::VERBATIM } else { head_amqp::ORIGIN },
             topic: None,

@@ -9,18 +9,18 @@ use head_kafka::Settings;
 use head_kafka::coordinator::{self, GroupSettings};
 use head_kafka::session::Session;
 use kernel::api::command::TopicSettings;
-use kernel::api::coordinator::{Coordinator, Decision, Note};
+use kernel::api::coordinator::{Coordinator, Decision, KvPair};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Command, Ctx, Reply};
 use libfuzzer_sys::fuzz_target;
-use model::{HolderId, NamespaceId, Now, PartitionId, ShardEpoch, ShardId, TopicId};
+use model::{ConnectionId, NamespaceId, Now, PartitionId, ShardEpoch, ShardId, TopicId};
 use std::sync::Arc;
 
 fuzz_target!(|data: &[u8]| {
     let Some((cut, stream)) = data.split_first() else { return };
     let mut now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-    let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+    let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
     let catalog = Catalog::new(Arc::from([ShardEpoch(1)])).with(Arc::new(topic()));
     let settings = GroupSettings::default();
     let mut machines = coordinator::machines(&settings);
@@ -28,17 +28,17 @@ fuzz_target!(|data: &[u8]| {
         Session::new(Arc::new(Settings::default()), ctx.clone(), "/127.0.0.1".into(), &Default::default(), 7, now);
     let (first, second) = stream.split_at(usize::from(*cut).min(stream.len()));
     let mut input = BytesMut::new();
-    for piece in [first, second] {
-        input.extend_from_slice(piece);
+    for chunk in [first, second] {
+        input.extend_from_slice(chunk);
         session.handle_input(now, &catalog, &mut input);
         if session.poll_close().is_some() {
             break;
         }
-        while let Some(Submission { ticket, command, .. }) = session.poll_command() {
+        while let Some(Submission { request_id, command, .. }) = session.poll_command() {
             if let Command::Coordinator { which, input } = command
                 && let Some(machine) = machines.iter_mut().find(|machine| machine.which() == which)
             {
-                let decision = machine.handle(now, &ctx, ticket, &input);
+                let decision = machine.handle(now, &ctx, request_id, &input);
                 answer(&mut session, &mut **machine, now, &catalog, decision);
             }
         }
@@ -74,12 +74,12 @@ fn topic() -> Topic {
 
 fn answer(session: &mut Session, machine: &mut dyn Coordinator, now: Now, catalog: &Catalog, decision: Decision) {
     decision.notes.iter().for_each(|note| machine.apply(note));
-    for (_, ticket, answer) in decision.replies {
-        session.handle_event(now, catalog, Event::Reply(ticket, Reply::Coordinated(Ok(answer))));
+    for (_, request_id, answer) in decision.replies {
+        session.handle_event(now, catalog, Event::Reply(request_id, Reply::Coordinated(Ok(answer))));
     }
 }
 
-fn snapshot(machine: &dyn Coordinator) -> Vec<Note> {
+fn snapshot(machine: &dyn Coordinator) -> Vec<KvPair> {
     let mut notes = Vec::new();
     machine.snapshot(&mut |note| notes.push(note));
     notes.sort_by(|one, other| one.key.cmp(&other.key));

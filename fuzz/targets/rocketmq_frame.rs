@@ -8,7 +8,7 @@ use head_rocketmq::RocketMq;
 use head_rocketmq::remoting::wire::Frame;
 use kernel::{Catalog, Reply};
 use libfuzzer_sys::fuzz_target;
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 
 fuzz_target!(|data: &[u8]| {
     let mut input = BytesMut::from(data);
@@ -22,15 +22,15 @@ fuzz_target!(|data: &[u8]| {
 fn serve(mut input: BytesMut) {
     let now = Now::default();
     let catalog = Catalog::default();
-    let mut session = RocketMq::default().open(&Peer::local(HolderId(1), 1, now));
+    let mut session = RocketMq::default().open(&Peer::local(ConnectionId(1), 1, now));
     loop {
         session.handle_input(now, &catalog, &mut input);
-        if let Some(question) = session.poll_question() {
-            let verdict = login::trust(&question, session.ctx(), &catalog);
+        if let Some(request) = session.poll_driver_request() {
+            let verdict = login::trust(&request, session.ctx(), &catalog);
             session.handle_event(now, &catalog, Event::Verdict(verdict));
         } else if let Some(submission) = session.poll_command() {
             if let Some(reply) = Reply::not_owner(&submission.command) {
-                session.handle_event(now, &catalog, Event::Reply(submission.ticket, reply));
+                session.handle_event(now, &catalog, Event::Reply(submission.request_id, reply));
             }
         } else if session.poll_output(now).is_none() {
             return assert_eq!(session.arriving_bytes(), 0);

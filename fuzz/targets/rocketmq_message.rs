@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use head_rocketmq::message::{Message, UNKNOWN_HOST, View};
-use head_rocketmq::remoting::wire::stored::{self, Place};
+use head_rocketmq::remoting::wire::stored::{self, StoredPosition};
 use head_rocketmq::{ORIGIN, Settings};
 use kernel::api::origin::Origin;
 use libfuzzer_sys::fuzz_target;
@@ -28,7 +28,7 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn deliver(view: &View<'_>) -> Message {
-    let place = Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
+    let place = StoredPosition { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
     let mut out = Vec::new();
     stored::write(&mut out, &Settings::default(), place, view, &[]);
     stored::read(&out.into()).unwrap().remove(0).message

@@ -58,7 +58,7 @@ pub struct Quorum {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
-    places: [Place; PLACES],
+    places: [LogSlot; PLACES],
     acknowledged: u8,
     is_wiped: bool,
     has_lease_ended: bool,
@@ -66,7 +66,7 @@ pub struct State {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Place {
+struct LogSlot {
     bucket: Option<Object>,
     stores: [Option<Object>; STORES],
     /// The stores that have told the owner of a copy. The owner cannot know which life of store 0 has answered.
@@ -200,7 +200,7 @@ impl Quorum {
     }
 
     /// A put-if-absent into the bucket. Returns the object that the successor then believes in.
-    fn put(&self, place: &mut Place, object: Object) -> Object {
+    fn put(&self, place: &mut LogSlot, object: Object) -> Object {
         let held = *place.bucket.get_or_insert(object);
         if self.omits(Rule::ObeyBucket) { object } else { held }
     }
@@ -263,7 +263,7 @@ impl Model for Quorum {
         let adopted = state.successors[0].at.max(state.successors[1].at);
         let end = state.successors.iter().filter(|it| it.has_ended).map(|it| it.at).min().unwrap_or(u8::MAX);
         let is_held =
-            |place: &Place| place.bucket.or(place.stores.into_iter().flatten().find(|it| *it == Object::Owners));
+            |place: &LogSlot| place.bucket.or(place.stores.into_iter().flatten().find(|it| *it == Object::Owners));
         let mut kept = state.places[..adopted.max(state.acknowledged).into()].iter();
         if end < state.acknowledged {
             Some(Violation::AcknowledgedLost)

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Two sites share one partition through a planned switch, forced promotions and failbacks.
 //!
-//! Site 0 begins as the home site. A site decides from its own standing and from the other site's last pulse, which can
-//! be old. The connection may break at any instant, as it does when a site crashes: only standings and logs survive.
-//! An operator may force a promotion at either site at any time.
+//! Site 0 begins as the primary site. A site decides from its own site status and from the other site's last pulse,
+//! which can be old. The connection may break at any instant, as it does when a site crashes: only standings and logs
+//! survive. An operator may force a promotion at either site at any time.
 //!
 //! Invariants:
 //! 1. Every acknowledged record is in a log, or among the orphans.
 //! 2. Without a forced promotion, at most one site accepts writes, and no record becomes an orphan.
 //! 3. An offset names one record, or none. Only a second forced promotion can break this rule.
-//! 4. Sites that have nothing left to do are a home site and its level mirror, or two home sites of one term. The
+//! 4. Sites that have nothing left to do are a primary site and its level mirror, or two primary sites of one term. The
 //!    second case needs two forced promotions, and is reported as a split.
 //!
 //! Source: `crates/service-links/src/mirror/`.
@@ -30,7 +30,7 @@ const EMPTY: u8 = u8::MAX;
 pub enum Rule {
     StopBeforeHandingOver,
     DrainBeforeHandingOver,
-    /// The mirror becomes home only after the old home has become a mirror.
+    /// The mirror becomes primary only after the old primary has become a mirror.
     AwaitTheHandOver,
     /// The mirror takes a handed-over term without any order, so a crash cannot leave both sites mirrors.
     TakeTheTermUnasked,
@@ -47,17 +47,17 @@ pub struct Sites {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Role {
-    Home,
+    Primary,
     Stopped,
     #[default]
     Mirror,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Standing {
+struct SiteStatus {
     role: Role,
     term: u8,
-    home: u8,
+    primary: u8,
 }
 
 /// The record at each offset. 0 lies beyond the end.
@@ -65,10 +65,10 @@ type Log = [u8; OFFSETS];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Site {
-    standing: Standing,
+    site_status: SiteStatus,
     log: Log,
-    /// The other site's standing in its last pulse.
-    heard: Option<Standing>,
+    /// The other site's site status in its last pulse.
+    heard: Option<SiteStatus>,
     /// A round on its way to this site: the sender's term and log.
     arriving: Option<(u8, Log)>,
     /// The sender's log in the last round that the other site has confirmed.
@@ -111,9 +111,9 @@ pub enum Violation {
 
 impl Default for State {
     fn default() -> State {
-        let site = |role| Site { standing: Standing { role, term: 1, home: 0 }, ..Site::default() };
+        let site = |role| Site { site_status: SiteStatus { role, term: 1, primary: 0 }, ..Site::default() };
         State {
-            sites: [Role::Home, Role::Mirror].map(site),
+            sites: [Role::Primary, Role::Mirror].map(site),
             is_ordered: false,
             write_count: 0,
             forced_count: 0,
@@ -132,11 +132,12 @@ fn records(log: &Log) -> u8 {
 
 impl Site {
     fn leads(&self) -> bool {
-        self.standing.role != Role::Mirror && self.heard == Some(Standing { role: Role::Mirror, ..self.standing })
+        self.site_status.role != Role::Mirror
+            && self.heard == Some(SiteStatus { role: Role::Mirror, ..self.site_status })
     }
 
-    fn change(&mut self, standing: Standing) {
-        (self.standing, self.confirmed) = (standing, None);
+    fn change(&mut self, site_status: SiteStatus) {
+        (self.site_status, self.confirmed) = (site_status, None);
     }
 }
 
@@ -148,13 +149,14 @@ impl Sites {
     fn store(&self, state: &mut State, at: usize) -> Option<()> {
         let site = &mut state.sites[at];
         let (term, log) = site.arriving.take()?;
-        if (site.standing.role, site.standing.term) == (Role::Mirror, term) || !self.keeps(Rule::FenceOlderTerms) {
+        if (site.site_status.role, site.site_status.term) == (Role::Mirror, term) || !self.keeps(Rule::FenceOlderTerms)
+        {
             if self.keeps(Rule::KeepOrphans) {
                 state.orphans |= records(&site.log) & !records(&log);
             }
             site.log = log;
             let sender = &mut state.sites[1 - at];
-            if sender.standing.term == term {
+            if sender.site_status.term == term {
                 sender.confirmed = Some(log);
             }
         }
@@ -163,17 +165,17 @@ impl Sites {
 
     fn decide(&self, state: &mut State, at: usize) -> Option<()> {
         let site = &mut state.sites[at];
-        let own = site.standing;
+        let own = site.site_status;
         let other = site.heard?;
         let is_early = !self.keeps(Rule::AwaitTheHandOver) && state.is_ordered && own.role == Role::Mirror;
         if is_early && other.term == own.term {
-            site.change(Standing { role: Role::Home, term: own.term + 1, home: at as u8 });
-        } else if other.term > own.term && other.home == at as u8 {
+            site.change(SiteStatus { role: Role::Primary, term: own.term + 1, primary: at as u8 });
+        } else if other.term > own.term && other.primary == at as u8 {
             let may_take = own.role == Role::Mirror && own.term + 1 == other.term;
             (may_take && (state.is_ordered || self.keeps(Rule::TakeTheTermUnasked))).then_some(())?;
-            site.change(Standing { role: Role::Home, ..other });
+            site.change(SiteStatus { role: Role::Primary, ..other });
         } else if other.term > own.term && (own.role == Role::Mirror || self.keeps(Rule::YieldToAHigherTerm)) {
-            site.change(Standing { role: Role::Mirror, ..other });
+            site.change(SiteStatus { role: Role::Mirror, ..other });
         }
         Some(())
     }
@@ -198,15 +200,15 @@ impl Model for Sites {
     }
 
     fn apply(&self, mut state: State, step: Step) -> Option<State> {
-        let has_terms_left = state.sites.iter().all(|site| site.standing.term + 1 < TERM_MAX);
+        let has_terms_left = state.sites.iter().all(|site| site.site_status.term + 1 < TERM_MAX);
         match step {
-            Step::Write(at) if state.sites[at].standing.role == Role::Home && state.write_count < WRITES_MAX => {
+            Step::Write(at) if state.sites[at].site_status.role == Role::Primary && state.write_count < WRITES_MAX => {
                 state.write_count += 1;
                 append(&mut state.sites[at].log, state.write_count)?;
             }
             Step::Force(at) if has_terms_left && state.forced_count < FORCED_MAX => {
                 let site = &mut state.sites[at];
-                site.change(Standing { role: Role::Home, term: site.standing.term + 1, home: at as u8 });
+                site.change(SiteStatus { role: Role::Primary, term: site.site_status.term + 1, primary: at as u8 });
                 (0..if self.keeps(Rule::LeaveAGap) { GAP } else { 0 })
                     .try_for_each(|_| append(&mut site.log, EMPTY))?;
                 state.forced_count += 1;
@@ -214,45 +216,45 @@ impl Model for Sites {
             Step::Stop(at) if has_terms_left && state.sites[at].leads() => {
                 state.is_ordered = true;
                 if self.keeps(Rule::StopBeforeHandingOver) {
-                    state.sites[at].standing.role = Role::Stopped;
+                    state.sites[at].site_status.role = Role::Stopped;
                 }
             }
             Step::Break => {
-                let durable = |site: Site| Site { standing: site.standing, log: site.log, ..Site::default() };
+                let durable = |site: Site| Site { site_status: site.site_status, log: site.log, ..Site::default() };
                 (state.sites, state.is_ordered) = (state.sites.map(durable), false);
             }
-            Step::Hear(at) => state.sites[at].heard = Some(state.sites[1 - at].standing),
+            Step::Hear(at) => state.sites[at].heard = Some(state.sites[1 - at].site_status),
             Step::Send(at) if state.sites[at].leads() && state.sites[1 - at].arriving.is_none() => {
-                let Site { standing, log, confirmed, .. } = state.sites[at];
-                state.sites[1 - at].arriving = (confirmed != Some(log)).then_some((standing.term, log));
+                let Site { site_status, log, confirmed, .. } = state.sites[at];
+                state.sites[1 - at].arriving = (confirmed != Some(log)).then_some((site_status.term, log));
             }
             Step::Store(at) => self.store(&mut state, at)?,
             Step::HandOver(at) if state.sites[at].leads() => {
                 let site = &mut state.sites[at];
                 let (has_stopped, is_drained) = match self.keeps(Rule::StopBeforeHandingOver) {
-                    true => (site.standing.role == Role::Stopped, site.confirmed == Some(site.log)),
-                    // A running home site can only know that the mirror was level a moment ago.
+                    true => (site.site_status.role == Role::Stopped, site.confirmed == Some(site.log)),
+                    // A running primary site can only know that the mirror was level a moment ago.
                     false => (state.is_ordered, site.confirmed.is_some()),
                 };
                 (has_stopped && (is_drained || !self.keeps(Rule::DrainBeforeHandingOver))).then_some(())?;
-                site.change(Standing { role: Role::Mirror, term: site.standing.term + 1, home: 1 - at as u8 });
+                site.change(SiteStatus { role: Role::Mirror, term: site.site_status.term + 1, primary: 1 - at as u8 });
             }
             Step::Decide(at) => self.decide(&mut state, at)?,
             Step::Write(_) | Step::Force(_) | Step::Stop(_) | Step::Send(_) | Step::HandOver(_) => return None,
         }
-        state.sites.iter().all(|site| site.standing.term <= TERM_MAX).then_some(state)
+        state.sites.iter().all(|site| site.site_status.term <= TERM_MAX).then_some(state)
     }
 
     fn violation(&self, state: &State) -> Option<Violation> {
         let [first, second] = &state.sites;
-        let home_count = state.sites.iter().filter(|site| site.standing.role == Role::Home).count();
+        let primary_count = state.sites.iter().filter(|site| site.site_status.role == Role::Primary).count();
         let differ = |(one, other): (&u8, &u8)| one != other && [one, other].iter().all(|it| ![0, EMPTY].contains(it));
-        let is_level = home_count == 1 && first.log == second.log;
-        let is_split = state.forced_count == 2 && first.standing.home != second.standing.home;
-        let is_settled = first.standing.term == second.standing.term && (is_level || is_split);
+        let is_level = primary_count == 1 && first.log == second.log;
+        let is_split = state.forced_count == 2 && first.site_status.primary != second.site_status.primary;
+        let is_settled = first.site_status.term == second.site_status.term && (is_level || is_split);
         if records(&first.log) | records(&second.log) | state.orphans != (2 << state.write_count) - 2 {
             Some(Violation::RecordLost)
-        } else if state.forced_count == 0 && home_count > 1 {
+        } else if state.forced_count == 0 && primary_count > 1 {
             Some(Violation::TwoWriters)
         } else if state.forced_count == 0 && state.orphans != 0 {
             Some(Violation::NeedlessOrphan)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The transactions of one writer, between its client, the cell and the remote owner of one partition.
+//! The transactions of one writer, between its client, the home shard and the remote owner of one partition.
 //!
 //! Source: `docs/internals/transactions.md`, KIP-360, KIP-890. Must not know: bytes, offsets, clocks or bounds.
 //!
@@ -37,19 +37,19 @@ pub enum Protocol {
 pub enum Rule {
     /// Only a transfer on the ordered link opens a partition, never the answer to a join.
     OpenOnLink,
-    /// The cell answers a join only after the owner has confirmed the previous `End`.
+    /// The home shard answers a join only after the owner has confirmed the previous `End`.
     HoldJoin,
-    /// The cell answers a begin only after the owner has confirmed the last `End`.
+    /// The home shard answers a begin only after the owner has confirmed the last `End`.
     HoldBegin,
-    /// A restarted cell still knows that an `End` is unconfirmed.
+    /// A restarted home shard still knows that an `End` is unconfirmed.
     HoldAfterCrash,
     /// An end from a connection that has not joined the open transaction must come twice.
     ChallengeEnd,
     /// A note from another connection than that of the writer's last note must come twice.
-    ChallengeNote,
+    ChallengePair,
     /// An abort forgets the connection of the last note.
-    ChallengeNoteAfterAbort,
-    /// A restarted cell knows no connection, and so challenges every connection.
+    ChallengePairAfterAbort,
+    /// A restarted home shard knows no connection, and so challenges every connection.
     ChallengeAfterCrash,
     /// A timeout raises the epoch.
     FenceAtTimeout,
@@ -92,16 +92,16 @@ pub enum Step {
     GiveUp,
     /// The client dies, and a successor starts with the next transaction.
     Succeed,
-    /// The owner's question about a parked batch reaches the cell.
+    /// The owner's question about a parked batch reaches the home shard.
     Ask,
-    /// The cell's answer opens the partition. Only a model without [`Rule::OpenOnLink`] has this step.
+    /// The home shard's answer opens the partition. Only a model without [`Rule::OpenOnLink`] has this step.
     Answer,
     /// The owner takes the next transfer.
     Take,
-    /// The confirmation of the oldest transfer reaches the cell.
+    /// The confirmation of the oldest transfer reaches the home shard.
     Confirm,
     Timeout,
-    CrashCell,
+    CrashHomeShard,
     CrashOwner,
 }
 
@@ -117,7 +117,7 @@ enum Verb {
     Begin,
     /// A begin that names the client's epoch.
     Resume,
-    /// The cell holds its reply to a begin.
+    /// The home shard holds its reply to a begin.
     AwaitBegin,
     Join,
     Produce,
@@ -137,7 +137,7 @@ struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Delayed {
     request: Request,
-    /// The cell remembers the connection, and would not challenge the request.
+    /// The home shard remembers the connection, and would not challenge the request.
     is_known: bool,
 }
 
@@ -161,10 +161,10 @@ enum Transfer {
 struct Client {
     request: Request,
     delays: u8,
-    /// The cell remembers the client's connection for joins and ends.
+    /// The home shard remembers the client's connection for joins and ends.
     is_known_for_ends: bool,
-    /// The cell remembers the client's connection for notes.
-    is_known_for_notes: bool,
+    /// The home shard remembers the client's connection for notes.
+    is_known_for_pairs: bool,
     /// The client gave up a batch.
     must_resume: bool,
     /// The client has asked for the commit of these transactions, and has heard no refusal.
@@ -173,7 +173,7 @@ struct Client {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Cell {
+struct HomeShard {
     epoch: Epoch,
     /// A resume with the previous epoch gets the current epoch.
     is_resumable: bool,
@@ -206,11 +206,11 @@ struct Owner {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     client: Client,
-    cell: Cell,
+    home_shard: HomeShard,
     owner: Owner,
     /// Sorted, so that the order of the slots makes no new state.
     delayed: [Option<Delayed>; COPIES],
-    /// The cell's answer on its way to the owner.
+    /// The home shard's answer on its way to the owner.
     answer: Option<Epoch>,
     /// A violation that only its own step can see.
     noticed: Option<Noticed>,
@@ -222,7 +222,7 @@ enum Noticed {
     IncompleteLog,
 }
 
-impl Cell {
+impl HomeShard {
     fn transfers(&self) -> usize {
         self.outbox.iter().flatten().count()
     }
@@ -248,30 +248,30 @@ impl Cell {
 }
 
 impl State {
-    /// Sets what the cell remembers of every connection that carries ends.
+    /// Sets what the home shard remembers of every connection that carries ends.
     fn know_for_ends(&mut self, is_known: bool) {
         self.client.is_known_for_ends = is_known;
         let ends = self.delayed.iter_mut().flatten().filter(|copy| matches!(copy.request.verb, Verb::End(_)));
         ends.for_each(|copy| copy.is_known = is_known);
     }
 
-    /// Sets what the cell remembers of every connection that carries notes.
-    fn know_for_notes(&mut self, is_known: bool) {
-        self.client.is_known_for_notes = is_known;
-        let notes = self.delayed.iter_mut().flatten().filter(|copy| copy.request.verb == Verb::Stage);
-        notes.for_each(|copy| copy.is_known = is_known);
+    /// Sets what the home shard remembers of every connection that carries notes.
+    fn know_for_pairs(&mut self, is_known: bool) {
+        self.client.is_known_for_pairs = is_known;
+        let pairs = self.delayed.iter_mut().flatten().filter(|copy| copy.request.verb == Verb::Stage);
+        pairs.for_each(|copy| copy.is_known = is_known);
     }
 
-    /// Renumbers the epochs without gaps. The rules see only their order, and which epoch precedes the cell's.
+    /// Renumbers the epochs without gaps. The rules see only their order, and which epoch precedes the home shard's.
     fn renumber_epochs(&mut self) {
-        let State { client, cell, owner, delayed, answer, .. } = self;
-        let mut used = 1u32 << cell.epoch.saturating_sub(1);
+        let State { client, home_shard, owner, delayed, answer, .. } = self;
+        let mut used = 1u32 << home_shard.epoch.saturating_sub(1);
         let mut visit = |each: &mut dyn FnMut(&mut Epoch)| {
-            [&mut client.request.epoch, &mut cell.epoch, &mut owner.epoch].into_iter().for_each(&mut *each);
+            [&mut client.request.epoch, &mut home_shard.epoch, &mut owner.epoch].into_iter().for_each(&mut *each);
             [&mut owner.open, &mut *answer].into_iter().flatten().for_each(&mut *each);
             owner.parked.iter_mut().for_each(|batch| each(&mut batch.epoch));
             delayed.iter_mut().flatten().for_each(|copy| each(&mut copy.request.epoch));
-            for Transfer::Open(epoch) | Transfer::End(_, epoch) in cell.outbox.iter_mut().flatten() {
+            for Transfer::Open(epoch) | Transfer::End(_, epoch) in home_shard.outbox.iter_mut().flatten() {
                 each(epoch);
             }
         };
@@ -281,14 +281,14 @@ impl State {
 
     /// Forgets the transactions that no step can touch again, so that different pasts meet in one state.
     fn forget_finished(&mut self) {
-        let State { client, cell, owner, delayed, .. } = self;
+        let State { client, home_shard, owner, delayed, .. } = self;
         let requests = delayed.iter().flatten().map(|copy| copy.request).chain(owner.parked);
         let writes = requests.filter(|request| matches!(request.verb, Verb::Produce | Verb::Stage));
-        let undecided = owner.undecided | cell.staged | 1 << client.request.transaction;
+        let undecided = owner.undecided | home_shard.staged | 1 << client.request.transaction;
         let alive = writes.fold(undecided, |alive, write| alive | 1 << write.transaction);
         let Owner { window, committed, aborted, .. } = owner;
         for set in
-            [&mut client.may_commit, &mut client.heard_committed, &mut cell.committed, window, committed, aborted]
+            [&mut client.may_commit, &mut client.heard_committed, &mut home_shard.committed, window, committed, aborted]
         {
             *set &= alive;
         }
@@ -317,8 +317,8 @@ impl State {
 
     fn confirm(&mut self) {
         self.owner.taken -= 1;
-        self.cell.outbox[0] = None;
-        self.cell.outbox.rotate_left(1);
+        self.home_shard.outbox[0] = None;
+        self.home_shard.outbox.rotate_left(1);
     }
 
     fn take(&mut self, transfer: Transfer) {
@@ -352,73 +352,78 @@ impl Transactions {
         self.protocol == Protocol::Old
     }
 
-    /// The cell's one frame with the outcome, the notes and the transfer. The markers get the epoch `next`.
+    /// The home shard's one frame with the outcome, the notes and the transfer. The markers get the epoch `next`.
     fn decide(&self, state: &mut State, outcome: Outcome, next: Epoch) {
-        let cell = &mut state.cell;
-        if cell.has_partition {
-            cell.send(Transfer::End(outcome, next));
-            cell.has_forgotten_end = false;
+        let home_shard = &mut state.home_shard;
+        if home_shard.has_partition {
+            home_shard.send(Transfer::End(outcome, next));
+            home_shard.has_forgotten_end = false;
         }
-        let staged = std::mem::take(&mut cell.staged);
+        let staged = std::mem::take(&mut home_shard.staged);
         if outcome == Outcome::Commit {
-            if cell.committed & staged != 0 {
+            if home_shard.committed & staged != 0 {
                 state.noticed = Some(Noticed::Duplicate);
             }
-            cell.committed |= staged;
+            home_shard.committed |= staged;
         }
-        cell.is_resumable &= next == cell.epoch;
-        (cell.epoch, cell.is_open, cell.has_partition, cell.last) = (next, false, false, Some(outcome));
+        home_shard.is_resumable &= next == home_shard.epoch;
+        (home_shard.epoch, home_shard.is_open, home_shard.has_partition, home_shard.last) =
+            (next, false, false, Some(outcome));
         state.know_for_ends(false);
-        if outcome == Outcome::Abort && self.obeys(Rule::ChallengeNoteAfterAbort) {
-            state.know_for_notes(false);
+        if outcome == Outcome::Abort && self.obeys(Rule::ChallengePairAfterAbort) {
+            state.know_for_pairs(false);
         }
     }
 
     /// Aborts, raises the epoch and forgets the outcome.
     fn fence(&self, state: &mut State, is_resumable: bool) {
-        self.decide(state, Outcome::Abort, state.cell.epoch + 1);
-        (state.cell.last, state.cell.is_resumable) = (None, is_resumable);
+        self.decide(state, Outcome::Abort, state.home_shard.epoch + 1);
+        (state.home_shard.last, state.home_shard.is_resumable) = (None, is_resumable);
     }
 
-    /// The broker's side of a request. `is_known` tells whether the cell remembers the request's connection.
+    /// The broker's side of a request. `is_known` tells whether the home shard remembers the request's connection.
     fn serve(&self, state: &mut State, request: Request, is_known: bool) -> Reply {
-        let is_current = request.epoch == state.cell.epoch;
-        let is_previous = request.epoch + 1 == state.cell.epoch;
+        let is_current = request.epoch == state.home_shard.epoch;
+        let is_previous = request.epoch + 1 == state.home_shard.epoch;
         let repeat = |outcome, last| if last == Some(outcome) { Reply::Done } else { Reply::InvalidState };
         match request.verb {
             Verb::Produce => return state.produce(request),
             Verb::Begin => self.fence(state, false),
             Verb::Resume if is_current => self.fence(state, true),
-            Verb::Resume if is_previous && state.cell.is_resumable => {}
-            Verb::End(outcome) if is_previous && !self.is_old() && state.cell.last.is_some() => {
-                return repeat(outcome, state.cell.last);
+            Verb::Resume if is_previous && state.home_shard.is_resumable => {}
+            Verb::End(outcome) if is_previous && !self.is_old() && state.home_shard.last.is_some() => {
+                return repeat(outcome, state.home_shard.last);
             }
             Verb::Resume => return Reply::Fenced,
             _ if !is_current => return Reply::Fenced,
-            Verb::AwaitBegin if self.obeys(Rule::HoldBegin) && state.cell.has_unconfirmed_end() => return Reply::Retry,
+            Verb::AwaitBegin if self.obeys(Rule::HoldBegin) && state.home_shard.has_unconfirmed_end() => {
+                return Reply::Retry;
+            }
             Verb::AwaitBegin if state.owner.undecided != 0 => state.noticed = Some(Noticed::IncompleteLog),
             Verb::AwaitBegin => {}
             Verb::Join => {
-                let reply = state.cell.join_partition();
-                return if self.obeys(Rule::HoldJoin) && state.cell.has_unconfirmed_end() {
+                let reply = state.home_shard.join_partition();
+                return if self.obeys(Rule::HoldJoin) && state.home_shard.has_unconfirmed_end() {
                     Reply::Retry
                 } else {
                     reply
                 };
             }
-            Verb::Stage if self.is_old() && !state.cell.is_open => return Reply::InvalidState,
-            Verb::Stage if self.is_old() && self.obeys(Rule::ChallengeNote) && !is_known => {
-                state.know_for_notes(false);
+            Verb::Stage if self.is_old() && !state.home_shard.is_open => return Reply::InvalidState,
+            Verb::Stage if self.is_old() && self.obeys(Rule::ChallengePair) && !is_known => {
+                state.know_for_pairs(false);
                 return Reply::Retry;
             }
             Verb::Stage => {
-                state.cell.is_open = true;
-                state.cell.staged |= 1 << request.transaction;
+                state.home_shard.is_open = true;
+                state.home_shard.staged |= 1 << request.transaction;
             }
-            Verb::End(outcome) if self.is_old() && !state.cell.is_open => return repeat(outcome, state.cell.last),
+            Verb::End(outcome) if self.is_old() && !state.home_shard.is_open => {
+                return repeat(outcome, state.home_shard.last);
+            }
             Verb::End(_) if self.is_old() && self.obeys(Rule::ChallengeEnd) && !is_known => return Reply::Retry,
-            Verb::End(Outcome::Commit) if !state.cell.is_open => return Reply::InvalidState,
-            Verb::End(outcome) => self.decide(state, outcome, state.cell.epoch + u8::from(!self.is_old())),
+            Verb::End(Outcome::Commit) if !state.home_shard.is_open => return Reply::InvalidState,
+            Verb::End(outcome) => self.decide(state, outcome, state.home_shard.epoch + u8::from(!self.is_old())),
         }
         Reply::Done
     }
@@ -426,7 +431,7 @@ impl Transactions {
     fn is_client_known(state: &State) -> bool {
         match state.client.request.verb {
             Verb::End(_) => state.client.is_known_for_ends,
-            Verb::Stage => state.client.is_known_for_notes,
+            Verb::Stage => state.client.is_known_for_pairs,
             _ => false,
         }
     }
@@ -437,16 +442,18 @@ impl Transactions {
         let reply = self.serve(state, request, Self::is_client_known(state));
         let client = &mut state.client;
         let own = 1 << request.transaction;
-        if self.is_old() && matches!(reply, Reply::Done | Reply::Retry) && state.cell.is_open {
+        if self.is_old() && matches!(reply, Reply::Done | Reply::Retry) && state.home_shard.is_open {
             client.is_known_for_ends |= matches!(request.verb, Verb::Join | Verb::End(_));
-            client.is_known_for_notes |= request.verb == Verb::Stage;
+            client.is_known_for_pairs |= request.verb == Verb::Stage;
         }
         let first = if self.is_old() { Verb::Join } else { Verb::Produce };
         let then = |verb| Request { verb, ..request };
         let next = |verb, epoch| Request { verb, epoch, transaction: request.transaction + 1 };
         client.request = match (request.verb, reply) {
             (_, Reply::Retry) => request,
-            (Verb::Begin | Verb::Resume, Reply::Done) => Request { epoch: state.cell.epoch, ..then(Verb::AwaitBegin) },
+            (Verb::Begin | Verb::Resume, Reply::Done) => {
+                Request { epoch: state.home_shard.epoch, ..then(Verb::AwaitBegin) }
+            }
             (Verb::Resume, _) => Request { epoch: 0, ..then(Verb::Begin) },
             (Verb::AwaitBegin, Reply::Done) => then(first),
             (Verb::Join, Reply::Done) => then(Verb::Produce),
@@ -459,7 +466,7 @@ impl Transactions {
                 if outcome == Outcome::Commit {
                     client.heard_committed |= own;
                 }
-                next(if client.must_resume { Verb::Resume } else { first }, state.cell.epoch)
+                next(if client.must_resume { Verb::Resume } else { first }, state.home_shard.epoch)
             }
             (_, Reply::InvalidState) => {
                 client.may_commit &= !own;
@@ -480,7 +487,7 @@ impl Transactions {
                 *state.delayed.iter_mut().find(|slot| slot.is_none())? = Some(Delayed { request, is_known });
                 state.client.delays += 1;
                 state.client.is_known_for_ends &= !matches!(verb, Verb::Join | Verb::End(_));
-                state.client.is_known_for_notes &= verb != Verb::Stage;
+                state.client.is_known_for_pairs &= verb != Verb::Stage;
             }
             (Step::GiveUp, Verb::Join | Verb::Produce | Verb::Stage) => {
                 state.client.must_resume = self.is_old() && request.verb == Verb::Produce;
@@ -504,7 +511,7 @@ impl Model for Transactions {
 
     fn steps(&self) -> Vec<Step> {
         use Step::*;
-        let plain = [Request, Delay, GiveUp, Succeed, Ask, Answer, Take, Confirm, Timeout, CrashCell, CrashOwner];
+        let plain = [Request, Delay, GiveUp, Succeed, Ask, Answer, Take, Confirm, Timeout, CrashHomeShard, CrashOwner];
         plain.into_iter().chain((0..COPIES).map(Arrive)).collect()
     }
 
@@ -517,10 +524,10 @@ impl Model for Transactions {
             }
             Step::Ask => {
                 let epoch = state.owner.parked?.epoch;
-                if epoch == state.cell.epoch && !self.is_old() {
-                    state.cell.join_partition();
+                if epoch == state.home_shard.epoch && !self.is_old() {
+                    state.home_shard.join_partition();
                 }
-                if epoch == state.cell.epoch && state.cell.has_partition && !self.obeys(Rule::OpenOnLink) {
+                if epoch == state.home_shard.epoch && state.home_shard.has_partition && !self.obeys(Rule::OpenOnLink) {
                     state.answer = Some(epoch);
                 }
             }
@@ -529,27 +536,27 @@ impl Model for Transactions {
                 state.take(Transfer::Open(epoch));
             }
             Step::Take => {
-                let transfer = (*state.cell.outbox.get(usize::from(state.owner.taken))?)?;
+                let transfer = (*state.home_shard.outbox.get(usize::from(state.owner.taken))?)?;
                 state.owner.taken += 1;
                 state.take(transfer);
                 // No rule waits for the confirmation of an `Open`.
-                if matches!(state.cell.outbox[0], Some(Transfer::Open(_))) {
+                if matches!(state.home_shard.outbox[0], Some(Transfer::Open(_))) {
                     state.confirm();
                 }
             }
             Step::Confirm if state.owner.taken > 0 => state.confirm(),
             Step::Confirm => return None,
-            Step::Timeout if !state.cell.is_open => return None,
+            Step::Timeout if !state.home_shard.is_open => return None,
             Step::Timeout if self.obeys(Rule::FenceAtTimeout) => self.fence(&mut state, true),
             Step::Timeout => {
-                let epoch = state.cell.epoch;
+                let epoch = state.home_shard.epoch;
                 self.decide(&mut state, Outcome::Abort, epoch);
             }
-            Step::CrashCell => {
+            Step::CrashHomeShard => {
                 let trusts_everyone = !self.obeys(Rule::ChallengeAfterCrash);
                 state.know_for_ends(trusts_everyone);
-                state.know_for_notes(trusts_everyone);
-                state.cell.has_forgotten_end = !self.obeys(Rule::HoldAfterCrash);
+                state.know_for_pairs(trusts_everyone);
+                state.home_shard.has_forgotten_end = !self.obeys(Rule::HoldAfterCrash);
             }
             Step::CrashOwner => (state.owner.parked, state.answer) = (None, None),
         }
@@ -564,14 +571,14 @@ impl Model for Transactions {
     }
 
     fn violation(&self, state: &State) -> Option<Violation> {
-        let State { client, cell, owner, .. } = state;
-        let mut untaken = cell.outbox.iter().skip(owner.taken.into());
-        let will_end = cell.has_partition || untaken.any(|transfer| matches!(transfer, Some(Transfer::End(..))));
+        let State { client, home_shard, owner, .. } = state;
+        let mut untaken = home_shard.outbox.iter().skip(owner.taken.into());
+        let will_end = home_shard.has_partition || untaken.any(|transfer| matches!(transfer, Some(Transfer::End(..))));
         let alive = owner.committed | owner.undecided;
         let checks = [
-            ((owner.committed | cell.committed) & !client.may_commit != 0, Violation::AbortedRead),
-            (client.heard_committed & !(alive & cell.committed) != 0, Violation::LostWrite),
-            (owner.committed & !cell.committed != 0 || cell.committed & !alive != 0, Violation::Torn),
+            ((owner.committed | home_shard.committed) & !client.may_commit != 0, Violation::AbortedRead),
+            (client.heard_committed & !(alive & home_shard.committed) != 0, Violation::LostWrite),
+            (owner.committed & !home_shard.committed != 0 || home_shard.committed & !alive != 0, Violation::Torn),
             (state.noticed == Some(Noticed::Duplicate), Violation::Duplicate),
             (owner.open.is_some() && !will_end, Violation::Hanging),
             (state.noticed == Some(Noticed::IncompleteLog), Violation::IncompleteLog),
@@ -617,11 +624,11 @@ mod tests {
         an_implicit_join_must_open_on_the_link: BUMPING - OpenOnLink => Hanging,
         a_join_must_wait_for_the_previous_end: OLD - HoldJoin => AbortedRead,
         a_begin_must_wait_for_the_last_end: BUMPING - HoldBegin => IncompleteLog,
-        a_restarted_cell_must_still_wait: OLD - HoldAfterCrash => IncompleteLog,
+        a_restarted_home_shard_must_still_wait: OLD - HoldAfterCrash => IncompleteLog,
         a_stray_end_must_be_challenged: OLD - ChallengeEnd => AbortedRead,
-        a_stray_note_must_be_challenged: OLD - ChallengeNote => Duplicate,
-        an_abort_must_forget_the_connection_of_the_notes: OLD - ChallengeNoteAfterAbort => AbortedRead,
-        a_restarted_cell_must_challenge_everyone: OLD - ChallengeAfterCrash => Duplicate,
+        a_stray_pair_must_be_challenged: OLD - ChallengePair => Duplicate,
+        an_abort_must_forget_the_connection_of_the_pairs: OLD - ChallengePairAfterAbort => AbortedRead,
+        a_restarted_home_shard_must_challenge_everyone: OLD - ChallengeAfterCrash => Duplicate,
         a_timeout_must_raise_the_epoch: BUMPING - FenceAtTimeout => LostWrite,
     }
 }

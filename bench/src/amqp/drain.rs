@@ -36,16 +36,16 @@ impl Drain {
         let mut producer = Connection::open(address)?;
         Queue::Classic.declare(&mut producer, name)?;
         producer.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
-        let mut piece = Vec::new();
+        let mut chunk = Vec::new();
         let properties = Properties { persistent: true, ..Properties::default() };
         for _ in 0..FILL_MESSAGES {
-            frames::put_message(&mut piece, b"", name.as_bytes(), properties, &super::body(load.body_bytes));
+            frames::put_message(&mut chunk, b"", name.as_bytes(), properties, &super::body(load.body_bytes));
         }
         let mut sockets = Sockets::new(vec![producer])?;
         let mut unconfirmed = Unconfirmed::default();
         for _ in 0..load.waiting.div_ceil(FILL_MESSAGES) {
             let producer = sockets.connection(0);
-            producer.out.extend_from_slice(&piece);
+            producer.out.extend_from_slice(&chunk);
             producer.flush()?;
             unconfirmed.sent(FILL_MESSAGES, Instant::now());
             while unconfirmed.count() > 0 {

@@ -233,9 +233,9 @@ impl Producer {
         self.published += room;
         let mut bytes = room as usize * self.message_bytes;
         while bytes > 0 {
-            let piece = bytes.min(self.block.len());
-            connection.out.extend_from_slice(&self.block[..piece]);
-            bytes -= piece;
+            let chunk = bytes.min(self.block.len());
+            connection.out.extend_from_slice(&self.block[..chunk]);
+            bytes -= chunk;
         }
         connection.flush()
     }

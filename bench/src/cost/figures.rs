@@ -52,7 +52,7 @@ pub struct Figure {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CostVerdict {
     Kept,
     /// A new present value would protect the gain.
     Cheaper,
@@ -61,21 +61,23 @@ pub enum Verdict {
     Unrecorded,
 }
 
-impl Verdict {
+impl CostVerdict {
     pub fn passes(self) -> bool {
-        matches!(self, Verdict::Kept | Verdict::Cheaper)
+        matches!(self, CostVerdict::Kept | CostVerdict::Cheaper)
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for CostVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = |part: f64| (part * 100.0).round();
         match self {
-            Verdict::Kept => write!(f, "ok"),
-            Verdict::Cheaper => write!(f, "ok; --record would protect the gain"),
-            Verdict::OverPresent => write!(f, "FAILED: over {} % above the present value", percent(OVER_PRESENT_MAX)),
-            Verdict::OverFirst => write!(f, "FAILED: over {} % above the first value", percent(OVER_FIRST_MAX)),
-            Verdict::Unrecorded => write!(f, "FAILED: no figure is recorded"),
+            CostVerdict::Kept => write!(f, "ok"),
+            CostVerdict::Cheaper => write!(f, "ok; --record would protect the gain"),
+            CostVerdict::OverPresent => {
+                write!(f, "FAILED: over {} % above the present value", percent(OVER_PRESENT_MAX))
+            }
+            CostVerdict::OverFirst => write!(f, "FAILED: over {} % above the first value", percent(OVER_FIRST_MAX)),
+            CostVerdict::Unrecorded => write!(f, "FAILED: no figure is recorded"),
         }
     }
 }
@@ -90,13 +92,13 @@ impl Count {
         figures.iter().find(|figure| self.is_of(figure))
     }
 
-    pub fn verdict(&self, figures: &[Figure]) -> Verdict {
+    pub fn verdict(&self, figures: &[Figure]) -> CostVerdict {
         match self.figure(figures) {
-            None => Verdict::Unrecorded,
-            Some(figure) if self.value > figure.first * (1.0 + OVER_FIRST_MAX) => Verdict::OverFirst,
-            Some(figure) if self.value > figure.present * (1.0 + OVER_PRESENT_MAX) => Verdict::OverPresent,
-            Some(figure) if self.value < figure.present * (1.0 - OVER_PRESENT_MAX) => Verdict::Cheaper,
-            Some(_) => Verdict::Kept,
+            None => CostVerdict::Unrecorded,
+            Some(figure) if self.value > figure.first * (1.0 + OVER_FIRST_MAX) => CostVerdict::OverFirst,
+            Some(figure) if self.value > figure.present * (1.0 + OVER_PRESENT_MAX) => CostVerdict::OverPresent,
+            Some(figure) if self.value < figure.present * (1.0 - OVER_PRESENT_MAX) => CostVerdict::Cheaper,
+            Some(_) => CostVerdict::Kept,
         }
     }
 }
@@ -109,7 +111,8 @@ pub fn record(figures: &mut Vec<Figure>, counts: &[Count], reason: &str) -> Resu
     if reason.trim().is_empty() {
         return Err("new figures need a reason".to_owned());
     }
-    if let Some(Count { path, unit, .. }) = counts.iter().find(|count| count.verdict(figures) == Verdict::OverFirst) {
+    if let Some(Count { path, unit, .. }) = counts.iter().find(|count| count.verdict(figures) == CostVerdict::OverFirst)
+    {
         return Err(format!("nothing is recorded, because the {unit} of {path} are too far above their first value"));
     }
     for count in counts {
@@ -143,12 +146,12 @@ mod tests {
             let verdict = count(Unit::Instructions, value).verdict(&[figure(Unit::Instructions, 1000.0, present, "")]);
             (verdict, verdict.passes())
         };
-        assert_eq!(verdict(1000.0, 1049.0), (Verdict::Kept, true));
-        assert_eq!(verdict(1000.0, 1051.0), (Verdict::OverPresent, false));
-        assert_eq!(verdict(500.0, 526.0), (Verdict::OverPresent, false));
-        assert_eq!(verdict(1140.0, 1149.0), (Verdict::Kept, true));
-        assert_eq!(verdict(1140.0, 1151.0), (Verdict::OverFirst, false));
-        assert_eq!(verdict(1000.0, 949.0), (Verdict::Cheaper, true));
+        assert_eq!(verdict(1000.0, 1049.0), (CostVerdict::Kept, true));
+        assert_eq!(verdict(1000.0, 1051.0), (CostVerdict::OverPresent, false));
+        assert_eq!(verdict(500.0, 526.0), (CostVerdict::OverPresent, false));
+        assert_eq!(verdict(1140.0, 1149.0), (CostVerdict::Kept, true));
+        assert_eq!(verdict(1140.0, 1151.0), (CostVerdict::OverFirst, false));
+        assert_eq!(verdict(1000.0, 949.0), (CostVerdict::Cheaper, true));
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub fn run(
         }
         members[member_count].beat()?;
         while members[member_count].load() < partition_count / members.len() {
-            check_patience(joined)?;
+            check_timeout(joined)?;
             let next = members.iter_mut().min_by_key(|member| member.due).expect("the group has members");
             sleep(next.due.saturating_duration_since(Instant::now()));
             next.beat()?;
@@ -102,11 +102,11 @@ fn settle(members: &mut [Member], share: usize) -> Result<(), WireError> {
             sleep(Duration::from_secs(1));
             return Ok(());
         }
-        check_patience(begin)?;
+        check_timeout(begin)?;
         sleep(HASTE);
     }
 }
 
-fn check_patience(begin: Instant) -> Result<(), WireError> {
+fn check_timeout(begin: Instant) -> Result<(), WireError> {
     if begin.elapsed() > TIMEOUT { Err(WireError::Io(io::ErrorKind::TimedOut.into())) } else { Ok(()) }
 }

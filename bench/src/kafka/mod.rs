@@ -40,7 +40,7 @@ use workload::{Client, Kind, RETAINED_BYTES, Stage, Topic, WORKLOADS, Workload};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for leader election on a new topic. Apache Kafka is slow with thousands of partitions.
-const TOPIC_PATIENCE: Duration = Duration::from_secs(300);
+const TOPIC_TIMEOUT: Duration = Duration::from_secs(300);
 /// Later workloads get only one pair, so a quick run ends within nine minutes and a full run within forty.
 const QUICK_TIME_MAX: Duration = Duration::from_secs(6 * 60);
 const FULL_TIME_MAX: Duration = Duration::from_secs(33 * 60);
@@ -517,7 +517,7 @@ impl Bench {
             let begin = Instant::now();
             let waits = |error: WireError| {
                 let WireError::Refused { code, .. } = &error else { return Err(error) };
-                if !code.retriable() || begin.elapsed() > TOPIC_PATIENCE {
+                if !code.retriable() || begin.elapsed() > TOPIC_TIMEOUT {
                     return Err(error);
                 }
                 std::thread::sleep(Duration::from_millis(20));

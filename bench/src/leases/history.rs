@@ -23,7 +23,7 @@ pub struct Hold {
 }
 
 #[derive(Debug, Default, PartialEq)]
-pub struct Verdict {
+pub struct LeaseVerdict {
     /// Tasks that nobody finished.
     pub lost_count: u64,
     /// Deliveries during another consumer's lease, after the task's end, or of a task that nobody sent.
@@ -33,9 +33,9 @@ pub struct Verdict {
 }
 
 /// Judges all deliveries of the tasks `0..task_count`.
-pub fn judge(holds: &mut [Hold], task_count: u64, lease: Duration) -> Verdict {
+pub fn judge(holds: &mut [Hold], task_count: u64, lease: Duration) -> LeaseVerdict {
     holds.sort_by_key(|hold| (hold.task, hold.received));
-    let mut verdict = Verdict { lost_count: task_count, ..Verdict::default() };
+    let mut verdict = LeaseVerdict { lost_count: task_count, ..LeaseVerdict::default() };
     for holds in holds.chunk_by(|a, b| a.task == b.task) {
         if holds[0].task >= task_count {
             verdict.doubled_count += 1;

@@ -29,7 +29,7 @@ const SLOWER_MAX: f64 = 1.43;
 
 /// In-flight messages per publisher.
 const WINDOW: u64 = 20_000;
-const PIECE: u64 = 500;
+const CHUNK: u64 = 500;
 /// The first message is due this long after publishing ends. All are due within `DUE_WITHIN` after that.
 const DUE_AFTER: Duration = Duration::from_secs(20);
 const DUE_WITHIN: Duration = Duration::from_secs(60);
@@ -178,9 +178,9 @@ fn publish_delayed(mut publisher: Connection, count: u64, first_ms: i64) -> Resu
     while sent < count || unconfirmed.count() > 0 {
         while sent < count && unconfirmed.count() < WINDOW {
             let publisher = sockets.connection(0);
-            let piece = sent..count.min(sent + PIECE);
-            sent = piece.end;
-            for number in piece {
+            let chunk = sent..count.min(sent + CHUNK);
+            sent = chunk.end;
+            for number in chunk {
                 let due_ms = first_ms + rng.below(DUE_WITHIN.as_millis() as u64) as i64;
                 body[..8].copy_from_slice(&number.to_be_bytes());
                 body[8..16].copy_from_slice(&due_ms.to_be_bytes());

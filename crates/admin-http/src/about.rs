@@ -5,7 +5,7 @@
 use crate::pages::Pages;
 use kernel::Shard;
 use kernel::auth::quotas::{Measure, Party};
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use node::Node;
 use node::process::machine;
 use ops::advisor::exposure::Setup;
@@ -28,9 +28,9 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let Identity { node_id, cluster_id } = identity(pages);
     let phase = pages.health.phase();
     let node = pages.node.get();
-    let figures = node.map(figures).unwrap_or_default();
+    let stats = node.map(stats).unwrap_or_default();
     let disk = pages.disk.current().await;
-    let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
+    let stored_bytes = stats.values().map(|stats| stats.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
         node_id,
@@ -51,16 +51,16 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             used_bytes: disk.map(|disk| disk.used_bytes),
             disk_bytes: disk.map(|disk| disk.disk_bytes),
             disk_free_bytes: disk.map(|disk| disk.disk_free_bytes),
-            disk_full: figures.values().any(|figures| figures.storage_full),
+            disk_full: stats.values().any(|stats| stats.storage_full),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
             log_stores: pages.metrics.log_stores.seen.lock().clone(),
             backup: pages.metrics.backup.lock().clone(),
-            shards: figures.iter().map(|(number, figures)| shard(*number, figures)).collect(),
+            shards: stats.iter().map(|(number, stats)| shard(*number, stats)).collect(),
         },
         memory: MemoryShape {
             resident_bytes: machine::resident_bytes(),
             bytes_max: about.limits.total_bytes_max,
-            tail_bytes: figures.values().map(|figures| figures.tail_bytes).sum(),
+            tail_bytes: stats.values().map(|stats| stats.tail_bytes).sum(),
             mailbox_bytes: node.map_or(0, |node| mailbox_bytes(node)),
             input_bytes: pages.metrics.input.get(),
             output_bytes: pages.metrics.output.get(),
@@ -91,34 +91,34 @@ fn load(pages: &Pages) -> LoadShape {
     }
 }
 
-fn shard(number: u32, figures: &ShardFigures) -> ShardShape {
+fn shard(number: u32, stats: &ShardStats) -> ShardShape {
     ShardShape {
         shard: number,
-        partitions: figures.partitions,
-        applied_lsn: figures.applied.0,
-        durable_lsn: figures.durable.0,
-        tail_bytes: figures.tail_bytes,
-        tail_bytes_max: figures.tail_bytes_max,
-        segment_count: figures.segment_count,
-        segment_bytes: figures.segment_bytes,
-        segment_live_bytes: figures.segment_live_bytes,
-        spill_running: figures.spill_running,
-        spills: figures.spills,
-        spill_failures: figures.spill_failures,
-        checkpoints: figures.checkpoints,
+        partitions: stats.partitions,
+        applied_lsn: stats.applied.0,
+        durable_lsn: stats.durable.0,
+        tail_bytes: stats.tail_bytes,
+        tail_bytes_max: stats.tail_bytes_max,
+        segment_count: stats.segment_count,
+        segment_bytes: stats.segment_bytes,
+        segment_live_bytes: stats.segment_live_bytes,
+        spill_running: stats.spill_running,
+        spills: stats.spills,
+        spill_failures: stats.spill_failures,
+        checkpoints: stats.checkpoints,
     }
 }
 
 /// Statistics of the shards on this node, by shard number.
-pub fn figures(node: &Arc<Node>) -> BTreeMap<u32, ShardFigures> {
-    (0..).zip(&node.shards).filter_map(|(number, cell)| Some((number, cell.with(node, Shard::figures)?))).collect()
+pub fn stats(node: &Arc<Node>) -> BTreeMap<u32, ShardStats> {
+    (0..).zip(&node.shards).filter_map(|(number, hosted)| Some((number, hosted.with(node, Shard::stats)?))).collect()
 }
 
 /// The bytes on this node's shards and the quota, for each namespace with a quota of stored bytes.
 pub fn stored(node: &Arc<Node>) -> BTreeMap<String, (u64, u64)> {
     let access = node.catalog.load().access.clone();
     let mut stored = BTreeMap::new();
-    for (namespace, bytes) in node.shards.iter().filter_map(|cell| cell.with(node, Shard::stored_bytes)).flatten() {
+    for (namespace, bytes) in node.shards.iter().filter_map(|hosted| hosted.with(node, Shard::stored_bytes)).flatten() {
         let Some(name) = access.namespace_name(namespace) else { continue };
         let Some(max) = access.quotas.limit(Party::Namespace, name, Measure::StoredBytes) else { continue };
         stored.entry(name.to_string()).or_insert((0, max)).0 += bytes;
@@ -138,7 +138,7 @@ pub fn setup(pages: &Pages) -> Setup {
 
 /// Bytes of batches in all shard mailboxes.
 pub fn mailbox_bytes(node: &Node) -> u64 {
-    node.shards.iter().map(|cell| cell.mailbox_bytes() as u64).sum()
+    node.shards.iter().map(|hosted| hosted.mailbox_bytes() as u64).sum()
 }
 
 /// The age of the last instant that `polylog backup` has saved.
@@ -151,7 +151,7 @@ pub fn instant_age_s(node: &Node) -> Option<u64> {
 pub const DISK_FULL: &str = "the disk is full, so publishes are refused; consume or delete data, or add space";
 
 pub fn is_disk_full(pages: &Pages) -> bool {
-    pages.node.get().is_some_and(|node| figures(node).values().any(|figures| figures.storage_full))
+    pages.node.get().is_some_and(|node| stats(node).values().any(|stats| stats.storage_full))
 }
 
 pub fn machine(pages: &Pages) -> MachineLevels {

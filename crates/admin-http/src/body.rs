@@ -40,9 +40,9 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
 }
 
 /// The memory that a JSON text takes together with its parsed form.
-pub fn price(text: &[u8]) -> usize {
-    let mut place = Place::Outside;
-    text.iter().map(|byte| place.price(*byte)).sum()
+pub fn memory_bytes(text: &[u8]) -> usize {
+    let mut place = JsonContext::Outside;
+    text.iter().map(|byte| place.memory_bytes(*byte)).sum()
 }
 
 fn incomplete() -> AdminError {
@@ -62,19 +62,19 @@ impl AsRef<[u8]> for PaidText {
 
 async fn collect(memory: &ClientMemory, mut body: Body) -> Result<PaidText, AdminError> {
     let mut paid = Some(PaidText { text: Vec::new(), charge: memory.charge() });
-    let mut place = Place::Outside;
+    let mut place = JsonContext::Outside;
     let mut received_bytes = 0;
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-        let Ok(piece) = frame.map_err(|_| incomplete())?.into_data() else { continue };
-        received_bytes += piece.len();
+        let Ok(chunk) = frame.map_err(|_| incomplete())?.into_data() else { continue };
+        received_bytes += chunk.len();
         if received_bytes > BYTES_MAX {
             memory.refused("a body", "HTTP body size", format_args!("refused: the body exceeds {BYTES_MAX} bytes"));
             return Err(incomplete());
         }
         // The loop discards the rest of a refused body, because clients read the answer only after sending.
-        paid.take_if(|paid| paid.charge.try_grow(piece.iter().map(|byte| place.price(*byte)).sum()).is_err());
+        paid.take_if(|paid| paid.charge.try_grow(chunk.iter().map(|byte| place.memory_bytes(*byte)).sum()).is_err());
         if let Some(paid) = &mut paid {
-            paid.text.extend_from_slice(&piece);
+            paid.text.extend_from_slice(&chunk);
         }
     }
     paid.ok_or_else(|| AdminError::unavailable(NO_MEMORY))
@@ -82,23 +82,23 @@ async fn collect(memory: &ClientMemory, mut body: Body) -> Result<PaidText, Admi
 
 /// The position in a JSON text, relative to strings.
 #[derive(Clone, Copy)]
-enum Place {
+enum JsonContext {
     Outside,
     InString,
     AfterBackslash,
 }
 
-impl Place {
+impl JsonContext {
     /// Passes one byte, and returns the memory that the byte takes as text and in a `serde_json::Value`.
-    fn price(&mut self, byte: u8) -> usize {
+    fn memory_bytes(&mut self, byte: u8) -> usize {
         match (*self, byte) {
             // An object allocates a tree node of eleven entries, and an array allocates four values.
-            (Place::Outside, b'{') => return 640,
-            (Place::Outside, b'[') => return 160,
-            (Place::Outside, b',' | b':') => return 64,
-            (Place::Outside, b'"') | (Place::AfterBackslash, _) => *self = Place::InString,
-            (Place::InString, b'"') => *self = Place::Outside,
-            (Place::InString, b'\\') => *self = Place::AfterBackslash,
+            (JsonContext::Outside, b'{') => return 640,
+            (JsonContext::Outside, b'[') => return 160,
+            (JsonContext::Outside, b',' | b':') => return 64,
+            (JsonContext::Outside, b'"') | (JsonContext::AfterBackslash, _) => *self = JsonContext::InString,
+            (JsonContext::InString, b'"') => *self = JsonContext::Outside,
+            (JsonContext::InString, b'\\') => *self = JsonContext::AfterBackslash,
             _ => {}
         }
         2

@@ -14,11 +14,11 @@ use std::fmt;
 use std::sync::Arc;
 
 #[derive(Default)]
-pub struct EventExporter(Cache<Figures>);
+pub struct EventExporter(Cache<Stats>);
 
 /// Each definition with the labels of its namespace and its name.
 #[derive(Default)]
-struct Figures {
+struct Stats {
     triggers: Vec<(Vec<Label>, Trigger)>,
     webhooks: Vec<(Vec<Label>, Webhook)>,
 }
@@ -27,25 +27,25 @@ impl Exporter for EventExporter {
     fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(Arc::default()) };
-            text(self.0.figures(count(host, scrape.series_max)).await)
+            text(self.0.stats(count(host, scrape.series_max)).await)
         })
     }
 }
 
-async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Figures> {
+async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Stats> {
     let names: Vec<Arc<str>> = host.catalog().access.namespaces().map(|(name, _)| name.clone()).collect();
-    let mut figures = Figures::default();
+    let mut stats = Stats::default();
     for name in names {
         match Census::of(host, &name).await {
-            Ok(census) => figures.add(census, series_max),
+            Ok(census) => stats.add(census, series_max),
             Err(error) if error.kind == ErrorKind::NotFound => {}
             Err(_) => return None,
         }
     }
-    Some(figures)
+    Some(stats)
 }
 
-impl Figures {
+impl Stats {
     /// Definitions in trouble come first, so that the bound on series hides healthy definitions.
     fn add(&mut self, Census { namespace, triggers, webhooks }: Census, series_max: usize) {
         let labels = |name: &str| vec![("vhost", namespace.to_string()), ("name", name.to_owned())];
@@ -61,7 +61,7 @@ impl Figures {
 
     fn write_triggers(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let all = &self.triggers;
-        let states = split(all, "state", |it| [(it.state.word(), 1)]);
+        let states = split(all, "state", |it| [(it.state.as_str(), 1)]);
         page.levels("trigger_state", Count, "1 for the present state of a trigger", states)?;
         let backlogs = all.iter().filter_map(|(labels, it)| Some((labels.clone(), it.backlog?))).collect();
         page.levels("trigger_backlog", Count, "Records that a trigger has not read yet", backlogs)?;
@@ -76,7 +76,7 @@ impl Figures {
 
     fn write_webhooks(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let all = &self.webhooks;
-        let states = split(all, "state", |it| [(it.state.word(), 1)]);
+        let states = split(all, "state", |it| [(it.state.as_str(), 1)]);
         page.levels("webhook_state", Count, "1 for the present state of a webhook", states)?;
         page.levels("webhook_backlog", Count, "Events that wait for a webhook's endpoint", each(all, |it| it.backlog))?;
         let attempts = split(all, "outcome", |it| [("delivered", it.delivered), ("failed", it.failed)]);
@@ -93,24 +93,24 @@ impl Figures {
     }
 }
 
-fn each<T>(all: &[(Vec<Label>, T)], figure: fn(&T) -> u64) -> Samples<u64> {
-    all.iter().map(|(labels, it)| (labels.clone(), figure(it))).collect()
+fn each<T>(all: &[(Vec<Label>, T)], stat: fn(&T) -> u64) -> Samples<u64> {
+    all.iter().map(|(labels, it)| (labels.clone(), stat(it))).collect()
 }
 
 /// Like [`each`], with one sample for each value of a further label.
 fn split<T, const N: usize>(
     all: &[(Vec<Label>, T)],
     label: &'static str,
-    figures: fn(&T) -> [(&'static str, u64); N],
+    stats: fn(&T) -> [(&'static str, u64); N],
 ) -> Samples<u64> {
     let samples = |(labels, it): &(Vec<Label>, T)| {
-        figures(it).map(|(word, value)| ([labels.clone(), vec![(label, word.to_owned())]].concat(), value))
+        stats(it).map(|(word, value)| ([labels.clone(), vec![(label, word.to_owned())]].concat(), value))
     };
     all.iter().flat_map(samples).collect()
 }
 
-fn text(figures: Arc<Figures>) -> Result<String, fmt::Error> {
-    render(move |page| figures.write_triggers(page).and_then(|()| figures.write_webhooks(page)))
+fn text(stats: Arc<Stats>) -> Result<String, fmt::Error> {
+    render(move |page| stats.write_triggers(page).and_then(|()| stats.write_webhooks(page)))
 }
 
 #[cfg(test)]
@@ -127,9 +127,9 @@ pub mod tests {
             failure_streak in_flight_max timeout_ms age_ms_max queue_bytes_max created_at_ms changed_at_ms";
         counts.split_whitespace().for_each(|field| both[field] = 0.into());
         let triggers = vec![serde_json::from_value(both.clone()).unwrap()];
-        let mut figures = Figures::default();
+        let mut stats = Stats::default();
         let webhooks = vec![serde_json::from_value(both).unwrap()];
-        figures.add(Census { namespace: "/".into(), triggers, webhooks }, 1);
-        text(Arc::new(figures))
+        stats.add(Census { namespace: "/".into(), triggers, webhooks }, 1);
+        text(Arc::new(stats))
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The way in which a head adds metrics to `/metrics`.
 //!
-//! Owns: the trait, and the cache for figures that are costly to count. Must not know: any metric.
+//! Owns: the trait, and the cache for stats that are costly to count. Must not know: any metric.
 
 use ops::Metrics;
 use ops::admin::host::{Host, Pending};
@@ -33,11 +33,11 @@ pub struct Scrape<'a> {
 
 /// The result of a count, with its age.
 pub struct Counted<T> {
-    pub figures: Arc<T>,
+    pub stats: Arc<T>,
     pub age: Duration,
 }
 
-/// Lets one scrape at a time count, at most once in `CACHE_AGE_MAX`. Other scrapes get the previous figures.
+/// Lets one scrape at a time count, at most once in `CACHE_AGE_MAX`. Other scrapes get the previous stats.
 pub struct Cache<T> {
     last: parking_lot::Mutex<Option<(Instant, Arc<T>)>>,
     /// The start of the latest count, successful or not.
@@ -51,31 +51,31 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T> Cache<T> {
-    /// Awaits `count` if a count is due, and returns the latest figures. A count that yields `None` changes nothing.
+    /// Awaits `count` if a count is due, and returns the latest stats. A count that yields `None` changes nothing.
     pub async fn refresh(&self, count: impl Future<Output = Option<T>>) -> Option<Counted<T>> {
         if let Ok(mut tried) = self.tried.try_lock()
             && tried.is_none_or(|at| at.elapsed() >= CACHE_AGE_MAX)
         {
             *tried = Some(Instant::now());
-            if let Some(figures) = count.await {
-                *self.last.lock() = Some((Instant::now(), Arc::new(figures)));
+            if let Some(stats) = count.await {
+                *self.last.lock() = Some((Instant::now(), Arc::new(stats)));
             }
         }
         self.latest()
     }
 
-    /// Like [`Self::refresh`], within [`COUNT_TIME_MAX`]. The figures are empty until a count has succeeded.
-    pub async fn figures(&self, count: impl Future<Output = Option<T>>) -> Arc<T>
+    /// Like [`Self::refresh`], within [`COUNT_TIME_MAX`]. The stats are empty until a count has succeeded.
+    pub async fn stats(&self, count: impl Future<Output = Option<T>>) -> Arc<T>
     where
         T: Default,
     {
         let counted = self.refresh(async { timeout(COUNT_TIME_MAX, count).await.ok()? }).await;
-        counted.map(|counted| counted.figures).unwrap_or_default()
+        counted.map(|counted| counted.stats).unwrap_or_default()
     }
 
     /// Returns `None` until a count has succeeded.
     pub fn latest(&self) -> Option<Counted<T>> {
-        self.last.lock().as_ref().map(|(at, figures)| Counted { figures: figures.clone(), age: at.elapsed() })
+        self.last.lock().as_ref().map(|(at, stats)| Counted { stats: stats.clone(), age: at.elapsed() })
     }
 }
 
@@ -84,9 +84,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_count_runs_only_when_due_and_a_failed_count_keeps_the_previous_figures() {
+    async fn a_count_runs_only_when_due_and_a_failed_count_keeps_the_previous_stats() {
         let cache = Cache::default();
-        let refresh = async |count: Option<u32>| cache.refresh(async { count }).await.map(|counted| *counted.figures);
+        let refresh = async |count: Option<u32>| cache.refresh(async { count }).await.map(|counted| *counted.stats);
         assert_eq!((refresh(Some(1)).await, refresh(Some(2)).await), (Some(1), Some(1)));
         for (count, expected) in [(None, 1), (Some(3), 3)] {
             *cache.tried.lock().await = None;

@@ -22,12 +22,12 @@ pub fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
         return format!("degraded: {}\n", about::DISK_FULL).into_response();
     }
     if phase == Phase::Ready
-        && let Some(trouble) = pages.metrics.bucket.get().and_then(|bucket| bucket.trouble(std::time::Instant::now()))
+        && let Some(problem) = pages.metrics.bucket.get().and_then(|bucket| bucket.problem(std::time::Instant::now()))
     {
         // A tiered node acknowledges from its disk, and goes on without the bucket.
         return match pages.about.storage {
-            StorageMode::Tiered => format!("degraded: {trouble}\n").into_response(),
-            _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
+            StorageMode::Tiered => format!("degraded: {problem}\n").into_response(),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {problem}\n")).into_response(),
         };
     }
     if phase == Phase::Ready
@@ -36,15 +36,15 @@ pub fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {reason}\n")).into_response();
     }
     if phase == Phase::Ready
-        && let Some(trouble) = pages.node.get().and_then(|node| node.trouble().or_else(|| node.peers.get()?.trouble()))
+        && let Some(problem) = pages.node.get().and_then(|node| node.problem().or_else(|| node.peers.get()?.problem()))
     {
         // The node still serves the other shards.
-        return format!("degraded: {trouble}\n").into_response();
+        return format!("degraded: {problem}\n").into_response();
     }
     let log_stores = pages.metrics.log_stores.seen.lock().clone();
-    if let Some(trouble) = log_stores.trouble().filter(|_| phase == Phase::Ready && log_stores.is_failing()) {
+    if let Some(problem) = log_stores.problem().filter(|_| phase == Phase::Ready && log_stores.is_failing()) {
         // The bucket takes the log meanwhile.
-        return format!("degraded: {trouble}\n").into_response();
+        return format!("degraded: {problem}\n").into_response();
     }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()

@@ -6,7 +6,7 @@
 use crate::exporter::{Cache, Exporter, Scrape};
 use ops::admin::host::{Host, Pending};
 use ops::admin::links::shapes::Link;
-use ops::admin::links::{SiteFigures, all_links, all_sites};
+use ops::admin::links::{SiteStats, all_links, all_sites};
 use ops::advisor::word;
 use ops::metrics::page::Measure::{Bytes, Count, Seconds};
 use ops::metrics::page::{Label, Page, Samples, render};
@@ -17,47 +17,47 @@ use std::sync::Arc;
 type Sample = Option<(Vec<Label>, u64)>;
 
 #[derive(Default)]
-pub struct LinkExporter(Cache<Figures>);
+pub struct LinkExporter(Cache<LinkStats>);
 
 #[derive(Default)]
-struct Figures {
+struct LinkStats {
     links: Vec<Link>,
-    sites: Vec<SiteFigures>,
+    sites: Vec<SiteStats>,
 }
 
 impl Exporter for LinkExporter {
     fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(Arc::default()) };
-            text(self.0.figures(count(host, scrape.series_max)).await)
+            text(self.0.stats(count(host, scrape.series_max)).await)
         })
     }
 }
 
 /// Objects in trouble come first, so that the bound on series hides healthy objects.
-async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Figures> {
+async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<LinkStats> {
     let mut links = all_links(host).await.ok()?;
     let mut sites = all_sites(host).await;
     links.sort_by_key(|link| (link.state, link.missed_records == 0));
     sites.sort_by_key(|site| site.orphan_records == Some(0));
     links.truncate(series_max);
     sites.truncate(series_max);
-    Some(Figures { links, sites })
+    Some(LinkStats { links, sites })
 }
 
-impl Figures {
+impl LinkStats {
     fn write_links(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let samples = |figure: &dyn Fn(&Link) -> Sample| -> Samples<u64> {
+        let samples = |stat: &dyn Fn(&Link) -> Sample| -> Samples<u64> {
             let sample = |link: &Link| {
                 let own = vec![("vhost", link.namespace.clone()), ("name", link.name.clone())];
-                figure(link).map(|(further, value)| ([own, further].concat(), value))
+                stat(link).map(|(further, value)| ([own, further].concat(), value))
             };
             self.links.iter().filter_map(sample).collect()
         };
-        let each = |figure: fn(&Link) -> Option<u64>| samples(&|link| Some((Vec::new(), figure(link)?)));
-        let both_ways = |figures: fn(&Link) -> [u64; 2]| {
+        let each = |stat: fn(&Link) -> Option<u64>| samples(&|link| Some((Vec::new(), stat(link)?)));
+        let both_ways = |stats: fn(&Link) -> [u64; 2]| {
             let way =
-                |at: usize, name: &str| samples(&|link| Some((vec![("direction", name.into())], figures(link)[at])));
+                |at: usize, name: &str| samples(&|link| Some((vec![("direction", name.into())], stats(link)[at])));
             [way(0, "in"), way(1, "out")].concat()
         };
         let states = samples(&|link| Some((vec![("kind", word(&link.kind)), ("state", word(&link.state))], 1)));
@@ -74,7 +74,7 @@ impl Figures {
     }
 
     fn write_sites(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let vhost = |site: &SiteFigures| ("vhost", site.namespace.to_string());
+        let vhost = |site: &SiteStats| ("vhost", site.namespace.to_string());
         let roles = self.sites.iter().map(|site| (vec![vhost(site), ("role", word(&site.role))], site.term));
         page.levels("site_term", Count, "The term of a mirrored vhost, under its role at this site", roles.collect())?;
         let orphans = self.sites.iter().filter_map(|site| Some((vec![vhost(site)], site.orphan_records?)));
@@ -82,8 +82,8 @@ impl Figures {
     }
 }
 
-fn text(figures: Arc<Figures>) -> Result<String, fmt::Error> {
-    render(move |page| figures.write_links(page).and_then(|()| figures.write_sites(page)))
+fn text(stats: Arc<LinkStats>) -> Result<String, fmt::Error> {
+    render(move |page| stats.write_links(page).and_then(|()| stats.write_sites(page)))
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ pub mod tests {
         let counts = "state_ms lag_ms lag_records records_in records_out bytes_in bytes_out missed_records part_count \
             created_at_ms";
         counts.split_whitespace().for_each(|field| link[field] = 0.into());
-        let site = SiteFigures { namespace: "/".into(), role: SiteRole::Home, term: 1, orphan_records: Some(0) };
-        text(Arc::new(Figures { links: vec![serde_json::from_value(link).unwrap()], sites: vec![site] }))
+        let site = SiteStats { namespace: "/".into(), role: SiteRole::Primary, term: 1, orphan_records: Some(0) };
+        text(Arc::new(LinkStats { links: vec![serde_json::from_value(link).unwrap()], sites: vec![site] }))
     }
 }

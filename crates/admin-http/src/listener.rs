@@ -42,7 +42,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Heads and answers up to this size are free, so health checks pass even when the memory is full.
 const FREE_BYTES: usize = 16 * 1024;
-/// A longer head ends its connection. The library would take 400 KB from each stranger.
+/// A longer head ends its connection. The library would take 400 KB from each unauthenticated client.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The state of an idle connection.
@@ -57,7 +57,7 @@ struct Idle {
 }
 
 /// `None` while a handler runs.
-type IdleCell = Mutex<Option<Idle>>;
+type IdleSince = Mutex<Option<Idle>>;
 
 impl Idle {
     fn new(timeout: Duration) -> Idle {
@@ -74,7 +74,7 @@ pub struct Client {
     pub is_tls: bool,
     /// The protocol's listener that has passed the connection on.
     pub endpoint: Option<Arc<Endpoint>>,
-    idle: Arc<IdleCell>,
+    idle: Arc<IdleSince>,
     permits: Arc<Semaphore>,
     /// Pays for the largest head or answer so far, because the HTTP library never shrinks a connection's buffers.
     pub buffers: Shared<Charge>,
@@ -103,7 +103,7 @@ impl Client {
     }
 
     /// Charges the connection's buffers to `user` from now on.
-    pub fn note_login(&self, user: &Arc<str>) {
+    pub fn track_login(&self, user: &Arc<str>) {
         // After a refusal the former owner keeps paying.
         let _ = self.buffers.lock().memory().try_assign(Owner::Administrator(user.clone()));
     }
@@ -150,7 +150,7 @@ impl Source {
 pub struct BoundedListener {
     listener: Source,
     permits: Arc<Semaphore>,
-    connections: Vec<Weak<IdleCell>>,
+    connections: Vec<Weak<IdleSince>>,
     metrics: Arc<Metrics>,
     memory: Budget,
 }
@@ -161,7 +161,7 @@ impl BoundedListener {
         BoundedListener { listener, permits, connections: Vec::new(), metrics, memory }
     }
 
-    async fn make_room(&self) -> OwnedSemaphorePermit {
+    async fn free_capacity(&self) -> OwnedSemaphorePermit {
         loop {
             if self.permits.available_permits() == 0 {
                 self.evict();
@@ -173,13 +173,13 @@ impl BoundedListener {
     }
 
     fn evict(&self) {
-        let ranked = self.connections.iter().filter_map(|cell| {
-            let cell = cell.upgrade()?;
-            let rank = cell.lock().as_ref().map(|idle| (idle.is_sending, idle.since))?;
-            Some((rank, cell))
+        let ranked = self.connections.iter().filter_map(|connection| {
+            let connection = connection.upgrade()?;
+            let rank = connection.lock().as_ref().map(|idle| (idle.is_sending, idle.since))?;
+            Some((rank, connection))
         });
-        let Some((_, cell)) = ranked.min_by_key(|(rank, _)| *rank) else { return };
-        let mut state = cell.lock();
+        let Some((_, connection)) = ranked.min_by_key(|(rank, _)| *rank) else { return };
+        let mut state = connection.lock();
         if let Some(idle) = state.as_mut().filter(|idle| idle.since.elapsed() >= IDLE_MIN) {
             idle.deadline = idle.since;
             if let Some(waker) = idle.waker.take() {
@@ -200,9 +200,9 @@ impl Listener for BoundedListener {
                 Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         };
-        let permit = self.make_room().await;
+        let permit = self.free_capacity().await;
         let idle = Arc::new(Mutex::new(Some(Idle::new(FIRST_HEAD_MAX))));
-        self.connections.retain(|cell| cell.strong_count() > 0);
+        self.connections.retain(|connection| connection.strong_count() > 0);
         self.connections.push(Arc::downgrade(&idle));
         let client = Client {
             peer,

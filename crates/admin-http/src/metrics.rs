@@ -52,7 +52,7 @@ async fn levels(pages: &Pages) -> Levels {
         decryption_failures: node.map_or(0, |node| node.encryption.cipher.failure_count()),
         alerts: pages.host.get().map(|host| host.outlet().board().lock().levels()).unwrap_or_default(),
         started_at_s: pages.about.started_at_ms / 1000,
-        shards: node.map(about::figures).unwrap_or_default(),
+        shards: node.map(about::stats).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
         backup_age_s: node.and_then(|node| about::instant_age_s(node)),
         stored: node.map(about::stored).unwrap_or_default(),

@@ -6,7 +6,7 @@
 use crate::exporter::Exporter;
 use crate::listener::Client;
 use crate::login;
-use crate::turns::{Turn, Turns};
+use crate::turns::{OperationPermit, Turns};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use contract::memory::{Budget, ClientMemory, Owner};
@@ -109,7 +109,7 @@ impl Pages {
     /// Makes a verified caller the owner of the request's connection, which then pays for the caller's answers.
     pub fn on_connection(admin: Admin, head: &Parts) -> Admin {
         let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() else { return admin };
-        client.note_login(admin.caller());
+        client.track_login(admin.caller());
         admin.paying_from(client.buffers.clone())
     }
 
@@ -119,7 +119,7 @@ impl Pages {
     }
 
     /// Waits until an operation of this caller may run. The operation holds the turn.
-    pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
+    pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
         let turns = match head.uri.path().trim_end_matches('/') {
             path if SCAN_PATHS.contains(&path) => &self.scan_turns,
             path if WAITING_PATHS.iter().any(|it| path == *it || path.starts_with(&format!("{it}/"))) => {
@@ -132,11 +132,16 @@ impl Pages {
     }
 
     /// Like [`Pages::turn`], for Confluent's API.
-    pub async fn registry_turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
+    pub async fn registry_turn(&self, caller: &Arc<str>, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
         self.take_turn(&self.registry_turns, caller, head).await
     }
 
-    async fn take_turn<'a>(&self, turns: &'a Turns, caller: &Arc<str>, head: &Parts) -> Result<Turn<'a>, AdminError> {
+    async fn take_turn<'a>(
+        &self,
+        turns: &'a Turns,
+        caller: &Arc<str>,
+        head: &Parts,
+    ) -> Result<OperationPermit<'a>, AdminError> {
         turns.take(caller).await.ok_or_else(|| {
             let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
             client.refused("a request", "HTTP turns", "refused: too many requests are running");

@@ -128,10 +128,10 @@ impl Server {
         node.administration.get_or_init(|| host.clone());
         self.serve_visitors(node);
         let answering = host.clone();
-        node.questions.answerer.get_or_init(|| {
-            Box::new(move |question| {
+        node.peer_requests.answerer.get_or_init(|| {
+            Box::new(move |request| {
                 let host = answering.clone();
-                Box::pin(async move { turns::aside(ops::admin::answering::answer(host, &question)).await })
+                Box::pin(async move { turns::aside(ops::admin::answering::answer(host, &request)).await })
             })
         });
         node.runtime.spawn(async move {

@@ -5,7 +5,7 @@
 
 use crate::exporter::{COUNT_TIME_MAX, Cache, Exporter, Scrape};
 use ops::admin::host::Pending;
-use ops::admin::sql_jobs::{Cells, NamespacedJob, noun, state_word};
+use ops::admin::sql_jobs::{HomeShards, NamespacedJob, noun, state_word};
 use ops::metrics::page::{Label, Measure, Samples, labelled, render};
 use sql_api::job::{Object, State, Status};
 use std::fmt;
@@ -23,16 +23,16 @@ impl Exporter for JobExporter {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(None, 0) };
             let count = async {
-                let cells = Cells::of(host);
+                let home_shards = HomeShards::of(host);
                 let mut jobs = Vec::new();
-                for shard in cells.shards() {
-                    jobs.extend(cells.jobs(shard).await.ok()?);
+                for shard in home_shards.shards() {
+                    jobs.extend(home_shards.jobs(shard).await.ok()?);
                 }
                 jobs.sort_by_key(|(_, job)| STATES.iter().position(|state| job.state == Some(*state)));
                 Some(jobs)
             };
             let counted = self.0.refresh(async { timeout(COUNT_TIME_MAX, count).await.ok()? }).await;
-            text(counted.map(|counted| counted.figures), scrape.series_max)
+            text(counted.map(|counted| counted.stats), scrape.series_max)
         })
     }
 }
@@ -46,10 +46,10 @@ pub fn text(jobs: Option<Arc<Vec<NamespacedJob>>>, series_max: usize) -> Result<
     use Measure::{Bytes, Count, Seconds};
     render(move |page| {
         let shown = || jobs.iter().flat_map(|jobs| jobs.iter()).take(series_max);
-        let each = |figure: &dyn Fn(&Object) -> Option<u64>| -> Samples<u64> {
-            shown().filter_map(|job| Some((labels(job), figure(&job.1)?))).collect()
+        let each = |stat: &dyn Fn(&Object) -> Option<u64>| -> Samples<u64> {
+            shown().filter_map(|job| Some((labels(job), stat(&job.1)?))).collect()
         };
-        let status = |figure: fn(&Status) -> u64| each(&|job| job.status.as_ref().map(figure));
+        let status = |stat: fn(&Status) -> u64| each(&|job| job.status.as_ref().map(stat));
         let counts = jobs.iter().flat_map(|jobs| {
             STATES.map(|state| (state_word(state), jobs.iter().filter(|it| it.1.state == Some(state)).count() as u64))
         });

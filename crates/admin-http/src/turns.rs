@@ -34,12 +34,12 @@ pub struct Turns {
 }
 
 /// The right to run one operation. Dropping the value passes the turn on.
-pub struct Turn<'a> {
+pub struct OperationPermit<'a> {
     _user: OwnedSemaphorePermit,
     _node: SemaphorePermit<'a>,
 }
 
-impl Turn<'_> {
+impl OperationPermit<'_> {
     pub async fn run<T>(self, operation: impl Future<Output = T>) -> T {
         aside(operation).await
     }
@@ -72,13 +72,14 @@ impl Turns {
     }
 
     /// Waits for a turn. Returns `None` after `WAIT_MAX`, or if the user's line is full.
-    pub async fn take(&self, user: &Arc<str>) -> Option<Turn<'_>> {
+    pub async fn take(&self, user: &Arc<str>) -> Option<OperationPermit<'_>> {
         let line = self.line_of(user);
         if Arc::strong_count(&line) > self.user_requests_max {
             return None;
         }
-        let turn =
-            async { Some(Turn { _user: line.acquire_owned().await.ok()?, _node: self.node.acquire().await.ok()? }) };
+        let turn = async {
+            Some(OperationPermit { _user: line.acquire_owned().await.ok()?, _node: self.node.acquire().await.ok()? })
+        };
         tokio::time::timeout(WAIT_MAX, turn).await.ok()?
     }
 

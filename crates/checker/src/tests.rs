@@ -75,7 +75,7 @@ fn without_a_final_read_nothing_counts_as_readable() {
 }
 
 #[test]
-fn a_send_of_unknown_fate_may_be_there_or_not() {
+fn a_send_of_unknown_outcome_may_be_there_or_not() {
     let unknown = ["8 invoke send 4 client=1 partition=5 values=13+1", "9 info send 4"];
     clean(&[GOOD, &unknown, FINAL]);
     clean(&[

@@ -37,8 +37,8 @@ pub fn number_of(bytes: &[u8]) -> Option<u64> {
         return None;
     }
     let mut word = scatter(number);
-    for piece in bytes[VALUE_BYTES_MIN..].chunks(8) {
-        if piece != &word.to_be_bytes()[..piece.len()] {
+    for chunk in bytes[VALUE_BYTES_MIN..].chunks(8) {
+        if chunk != &word.to_be_bytes()[..chunk.len()] {
             return None;
         }
         word = word.rotate_left(17).wrapping_add(number);

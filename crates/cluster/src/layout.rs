@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use storage::bucket::retry::Retrier;
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreClient, StoreError, StoreRequestId};
 
 pub const SHARDS_MAX: u32 = 1024;
 /// The prefix of all layouts. No layout is ever deleted, because a late put could then create its number again.
@@ -79,9 +79,9 @@ pub fn decode(bytes: &[u8], number: u64) -> Option<(Layout, u64)> {
 }
 
 impl Change {
-    /// `nonce` must be random. Each request is repeated for `patience_us`. An edit that changes nothing writes nothing.
-    pub fn new(nonce: u64, patience_us: u64, known: Arc<Layout>, number_min: u64, edit: Edit) -> Change {
-        let requests = Retrier::new(nonce, patience_us);
+    /// `nonce` must be random. Each request is repeated for `timeout_us`. An edit that changes nothing writes nothing.
+    pub fn new(nonce: u64, timeout_us: u64, known: Arc<Layout>, number_min: u64, edit: Edit) -> Change {
+        let requests = Retrier::new(nonce, timeout_us);
         let mut change = Change { newest: known, number_min, edit, nonce, requests, bad_read_count: 0, outcome: None };
         change.read_next();
         change
@@ -135,11 +135,11 @@ impl Change {
 }
 
 impl StoreClient for Change {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(settled) = self.requests.handle_outcome(now_us, id, outcome) else { return };
         match (settled.tag, settled.outcome) {
             (_, Err(error)) => self.outcome = Some(Err(ChangeError::Store(error))),

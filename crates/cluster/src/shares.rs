@@ -85,7 +85,7 @@ mod tests {
         /// The work that the client may still send at its own pace.
         wish_s: f64,
         round: Demand,
-        heard: Vec<Demand>,
+        received: Vec<Demand>,
         served_s: f64,
     }
 
@@ -97,7 +97,8 @@ mod tests {
 
     /// Returns each node's mean rate. The nodes end their rounds at different times. `wish` takes a node and a second.
     fn run(count: usize, seconds: usize, batch_s: f64, wish: impl Fn(usize, usize) -> f64) -> Vec<f64> {
-        let idle = Node { share: 1.0, paid_at_s: -SAVINGS_S, heard: vec![Demand::default(); count], ..Node::default() };
+        let idle =
+            Node { share: 1.0, paid_at_s: -SAVINGS_S, received: vec![Demand::default(); count], ..Node::default() };
         let mut nodes = vec![idle; count];
         for tick in 0..seconds * TICKS_PER_S {
             let now_s = tick as f64 * TICK_S;
@@ -116,13 +117,13 @@ mod tests {
                     let debt_s = (node.paid_at_s - now_s).max(0.0) * node.share;
                     let is_throttled = round.is_throttled || debt_s > 0.0;
                     let own = Demand { rate: round.charged_s, debt_s, is_throttled, ..round };
-                    let mut others = node.heard.clone();
+                    let mut others = node.received.clone();
                     others.remove(at);
-                    node.heard.iter_mut().for_each(|heard| heard.charged_s = 0.0);
+                    node.received.iter_mut().for_each(|received| received.charged_s = 0.0);
                     node.share = share(&others);
-                    let owed_s = node.pool.end_round(1.0, own, &others);
-                    node.charge(now_s, owed_s);
-                    nodes.iter_mut().for_each(|node| node.heard[at] = own);
+                    let pending_s = node.pool.end_round(1.0, own, &others);
+                    node.charge(now_s, pending_s);
+                    nodes.iter_mut().for_each(|node| node.received[at] = own);
                 }
             }
         }
@@ -144,14 +145,14 @@ mod tests {
 
         #[test]
         fn steady_clients_get_the_quota_and_modest_clients_get_their_wish(
-            wishes in vec(prop_oneof![Just(0.0), 0.02..0.3, 0.3..20.0], 1..6),
+            constraints in vec(prop_oneof![Just(0.0), 0.02..0.3, 0.3..20.0], 1..6),
             batch_s in 0.002..0.1,
         ) {
-            let rates = run(wishes.len(), 120, batch_s, |node, _| wishes[node]);
-            let (sum, due) = (rates.iter().sum::<f64>(), wishes.iter().sum::<f64>().min(1.0));
+            let rates = run(constraints.len(), 120, batch_s, |node, _| constraints[node]);
+            let (sum, due) = (rates.iter().sum::<f64>(), constraints.iter().sum::<f64>().min(1.0));
             prop_assert!((sum - due).abs() <= 0.1 * due, "{rates:?}");
-            for (rate, wish) in rates.iter().zip(&wishes) {
-                prop_assert!(*rate >= 0.85 * wish.min(1.0 / wishes.len() as f64), "{rates:?}");
+            for (rate, wish) in rates.iter().zip(&constraints) {
+                prop_assert!(*rate >= 0.85 * wish.min(1.0 / constraints.len() as f64), "{rates:?}");
             }
         }
 

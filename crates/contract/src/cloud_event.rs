@@ -309,9 +309,9 @@ mod tests {
     #[test]
     fn a_flawed_event_is_refused() {
         let many: String = (0..ATTRIBUTES_MAX).map(|number| format!(r#","a{number}":1"#)).collect();
-        let flaws =
+        let violations =
             [r#","id":7"#, r#","id":"""#, r#","x":{}"#, r#","a-b":1"#, r#","data":1,"data_base64":"""#, &many, "}"];
-        for more in flaws {
+        for more in violations {
             assert!(read(json(more).as_bytes()).is_err(), "{more}");
             assert!(!is_structured(json(more).as_bytes()));
         }

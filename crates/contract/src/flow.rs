@@ -7,7 +7,7 @@
 //! A head takes no part. Overload therefore slows the clients of every head, on the shard's node or on another node,
 //! and no record overtakes a refused record before the session has seen the refusal.
 
-use crate::{Event, Session, Submission, Tickets};
+use crate::{Event, RequestIds, Session, Submission};
 use kernel::api::queue::Notice;
 use kernel::limits::backpressure::batch_bytes;
 use kernel::{Command, Ctx};
@@ -103,7 +103,7 @@ fn bit(shard: ShardId) -> u64 {
 }
 
 fn unanswered(shard: ShardId, ctx: &Arc<Ctx>, command: Command) -> Submission {
-    Submission { shard, ctx: ctx.clone(), ticket: Tickets::<()>::NONE, command }
+    Submission { shard, ctx: ctx.clone(), request_id: RequestIds::<()>::NONE, command }
 }
 
 #[cfg(test)]
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use kernel::api::command::{Condition, Origin, Publish};
     use model::batch::{NewRecord, Numbering, build};
-    use model::{HolderId, PartitionId};
+    use model::{ConnectionId, PartitionId};
 
     #[test]
     fn the_first_command_that_may_wait_announces_the_pipeline() {
@@ -126,9 +126,9 @@ mod tests {
             origin,
             feeds_queues: false,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        let ctx = Arc::new(crate::login::nobody(HolderId(1)));
+        let ctx = Arc::new(crate::login::nobody(ConnectionId(1)));
         for (command, may_wait) in [
             (Command::Publish(publish.clone()), true),
             (Command::PublishIf { condition: Condition::Keyed, publish: Box::new(publish) }, true),

@@ -11,7 +11,7 @@ use core::net::{IpAddr, Ipv4Addr};
 use kernel::api::coordinator::Coordinator;
 use kernel::api::origin::Origin;
 use kernel::{Command, Ctx};
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
@@ -38,7 +38,7 @@ pub struct Protocol {
     /// True keeps the protocol out of `polylog settings` and `deploy/`.
     pub is_example: bool,
     /// Printed at start after each listener's address. The node fills in `{advertised}`.
-    pub start_note: &'static str,
+    pub start_remark: &'static str,
     /// Shell commands printed at start under "Try it". The node fills in `{address}`.
     pub try_it: &'static [&'static str],
 }
@@ -60,7 +60,7 @@ pub trait Head: Clone + Send + Sync + 'static {
 
     /// Makes the head's cross-connection state machines for one shard. [`crate::numbers`] assigns their numbers.
     ///
-    /// The node calls this even if the protocol has no listener, because the log may hold their notes.
+    /// The node calls this even if the protocol has no listener, because the log may hold their key-value pairs.
     fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
         Vec::new()
     }
@@ -101,7 +101,7 @@ pub trait MachineHead: Head {
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// The kernel's id for this client.
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub address: IpAddr,
     /// The client's own port, or 0.
     pub port: u16,
@@ -120,10 +120,10 @@ pub struct Peer {
 
 impl Peer {
     /// A client on the broker's own machine, without limits on memory and work.
-    pub fn local(holder: HolderId, seed: u64, now: Now) -> Peer {
+    pub fn local(connection: ConnectionId, seed: u64, now: Now) -> Peer {
         let memory = ClientMemory::default();
         Peer {
-            holder,
+            connection,
             address: Ipv4Addr::LOCALHOST.into(),
             port: 0,
             local_port: 0,
@@ -137,7 +137,7 @@ impl Peer {
 
     /// The context before any login: without any right.
     pub fn anonymous(&self) -> Ctx {
-        crate::login::nobody(self.holder)
+        crate::login::nobody(self.connection)
     }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Login as questions from a session and verdicts from its driver.
+//! Login as requests from a session and verdicts from its driver.
 //!
 //! A head only unwraps credentials from its frames. The node checks them, in one place for all protocols.
 //!
@@ -22,18 +22,18 @@ use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
 use kernel::{Catalog, Ctx};
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use std::fmt;
 use std::sync::Arc;
 
-/// A question from a session to its driver.
+/// A request from a session to its driver.
 ///
 /// A namespace of `None` lets the node choose: by a login name `NAMESPACE:USER`, else by listener, else by user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum DriverRequest {
     /// Starts a login and abandons any unfinished one.
     Login(Proof),
-    /// Continues a login with the client's response to [`Verdict::Challenge`].
+    /// Continues a login with the client's response to [`DriverReply::Challenge`].
     Respond(Secret),
     /// Admits the logged-in user to a namespace, within the connection limits of both.
     Enter { namespace: Option<Arc<str>> },
@@ -130,9 +130,9 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The driver's answer to a [`Question`].
+/// The driver's answer to a [`DriverRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DriverReply {
     /// The login needs another step: the head sends these bytes to the client.
     Challenge(Secret),
     /// The login succeeded. `message` is the mechanism's last message to the client, and may be empty.
@@ -144,13 +144,13 @@ pub enum Verdict {
     /// The session may submit commands with this context.
     Granted(Arc<Ctx>),
     Refused(Refusal),
-    /// The only answer to [`Question::EditUser`]. A successful edit is durable.
+    /// The only answer to [`DriverRequest::EditUser`]. A successful edit is durable.
     Edited(Result<(), EditError>),
-    /// The only answer to [`Question::Redrive`].
+    /// The only answer to [`DriverRequest::Redrive`].
     Redriven(Redrives),
 }
 
-/// The reason why the driver refused a [`Question`].
+/// The reason why the driver refused a [`DriverRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The proof is wrong, malformed or missing. Clients never learn whether the user exists.
@@ -179,8 +179,8 @@ pub enum Revocation {
 }
 
 /// The context before any login: a nameless user without rights. The registry refuses that name.
-pub fn nobody(holder: HolderId) -> Ctx {
-    Ctx { principal: Principal::with_rules("", []), namespace: NamespaceId::DEFAULT, holder }
+pub fn nobody(connection: ConnectionId) -> Ctx {
+    Ctx { principal: Principal::with_rules("", []), namespace: NamespaceId::DEFAULT, connection }
 }
 
 /// Whether [`nobody`] made `ctx`.
@@ -206,24 +206,24 @@ pub fn renew(ctx: &Arc<Ctx>, access: &Access) -> Result<Arc<Ctx>, Revocation> {
 /// Accepts every proof, and grants the principal of `ctx` any namespace that exists. [`nobody`] gets all rights.
 ///
 /// Only for drivers without untrusted clients: tests, the simulator, and sessions that the node opens for itself.
-pub fn trust(question: &Question, ctx: &Ctx, catalog: &Catalog) -> Verdict {
-    let namespace = match question {
-        Question::Enter { namespace } | Question::Request { namespace, .. } => namespace,
-        Question::Visit => &None,
-        Question::Login(_) | Question::Respond(_) => {
-            return Verdict::LoggedIn { message: Secret::default(), expires_at_ms: None };
+pub fn trust(driver_request: &DriverRequest, ctx: &Ctx, catalog: &Catalog) -> DriverReply {
+    let namespace = match driver_request {
+        DriverRequest::Enter { namespace } | DriverRequest::Request { namespace, .. } => namespace,
+        DriverRequest::Visit => &None,
+        DriverRequest::Login(_) | DriverRequest::Respond(_) => {
+            return DriverReply::LoggedIn { message: Secret::default(), expires_at_ms: None };
         }
-        Question::EditUser(_) => return Verdict::Edited(Err(EditError::Unavailable)),
-        Question::Redrive(_) => {
-            return Verdict::Redriven(Err(RedriveError::Unavailable("this driver runs no jobs".to_owned())));
+        DriverRequest::EditUser(_) => return DriverReply::Edited(Err(EditError::Unavailable)),
+        DriverRequest::Redrive(_) => {
+            return DriverReply::Redriven(Err(RedriveError::Unavailable("this driver runs no jobs".to_owned())));
         }
     };
     let name = namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let namespace = match catalog.access.namespace(name) {
         Some(namespace) => namespace.id,
         None if name == DEFAULT_NAMESPACE => NamespaceId::DEFAULT,
-        None => return Verdict::Refused(Refusal::NoSuchNamespace),
+        None => return DriverReply::Refused(Refusal::NoSuchNamespace),
     };
     let principal = if is_nobody(ctx) { Principal::Anonymous } else { ctx.principal.clone() };
-    Verdict::Granted(Arc::new(Ctx { principal, namespace, ..*ctx }))
+    DriverReply::Granted(Arc::new(Ctx { principal, namespace, ..*ctx }))
 }

@@ -14,7 +14,8 @@
 //! Must not know: the content of the memory, or the other parts of the node's budget.
 //! Invariants:
 //! - The usage of the budget, and of each owner, equals the sum of their live charges.
-//! - Clients without a login never cause a user's refusal. The driver evicts them ([`Budget::stranger_excess_bytes`]).
+//! - Clients without a login never cause a user's refusal.
+//!   The driver evicts them ([`Budget::unauthenticated_excess_bytes`]).
 //!
 //! Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998.
 
@@ -35,7 +36,7 @@ const GROUP_FACTOR: usize = 15;
 /// The party that answers for a client's memory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Owner {
-    /// A stranger: a client without a login. The address comes from [`network`].
+    /// An unauthenticated client: a client without a login. The address comes from [`network`].
     Address(IpAddr),
     User {
         name: Arc<str>,
@@ -78,7 +79,7 @@ struct Pool {
     setting: &'static str,
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    stranger_bytes: Arc<AtomicUsize>,
+    unauthenticated_bytes: Arc<AtomicUsize>,
     refusal_count: AtomicU64,
     /// The number of clients and the bytes of each party that has clients. Only a change of owner takes the lock.
     parties: Mutex<BTreeMap<Party, (usize, Arc<AtomicUsize>)>>,
@@ -87,7 +88,7 @@ struct Pool {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Address(IpAddr),
-    Strangers,
+    UnauthenticatedClients,
     User(Arc<str>),
     Vhost(Arc<str>),
     Administrator(Arc<str>),
@@ -99,7 +100,7 @@ struct Client {
     budget: Budget,
     address: IpAddr,
     protocol: &'static str,
-    is_stranger: AtomicBool,
+    is_unauthenticated: AtomicBool,
     /// The work that the client may still cause in its turn. Only the client's own task touches this number.
     work_left_bytes: AtomicIsize,
     holding: Mutex<Holding>,
@@ -122,13 +123,13 @@ pub fn network(address: IpAddr) -> IpAddr {
 }
 
 impl Owner {
-    pub fn is_stranger(&self) -> bool {
+    pub fn is_unauthenticated(&self) -> bool {
         matches!(self, Owner::Address(_))
     }
 
     fn parties(&self) -> [Party; 2] {
         match self {
-            Owner::Address(address) => [Party::Address(*address), Party::Strangers],
+            Owner::Address(address) => [Party::Address(*address), Party::UnauthenticatedClients],
             Owner::User { name, vhost } => [Party::User(name.clone()), Party::Vhost(vhost.clone())],
             Owner::Administrator(name) => [Party::Administrator(name.clone()), Party::Administrators],
         }
@@ -145,10 +146,10 @@ impl Budget {
     /// The log names `setting` for each refusal.
     pub fn new(setting: &'static str, bytes_max: usize) -> Budget {
         let (used_bytes, refusal_count) = Default::default();
-        let stranger_bytes = Arc::<AtomicUsize>::default();
+        let unauthenticated_bytes = Arc::<AtomicUsize>::default();
         // The budget counts as a client of this party, which therefore never leaves the map.
-        let parties = Mutex::new(BTreeMap::from([(Party::Strangers, (1, stranger_bytes.clone()))]));
-        Budget(Arc::new(Pool { setting, bytes_max, used_bytes, stranger_bytes, refusal_count, parties }))
+        let parties = Mutex::new(BTreeMap::from([(Party::UnauthenticatedClients, (1, unauthenticated_bytes.clone()))]));
+        Budget(Arc::new(Pool { setting, bytes_max, used_bytes, unauthenticated_bytes, refusal_count, parties }))
     }
 
     /// Admits a client, whose address is its first owner.
@@ -162,7 +163,7 @@ impl Budget {
             budget: self.clone(),
             address,
             protocol,
-            is_stranger: AtomicBool::new(owner.is_stranger()),
+            is_unauthenticated: AtomicBool::new(owner.is_unauthenticated()),
             work_left_bytes: AtomicIsize::new(isize::MAX),
             holding: Mutex::new(self.0.join(owner)),
         }))
@@ -185,15 +186,16 @@ impl Budget {
         self.0.used_bytes.load(Relaxed)
     }
 
-    pub fn stranger_bytes(&self) -> usize {
-        self.0.stranger_bytes.load(Relaxed)
+    pub fn unauthenticated_bytes(&self) -> usize {
+        self.0.unauthenticated_bytes.load(Relaxed)
     }
 
-    /// The bytes that the driver must free by evictions. Strangers may keep half of the memory that users leave free.
-    pub fn stranger_excess_bytes(&self) -> usize {
-        let stranger_bytes = self.stranger_bytes();
-        let user_bytes = self.used_bytes().saturating_sub(stranger_bytes);
-        stranger_bytes.saturating_sub(self.0.bytes_max.saturating_sub(user_bytes) / 2)
+    /// The bytes that the driver must free by evictions.
+    /// Unauthenticated clients may keep half of the memory that users leave free.
+    pub fn unauthenticated_excess_bytes(&self) -> usize {
+        let unauthenticated_bytes = self.unauthenticated_bytes();
+        let user_bytes = self.used_bytes().saturating_sub(unauthenticated_bytes);
+        unauthenticated_bytes.saturating_sub(self.0.bytes_max.saturating_sub(user_bytes) / 2)
     }
 
     /// The number of times that the budget has answered [`Exhausted`].
@@ -232,8 +234,8 @@ impl ClientMemory {
     }
 
     /// True until the login. Cheaper than [`ClientMemory::owner`].
-    pub fn is_stranger(&self) -> bool {
-        self.0.is_stranger.load(Relaxed)
+    pub fn is_unauthenticated(&self) -> bool {
+        self.0.is_unauthenticated.load(Relaxed)
     }
 
     /// The sum of this client's charges.
@@ -247,7 +249,7 @@ impl ClientMemory {
     }
 
     /// Whether a holder of this `size` may take `bytes` more. For callers that wait instead of refusing.
-    pub fn has_room(&self, size: Size, bytes: usize) -> bool {
+    pub fn has_capacity(&self, size: Size, bytes: usize) -> bool {
         self.0.budget.0.fits(&lock(&self.0.holding), size, bytes)
     }
 
@@ -263,7 +265,7 @@ impl ClientMemory {
         pool.set(&mut holding, 0);
         let fits = pool.fits(&next, Size::Small, bytes);
         if fits {
-            self.0.is_stranger.store(next.owner.is_stranger(), Relaxed);
+            self.0.is_unauthenticated.store(next.owner.is_unauthenticated(), Relaxed);
             std::mem::swap(&mut *holding, &mut next);
         }
         pool.set(&mut holding, bytes);
@@ -349,7 +351,7 @@ impl Charge {
     /// The owner has no room.
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        if bytes > self.bytes && !self.memory.has_room(Size::of(bytes), bytes - self.bytes) {
+        if bytes > self.bytes && !self.memory.has_capacity(Size::of(bytes), bytes - self.bytes) {
             return Err(self.memory.refuse(&self.memory.owner(), format_args!("{bytes} bytes of memory")));
         }
         self.resize(bytes);
@@ -402,7 +404,8 @@ impl Pool {
     }
 
     fn fits(&self, holding: &Holding, size: Size, bytes: usize) -> bool {
-        let evictable_bytes = if holding.owner.is_stranger() { 0 } else { self.stranger_bytes.load(Relaxed) };
+        let evictable_bytes =
+            if holding.owner.is_unauthenticated() { 0 } else { self.unauthenticated_bytes.load(Relaxed) };
         let used_bytes = self.used_bytes.load(Relaxed).saturating_sub(evictable_bytes);
         let free_bytes = self.bytes_max.saturating_sub(used_bytes.saturating_add(bytes));
         let is_within = |total: &AtomicUsize, factor: usize| {
@@ -450,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_owner_gets_most_of_the_budget_and_every_further_owner_finds_room() {
+    fn a_lone_owner_gets_most_of_the_budget_and_every_further_owner_finds_capacity() {
         let budget = Budget::new("test", 64 * MIB);
         let [ann, bob, eve] = [user("ann", "a"), user("bob", "a"), user("eve", "b")].map(|one| client(&budget, one));
         let _large = fill(&ann, MIB);
@@ -468,12 +471,12 @@ mod tests {
     #[test]
     fn strangers_never_refuse_a_user_and_become_due_for_eviction() {
         let budget = Budget::new("test", 64 * MIB);
-        let stranger = budget.open("192.0.2.1".parse().unwrap(), "test");
-        let _held = fill(&stranger, MIB);
-        assert_eq!(budget.stranger_excess_bytes(), 16 * MIB);
+        let unauthenticated = budget.open("192.0.2.1".parse().unwrap(), "test");
+        let _held = fill(&unauthenticated, MIB);
+        assert_eq!(budget.unauthenticated_excess_bytes(), 16 * MIB);
         let ann = client(&budget, user("ann", "/"));
         let _wanted = fill(&ann, MIB);
-        assert_eq!((ann.bytes(), budget.stranger_excess_bytes()), (48 * MIB, 40 * MIB));
+        assert_eq!((ann.bytes(), budget.unauthenticated_excess_bytes()), (48 * MIB, 40 * MIB));
     }
 
     #[test]
@@ -502,7 +505,8 @@ mod tests {
             let sum = |counts: &dyn Fn(&Owner) -> bool| -> usize {
                 model.iter().filter(|(other, _)| counts(other)).map(|(_, bytes)| bytes).sum()
             };
-            let free_bytes = MIB.saturating_sub(sum(&|other| owner.is_stranger() || !other.is_stranger()));
+            let free_bytes =
+                MIB.saturating_sub(sum(&|other| owner.is_unauthenticated() || !other.is_unauthenticated()));
             sum(&|other| other == owner) <= size as usize * free_bytes
                 && sum(&|other| other.parties()[1] == owner.parties()[1]) <= GROUP_FACTOR * free_bytes
         };

@@ -11,7 +11,7 @@ pub enum CoordinatorNumber {
     KafkaConfigs = 2,
     RocketMq = 3,
     MqttSessions = 6,
-    /// Stores no note.
+    /// Stores no key-value pair.
     AmqpTraces = 7,
     Sqs = 8,
     Access = kernel::auth::registry::ACCESS,
@@ -20,11 +20,11 @@ pub enum CoordinatorNumber {
     DelayCounts = kernel::tables::delay_counts::DELAY_COUNTS,
     Fanouts = kernel::tables::fanouts::FANOUTS,
     Outbox = kernel::tables::outbox::OUTBOX,
-    Writers = kernel::tables::transactions::WRITERS,
+    Transactions = kernel::tables::transactions::TRANSACTIONS,
     Jobs = kernel::tables::jobs::JOBS,
     Sites = kernel::mirror::table::SITES,
     CopyPositions = kernel::tables::copy_positions::COPY_POSITIONS,
-    Holdings = kernel::tables::account_usage::HOLDINGS,
+    AccountUsage = kernel::tables::account_usage::ACCOUNT_USAGE,
     Schemas = 150,
     SqlJobs = 151,
     Events = 152,

@@ -47,7 +47,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Acquired(result) => is_lease_unserved(result),
         Reply::Resolved(result) => is_lease_unserved(result),
         Reply::Ledgers(result) => is_lease_unserved(result),
-        Reply::RoutedTopic(result) => is_queue_unserved(result),
+        Reply::Exchange(result) => is_queue_unserved(result),
         Reply::Queue(result) => is_queue_unserved(result),
         Reply::Done(result) => is_queue_unserved(result),
         Reply::Routed(result) => is_queue_unserved(result),
@@ -57,7 +57,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Uncommitted(_) => false,
         Reply::Taken(result) => is_queue_unserved(result),
         Reply::Browsed(result) => is_queue_unserved(result),
-        Reply::Surveyed(result) => is_queue_unserved(result),
+        Reply::QueuesDescribed(result) => is_queue_unserved(result),
     }
 }
 

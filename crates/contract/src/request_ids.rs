@@ -1,39 +1,39 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection's commands in flight, indexed by the ticket that each reply carries.
+//! A connection's commands in flight, indexed by the request id that each reply carries.
 //!
-//! A ticket is a slab index and is reused after its reply. The session's in-flight limits bound the slab.
+//! A request id is a slab index and is reused after its reply. The session's in-flight limits bound the slab.
 
-use model::Ticket;
+use model::RequestId;
 
 /// A slab of reply contexts.
 #[derive(Debug)]
-pub struct Tickets<T> {
+pub struct RequestIds<T> {
     places: Vec<Option<T>>,
     free: Vec<u32>,
 }
 
-impl<T> Default for Tickets<T> {
-    fn default() -> Tickets<T> {
-        Tickets { places: Vec::new(), free: Vec::new() }
+impl<T> Default for RequestIds<T> {
+    fn default() -> RequestIds<T> {
+        RequestIds { places: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<T> Tickets<T> {
-    /// The ticket for commands that have no reply.
-    pub const NONE: Ticket = Ticket(u64::MAX);
+impl<T> RequestIds<T> {
+    /// The request id for commands that have no reply.
+    pub const NONE: RequestId = RequestId(u64::MAX);
 
-    pub fn put(&mut self, asked: T) -> Ticket {
+    pub fn put(&mut self, asked: T) -> RequestId {
         let at = self.free.pop().unwrap_or(self.places.len() as u32);
         match self.places.get_mut(at as usize) {
             Some(place) => *place = Some(asked),
             None => self.places.push(Some(asked)),
         }
-        Ticket(u64::from(at))
+        RequestId(u64::from(at))
     }
 
-    /// Removes a ticket's context. `None` if the ticket is unknown or already answered.
-    pub fn take(&mut self, ticket: Ticket) -> Option<T> {
-        let at = u32::try_from(ticket.0).ok()?;
+    /// Removes a request id's context. `None` if the request id is unknown or already answered.
+    pub fn take(&mut self, request_id: RequestId) -> Option<T> {
+        let at = u32::try_from(request_id.0).ok()?;
         let asked = self.places.get_mut(at as usize)?.take()?;
         self.free.push(at);
         if self.free.len() == self.places.len() {
@@ -56,17 +56,17 @@ mod tests {
 
     #[test]
     fn each_is_answered_once_and_places_are_used_again() {
-        let mut tickets = Tickets::default();
-        let all: Vec<Ticket> = (0..1000).map(|number| tickets.put(number)).collect();
-        assert_eq!(tickets.take(Tickets::<u32>::NONE), None);
-        assert_eq!(tickets.take(all[5]), Some(5));
-        assert_eq!(tickets.take(all[5]), None);
-        assert_eq!(tickets.put(5000), all[5]);
-        for ticket in &all {
-            assert!(tickets.take(*ticket).is_some());
+        let mut request_ids = RequestIds::default();
+        let all: Vec<RequestId> = (0..1000).map(|number| request_ids.put(number)).collect();
+        assert_eq!(request_ids.take(RequestIds::<u32>::NONE), None);
+        assert_eq!(request_ids.take(all[5]), Some(5));
+        assert_eq!(request_ids.take(all[5]), None);
+        assert_eq!(request_ids.put(5000), all[5]);
+        for request_id in &all {
+            assert!(request_ids.take(*request_id).is_some());
         }
-        assert_eq!(tickets.places.len(), KEPT_MAX);
-        let again: std::collections::BTreeSet<Ticket> = (0..1000).map(|number| tickets.put(number)).collect();
+        assert_eq!(request_ids.places.len(), KEPT_MAX);
+        let again: std::collections::BTreeSet<RequestId> = (0..1000).map(|number| request_ids.put(number)).collect();
         assert_eq!(again.len(), 1000);
     }
 }

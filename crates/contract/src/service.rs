@@ -13,14 +13,14 @@
 //! 3. It passes [`crate::Event::ShardLost`] on only for other shards. For its own shard, it opens a new session.
 //! 4. It opens a new session soon after [`Session::poll_close`], or after a panic.
 //! 5. It answers each request exactly once. Dropping the session abandons the open requests.
-//! 6. It asks no login question and applies no quota. The session gives each command the rights of some user.
+//! 6. It asks no login request and applies no quota. The session gives each command the rights of some user.
 //! 7. It never pauses the session, which must bound its own commands in flight.
 
 use crate::memory::Budget;
 use crate::session::{CallId, Session};
 use crate::settings::Values;
 use bytes::Bytes;
-use model::{HolderId, Now, ShardId};
+use model::{ConnectionId, Now, ShardId};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -52,8 +52,8 @@ pub trait Service: Session {
 #[derive(Clone)]
 pub struct Opening {
     pub shard: ShardId,
-    /// The kernel's id for this session. Every context that the session submits must name this holder.
-    pub holder: HolderId,
+    /// The kernel's id for this session. Every context that the session submits must name this connection.
+    pub connection: ConnectionId,
     pub seed: u64,
     pub now: Now,
     /// The values of all settings.
@@ -66,10 +66,10 @@ pub struct Opening {
 
 impl Opening {
     /// For tests: no settings, no limit on memory, and every sealed text opens as itself.
-    pub fn plain(shard: ShardId, holder: HolderId, seed: u64, now: Now) -> Opening {
+    pub fn plain(shard: ShardId, connection: ConnectionId, seed: u64, now: Now) -> Opening {
         Opening {
             shard,
-            holder,
+            connection,
             seed,
             now,
             values: Arc::default(),
@@ -129,7 +129,7 @@ pub struct Slot {
 
 /// The standing of the endpoint that wants a slot. Each standing has a part of the slots to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum EndpointStatus {
     /// The endpoint works, as far as the session knows, and has this many open requests.
     Working { open_count: usize },
     /// The endpoint's last request failed.
@@ -143,15 +143,15 @@ impl Slots {
     /// `None` means that the caller must try again later. Another session's free slot causes no event.
     ///
     /// An endpoint gets a further request only while more slots are free than the endpoint has taken.
-    pub fn try_take(&self, standing: Standing) -> Option<Slot> {
+    pub fn try_take(&self, status: EndpointStatus) -> Option<Slot> {
         let take = |part: usize, spared_count: usize| {
             let more = |count| (count + spared_count < Slots::PARTS[part]).then_some(count + 1);
             self.0[part].fetch_update(Relaxed, Relaxed, more).ok().map(|_| Slot { slots: self.clone(), part })
         };
-        match standing {
-            Standing::Working { open_count: 0 } => take(0, 0).or_else(|| take(1, 0)),
-            Standing::Working { open_count } => take(1, open_count),
-            Standing::Failing => take(2, 0),
+        match status {
+            EndpointStatus::Working { open_count: 0 } => take(0, 0).or_else(|| take(1, 0)),
+            EndpointStatus::Working { open_count } => take(1, open_count),
+            EndpointStatus::Failing => take(2, 0),
         }
     }
 
@@ -198,11 +198,11 @@ mod tests {
         let slots = Slots::default();
         let mut held = Vec::new();
         for _ in 0..150 {
-            held.extend((0..16).map_while(|open_count| slots.try_take(Standing::Working { open_count })));
+            held.extend((0..16).map_while(|open_count| slots.try_take(EndpointStatus::Working { open_count })));
         }
-        held.extend(std::iter::from_fn(|| slots.try_take(Standing::Failing)));
-        assert!(slots.try_take(Standing::Working { open_count: 0 }).is_some());
-        held.extend(std::iter::from_fn(|| slots.try_take(Standing::Working { open_count: 0 })));
+        held.extend(std::iter::from_fn(|| slots.try_take(EndpointStatus::Failing)));
+        assert!(slots.try_take(EndpointStatus::Working { open_count: 0 }).is_some());
+        held.extend(std::iter::from_fn(|| slots.try_take(EndpointStatus::Working { open_count: 0 })));
         assert_eq!((held.len(), slots.taken_count()), (REQUESTS_MAX, REQUESTS_MAX));
         held.clear();
         assert_eq!(slots.taken_count(), 0);

@@ -4,27 +4,27 @@
 //! ```text
 //! bytes    <-> Stream  -+           +-> Submission -> shard -+
 //!                       +- Session -+                        +-> Event
-//! requests <-> Machine -+           +-> Question  -> driver -+
+//! requests <-> Machine -+           +-> Request  -> driver -+
 //! ```
 //! A driver follows five rules:
-//! 1. After any `handle_*` it drains questions, commands, output and served requests. Taking output can yield commands.
+//! 1. After any `handle_*` it drains requests, commands, output and served requests. Taking output can yield commands.
 //!    It reports the output that has left.
 //! 2. It hands commands to their shards before it sends output that the session produced later.
 //! 3. It offers input only while `wants_input` is true, and offers leftover input again when that turns true.
 //! 4. When the client leaves, it sends [`Command::Gone`] to every shard.
 //! 5. It shows all commands and events to a [`crate::Flow`], and offers no input while that flow is paused.
 
-use crate::login::{Question, Revocation, Verdict};
+use crate::login::{DriverReply, DriverRequest, Revocation};
 use crate::view::ClientView;
 use bytes::{Bytes, BytesMut};
 use kernel::api::queue::{Delivery, Notice};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::sync::Arc;
 
 /// The side of a session that faces the broker. Both layers share it.
 pub trait Session: Send + 'static {
-    /// The connection's holder, principal and namespace.
+    /// The connection's connection, principal and namespace.
     fn ctx(&self) -> &Arc<Ctx>;
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event);
@@ -50,8 +50,8 @@ pub trait Session: Send + 'static {
         Vec::new()
     }
 
-    /// The next login question. The driver answers questions in order, each with one [`Event::Verdict`].
-    fn poll_question(&mut self) -> Option<Question> {
+    /// The next login request. The driver answers requests in order, each with one [`Event::DriverReply`].
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
         None
     }
 
@@ -138,8 +138,8 @@ pub trait Stream: Session {
     /// The next bytes for the client.
     fn poll_output(&mut self, now: Now) -> Option<Bytes>;
 
-    /// All output so far has left the node, except for the last `unsent_count` pieces.
-    /// [`Session::handle_end`] treats those pieces as dropped.
+    /// All output so far has left the node, except for the last `unsent_count` chunks.
+    /// [`Session::handle_end`] treats those chunks as dropped.
     fn handle_sent(&mut self, _unsent_count: usize) {}
 
     /// True once the client has chosen how long it may be silent. The driver then sends no TCP probes, which
@@ -199,7 +199,7 @@ pub struct Submission {
     /// The kernel authorizes the command against this context: the connection's, or that of one signed request.
     pub ctx: Arc<Ctx>,
     /// Comes back in [`Event::Reply`].
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     pub command: Command,
 }
 
@@ -207,7 +207,7 @@ pub struct Submission {
 #[derive(Debug)]
 pub enum Event {
     /// A shard's reply to a command.
-    Reply(Ticket, Reply),
+    Reply(RequestId, Reply),
     /// A watched partition has new records.
     Wake(u64),
     /// Queues delivered records to the session's consumers.
@@ -215,8 +215,8 @@ pub enum Event {
     Notice(Notice),
     /// The TLS handshake verified a client certificate with this common name. Arrives before the first input.
     Certificate(Arc<str>),
-    /// The answer to the oldest open question.
-    Verdict(Verdict),
+    /// The answer to the oldest open request.
+    Verdict(DriverReply),
     /// Users, grants or namespace settings changed after the session entered its namespace.
     /// The session must use the new context from now on, or close.
     Access(Result<Arc<Ctx>, Revocation>),

@@ -5,7 +5,7 @@
 
 use crate::login::{Mechanism, Secret};
 use kernel::Ctx;
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use std::sync::Arc;
 
 /// Name and password of the initial user.
@@ -71,7 +71,7 @@ pub enum EditError {
 }
 
 /// The iteration count of the user's verifier for a SCRAM mechanism. A verifier starts with `MECHANISM$rounds:`.
-pub fn scram_rounds(account: &Account, mechanism: Mechanism) -> Option<u32> {
+pub fn scram_rounds(account: &UserDefinition, mechanism: Mechanism) -> Option<u32> {
     let text = account.credentials.iter().find_map(|text| text.strip_prefix(mechanism.name())?.strip_prefix('$'))?;
     text.split_once(':')?.0.parse().ok()
 }
@@ -84,14 +84,14 @@ pub fn key_name(credential: &str) -> Option<&str> {
 
 /// Stores an access key or a token in place of its namesake. Returns false if the user has too many keys.
 #[must_use]
-pub fn put_key(account: &mut Account, key: Arc<str>) -> bool {
+pub fn put_key(account: &mut UserDefinition, key: Arc<str>) -> bool {
     account.credentials.retain(|other| key_name(other) != key_name(&key));
     account.credentials.push(key);
     account.credentials.iter().filter_map(|credential| key_name(credential)).count() <= KEYS_MAX
 }
 
 /// Replaces the credentials that derive from the password. Access keys and tokens stay.
-pub fn put_password(account: &mut Account, credentials: &[Arc<str>]) {
+pub fn put_password(account: &mut UserDefinition, credentials: &[Arc<str>]) {
     account.credentials.retain(|credential| key_name(credential).is_some());
     account.credentials.extend(credentials.iter().filter(|credential| key_name(credential).is_none()).cloned());
 }

@@ -8,13 +8,13 @@ use core::net::SocketAddr;
 use kernel::ledger::queue::ConsumerId;
 use model::batch::Header;
 use model::compression::Compression;
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use std::sync::Arc;
 
 /// A snapshot of one connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionView {
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     /// [`crate::Protocol::name`].
     pub protocol: &'static str,
     pub listener: Arc<str>,
@@ -56,7 +56,7 @@ pub struct ClientView {
     pub name: String,
     /// The client's library and its version, unverified. [`software`] builds this text.
     pub software: String,
-    pub habits: Habits,
+    pub client_stats: ClientStats,
     /// The login mechanism.
     pub mechanism: String,
     /// True while a resource alarm blocks the client's publishes.
@@ -78,7 +78,7 @@ impl ClientView {
 
 /// How a client has used its connection so far. A head counts without an allocation, a lock or a hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Habits {
+pub struct ClientStats {
     /// The answer that the latest batch asked for: 0 for none, 1 or -1 for an answer.
     pub acks: Option<i16>,
     /// The codec of the latest batch.
@@ -92,7 +92,7 @@ pub struct Habits {
     pub unlimited_consumers: u64,
 }
 
-impl Habits {
+impl ClientStats {
     /// Counts a batch that the client has built.
     #[inline]
     pub fn count(&mut self, batch: &Header) {

@@ -5,7 +5,7 @@
 
 use crate::errors::Refusal;
 use crate::map::record::Writer;
-use crate::session::{ChannelKey, Publish, PublishTicket, publish_checks};
+use crate::session::{ChannelKey, Publish, PublishRequestId, publish_checks};
 use crate::verbs::{self, Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY};
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Method, ShortString};
@@ -100,9 +100,9 @@ fn encode(now: Now, message: Message, user: Option<&ShortString>) -> Result<Rout
         return Err(Refusal::NoReplyConsumer);
     }
     let channel = ChannelKey { number: 0, life: 0 };
-    let ticket = PublishTicket { channel, confirm: None, count: 1, bytes: content.bytes() };
+    let request_id = PublishRequestId { channel, confirm: None, count: 1, bytes: content.bytes() };
     let mut writer = Writer::default();
-    writer.put(now, &Publish { ticket, method, properties, content }, None)?;
+    writer.put(now, &Publish { request_id, method, properties, content }, None)?;
     writer.finish().ok_or(Refusal::Internal { what: "a publish produced no record" })
 }
 

@@ -22,7 +22,7 @@ impl Head for Amqp {
         origin: crate::ORIGIN,
         settings: Declared::LIST,
         is_example: false,
-        start_note: "AMQP 0-9-1; by default user guest, password guest, from this machine",
+        start_remark: "AMQP 0-9-1; by default user guest, password guest, from this machine",
         try_it: &[
             "amqp-declare-queue -u amqp://{address} -d -q hello",
             "amqp-publish -u amqp://{address} -p -r hello -b 'it works'",
@@ -48,6 +48,6 @@ impl Head for Amqp {
     }
 
     fn open(&self, peer: &Peer) -> Connection {
-        Connection::new(self.0.clone(), peer.holder, &peer.memory, peer.seed, peer.now)
+        Connection::new(self.0.clone(), peer.connection, &peer.memory, peer.seed, peer.now)
     }
 }

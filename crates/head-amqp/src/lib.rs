@@ -52,6 +52,6 @@ pub fn policies_of_stream<'a>(policies: &'a Policies, name: &str) -> Applied<'a>
 }
 
 /// The type and the arguments that an exchange was declared with.
-pub fn exchange_arguments(settings: &kernel::api::queue::RoutedTopicSettings) -> (wire::ShortString, Table) {
+pub fn exchange_arguments(settings: &kernel::api::queue::ExchangeSettings) -> (wire::ShortString, Table) {
     map::exchange_stored(settings)
 }

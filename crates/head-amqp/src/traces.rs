@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::auth::{Original, OriginalOf};
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 
 pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";
 
@@ -24,8 +24,8 @@ impl Coordinator for Traces {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
     fn original_of(&self) -> Option<OriginalOf> {
@@ -36,7 +36,7 @@ impl Coordinator for Traces {
         false
     }
 
-    fn handle(&mut self, _now: Now, _ctx: &Ctx, _ticket: Ticket, _input: &Bytes) -> Decision {
+    fn handle(&mut self, _now: Now, _ctx: &Ctx, _request_id: RequestId, _input: &Bytes) -> Decision {
         Decision::default()
     }
 
@@ -44,11 +44,11 @@ impl Coordinator for Traces {
         false
     }
 
-    fn apply(&mut self, _note: &Note) {}
+    fn apply(&mut self, _pair: &KvPair) {}
 
-    fn snapshot(&self, _emit: &mut dyn FnMut(Note)) {}
+    fn snapshot(&self, _emit: &mut dyn FnMut(KvPair)) {}
 
-    fn note(&self, _key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, _key: &Bytes) -> Option<Bytes> {
         None
     }
 }

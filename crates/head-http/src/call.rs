@@ -41,10 +41,10 @@ impl Call {
         }
     }
 
-    /// Sends a piece of a streamed body. Returns once the driver has taken the piece, so a slow client slows the task.
-    pub(crate) async fn send(&self, piece: impl Into<Bytes>) {
+    /// Sends a chunk of a streamed body. Returns once the driver has taken the chunk, so a slow client slows the task.
+    pub(crate) async fn send(&self, chunk: impl Into<Bytes>) {
         let drained = self.watch(DRAINED_WATCH);
-        self.output.lock().push_streamed(piece.into());
+        self.output.lock().push_streamed(chunk.into());
         drained.await;
     }
 }

@@ -221,7 +221,7 @@ impl From<PublishError> for Refusal {
             | PublishError::Malformed
             | PublishError::NotStored
             | PublishError::NotInTransaction
-            | PublishError::UnknownWriter => Refusal::unexpected(),
+            | PublishError::UnknownTransactionalId => Refusal::unexpected(),
         }
     }
 }

@@ -22,7 +22,7 @@ impl Head for Web {
         origin: crate::ORIGIN,
         settings: Settings::LIST,
         is_example: false,
-        start_note: "messages over HTTP, CloudEvents and SQS",
+        start_remark: "messages over HTTP, CloudEvents and SQS",
         try_it: &[
             "curl -d 'it works' http://{address}/topics/greetings",
             "curl -X POST 'http://{address}/topics/greetings/groups/demo/receive?count=10'",

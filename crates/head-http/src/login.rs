@@ -9,7 +9,7 @@ use crate::errors::{Kind, Refusal};
 use crate::message::Request;
 use crate::sigv4::{self, SignatureError};
 use crate::{Call, origins};
-use contract::login::{self, Mechanism, Proof, Question, Secret, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Mechanism, Proof, Secret};
 use contract::users::{ANONYMOUS, GUEST};
 use kernel::Ctx;
 use model::base64;
@@ -30,7 +30,7 @@ pub struct Credentials {
 }
 
 /// The reason why a request's credentials cannot be checked.
-pub enum Flaw {
+pub enum CredentialsError {
     Malformed,
     Signature(SignatureError),
 }
@@ -38,10 +38,10 @@ pub enum Flaw {
 impl Credentials {
     /// # Errors
     /// The header `Authorization` is malformed, or holds a signature that no key can make valid.
-    pub fn of(call: &Call, request: &Request) -> Result<Credentials, Flaw> {
+    pub fn of(call: &Call, request: &Request) -> Result<Credentials, CredentialsError> {
         let proof = match request.header("authorization") {
             Some(value) if value.starts_with(sigv4::ALGORITHM) => {
-                Some(sigv4::proof(request, call.now()).map_err(Flaw::Signature)?)
+                Some(sigv4::proof(request, call.now()).map_err(CredentialsError::Signature)?)
             }
             Some(value) => proof(value),
             None => match request.parameter(ACCESS_TOKEN).filter(|_| api::is_stream(request)) {
@@ -49,7 +49,7 @@ impl Credentials {
                 None => Some(Proof::Absent),
             },
         };
-        let proof = proof.ok_or(Flaw::Malformed)?;
+        let proof = proof.ok_or(CredentialsError::Malformed)?;
         let vhost = request.parameter(VHOST).map(Arc::from);
         let is_direct = origins::is_direct(request, &call.settings);
         Ok(Credentials { proof, vhost, is_direct })
@@ -63,20 +63,20 @@ impl Credentials {
         let proof = self.proof.clone();
         let namespace = self.vhost.clone();
         let verdict = if login::is_nobody(&call.ctx) {
-            match call.question(Question::Login(proof)).await {
-                Verdict::LoggedIn { .. } => call.question(Question::Enter { namespace }).await,
+            match call.ask_driver(DriverRequest::Login(proof)).await {
+                DriverReply::LoggedIn { .. } => call.ask_driver(DriverRequest::Enter { namespace }).await,
                 refused => refused,
             }
         } else {
-            call.question(Question::Request { proof, namespace }).await
+            call.ask_driver(DriverRequest::Request { proof, namespace }).await
         };
         match verdict {
-            Verdict::Granted(ctx) if !self.is_direct && is_known_to_all(&ctx) => {
+            DriverReply::Granted(ctx) if !self.is_direct && is_known_to_all(&ctx) => {
                 call.memory.refused("a request", "web.origins", "refused: guest came by a public name or a proxy");
                 Err(Kind::ForeignPage.because("a request through a proxy or a public name needs a user of its own"))
             }
-            Verdict::Granted(ctx) => Ok(ctx),
-            Verdict::Refused(why) => Err(why.into()),
+            DriverReply::Granted(ctx) => Ok(ctx),
+            DriverReply::Refused(why) => Err(why.into()),
             _ => Err(Refusal::unexpected()),
         }
     }

@@ -44,7 +44,7 @@ pub fn is_direct(request: &Request, settings: &Settings) -> bool {
     !is_forwarded && request.header("host").is_none_or(|host| !contract::hosts::may_be_rebound(host) || is_listed(host))
 }
 
-/// Answers the question of a browser whether a listed page may send a request. `None` for any other request.
+/// Answers the request of a browser whether a listed page may send a request. `None` for any other request.
 pub fn preflight(request: &Request) -> Option<Response> {
     request.header("access-control-request-method").filter(|_| request.method == "OPTIONS")?;
     let headers = request.header("access-control-request-headers").unwrap_or_default();

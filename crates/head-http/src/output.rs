@@ -8,43 +8,43 @@ use std::collections::VecDeque;
 
 #[derive(Default)]
 pub(crate) struct Output {
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// The size of the pieces that the driver has taken since all output last had left the node.
+    /// The size of the chunks that the driver has taken since all output last had left the node.
     leaving_bytes: usize,
     taken_count: usize,
-    /// The leases of responses that have not left the node, each with the number of pieces up to the response's end.
+    /// The leases of responses that have not left the node, each with the number of chunks up to the response's end.
     leases: VecDeque<(usize, Unsent)>,
     /// The framing of the connection's streamed body.
     pub coding: Coding,
 }
 
 impl Output {
-    pub fn push(&mut self, piece: Bytes) {
-        self.bytes += piece.len();
-        self.pieces.push_back(piece);
+    pub fn push(&mut self, chunk: Bytes) {
+        self.bytes += chunk.len();
+        self.chunks.push_back(chunk);
     }
 
-    /// Adds a piece of a streamed body. An empty piece ends the body.
-    pub fn push_streamed(&mut self, piece: Bytes) {
-        let framed = self.coding.frame(piece);
+    /// Adds a chunk of a streamed body. An empty chunk ends the body.
+    pub fn push_streamed(&mut self, chunk: Bytes) {
+        let framed = self.coding.frame(chunk);
         if !framed.is_empty() {
             self.push(framed);
         }
     }
 
     pub fn pop(&mut self) -> Option<Bytes> {
-        let piece = self.pieces.pop_front()?;
-        self.bytes -= piece.len();
-        self.leaving_bytes += piece.len();
+        let chunk = self.chunks.pop_front()?;
+        self.bytes -= chunk.len();
+        self.leaving_bytes += chunk.len();
         self.taken_count += 1;
-        Some(piece)
+        Some(chunk)
     }
 
     /// Keeps the leases of the last response until that response has left the node.
     pub fn keep_leases(&mut self, unsent: Unsent) {
         if !unsent.is_empty() {
-            self.leases.push_back((self.taken_count + self.pieces.len(), unsent));
+            self.leases.push_back((self.taken_count + self.chunks.len(), unsent));
         }
     }
 
@@ -59,7 +59,7 @@ impl Output {
         self.leases.drain(..).map(|(_, unsent)| unsent).collect()
     }
 
-    /// The size of the pieces that the driver has not taken.
+    /// The size of the chunks that the driver has not taken.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -3,14 +3,14 @@
 
 use crate::api::{self, Answer};
 use crate::errors::{Kind, Refusal};
-use crate::login::{Credentials, Flaw};
+use crate::login::{Credentials, CredentialsError};
 use crate::{Call, Request, Response, sqs};
 
 /// `call` has the identity of the connection.
 pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
     let credentials = match Credentials::of(&call, &request) {
         Ok(credentials) => credentials,
-        Err(flaw) => return Answer::Whole(flawed(&call, &request, flaw).named("login")),
+        Err(violation) => return Answer::Whole(flawed(&call, &request, violation).named("login")),
     };
     // With a box for each step, a waiting receiver holds the memory of only its own step.
     match Box::pin(credentials.check(&call)).await {
@@ -29,12 +29,12 @@ pub(crate) fn refusal(request: &Request, why: &Refusal) -> Response {
     if sqs::is_sqs(request) { sqs::refusal(request, why) } else { why.to_response() }
 }
 
-fn flawed(call: &Call, request: &Request, flaw: Flaw) -> Response {
-    match flaw {
-        Flaw::Signature(error) if sqs::is_sqs(request) => {
+fn flawed(call: &Call, request: &Request, violation: CredentialsError) -> Response {
+    match violation {
+        CredentialsError::Signature(error) if sqs::is_sqs(request) => {
             sqs::wire::encode_error(request, &(&error).into(), u128::from_le_bytes(call.random()))
         }
-        Flaw::Signature(error) => Kind::Credentials.because(error.to_string()).to_response(),
-        Flaw::Malformed => refusal(request, &Kind::Credentials.because("the credentials are malformed")),
+        CredentialsError::Signature(error) => Kind::Credentials.because(error.to_string()).to_response(),
+        CredentialsError::Malformed => refusal(request, &Kind::Credentials.because("the credentials are malformed")),
     }
 }

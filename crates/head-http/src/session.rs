@@ -10,11 +10,11 @@
 use crate::api::{self, Answer};
 use crate::call::{ACCESS_WATCH, Call, DRAINED_WATCH};
 use crate::errors::{Kind, Refusal};
-use crate::http1::{self, Coding, Fault, Manner, Reader, Step};
+use crate::http1::{self, Coding, Fault, Reader, ResponseMode, Step};
 use crate::output::Output;
 use crate::{Request, Response, Settings, login, origins, serve};
 use bytes::{Buf, Bytes, BytesMut};
-use contract::login::{Question, Verdict};
+use contract::login::{DriverReply, DriverRequest};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::tasks::{Shared, TaskId, Tasks};
 use contract::view::ClientView;
@@ -41,11 +41,11 @@ pub struct Session {
     is_encrypted: bool,
     /// The connection's identity, from its first accepted request.
     ctx: Arc<Ctx>,
-    standing: Standing,
+    status: LoginStatus,
     reader: Reader,
     /// The task of a stream ends with `None`.
     tasks: Tasks<Option<Answer>>,
-    exchange: Option<Box<Exchange>>,
+    exchange: Option<Box<HttpExchange>>,
     /// Pays for `exchange`.
     charge: Charge,
     output: Shared<Output>,
@@ -53,7 +53,7 @@ pub struct Session {
     /// The input holds bytes that the session has not consumed.
     has_leftover: bool,
     /// The start of the present silence, or of the unfinished head.
-    heard_us: u64,
+    last_seen_us: u64,
     /// The next response is the last one.
     is_retiring: bool,
     close: Option<Close>,
@@ -62,17 +62,17 @@ pub struct Session {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
-    Stranger,
+enum LoginStatus {
+    Unauthenticated,
     /// The driver has fixed the connection's user, but has admitted that user to no vhost.
     Identified,
     Entered,
 }
 
 /// The request that runs.
-struct Exchange {
+struct HttpExchange {
     task: TaskId,
-    manner: Manner,
+    mode: ResponseMode,
     /// The listed page that calls.
     origin: Option<String>,
     began_us: u64,
@@ -98,7 +98,7 @@ impl Session {
             node,
             is_encrypted: peer.is_encrypted,
             ctx: Arc::new(peer.anonymous()),
-            standing: Standing::Stranger,
+            status: LoginStatus::Unauthenticated,
             reader: Reader::new(settings.body_bytes_max as usize),
             tasks: Tasks::new(peer.seed, peer.now),
             exchange: None,
@@ -106,7 +106,7 @@ impl Session {
             output: Shared::default(),
             served: VecDeque::new(),
             has_leftover: false,
-            heard_us: peer.now.mono_us,
+            last_seen_us: peer.now.mono_us,
             is_retiring: false,
             close: None,
             software: String::new(),
@@ -115,23 +115,23 @@ impl Session {
         }
     }
 
-    fn start(&mut self, now: Now, request: Request, manner: Manner) {
+    fn start(&mut self, now: Now, request: Request, mode: ResponseMode) {
         let origin = match origins::admit(&request, &self.settings) {
             Ok(origin) => origin,
             Err(why) => {
                 self.charge.memory().refused("a request", "web.origins", "refused: the web page is not listed");
-                return self.respond(now, now.mono_us, manner, serve::refusal(&request, &why).named("login"));
+                return self.respond(now, now.mono_us, mode, serve::refusal(&request, &why).named("login"));
             }
         };
         let large_body_bytes = if request.body.len() > SMALL_BODY_BYTES_MAX { request.body.len() } else { 0 };
         if let Some(response) = origins::preflight(&request).or_else(|| api::greeting(&request)) {
-            return self.respond(now, now.mono_us, manner, origins::share(response, origin));
+            return self.respond(now, now.mono_us, mode, origins::share(response, origin));
         }
         if !self.pay(TASK_BYTES + request.head_bytes() + request.body.len() - large_body_bytes) {
             let response = serve::refusal(&request, &Refusal::no_memory());
-            return self.respond(now, now.mono_us, manner, origins::share(response, origin));
+            return self.respond(now, now.mono_us, mode, origins::share(response, origin));
         }
-        if self.standing == Standing::Stranger {
+        if self.status == LoginStatus::Unauthenticated {
             let product = request.header("user-agent").and_then(|agent| agent.split(' ').next()).unwrap_or_default();
             let (name, version) = product.split_once('/').unwrap_or((product, ""));
             (self.software, self.mechanism) = (contract::view::software(name, version), login::mechanism(&request));
@@ -140,14 +140,15 @@ impl Session {
         let began_us = now.mono_us;
         let phase = Phase::Working;
         let exchange =
-            Exchange { task, manner, origin, began_us, large_body_bytes, ctx: None, is_asking: false, phase };
+            HttpExchange { task, mode, origin, began_us, large_body_bytes, ctx: None, is_asking: false, phase };
         self.exchange = Some(Box::new(exchange));
         self.run_tasks(now);
     }
 
-    /// A flood of strangers must not refuse a user's first request. The driver evicts strangers instead.
+    /// A flood of unauthenticated clients must not refuse a user's first request.
+    /// The driver evicts unauthenticated clients instead.
     fn pay(&mut self, bytes: usize) -> bool {
-        if self.standing == Standing::Entered {
+        if self.status == LoginStatus::Entered {
             return self.charge.try_resize(bytes).is_ok();
         }
         self.charge.resize(bytes);
@@ -174,13 +175,13 @@ impl Session {
                 Some(Answer::Whole(response)) => {
                     let unsent = self.tasks.take_unsent();
                     let has_failed = response.status >= 400;
-                    self.respond(now, exchange.began_us, exchange.manner, origins::share(response, exchange.origin));
+                    self.respond(now, exchange.began_us, exchange.mode, origins::share(response, exchange.origin));
                     if has_failed { self.tasks.give_back(unsent) } else { self.output.lock().keep_leases(unsent) }
                 }
                 Some(Answer::Stream(head, stream)) => {
                     self.count(now, exchange.began_us, &head);
                     let head = origins::share(head, exchange.origin.take());
-                    let coding = Coding::of(exchange.manner);
+                    let coding = Coding::of(exchange.mode);
                     self.output.lock().coding = coding;
                     self.output.lock().push(http1::write_stream_head(&head, coding, now.wall_ms));
                     exchange.phase = Phase::Streaming;
@@ -198,16 +199,16 @@ impl Session {
         }
     }
 
-    fn respond(&mut self, now: Now, began_us: u64, mut manner: Manner, response: Response) {
+    fn respond(&mut self, now: Now, began_us: u64, mut mode: ResponseMode, response: Response) {
         // The driver would refuse any other user on a connection that is only identified.
-        manner.keeps_alive &= !self.is_retiring && self.standing != Standing::Identified;
-        if !manner.keeps_alive {
+        mode.keeps_alive &= !self.is_retiring && self.status != LoginStatus::Identified;
+        if !mode.keeps_alive {
             self.close.get_or_insert(Close::Done);
         }
-        self.heard_us = self.heard_us.max(now.mono_us);
+        self.last_seen_us = self.last_seen_us.max(now.mono_us);
         self.count(now, began_us, &response);
         let mut output = self.output.lock();
-        http1::write_response(response, manner, now.wall_ms, |piece| output.push(piece));
+        http1::write_response(response, mode, now.wall_ms, |chunk| output.push(chunk));
     }
 
     fn count(&mut self, now: Now, began_us: u64, Response { status, api, .. }: &Response) {
@@ -222,7 +223,7 @@ impl Session {
             self.charge.memory().refused("a request", "web.body_bytes_max", "closed: the body is too large");
         }
         self.close = Some(Close::Fault(refusal.message));
-        self.respond(now, now.mono_us, Manner::default(), response);
+        self.respond(now, now.mono_us, ResponseMode::default(), response);
     }
 
     /// Drops the request that runs. Clients of every API retry a request whose connection has closed.
@@ -233,13 +234,13 @@ impl Session {
         self.close = Some(Close::Fault(reason));
     }
 
-    fn handle_verdict(&mut self, verdict: Verdict) {
+    fn handle_verdict(&mut self, verdict: DriverReply) {
         let Some(exchange) = &mut self.exchange else { return };
         exchange.is_asking = false;
         match &verdict {
-            Verdict::LoggedIn { .. } => self.standing = Standing::Identified,
-            Verdict::Granted(ctx) => {
-                if std::mem::replace(&mut self.standing, Standing::Entered) != Standing::Entered {
+            DriverReply::LoggedIn { .. } => self.status = LoginStatus::Identified,
+            DriverReply::Granted(ctx) => {
+                if std::mem::replace(&mut self.status, LoginStatus::Entered) != LoginStatus::Entered {
                     self.ctx = ctx.clone();
                 }
                 exchange.ctx = Some(ctx.clone());
@@ -265,7 +266,7 @@ impl Session {
     fn deadline_us(&self) -> Option<u64> {
         let waits_for_client = self.exchange.is_none() && self.wants_input();
         let us_max = if self.is_inside_request() { ARRIVAL_US_MAX } else { self.settings.idle_ms_max * 1000 };
-        waits_for_client.then_some(self.heard_us + us_max)
+        waits_for_client.then_some(self.last_seen_us + us_max)
     }
 
     fn is_inside_request(&self) -> bool {
@@ -279,7 +280,7 @@ impl Stream for Session {
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         self.tasks.observe(now, catalog);
         if !self.has_leftover || self.reader.is_in_body() {
-            self.heard_us = self.heard_us.max(now.mono_us);
+            self.last_seen_us = self.last_seen_us.max(now.mono_us);
         }
         while self.exchange.is_none() && self.wants_input() && !self.charge.memory().is_spent() {
             // The reader parses an unfinished head again from its start.
@@ -290,9 +291,9 @@ impl Stream for Session {
                     break;
                 }
                 Ok(Step::Continue) => self.output.lock().push(Bytes::from_static(http1::CONTINUE)),
-                Ok(Step::Whole(request, manner)) => {
+                Ok(Step::Whole(request, mode)) => {
                     self.charge.memory().spend(REQUEST_WORK_BYTES + request.head_bytes());
-                    self.start(now, request, manner);
+                    self.start(now, request, mode);
                 }
                 Err(fault) => self.fail(now, fault),
             }
@@ -306,15 +307,15 @@ impl Stream for Session {
 
     fn poll_output(&mut self, now: Now) -> Option<Bytes> {
         let mut output = self.output.lock();
-        let piece = output.pop()?;
+        let chunk = output.pop()?;
         let is_drained = output.bytes() == 0;
         drop(output);
-        self.heard_us = self.heard_us.max(now.mono_us);
+        self.last_seen_us = self.last_seen_us.max(now.mono_us);
         if is_drained && self.exchange.is_some() {
             self.tasks.handle_wake(DRAINED_WATCH);
             self.run_tasks(now);
         }
-        Some(piece)
+        Some(chunk)
     }
 
     fn handle_sent(&mut self, unsent_count: usize) {
@@ -330,7 +331,7 @@ impl contract::Session for Session {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.tasks.observe(now, catalog);
         match event {
-            Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
+            Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
             Event::Wake(watch) => self.tasks.handle_wake(watch),
             Event::Verdict(verdict) => self.handle_verdict(verdict),
             Event::Access(renewed) => {
@@ -366,7 +367,7 @@ impl contract::Session for Session {
     }
 
     fn handle_throttle(&mut self, until_us: u64) {
-        self.heard_us = self.heard_us.max(until_us);
+        self.last_seen_us = self.last_seen_us.max(until_us);
     }
 
     fn handle_limits(&mut self, limits: Limits) {
@@ -379,11 +380,11 @@ impl contract::Session for Session {
         self.tasks.handle_end()
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
         let exchange = self.exchange.as_mut()?;
-        let (_, question) = self.tasks.poll_question()?;
+        let (_, driver_request) = self.tasks.poll_driver_request()?;
         exchange.is_asking = true;
-        Some(question)
+        Some(driver_request)
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -425,7 +426,7 @@ impl contract::Session for Session {
     }
 
     fn is_established(&self) -> bool {
-        self.standing == Standing::Entered
+        self.status == LoginStatus::Entered
     }
 
     fn view(&self) -> ClientView {
@@ -452,18 +453,19 @@ impl contract::Session for Session {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::HolderId;
+    use model::ConnectionId;
 
-    /// Sends one piece each second. Returns the second at which the session closes, and its output.
-    fn drip(pieces: &[&str]) -> (u64, String) {
-        let mut session = Session::new(Arc::default(), Arc::default(), &Peer::local(HolderId(1), 1, Now::default()));
+    /// Sends one chunk each second. Returns the second at which the session closes, and its output.
+    fn drip(chunks: &[&str]) -> (u64, String) {
+        let mut session =
+            Session::new(Arc::default(), Arc::default(), &Peer::local(ConnectionId(1), 1, Now::default()));
         let catalog = Catalog::default();
         let mut input = BytesMut::new();
         let mut output = Vec::new();
         for second in 0.. {
             let now = Now { mono_us: second * 1_000_000, wall_ms: 0 };
-            if let Some(piece) = pieces.get(second as usize) {
-                input.extend_from_slice(piece.as_bytes());
+            if let Some(chunk) = chunks.get(second as usize) {
+                input.extend_from_slice(chunk.as_bytes());
                 session.handle_input(now, &catalog, &mut input);
             }
             if session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {

@@ -13,7 +13,7 @@ use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::api::error::CoordinatorError;
 use kernel::auth::registry::{self, Change};
-use kernel::auth::{self, Action, EVERYONE, Kind, Names, Resource, Rule, Verdict, views};
+use kernel::auth::{self, Action, AuthDecision, EVERYONE, Kind, Names, Resource, Rule, views};
 use kernel::{Catalog, Command, Ctx};
 use model::ShardId;
 
@@ -56,10 +56,10 @@ fn operation(action: Action) -> i8 {
     }
 }
 
-fn permission_type(verdict: Verdict) -> i8 {
+fn permission_type(verdict: AuthDecision) -> i8 {
     match verdict {
-        Verdict::Deny | Verdict::DenyByDefault => 2,
-        Verdict::Allow => 3,
+        AuthDecision::Deny | AuthDecision::DenyByDefault => 2,
+        AuthDecision::Allow => 3,
     }
 }
 
@@ -121,7 +121,8 @@ pub fn rule(acl: &AclBinding) -> Result<Rule, Refusal> {
     if action.is_none() && acl.operation != ALL_OPERATIONS {
         return Err(invalid("This broker has no such operation."));
     }
-    let verdict = [Verdict::Allow, Verdict::Deny].into_iter().find(|own| permission_type(*own) == acl.permission_type);
+    let verdict =
+        [AuthDecision::Allow, AuthDecision::Deny].into_iter().find(|own| permission_type(*own) == acl.permission_type);
     let verdict = verdict.ok_or_else(|| invalid("The permission type must be ALLOW or DENY."))?;
     let source = match acl.host.as_str() {
         WILDCARD => None,
@@ -170,7 +171,7 @@ pub fn check_filter(filter: &AclFilter) -> Result<(), Refusal> {
         (filter.resource_type, RESOURCE_TYPE_MAX),
         (filter.pattern_type, PREFIXED),
         (filter.operation, OPERATION_MAX),
-        (filter.permission_type, permission_type(Verdict::Allow)),
+        (filter.permission_type, permission_type(AuthDecision::Allow)),
     ];
     match fields.iter().all(|(number, max)| (ANY..=*max).contains(number)) {
         true => Ok(()),

@@ -31,7 +31,7 @@ pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), 
 
 /// Returns the command that asks the namespace's shard for the defaults of topic settings.
 pub fn ask_defaults(catalog: &Catalog, who: &Ctx, node_id: i32) -> Command {
-    map::configs(catalog, who, &topic_defaults::question(node_id)).1
+    map::configs(catalog, who, &topic_defaults::query(node_id)).1
 }
 
 /// Returns a topic's settings after `changes`, where `None` restores a default. `defaults` answers [`ask_defaults`].

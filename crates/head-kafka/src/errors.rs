@@ -9,7 +9,7 @@ use crate::map::Refusal;
 use crate::wire::{ApiKey, ErrorCode};
 use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
-    PublishError, ReadError, TrimError, WriterError,
+    PublishError, ReadError, TransactionalIdError, TrimError,
 };
 use kernel::api::lease::{LeaseError, ReceiptError};
 use kernel::api::transaction::TransactionError;
@@ -61,7 +61,7 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         // The verb replaces this code with its own reason for the rejection.
         PublishError::NotStored => ErrorCode::InvalidRecord,
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
-        PublishError::UnknownWriter => ErrorCode::InvalidProducerIdMapping,
+        PublishError::UnknownTransactionalId => ErrorCode::InvalidProducerIdMapping,
         // Every client retries this code as "not appended". The response's throttle time sets the backoff.
         PublishError::Overloaded { .. } => ErrorCode::NotEnoughReplicas,
         // Clients give up at once and show the text. A retry would only hide the quota behind a timeout.
@@ -177,7 +177,7 @@ pub fn describe(error: &DescribeError) -> ErrorCode {
 /// Broker and group configs.
 pub fn configs(error: &CoordinatorError) -> ErrorCode {
     match error {
-        CoordinatorError::Denied | CoordinatorError::Writer(_) => ErrorCode::ClusterAuthorizationFailed,
+        CoordinatorError::Denied | CoordinatorError::TransactionalId(_) => ErrorCode::ClusterAuthorizationFailed,
         CoordinatorError::NotFound => ErrorCode::CoordinatorNotAvailable,
         CoordinatorError::NotOwner => ErrorCode::NotController,
         CoordinatorError::TooLarge | CoordinatorError::Full(_) | CoordinatorError::Invalid(_) => {
@@ -216,8 +216,8 @@ pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::GroupAuthorizationFailed,
         // In TxnOffsetCommit, only these two codes are known to every client.
-        CoordinatorError::Writer(WriterError::Challenged) => ErrorCode::CoordinatorLoadInProgress,
-        CoordinatorError::Writer(error) => fenced_in(writer(*error), false),
+        CoordinatorError::TransactionalId(TransactionalIdError::Challenged) => ErrorCode::CoordinatorLoadInProgress,
+        CoordinatorError::TransactionalId(error) => fenced_in(writer(*error), false),
         CoordinatorError::NotFound | CoordinatorError::NotOwner => ErrorCode::NotCoordinator,
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
         CoordinatorError::Invalid(_) => ErrorCode::InvalidRecord,
@@ -235,7 +235,7 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::InvalidCommitOffsetSize,
         CoordinatorError::Denied
         | CoordinatorError::Invalid(_)
-        | CoordinatorError::Writer(_)
+        | CoordinatorError::TransactionalId(_)
         | CoordinatorError::NotFound
         | CoordinatorError::NotOwner
         | CoordinatorError::Overloaded { .. }
@@ -308,19 +308,19 @@ pub fn share_offsets(error: &LeaseError) -> Refusal {
     }
 }
 
-fn writer(error: WriterError) -> ErrorCode {
+fn writer(error: TransactionalIdError) -> ErrorCode {
     match error {
-        WriterError::Denied => ErrorCode::TransactionalIdAuthorizationFailed,
-        WriterError::Unknown => ErrorCode::InvalidProducerIdMapping,
-        WriterError::Fenced => ErrorCode::ProducerFenced,
-        WriterError::NotOpen => ErrorCode::InvalidTxnState,
-        WriterError::Challenged => ErrorCode::ConcurrentTransactions,
+        TransactionalIdError::Denied => ErrorCode::TransactionalIdAuthorizationFailed,
+        TransactionalIdError::Unknown => ErrorCode::InvalidProducerIdMapping,
+        TransactionalIdError::Fenced => ErrorCode::ProducerFenced,
+        TransactionalIdError::NotOpen => ErrorCode::InvalidTxnState,
+        TransactionalIdError::Challenged => ErrorCode::ConcurrentTransactions,
     }
 }
 
 pub fn transaction(error: &TransactionError) -> ErrorCode {
     match error {
-        TransactionError::Writer(error) => writer(*error),
+        TransactionError::TransactionalId(error) => writer(*error),
         TransactionError::Name => ErrorCode::InvalidRequest,
         TransactionError::NoPartition => ErrorCode::UnknownTopicOrPartition,
         TransactionError::TooLarge | TransactionError::Full(_) => ErrorCode::PolicyViolation,

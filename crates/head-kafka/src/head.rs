@@ -22,7 +22,7 @@ impl Head for Kafka {
         origin: Origin::VERBATIM,
         settings: Declared::LIST,
         is_example: false,
-        start_note: "clients are told: {advertised}",
+        start_remark: "clients are told: {advertised}",
         try_it: &[
             "seq 100000 | kcat -P -b {address} -t demo",
             "kcat -C -b {address} -t demo -o beginning -e -q | sha256sum",
@@ -58,7 +58,7 @@ impl Head for Kafka {
             peer.seed,
             peer.now,
         );
-        session.login.is_stranger = peer.requires_credentials;
+        session.login.is_unauthenticated = peer.requires_credentials;
         session
     }
 }

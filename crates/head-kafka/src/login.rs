@@ -10,15 +10,15 @@
 //! Must not know: how the driver verifies a proof, or the layout of a request (`verbs/sasl.rs`).
 
 use crate::wire::ApiKey;
-use contract::login::{Mechanism, Proof, Question, Refusal, Verdict};
+use contract::login::{DriverReply, DriverRequest, Mechanism, Proof, Refusal};
 use model::Now;
 
 pub struct Login {
     pub phase: Phase,
     /// The driver would refuse this client without credentials.
-    pub is_stranger: bool,
-    /// The question that the driver has not taken yet.
-    pub question: Option<Question>,
+    pub is_unauthenticated: bool,
+    /// The request that the driver has not taken yet.
+    pub driver_request: Option<DriverRequest>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,11 @@ const WITHOUT_SASL: Phase = Phase::LoggedIn { mechanism: None, expires_us: u64::
 
 impl Login {
     pub fn new(is_logged_in: bool) -> Login {
-        Login { phase: if is_logged_in { WITHOUT_SASL } else { Phase::New }, is_stranger: false, question: None }
+        Login {
+            phase: if is_logged_in { WITHOUT_SASL } else { Phase::New },
+            is_unauthenticated: false,
+            driver_request: None,
+        }
     }
 
     pub fn is_bare(&self) -> bool {
@@ -60,7 +64,7 @@ impl Login {
             (Phase::Implicit, _) => Ok(false),
             (_, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) | (Phase::New, ApiKey::ApiVersions) => Ok(true),
             (Phase::New, _) => {
-                (self.phase, self.question) = (Phase::Implicit, Some(Question::Login(Proof::Absent)));
+                (self.phase, self.driver_request) = (Phase::Implicit, Some(DriverRequest::Login(Proof::Absent)));
                 Ok(false)
             }
             (Phase::Exchanging { .. }, _) => Err(format!("{key:?} arrived during a SASL exchange")),
@@ -72,17 +76,17 @@ impl Login {
     ///
     /// # Errors
     /// The reason to close the connection.
-    pub fn implicit_verdict(&mut self, verdict: &Verdict) -> Result<(), String> {
+    pub fn implicit_verdict(&mut self, verdict: &DriverReply) -> Result<(), String> {
         match verdict {
-            Verdict::LoggedIn { .. } => self.question = Some(Question::Visit),
-            Verdict::Granted(_) => self.phase = WITHOUT_SASL,
-            Verdict::Refused(Refusal::Credentials)
-            | Verdict::Challenge(_)
-            | Verdict::Edited(_)
-            | Verdict::Redriven(_) => {
+            DriverReply::LoggedIn { .. } => self.driver_request = Some(DriverRequest::Visit),
+            DriverReply::Granted(_) => self.phase = WITHOUT_SASL,
+            DriverReply::Refused(Refusal::Credentials)
+            | DriverReply::Challenge(_)
+            | DriverReply::Edited(_)
+            | DriverReply::Redriven(_) => {
                 return Err("the client must log in with SASL, or with the certificate of a user".to_owned());
             }
-            Verdict::Refused(refusal) => return Err(explain(*refusal)),
+            DriverReply::Refused(refusal) => return Err(explain(*refusal)),
         }
         Ok(())
     }

@@ -197,9 +197,9 @@ pub fn publish(
             None => condition = Some(Condition::Keyed),
         }
     }
-    let writer = |name: &Arc<str>| Box::new(InTransaction { name: name.clone(), joins: version >= 12 });
+    let transaction = |name: &Arc<str>| Box::new(InTransaction { name: name.clone(), joins: version >= 12 });
     let publish = Publish {
-        writer: transactional_id.filter(|_| batch.header().transactional()).map(writer),
+        transaction: transactional_id.filter(|_| batch.header().transactional()).map(transaction),
         partition: place.partition,
         leader_epoch: None,
         batch,
@@ -218,10 +218,11 @@ pub fn publish(
 /// Names each invalid record with its own reason. The bound keeps a small batch from causing a large response.
 fn invalid(index: i32, rejection: &kernel::api::check::Rejection) -> PartitionProduceResponse {
     const RECORD_ERRORS_MAX: usize = 256;
-    let record_errors = rejection.flaws.iter().take(RECORD_ERRORS_MAX).map(|flaw| BatchIndexAndErrorMessage {
-        batch_index: flaw.index as i32,
-        batch_index_error_message: Some(Text::from(flaw.reason.to_string())),
-    });
+    let record_errors =
+        rejection.violations.iter().take(RECORD_ERRORS_MAX).map(|violation| BatchIndexAndErrorMessage {
+            batch_index: violation.index as i32,
+            batch_index_error_message: Some(Text::from(violation.reason.to_string())),
+        });
     let refused = unpublished(index, Refusal::new(ErrorCode::InvalidRecord, rejection.to_string()));
     PartitionProduceResponse { record_errors: record_errors.collect(), ..refused }
 }
@@ -361,7 +362,7 @@ pub fn read(place: &PartitionRef, from: u64, bytes_max: u32, isolation: Isolatio
 /// The result of reading one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRead {
-    pub pieces: Vec<Bytes>,
+    pub chunks: Vec<Bytes>,
     pub bytes: usize,
     pub watermarks: Watermarks,
     pub aborted: Option<Vec<AbortedTransaction>>,
@@ -383,7 +384,7 @@ impl Watermarks {
 
 /// Converts the reply to a [`read`].
 pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> PartitionRead {
-    let next = next_offset(&reply.pieces).map_or(from, |next| next.max(from));
+    let next = next_offset(&reply.chunks).map_or(from, |next| next.max(from));
     let end = if isolation.committed_only { reply.stable } else { reply.high };
     let aborted = isolation.committed_only.then(|| {
         let transaction = |(producer, first): &(ProducerId, Offset)| AbortedTransaction {
@@ -401,38 +402,38 @@ pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> Partitio
         },
         aborted,
         caught_up_at: (reply.next >= end).then_some(next),
-        pieces: reply.pieces,
+        chunks: reply.chunks,
     }
 }
 
-/// False if the pieces hold only empty batches, which cover the gaps of mirrors.
-pub fn has_records(pieces: &[Bytes]) -> bool {
-    pieces.iter().any(|piece| headers(piece).any(|(_, header)| header.record_count > 0))
+/// False if the chunks hold only empty batches, which cover the gaps of mirrors.
+pub fn has_records(chunks: &[Bytes]) -> bool {
+    chunks.iter().any(|chunk| headers(chunk).any(|(_, header)| header.record_count > 0))
 }
 
 /// Removes the batches without records. Returns whether there were any.
 pub fn hide_empty_batches(reply: &mut ReadReply) -> bool {
-    if reply.pieces.iter().all(|piece| headers(piece).all(|(_, header)| header.record_count > 0)) {
+    if reply.chunks.iter().all(|chunk| headers(chunk).all(|(_, header)| header.record_count > 0)) {
         return false;
     }
-    let kept = reply.pieces.iter().flat_map(|piece| {
-        let filled = headers(piece).filter(|(_, header)| header.record_count > 0);
-        filled.map(move |(at, header)| piece.slice(at..at + header.bytes))
+    let kept = reply.chunks.iter().flat_map(|chunk| {
+        let filled = headers(chunk).filter(|(_, header)| header.record_count > 0);
+        filled.map(move |(at, header)| chunk.slice(at..at + header.bytes))
     });
-    reply.pieces = kept.collect();
-    reply.bytes = reply.pieces.iter().map(Bytes::len).sum();
+    reply.chunks = kept.collect();
+    reply.bytes = reply.chunks.iter().map(Bytes::len).sum();
     true
 }
 
-/// The position and header of each batch in a piece of whole batches.
-fn headers(piece: &[u8]) -> impl Iterator<Item = (usize, Header)> + '_ {
-    let read = move |at: usize| Some((at, Header::read(piece.get(at..)?)?));
+/// The position and header of each batch in a chunk of whole batches.
+fn headers(chunk: &[u8]) -> impl Iterator<Item = (usize, Header)> + '_ {
+    let read = move |at: usize| Some((at, Header::read(chunk.get(at..)?)?));
     std::iter::successors(read(0), move |(at, header)| read(at + header.bytes.max(HEADER_BYTES)))
 }
 
 /// The offset after the last batch, found by stepping over the headers.
-fn next_offset(pieces: &[Bytes]) -> Option<u64> {
-    let mut rest: &[u8] = pieces.last()?;
+fn next_offset(chunks: &[Bytes]) -> Option<u64> {
+    let mut rest: &[u8] = chunks.last()?;
     let mut next = None;
     while let Some(header) = Header::read(rest) {
         next = Some(header.next_offset().0);
@@ -451,7 +452,7 @@ pub fn partition_data(index: i32, found: PartitionRead) -> PartitionData {
         log_start_offset: found.watermarks.log_start_offset,
         aborted_transactions: found.aborted,
         preferred_read_replica: -1,
-        records: Records(found.pieces),
+        records: Records(found.chunks),
         current_leader: None,
     }
 }
@@ -467,7 +468,7 @@ pub enum OffsetQuery {
 }
 
 /// Interprets a ListOffsets timestamp for a request version.
-pub fn question(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
+pub fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     match timestamp {
         // Latest, earliest.
         -1 => Ok(OffsetQuery::Ask(LocateBy::End)),
@@ -528,7 +529,7 @@ pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&
 
 /// Refuses a wait, early replies or a new pool before their format.
 ///
-/// A cell of the previous version would store the pool without checking a right.
+/// A home shard of the previous version would store the pool without checking a right.
 pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
     if let Some(setting) = kernel::limits::overload::newer_setting(config.given()) {
         format.require(Format::V4, setting)?;
@@ -557,7 +558,7 @@ pub fn declare(
         settings: topic_settings(config, None),
         validate_only,
     };
-    (catalog.cell(who.namespace), Command::DeclareTopic(declare))
+    (catalog.home_shard(who.namespace), Command::DeclareTopic(declare))
 }
 
 /// The kernel's settings for a topic config. Kafka clients cannot change `is_queue` or `is_indexed`.
@@ -590,7 +591,7 @@ pub fn alter(
 ) -> (ShardId, Command) {
     let alter =
         AlterTopic { settings: topic_settings(config, Some(&topic.settings)), validate_only, ..unaltered(topic) };
-    (catalog.cell(who.namespace), Command::AlterTopic(alter))
+    (catalog.home_shard(who.namespace), Command::AlterTopic(alter))
 }
 
 /// The shard and command that apply changed broker defaults to a topic. `None` if the topic is unaffected.
@@ -607,7 +608,7 @@ pub fn grow(
     validate_only: bool,
 ) -> (ShardId, Command) {
     let alter = AlterTopic { partition_count, validate_only, ..unaltered(topic) };
-    (catalog.cell(who.namespace), Command::AlterTopic(alter))
+    (catalog.home_shard(who.namespace), Command::AlterTopic(alter))
 }
 
 fn unaltered(topic: &Topic) -> AlterTopic {
@@ -623,7 +624,7 @@ fn unaltered(topic: &Topic) -> AlterTopic {
 }
 
 pub fn delete(catalog: &Catalog, who: &Ctx, topic: &Topic) -> (ShardId, Command) {
-    (catalog.cell(who.namespace), Command::DeleteTopic { topic: topic.id })
+    (catalog.home_shard(who.namespace), Command::DeleteTopic { topic: topic.id })
 }
 
 /// Whether the client may perform `action` on the cluster, which is the client's namespace.
@@ -638,12 +639,12 @@ pub fn may(who: &Ctx, action: Action) -> bool {
 
 /// The shard and command for a request to the config coordinator.
 pub fn configs(catalog: &Catalog, who: &Ctx, ask: &configs::Ask) -> (ShardId, Command) {
-    (catalog.cell(who.namespace), Command::Coordinator { which: configs::CONFIGS, input: ask.encode() })
+    (catalog.home_shard(who.namespace), Command::Coordinator { which: configs::CONFIGS, input: ask.encode() })
 }
 
 /// The epoch of the shard that manages the namespace's topics.
-pub fn cell_epoch(catalog: &Catalog, who: &Ctx) -> i32 {
-    let placement = Placement { partition: PartitionId(0), shard: catalog.cell(who.namespace), epoch_base: 0 };
+pub fn home_shard_epoch(catalog: &Catalog, who: &Ctx) -> i32 {
+    let placement = Placement { partition: PartitionId(0), shard: catalog.home_shard(who.namespace), epoch_base: 0 };
     catalog.leader_epoch(&placement).0
 }
 
@@ -716,14 +717,14 @@ pub fn may_transaction(who: &Ctx, name: &str, action: Action) -> bool {
 pub fn ask_in(
     catalog: &Catalog,
     who: &Ctx,
-    writer: InTransaction,
+    in_transaction: InTransaction,
     producer: Identity,
     ask: &Ask,
 ) -> (ShardId, Command) {
-    let transaction = Box::new(writer);
+    let transaction = Box::new(in_transaction);
     let which = CoordinatorNumber::KafkaGroups as u8;
     let input = ask.encode();
-    (catalog.cell(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
+    (catalog.home_shard(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
 }
 
 // Groups
@@ -731,7 +732,7 @@ pub fn ask_in(
 /// The shard and command for a request to the group coordinator.
 pub fn ask(catalog: &Catalog, who: &Ctx, ask: &Ask) -> (ShardId, Command) {
     (
-        catalog.cell(who.namespace),
+        catalog.home_shard(who.namespace),
         Command::Coordinator { which: CoordinatorNumber::KafkaGroups as u8, input: ask.encode() },
     )
 }

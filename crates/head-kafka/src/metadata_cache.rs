@@ -82,11 +82,11 @@ impl MetadataCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::HolderId;
+    use model::ConnectionId;
 
     #[test]
     fn an_entry_matches_only_its_key_and_catalog_edition() {
-        let who = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+        let who = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
         let host = Arc::from("here");
         let key = |version, port| {
             CacheKey::new(&who, Format { version, flexible: false }, (&host, port), [false, false], ListedZones::None)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The encoded responses of one session, until the driver takes them.
 //!
-//! Small responses join in one buffer, so a pipeline's responses cost one piece of a write and one TLS record.
+//! Small responses join in one buffer, so a pipeline's responses cost one chunk of a write and one TLS record.
 //! Must not know: the content of a response. Bound: the session reads no request above `output_bytes_max`.
 
 use crate::wire::Encoded;
@@ -13,8 +13,8 @@ const JOINED_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Default)]
 pub struct Output {
-    pieces: VecDeque<Bytes>,
-    /// The bytes behind `pieces`.
+    chunks: VecDeque<Bytes>,
+    /// The bytes behind `chunks`.
     joined: BytesMut,
     bytes: usize,
 }
@@ -34,16 +34,16 @@ impl Output {
                 self.end_joined();
                 self.joined = frame;
             }
-            Encoded::Pieces(pieces) => {
-                self.bytes += pieces.iter().map(Bytes::len).sum::<usize>();
+            Encoded::Chunks(chunks) => {
+                self.bytes += chunks.iter().map(Bytes::len).sum::<usize>();
                 self.end_joined();
-                self.pieces.extend(pieces);
+                self.chunks.extend(chunks);
             }
         }
     }
 
     pub fn pop(&mut self) -> Option<Bytes> {
-        self.pieces.pop_front().or_else(|| self.take_joined()).inspect(|piece| self.bytes -= piece.len())
+        self.chunks.pop_front().or_else(|| self.take_joined()).inspect(|chunk| self.bytes -= chunk.len())
     }
 
     fn take_joined(&mut self) -> Option<Bytes> {
@@ -52,7 +52,7 @@ impl Output {
 
     fn end_joined(&mut self) {
         if let Some(joined) = self.take_joined() {
-            self.pieces.push_back(joined);
+            self.chunks.push_back(joined);
         }
     }
 }
@@ -65,14 +65,14 @@ mod tests {
     fn small_responses_join_and_every_byte_keeps_its_place() {
         let whole = |text: &str| Encoded::Whole(text.into());
         let large = "L".repeat(JOINED_BYTES_MAX);
-        let spliced = Encoded::Pieces(vec!["c".into(), "d".into()]);
+        let spliced = Encoded::Chunks(vec!["c".into(), "d".into()]);
         let mut output = Output::default();
         for frame in [whole("a"), whole("b"), spliced, whole("e"), whole(&large), whole("f"), whole("g")] {
             output.push(frame);
         }
         assert_eq!(output.bytes(), JOINED_BYTES_MAX + 7);
-        let pieces: Vec<Bytes> = std::iter::from_fn(|| output.pop()).collect();
-        assert_eq!(pieces, ["ab", "c", "d", "e", large.as_str(), "fg"]);
+        let chunks: Vec<Bytes> = std::iter::from_fn(|| output.pop()).collect();
+        assert_eq!(chunks, ["ab", "c", "d", "e", large.as_str(), "fg"]);
         assert_eq!(output.bytes(), 0);
     }
 }

@@ -23,14 +23,14 @@ use crate::verbs::{self, Cx, Outcome, Request, Running, Started, fetch, task};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Encoded, Format, Text};
 use bytes::{Bytes, BytesMut};
-use contract::login::{self, Question, Verdict};
+use contract::login::{self, DriverReply, DriverRequest};
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
-use contract::view::{self, ClientView, Habits};
+use contract::view::{self, ClientStats, ClientView};
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
 use kernel::api::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
-use model::{Now, PartitionId, ShardId, Ticket};
+use model::{Now, PartitionId, RequestId, ShardId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ const CLIENT_ID_CHARS_MAX: usize = 255;
 /// A refused client stays connected this long. kafka-python discards a response that arrives together with the close.
 const LINGER_MS: u64 = 100;
 /// A client that still owes credentials may have this much in flight. More closes the connection.
-const STRANGER_BYTES_MAX: usize = 64 * 1024;
+const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 /// The state and the part of the response that one item of a request causes.
 const ITEM_BYTES: usize = 128;
 /// A request below this size is free, so heartbeats and small commits pass even when the memory is full.
@@ -53,7 +53,7 @@ pub struct Session {
     /// The client id of the first request, for operators.
     client_id: String,
     software: String,
-    habits: Habits,
+    client_stats: ClientStats,
     has_served: bool,
     client_host: Arc<str>,
     random: Random,
@@ -73,7 +73,7 @@ pub struct Session {
     throttled_until_us: u64,
     connected_us: u64,
     unopened: Option<Identity>,
-    commands: VecDeque<(ShardId, Ticket, Command, verbs::Sender)>,
+    commands: VecDeque<(ShardId, RequestId, Command, verbs::Sender)>,
     output: Output,
     served: VecDeque<Served>,
     arriving: Option<PartialRequest>,
@@ -129,7 +129,7 @@ impl Stream for Session {
             self.enqueue(now, frame);
             self.advance(now, catalog);
         }
-        self.note_arrival(now, input.len());
+        self.track_arrival(now, input.len());
     }
 
     fn poll_output(&mut self, _now: Now) -> Option<Bytes> {
@@ -144,7 +144,7 @@ impl contract::Session for Session {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Reply(ticket, reply) => self.handle_reply(now, catalog, ticket, reply),
+            Event::Reply(request_id, reply) => self.handle_reply(now, catalog, request_id, reply),
             Event::Wake(watch) => self.handle_wake(now, catalog, watch),
             Event::MemoryPressure => self.step_fetch(now, catalog, fetch::Running::answer_early),
             Event::Disconnect(reason) => self.close(reason.to_string()),
@@ -154,12 +154,12 @@ impl contract::Session for Session {
             }
             // Kafka clients consume from no queue.
             Event::Records(_) | Event::Notice(_) => {}
-            Event::Certificate(_) => self.login.is_stranger = false,
+            Event::Certificate(_) => self.login.is_unauthenticated = false,
             Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => {
                 // A waiting fetch must not read on while the connection closes.
-                self.ctx = Arc::new(Ctx { namespace: self.ctx.namespace, ..login::nobody(self.ctx.holder) });
+                self.ctx = Arc::new(Ctx { namespace: self.ctx.namespace, ..login::nobody(self.ctx.connection) });
                 self.close("the user was deleted or lost access to the vhost".to_owned());
             }
         }
@@ -193,8 +193,8 @@ impl contract::Session for Session {
         }
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.login.question.take()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.login.driver_request.take()
     }
 
     fn handle_throttle(&mut self, until_us: u64) {
@@ -214,10 +214,10 @@ impl contract::Session for Session {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
-        let (shard, ticket, command, sender) = self.commands.pop_front()?;
+        let (shard, request_id, command, sender) = self.commands.pop_front()?;
         match &command {
-            Command::Publish(publish) => self.habits.count(publish.batch.header()),
-            Command::PublishIf { publish, .. } => self.habits.count(publish.batch.header()),
+            Command::Publish(publish) => self.client_stats.count(publish.batch.header()),
+            Command::PublishIf { publish, .. } => self.client_stats.count(publish.batch.header()),
             _ => {}
         }
         let ctx = match sender {
@@ -225,7 +225,7 @@ impl contract::Session for Session {
             // Unchecked: only verbs that have asked for a right on the cluster, or on each topic, send as the broker.
             verbs::Sender::Broker => Arc::new(self.ctx.as_system()),
         };
-        Some(Submission { shard, ctx, ticket, command })
+        Some(Submission { shard, ctx, request_id, command })
     }
 
     fn poll_served(&mut self) -> Option<Served> {
@@ -254,13 +254,13 @@ impl contract::Session for Session {
     }
 
     fn is_established(&self) -> bool {
-        self.has_served && !self.login.is_stranger
+        self.has_served && !self.login.is_unauthenticated
     }
 
     fn view(&self) -> ClientView {
         let name = self.client_id.clone();
         let software = self.software.clone();
-        ClientView { name, software, habits: self.habits, ..ClientView::default() }
+        ClientView { name, software, client_stats: self.client_stats, ..ClientView::default() }
     }
 
     fn message_bytes(&self, _input: &[u8]) -> usize {
@@ -305,7 +305,7 @@ impl Session {
             ctx: Arc::new(ctx),
             client_id: String::new(),
             software: String::new(),
-            habits: Habits::default(),
+            client_stats: ClientStats::default(),
             has_served: false,
             client_host,
             random: Random::new(seed),
@@ -326,9 +326,9 @@ impl Session {
     }
 
     /// Handles a shard's reply to a command.
-    pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        let sequence = (ticket.0 >> 32) as u32;
-        let part = ticket.0 as u32;
+    pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, request_id: RequestId, reply: Reply) {
+        let sequence = (request_id.0 >> 32) as u32;
+        let part = request_id.0 as u32;
         let at = sequence.wrapping_sub(self.front) as usize;
         if matches!(reply, Reply::Published(Err(_))) && contract::is_outage(catalog, &reply) {
             // Pipelined batches would reach the next owner ahead of this batch's retry. Sequence numbers do not prevent
@@ -339,12 +339,12 @@ impl Session {
         self.advance(now, catalog);
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
-        if let Verdict::Granted(ctx) = &verdict {
-            (self.ctx, self.login.is_stranger) = (ctx.clone(), false);
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
+        if let DriverReply::Granted(ctx) = &verdict {
+            (self.ctx, self.login.is_unauthenticated) = (ctx.clone(), false);
         }
         if self.login.phase != Phase::Implicit {
-            // A request that asks questions runs alone, at the front of the queue.
+            // A request that asks requests runs alone, at the front of the queue.
             self.step(now, catalog, 0, |running, cx| running.verdict(cx, verdict));
         } else if let Err(reason) = self.login.implicit_verdict(&verdict) {
             self.close(reason);
@@ -353,8 +353,8 @@ impl Session {
     }
 
     fn next_frame(&self, input: &mut BytesMut) -> Result<Option<Frame>, frame::FrameError> {
-        let bytes_max = match self.login.is_stranger {
-            true => STRANGER_BYTES_MAX.saturating_sub(self.queue_bytes) as u32,
+        let bytes_max = match self.login.is_unauthenticated {
+            true => UNAUTHENTICATED_BYTES_MAX.saturating_sub(self.queue_bytes) as u32,
             false => self.settings.request_bytes_max,
         };
         if self.login.is_bare() { frame::next_bare(input, bytes_max) } else { frame::next(input, bytes_max) }
@@ -403,7 +403,7 @@ impl Session {
     }
 
     /// Updates the deadline of the partly received request.
-    fn note_arrival(&mut self, now: Now, bytes: usize) {
+    fn track_arrival(&mut self, now: Now, bytes: usize) {
         let before = self.arriving;
         let fresh = bytes.saturating_sub(before.map_or(0, |before| before.bytes));
         self.arriving = (bytes > 0).then(|| PartialRequest {
@@ -421,19 +421,19 @@ impl Session {
         };
         if !self.has_served {
             self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
-            self.fetches.zone.note_client_id(client_id.as_str());
+            self.fetches.zone.track_client_id(client_id.as_str());
         }
         match &request {
-            Request::Produce(produce) => self.habits.acks = Some(produce.acks),
+            Request::Produce(produce) => self.client_stats.acks = Some(produce.acks),
             Request::ApiVersions(Some(hello)) if version >= 3 => {
                 let name = &hello.client_software_name;
                 let version = &hello.client_software_version;
                 self.software = view::software(name.as_str(), version.as_str());
-                self.fetches.zone.note_software(name.as_str());
+                self.fetches.zone.track_software(name.as_str());
             }
             _ => {}
         }
-        let charged_bytes = self.price(&request, bytes);
+        let charged_bytes = self.memory_bytes(&request, bytes);
         self.charge.memory().spend(REQUEST_WORK_BYTES + charged_bytes);
         if self.charge.try_grow(charged_bytes).is_err() {
             // The protocol has no error code that fits every request. Clients reconnect and retry.
@@ -452,7 +452,7 @@ impl Session {
     }
 
     /// The session memory that a request holds until its response is ready.
-    fn price(&self, request: &Request, bytes: usize) -> usize {
+    fn memory_bytes(&self, request: &Request, bytes: usize) -> usize {
         let may_wait_long = || {
             self.queue.iter().any(|queued| {
                 matches!(queued.key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)

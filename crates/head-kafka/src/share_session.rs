@@ -65,7 +65,7 @@ pub struct HeldRange {
 
 /// A client's decision about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     Accept,
     Release,
     Reject,
@@ -75,7 +75,7 @@ pub enum Verdict {
 /// Consecutive offsets with one verdict and one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
-    pub verdict: Verdict,
+    pub verdict: AcknowledgeType,
     pub first: u64,
     pub range: HeldRange,
 }
@@ -172,7 +172,7 @@ impl ShareSession {
         let Some(held) = self.held.get_mut(&key) else { return };
         for Acknowledged { verdict, first, range } in acknowledged {
             held.cut(*first..range.end);
-            if *verdict == Verdict::Renew {
+            if *verdict == AcknowledgeType::Renew {
                 held.ranges.insert(*first, HeldRange { until_us, ..*range });
             }
         }
@@ -181,7 +181,7 @@ impl ShareSession {
     /// Forgets all held records, and returns their receipts by partition.
     pub fn take_all(&mut self) -> impl Iterator<Item = (ShardId, Vec<Receipt>)> + use<> {
         std::mem::take(&mut self.held).into_values().map(|Held { shard, partition, ranges }| {
-            let released = |(first, range)| Acknowledged { verdict: Verdict::Release, first, range };
+            let released = |(first, range)| Acknowledged { verdict: AcknowledgeType::Release, first, range };
             (shard, ranges.into_iter().flat_map(|held| released(held).receipts(partition)).collect())
         })
     }
@@ -203,7 +203,7 @@ impl Held {
 }
 
 /// Checks the form of one partition's batches, and returns the runs of equal verdicts.
-fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<(Verdict, Range<u64>)>, Refusal> {
+fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<(AcknowledgeType, Range<u64>)>, Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut runs = Vec::new();
     let mut previous_last = 0;
@@ -220,10 +220,10 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<(Ve
         for run in types.chunk_by(|one, next| one == next) {
             let verdict = match run[0] {
                 // A gap is a record that the client cannot find in its batch.
-                0 | 1 => Verdict::Accept,
-                2 => Verdict::Release,
-                3 => Verdict::Reject,
-                4 if may_renew => Verdict::Renew,
+                0 | 1 => AcknowledgeType::Accept,
+                2 => AcknowledgeType::Release,
+                3 => AcknowledgeType::Reject,
+                4 if may_renew => AcknowledgeType::Renew,
                 _ => return invalid("The acknowledge type is unknown, or renews without IsRenewAck."),
             };
             let run_end = if types.len() == 1 { end } else { first + run.len() as u64 };

@@ -12,7 +12,7 @@
 use crate::settings::Settings;
 use kernel::Catalog;
 use model::format::Format;
-use model::{HolderId, Now, PartitionId};
+use model::{ConnectionId, Now, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,23 +65,23 @@ struct Reads {
 
 #[derive(Debug)]
 struct LastRead {
-    reader: HolderId,
+    reader: ConnectionId,
     offsets: Range<u64>,
     recent_until_us: u64,
     shared_until_us: u64,
 }
 
 impl ClientZone {
-    pub fn note_client_id(&mut self, client_id: &str) {
+    pub fn track_client_id(&mut self, client_id: &str) {
         let mut words = client_id.split(|letter: char| matches!(letter, ',' | ';') || letter.is_whitespace());
         self.in_id = words.find_map(|word| word.strip_prefix("zone=")).and_then(zone_name);
     }
 
-    pub fn note_software(&mut self, name: &str) {
+    pub fn track_software(&mut self, name: &str) {
         self.checks_replicas = name == "apache-kafka-java";
     }
 
-    pub fn note_rack(&mut self, rack: &str) {
+    pub fn track_rack(&mut self, rack: &str) {
         if self.rack.as_deref().unwrap_or_default() != rack {
             self.rack = zone_name(rack);
         }
@@ -125,7 +125,14 @@ impl ClientZone {
 
 impl ZoneReads {
     /// Notes that `reader` gets these offsets in the zone of `gateway`. Returns true if that zone shares the partition.
-    pub fn note(&self, now: Now, partition: PartitionId, gateway: i32, reader: HolderId, offsets: Range<u64>) -> bool {
+    pub fn track(
+        &self,
+        now: Now,
+        partition: PartitionId,
+        gateway: i32,
+        reader: ConnectionId,
+        offsets: Range<u64>,
+    ) -> bool {
         let mut reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (partition, gateway);
         if now.mono_us >= reads.sweep_us {
@@ -145,7 +152,7 @@ impl ZoneReads {
 }
 
 impl LastRead {
-    fn is_repeated_by(&self, now: Now, reader: HolderId, offsets: &Range<u64>) -> bool {
+    fn is_repeated_by(&self, now: Now, reader: ConnectionId, offsets: &Range<u64>) -> bool {
         let overlaps = self.offsets.start < offsets.end && offsets.start < self.offsets.end;
         overlaps && self.reader != reader && now.mono_us < self.recent_until_us
     }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One client's machine: requests become questions and commands, and events become answers.
-//! A call has at most one command in flight, so its id serves as the ticket. Topics are used through partition 0.
+//! One client's machine: requests become requests and commands, and events become answers.
+//! A call has at most one command in flight, so its id serves as the request id. Topics are used through partition 0.
 
 use crate::Line;
 use crate::errors::named;
 use crate::wire::{Request, Verb};
-use contract::login::{self, Mechanism, Proof, Question, Secret, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Mechanism, Proof, Secret};
 use contract::{CallId, Close, Event, Head, Machine, Part, Peer, Served, Session, Submission};
 use kernel::api::command::{DeclareTopic, Isolation, Publish, Read, TopicSettings};
 use kernel::{Catalog, Command, Ctx, Reply, api::reply::ReadReply, catalog::Placement};
 use model::batch::{self, Header, NewRecord, Records};
-use model::{Now, Offset, Ticket, TopicId, random::Random};
+use model::{Now, Offset, RequestId, TopicId, random::Random};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ struct State {
     subscriptions: BTreeMap<CallId, Subscription>,
     /// The verb of the last call while that call waits for a verdict. Input pauses meanwhile.
     asking: Option<Verb>,
-    question: Option<Question>,
+    driver_request: Option<DriverRequest>,
     commands: VecDeque<Submission>,
     in_flight: usize,
     answers: VecDeque<Part<String>>,
@@ -92,7 +92,7 @@ impl Session for Client {
                 let outcome = self.handle_verdict(now, catalog, verdict);
                 self.settle(now, self.last_call, outcome);
             }
-            Event::Reply(Ticket(call), reply) => {
+            Event::Reply(RequestId(call), reply) => {
                 self.state.in_flight -= 1;
                 let outcome = match reply {
                     Reply::Declared(result) => result.map(|_| Some("OK".to_owned())).map_err(named),
@@ -114,8 +114,8 @@ impl Session for Client {
         }
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.state.question.take()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.state.driver_request.take()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -155,16 +155,16 @@ impl Client {
     }
 
     fn authenticate(&mut self, now: Now, catalog: &Catalog, Request { signer, verb }: Request) -> Outcome {
-        self.state.question = Some(match (&verb, signer) {
+        self.state.driver_request = Some(match (&verb, signer) {
             _ if self.state.calls.len() > self.calls_max => return Err("TooManyCalls".to_owned()),
             (Verb::Auth { mechanism, message }, _) => {
                 let mechanism = Mechanism::named(mechanism).ok_or("UnknownMechanism")?;
-                Question::Login(Proof::Sasl { mechanism, message: Secret(message.clone().into()) })
+                DriverRequest::Login(Proof::Sasl { mechanism, message: Secret(message.clone().into()) })
             }
-            (Verb::More { message }, _) => Question::Respond(Secret(message.clone().into())),
+            (Verb::More { message }, _) => DriverRequest::Respond(Secret(message.clone().into())),
             (_, Some((user, password))) => {
                 let proof = Proof::Password { user: user.into(), password: Secret(password.into()) };
-                Question::Request { proof, namespace: None }
+                DriverRequest::Request { proof, namespace: None }
             }
             (_, None) if self.is_logged_in => return self.start(now, catalog, self.ctx.clone(), verb),
             (_, None) => return Err("Credentials".to_owned()),
@@ -173,23 +173,29 @@ impl Client {
         Ok(None)
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) -> Outcome {
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) -> Outcome {
         // The client may have cancelled the call.
         let verb = self.state.asking.take().filter(|_| self.state.calls.contains_key(&self.last_call));
         match (verdict, verb.ok_or("Cancelled")?) {
-            (Verdict::Challenge(challenge), _) => Ok(Some(format!("MORE {}", String::from_utf8_lossy(&challenge.0)))),
-            // This head does not end a session when a token expires, and edits no users.
-            (Verdict::LoggedIn { expires_at_ms: Some(_), .. } | Verdict::Edited(_) | Verdict::Redriven(_), _) => {
-                Err("Unsupported".into())
+            (DriverReply::Challenge(challenge), _) => {
+                Ok(Some(format!("MORE {}", String::from_utf8_lossy(&challenge.0))))
             }
-            (Verdict::LoggedIn { message, .. }, verb) => {
+            // This head does not end a session when a token expires, and edits no users.
+            (
+                DriverReply::LoggedIn { expires_at_ms: Some(_), .. }
+                | DriverReply::Edited(_)
+                | DriverReply::Redriven(_),
+                _,
+            ) => Err("Unsupported".into()),
+            (DriverReply::LoggedIn { message, .. }, verb) => {
                 let answer = format!("HELLO {}", message.0.escape_ascii());
                 self.state.answers.push_back(Part { call: self.last_call, answer, is_last: false });
-                (self.state.question, self.state.asking) = (Some(Question::Enter { namespace: None }), Some(verb));
+                (self.state.driver_request, self.state.asking) =
+                    (Some(DriverRequest::Enter { namespace: None }), Some(verb));
                 Ok(None)
             }
-            (Verdict::Granted(ctx), verb) => self.start(now, catalog, ctx, verb),
-            (Verdict::Refused(refusal), _) => Err(named(refusal)),
+            (DriverReply::Granted(ctx), verb) => self.start(now, catalog, ctx, verb),
+            (DriverReply::Refused(refusal), _) => Err(named(refusal)),
         }
     }
 
@@ -206,7 +212,7 @@ impl Client {
                 let topic = TopicId::from_random(self.random.bytes());
                 let settings = TopicSettings::default();
                 let new = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
-                (catalog.cell(ctx.namespace), Command::DeclareTopic(new))
+                (catalog.home_shard(ctx.namespace), Command::DeclareTopic(new))
             }
             Verb::Pub { topic, text } => {
                 let Placement { shard, partition, .. } = find(&topic).ok_or("NotFound")?;
@@ -223,7 +229,7 @@ impl Client {
                     origin,
                     feeds_queues: true,
                     needs_sync: false,
-                    writer: None,
+                    transaction: None,
                 };
                 (shard, Command::Publish(publish))
             }
@@ -234,7 +240,7 @@ impl Client {
                 return Ok(None);
             }
         };
-        self.state.commands.push_back(Submission { shard, ctx, ticket: Ticket(self.last_call.0), command });
+        self.state.commands.push_back(Submission { shard, ctx, request_id: RequestId(self.last_call.0), command });
         Ok(None)
     }
 
@@ -247,7 +253,7 @@ impl Client {
         let Placement { shard, partition, .. } = due.at;
         let isolation = Isolation::Committed;
         let read = Read { partition, from: due.from, bytes_max: 16_384, isolation, leader_epoch: None, watch: Some(0) };
-        Some(Submission { shard, ctx: due.ctx.clone(), ticket: Ticket(call.0), command: Command::Read(read) })
+        Some(Submission { shard, ctx: due.ctx.clone(), request_id: RequestId(call.0), command: Command::Read(read) })
     }
 
     fn deliver(&mut self, catalog: &Catalog, call: CallId, read: ReadReply) -> Outcome {
@@ -259,9 +265,9 @@ impl Client {
             // The user's rights have changed, so the kernel must authorize the read again.
             return Ok(None);
         }
-        for mut piece in read.pieces {
-            while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
-                let records = batch::inflate(&piece.split_to(header.bytes), &header).map_err(named)?;
+        for mut chunk in read.chunks {
+            while let Some(header) = Header::read(&chunk).filter(|header| header.bytes <= chunk.len()) {
+                let records = batch::inflate(&chunk.split_to(header.bytes), &header).map_err(named)?;
                 for record in Records::of(&records, &header) {
                     let record = record.map_err(named)?;
                     let offset = header.base_offset.plus(record.offset_delta as u64);

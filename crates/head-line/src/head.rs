@@ -15,7 +15,7 @@ impl Head for Line {
         origin: kernel::api::origin::Origin::of_head(255),
         settings: Settings::LIST,
         is_example: true,
-        start_note: "an example protocol",
+        start_remark: "an example protocol",
         try_it: &["echo 'AS guest guest NEW demo' | socat - TCP:{address}"],
     };
     type Stream = Client;

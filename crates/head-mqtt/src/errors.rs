@@ -22,7 +22,7 @@ pub fn of_reply(reply: &Reply) -> Reason {
         Reply::Routed(outcome) => of_outcome(outcome),
         Reply::Committed(outcome) => of_outcome(outcome),
         Reply::Received(outcome) => of_outcome(outcome),
-        Reply::RoutedTopic(outcome) => of_outcome(outcome),
+        Reply::Exchange(outcome) => of_outcome(outcome),
         Reply::Queue(outcome) => of_outcome(outcome),
         Reply::Done(outcome) => of_outcome(outcome),
         // The coordinator's answers begin with a reason code.
@@ -89,6 +89,8 @@ fn of_coordinator(error: &CoordinatorError) -> Reason {
         }
         CoordinatorError::Invalid(_) => Reason::PAYLOAD_FORMAT_INVALID,
         CoordinatorError::NotOwner => Reason::USE_ANOTHER_SERVER,
-        CoordinatorError::NotFound | CoordinatorError::Writer(_) | CoordinatorError::LogFailed => Reason::UNSPECIFIED,
+        CoordinatorError::NotFound | CoordinatorError::TransactionalId(_) | CoordinatorError::LogFailed => {
+            Reason::UNSPECIFIED
+        }
     }
 }

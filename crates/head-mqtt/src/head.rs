@@ -31,7 +31,7 @@ impl Head for Mqtt {
         origin: crate::ORIGIN,
         settings: Settings::LIST,
         is_example: false,
-        start_note: "MQTT 3.1, 3.1.1 and 5, also over WebSocket",
+        start_remark: "MQTT 3.1, 3.1.1 and 5, also over WebSocket",
         try_it: &[
             "mosquitto_pub -L mqtt://{address}/hello -r -m 'it works'",
             "mosquitto_sub -L mqtt://{address}/hello -C 1",

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! An operator's requests to the coordinator, and their answers. Neither is stored.
 //!
-//! A list comes in *pieces* of bounded work and size, in the order of the coordinator's notes. A piece holds only the
-//! rows that the caller may see, so an empty piece need not be the last.
+//! A list comes in *chunks* of bounded work and size, in the order of the coordinator's key-value pairs. A chunk holds
+//! only the rows that the caller may see, so an empty chunk need not be the last.
 //!
 //! Must not know: how an operator's tool presents the answers.
 
@@ -24,13 +24,13 @@ pub type Position = Vec<u8>;
 pub enum Inquiry {
     /// Answers with [`Totals`]. The sender checks the caller's right.
     Totals,
-    /// Answers with a piece of the [`Session`]s whose queues the caller may describe.
+    /// Answers with a chunk of the [`Session`]s whose queues the caller may describe.
     Sessions { client_id: Option<String>, from: Position },
-    /// Answers with a piece of the [`Subscription`]s of those sessions.
+    /// Answers with a chunk of the [`Subscription`]s of those sessions.
     Subscriptions { client_id: Option<String>, from: Position },
-    /// Answers with a piece of the [`Share`]s whose queues the caller may describe.
+    /// Answers with a chunk of the [`Share`]s whose queues the caller may describe.
     Shares { from: Position },
-    /// Answers with a piece of the [`Retained`] messages that the caller may read. The filter must be valid.
+    /// Answers with a chunk of the [`Retained`] messages that the caller may read. The filter must be valid.
     Retained { filter: Option<String>, from: Position },
     /// Like `Sessions`, but builds rows only for the client ids that contain `part`.
     SessionsNamed { part: String, from: Position },
@@ -40,15 +40,15 @@ pub enum Inquiry {
 pub enum Removal {
     /// Answers with [`Ended`]. The caller needs the right to delete the session's queue.
     Session { client_id: String },
-    /// Deletes a piece of the retained messages whose topics the caller may write. Answers with [`Deleted`].
+    /// Deletes a chunk of the retained messages whose topics the caller may write. Answers with [`Deleted`].
     Retained { filter: String, from: Position },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Piece<T> {
+pub struct RowPage<T> {
     /// Each row with the position behind the row.
     pub rows: Vec<(Position, T)>,
-    /// The start of the next piece. This position may name an object that the caller must not see.
+    /// The start of the next chunk. This position may name an object that the caller must not see.
     pub next: Option<Position>,
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The MQTT head: speaks MQTT 3.1, 3.1.1 and 5.
 //!
-//! A driver runs one [`Connection`] for each client. A coordinator in the namespace's cell keeps the state that
+//! A driver runs one [`Connection`] for each client. A coordinator in the namespace's home shard keeps the state that
 //! outlives a connection. `docs/internals/mqtt-head.md` describes the design and the known gaps.
 //!
 //! Must not know: sockets, threads, clocks, random sources, other heads.

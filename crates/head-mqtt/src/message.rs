@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! An application message on its way in, and its form in verbs, wills and retained notes.
+//! An application message on its way in, and its form in verbs, wills and retained key-value pairs.
 //!
 //! Stored layout, in the types of `wire/fields.rs`:
 //! ```text

@@ -80,8 +80,8 @@ impl Marks {
         let addressed = self.addressed.map(u32::to_be_bytes);
         let expires = expires.as_slice().as_flattened();
         let addressed = addressed.as_slice().as_flattened();
-        let pieces = [&[flags, self.named_count][..], &self.publisher.to_be_bytes(), expires, addressed];
-        batch::write_header_of(headers, MQTT, &pieces);
+        let chunks = [&[flags, self.named_count][..], &self.publisher.to_be_bytes(), expires, addressed];
+        batch::write_header_of(headers, MQTT, &chunks);
     }
 
     fn read(mut reader: Reader<'_>) -> Result<Marks, Fault> {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Topic names and topic filters, and their names in the kernel.
 //!
-//! Owns: validity, matching, and the mapping to routed topics, routing keys and queues.
+//! Owns: validity, matching, and the mapping to exchanges, routing keys and queues.
 //! Invariant: a filter matches a name exactly if both share an exchange and the kernel matches their keys.
 //! Source: MQTT 5.0, sections 4.7 and 4.8.2.
 
 use kernel::Ctx;
-use kernel::api::queue::{DeclareRoutedTopic, RoutedTopicSettings};
+use kernel::api::queue::{DeclareExchange, ExchangeSettings};
 use kernel::auth::{Action, Original, Resource};
 use kernel::routing::Kind;
 use model::TopicId;
@@ -14,9 +14,9 @@ use sha2::{Digest, Sha256};
 use std::fmt;
 use std::sync::Arc;
 
-/// The routed topic of ordinary topic names. RabbitMQ's MQTT plugin uses the same exchange.
+/// The exchange of ordinary topic names. RabbitMQ's MQTT plugin uses the same exchange.
 pub const EXCHANGE: &str = "amq.topic";
-/// The routed topic of names that begin with `$`. A leading wildcard therefore never sees these names.
+/// The exchange of names that begin with `$`. A leading wildcard therefore never sees these names.
 pub const DOLLAR_EXCHANGE: &str = "mqtt.$";
 /// Earlier versions bound this name and [`EXCHANGE`] to each other. A topic of that time keeps both bindings.
 pub const LOG: &str = "mqtt";
@@ -42,7 +42,7 @@ pub fn key(topic: &str) -> Vec<u8> {
     swapped(topic.as_bytes()).collect()
 }
 
-/// The routed topic of a name, a filter or a key.
+/// The exchange of a name, a filter or a key.
 pub fn exchange(topic: &[u8]) -> &'static str {
     if topic.starts_with(b"$") { DOLLAR_EXCHANGE } else { EXCHANGE }
 }
@@ -59,9 +59,9 @@ pub fn filter_of_rule(topic: Option<&str>, keys: Option<&str>) -> Option<String>
 }
 
 /// Declares [`EXCHANGE`] or [`DOLLAR_EXCHANGE`]. A new exchange gets `id`, which must be random.
-pub fn declare(exchange: &str, id: TopicId) -> DeclareRoutedTopic {
-    let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
-    DeclareRoutedTopic { id, name: exchange.into(), settings, by_policy: false, is_given: true }
+pub fn declare(exchange: &str, id: TopicId) -> DeclareExchange {
+    let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Pattern)));
+    DeclareExchange { id, name: exchange.into(), settings, by_policy: false, is_given: true }
 }
 
 /// Shows a routing key or a binding key in log lines, as MQTT's users know it.
@@ -115,7 +115,7 @@ pub(crate) fn is_system(name: &[u8]) -> bool {
 }
 
 /// Whether a filter may match a figure below `$SYS/broker`.
-pub(crate) fn reaches_figures(filter: &str) -> bool {
+pub(crate) fn reaches_stats(filter: &str) -> bool {
     filter == "$SYS/#" || filter.starts_with("$SYS/+/") || filter.starts_with("$SYS/broker/")
 }
 

@@ -90,7 +90,7 @@ pub enum Push {
     Call { number: u64, group: String, inquiry: Inquiry },
 }
 
-/// An operator's question to a consumer. The answer is the JSON body that Remoting prescribes.
+/// An operator's request to a consumer. The answer is the JSON body that Remoting prescribes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Inquiry {
     /// Answered by a `ConsumerRunningInfo`.

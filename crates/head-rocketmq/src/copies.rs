@@ -61,21 +61,21 @@ pub(crate) fn is_open(ctx: &Ctx, name: &str, action: Action, ask: Ask) -> bool {
         && topic.is_none_or(|name| ask(ctx, Resource::Topic { namespace, name }, action))
 }
 
-/// Returns [`Topic::ctx`] and [`Topic::asker`] for a name that [`is_open`].
+/// Returns [`Topic::ctx`] and [`Topic::requester`] for a name that [`is_open`].
 pub(crate) fn identities(ctx: &Arc<Ctx>, name: &str, action: Action) -> (Arc<Ctx>, Option<Arc<Ctx>>) {
     let moves_copies = matches!(action, Action::Read | Action::Write) && is_labelled(name);
     if !moves_copies && !name.starts_with(RETRY_PREFIX) {
         return (ctx.clone(), None);
     }
-    // Unchecked: `is_open` has asked about the name, and the asker answers for each message.
+    // Unchecked: `is_open` has asked about the name, and the requester answers for each message.
     (Arc::new(ctx.unchecked()), moves_copies.then(|| ctx.clone()))
 }
 
 /// True if the reader may see this message of the named topic. A message without a label belongs to that topic itself.
-pub(crate) fn is_visible(asker: Option<&Arc<Ctx>>, name: &str, view: &View<'_>) -> bool {
-    asker.is_none_or(|asker| {
-        let copy = |original| Resource::Copy { namespace: asker.namespace, name, original };
-        label(name, view).is_none_or(|original| asker.may(copy(original), Action::Read))
+pub(crate) fn is_visible(requester: Option<&Arc<Ctx>>, name: &str, view: &View<'_>) -> bool {
+    requester.is_none_or(|requester| {
+        let copy = |original| Resource::Copy { namespace: requester.namespace, name, original };
+        label(name, view).is_none_or(|original| requester.may(copy(original), Action::Read))
     })
 }
 
@@ -87,22 +87,22 @@ pub(crate) fn may_read(ctx: Ctx, name: &str, view: &View<'_>) -> bool {
 impl Topic {
     /// True if the caller may write this message with its labels.
     pub(crate) fn takes(&self, message: &Message, ask: Ask) -> bool {
-        let Some(asker) = &self.asker else { return true };
-        let namespace = asker.namespace;
+        let Some(requester) = &self.requester else { return true };
+        let namespace = requester.namespace;
         let name = self.name();
         // Clients disagree about which of two equal properties counts.
         let mut labels = message.properties.iter().filter(|(property, _)| label_properties(name).contains(property));
         match label(name, &message.view(0)) {
             Some(_) => {
-                labels.all(|(_, original)| ask(asker, Resource::Copy { namespace, name, original }, Action::Write))
+                labels.all(|(_, original)| ask(requester, Resource::Copy { namespace, name, original }, Action::Write))
             }
-            None => ask(asker, Resource::Topic { namespace, name }, Action::Write),
+            None => ask(requester, Resource::Topic { namespace, name }, Action::Write),
         }
     }
 
     /// The client whose later denials stop this message while the message waits.
     pub(crate) fn sender(&self, message: &Message) -> Option<Sender> {
-        let mut sender = Sender::of(&self.asker.as_ref().unwrap_or(&self.ctx).principal)?;
+        let mut sender = Sender::of(&self.requester.as_ref().unwrap_or(&self.ctx).principal)?;
         sender.original = label(self.name(), &message.view(0)).map(Arc::from);
         Some(sender)
     }

@@ -104,7 +104,7 @@ impl Broker {
     pub async fn read_letters(&self, group: &str, offset: u64, count_max: u32) -> Result<(Vec<Letter>, Pulled), Error> {
         let mut topic = self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
         // The offset moves past every letter, so a hidden letter must refuse the call.
-        let asker = topic.asker.take();
+        let requester = topic.requester.take();
         let topic = &topic;
         let filter = &Filter::default();
         let mut letters = Vec::new();
@@ -113,7 +113,7 @@ impl Broker {
             letters.push(Letter { offset, store_ms: view.store_ms, message: view.to_message() });
         };
         let pulled = self.pull(pull, keep).await?;
-        if !letters.iter().all(|letter| copies::is_visible(asker.as_ref(), topic.name(), &letter.message.view(0))) {
+        if !letters.iter().all(|letter| copies::is_visible(requester.as_ref(), topic.name(), &letter.message.view(0))) {
             return Err(Error::denied());
         }
         Ok((letters, pulled))

@@ -129,7 +129,7 @@ impl From<PublishError> for Error {
             | PublishError::ProducerFenced
             | PublishError::Malformed
             | PublishError::NotStored
-            | PublishError::UnknownWriter
+            | PublishError::UnknownTransactionalId
             | PublishError::NotInTransaction
             | PublishError::LogFailed => Error::failed(error),
         }
@@ -222,7 +222,7 @@ impl From<CoordinatorError> for Error {
             CoordinatorError::Full(full) => full.into(),
             CoordinatorError::StorageFull => Error::StorageFull,
             CoordinatorError::NotFound
-            | CoordinatorError::Writer(_)
+            | CoordinatorError::TransactionalId(_)
             | CoordinatorError::TooLarge
             | CoordinatorError::LogFailed => Error::failed(error),
         }

@@ -22,7 +22,7 @@ impl Head for RocketMq {
         origin: crate::ORIGIN,
         settings: Declared::LIST,
         is_example: false,
-        start_note: "name server, broker and gRPC proxy",
+        start_remark: "name server, broker and gRPC proxy",
         try_it: &[],
     };
     type Stream = Session;

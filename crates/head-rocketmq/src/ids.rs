@@ -42,7 +42,7 @@ impl Locator {
     }
 }
 
-/// A partition's number within its cell. One cell issues all partition ids of a namespace.
+/// A partition's number within its home shard. One home shard issues all partition ids of a namespace.
 pub fn partition_number(partition: PartitionId) -> u64 {
     partition.0 - PartitionId::first_of(partition.issuer()).0
 }

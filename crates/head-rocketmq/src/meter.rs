@@ -25,7 +25,7 @@ pub struct Meter {
     slots: [u64; SLOT_COUNT],
 }
 
-/// A meter's figures at one moment. Days begin at midnight UTC.
+/// A meter's stats at one moment. Days begin at midnight UTC.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Rates {
     pub total: u64,

@@ -8,7 +8,7 @@ use crate::errors::Error;
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use kernel::api::command::Describe;
-use kernel::api::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start, unscoped};
+use kernel::api::lease::{LeaseError, LedgerAction, LedgerStats, Manage, Start, unscoped};
 use kernel::api::reply::Described;
 use kernel::auth::Action;
 use kernel::{Command, Reply};
@@ -35,7 +35,7 @@ pub struct Position {
 pub type Positions = BTreeMap<(String, String), BTreeMap<u32, Position>>;
 
 impl Position {
-    pub fn of(ledger: &LedgerFigures) -> Position {
+    pub fn of(ledger: &LedgerStats) -> Position {
         let unfinished_count = ledger.backlog + ledger.leased;
         let finished_count = ledger.end.0.saturating_sub(ledger.floor.0).saturating_sub(unfinished_count);
         Position { consumed: ledger.floor.0, finished_count, leased_count: ledger.leased }
@@ -64,7 +64,7 @@ impl Broker {
     pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
         let offsets = self.offsets(group, topic).await?;
         let mut positions = Positions::new();
-        let mut note = |group: &str, name: &str, queue, at: Position| {
+        let mut track = |group: &str, name: &str, queue, at: Position| {
             if topic.is_none_or(|topic| topic.name() == name) && self.topic(name, Action::Describe).is_ok() {
                 let old = positions.entry((group.to_owned(), name.to_owned())).or_default().entry(queue).or_default();
                 if at.consumed >= old.consumed {
@@ -72,22 +72,22 @@ impl Broker {
                 }
             }
         };
-        // Unchecked: the lookup only finds names, and `note` asks about each name.
+        // Unchecked: the lookup only finds names, and `track` asks about each name.
         let catalog = self.catalog();
         let system = self.ctx.as_system();
         for one in offsets {
             if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
-                note(&one.group, &stored.name, one.queue, Position { consumed: one.offset, ..Position::default() });
+                track(&one.group, &stored.name, one.queue, Position { consumed: one.offset, ..Position::default() });
             }
         }
         for one in self.ledgers(group, 0).await? {
-            note(&one.group, &one.source, one.index, Position::of(&one));
+            track(&one.group, &one.source, one.index, Position::of(&one));
         }
         Ok(positions)
     }
 
     /// Describes the visible ledgers of one group or of all groups, with up to `leases_max` leases from each shard.
-    pub async fn ledgers(&self, group: Option<&str>, leases_max: u32) -> Result<Vec<LedgerFigures>, Error> {
+    pub async fn ledgers(&self, group: Option<&str>, leases_max: u32) -> Result<Vec<LedgerStats>, Error> {
         let mut ledgers = Vec::new();
         for shard in self.shards() {
             ledgers.extend(self.manage_on(shard, group, None, LedgerAction::Describe { leases_max }).await?);
@@ -169,14 +169,12 @@ impl Broker {
         group: Option<&str>,
         partition: Option<PartitionId>,
         action: LedgerAction,
-    ) -> Result<Vec<LedgerFigures>, Error> {
+    ) -> Result<Vec<LedgerStats>, Error> {
         let manage = Manage { group: group.map(Into::into), partitions: Vec::from_iter(partition), action };
         match self.ask(shard, Command::Ledgers(Box::new(manage))).await {
             Reply::Ledgers(Err(LeaseError::NotFound)) => Ok(Vec::new()),
             // A group with a scope belongs to another head.
-            Reply::Ledgers(figures) => {
-                Ok(figures?.into_iter().filter(|one| unscoped(&one.group).1.is_none()).collect())
-            }
+            Reply::Ledgers(stats) => Ok(stats?.into_iter().filter(|one| unscoped(&one.group).1.is_none()).collect()),
             _ => Err(Error::unexpected()),
         }
     }

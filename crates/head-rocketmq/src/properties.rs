@@ -119,7 +119,7 @@ pub(crate) fn is_plain(text: &str) -> bool {
     !text.bytes().any(|byte| byte == 1 || byte == 2)
 }
 
-/// Splits the text form, and skips pieces without a name.
+/// Splits the text form, and skips chunks without a name.
 pub(crate) fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> + Clone {
     text.split('\u{2}').filter_map(|pair| pair.split_once('\u{1}')).filter(|pair| !pair.0.is_empty())
 }

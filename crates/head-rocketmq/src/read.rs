@@ -85,7 +85,7 @@ impl Broker {
     pub async fn pull(&self, pull: Pull<'_>, mut deliver: impl FnMut(u64, &View<'_>) + Send) -> Result<Pulled, Error> {
         let at = pull.topic.queue(pull.queue)?;
         let mut reader = self.acting_as(pull.topic.ctx.clone());
-        let mut asker = pull.topic.asker.clone();
+        let mut requester = pull.topic.requester.clone();
         let mut pulled = Pulled { next: pull.offset, ..Pulled::default() };
         let mut filtered_reads = 0;
         let mut has_waited = false;
@@ -106,7 +106,7 @@ impl Broker {
                 _ => return Err(Error::unexpected()),
             };
             (pulled.min, pulled.max) = (read.start.0, read.stable.0);
-            scan(read, &pull, asker.as_ref(), &mut pulled, &mut deliver);
+            scan(read, &pull, requester.as_ref(), &mut pulled, &mut deliver);
             let has_advanced = pulled.next > from.0;
             if pulled.count > 0 || filtered_reads == FILTERED_READS_MAX {
                 return Ok(pulled);
@@ -121,13 +121,13 @@ impl Broker {
             }
             has_waited = true;
             let renewed = self.renewed().ok_or_else(Error::denied)?.topic(pull.topic.name(), Action::Read)?;
-            (reader.ctx, asker) = (renewed.ctx, renewed.asker);
+            (reader.ctx, requester) = (renewed.ctx, renewed.requester);
         }
     }
 
     /// Finds an offset. A time after the last message yields the queue's end.
     pub async fn locate(&self, topic: &Topic, queue: u32, by: LocateBy) -> Result<u64, Error> {
-        // The end is asked first, so a message that arrives between the two questions is not skipped.
+        // The end is asked first, so a message that arrives between the two requests is not skipped.
         let end = match by {
             LocateBy::Start | LocateBy::End => None,
             _ => self.position(topic, queue, LocateBy::End).await?.offset,
@@ -161,7 +161,7 @@ impl Broker {
     /// The messages form equal parts, and the first messages of each part stand for that part.
     pub async fn sampled_bytes(&self, topic: &Topic, spans: &[Range<u64>]) -> Result<f64, Error> {
         // Unchecked: only a size leaves this function.
-        let topic = &Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() };
+        let topic = &Topic { ctx: self.ctx.as_system().into(), requester: None, ..topic.clone() };
         let count = message_count(spans);
         let filter = &Filter::default();
         let mut bytes = 0.0;
@@ -180,7 +180,7 @@ impl Broker {
     /// The store time of the first message at or after `offset`. The right to describe the topic suffices.
     pub async fn store_ms(&self, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Error> {
         // Unchecked: only a time leaves this function.
-        let topic = Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() };
+        let topic = Topic { ctx: self.ctx.as_system().into(), requester: None, ..topic.clone() };
         let mut store_ms = None;
         self.first_message(&topic, queue, offset, |_, view| store_ms = Some(view.store_ms)).await?;
         Ok(store_ms)
@@ -218,7 +218,7 @@ impl Broker {
                 for one in &found.records {
                     let record = Record::of(&one.record, one.timestamp_ms).ok_or_else(Error::unexpected)?;
                     let view = View::of(record, one.origin);
-                    if !copies::is_visible(topic.asker.as_ref(), topic.name(), &view) {
+                    if !copies::is_visible(topic.requester.as_ref(), topic.name(), &view) {
                         continue;
                     }
                     let message = view.to_message();
@@ -285,14 +285,14 @@ fn nth_message(spans: &[Range<u64>], mut index: u64) -> Option<(u32, u64)> {
 fn scan(
     read: ReadReply,
     pull: &Pull<'_>,
-    asker: Option<&Arc<Ctx>>,
+    requester: Option<&Arc<Ctx>>,
     pulled: &mut Pulled,
     deliver: &mut impl FnMut(u64, &View<'_>),
 ) {
-    for mut piece in read.pieces {
-        while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
+    for mut chunk in read.chunks {
+        while let Some(header) = Header::read(&chunk).filter(|header| header.bytes <= chunk.len()) {
             // The broker stores compressed batches unchecked. A batch that does not inflate must not block the queue.
-            let inflated = batch::inflate(&piece.split_to(header.bytes), &header).unwrap_or_default();
+            let inflated = batch::inflate(&chunk.split_to(header.bytes), &header).unwrap_or_default();
             let mut records = Records::of(&inflated, &header);
             if header.record_count - 1 == header.last_offset_delta {
                 records.pass(pulled.next.saturating_sub(header.base_offset.0) as u32);
@@ -307,7 +307,7 @@ fn scan(
                     return;
                 }
                 let view = View::of(record, Origin::of_stored(&header));
-                if copies::is_visible(asker, pull.topic.name(), &view)
+                if copies::is_visible(requester, pull.topic.name(), &view)
                     && (pull.filter.is_all() || pull.filter.matches(&view))
                 {
                     deliver(offset, &view);

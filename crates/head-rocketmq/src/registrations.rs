@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection's copy of its clients' memberships and queue locks, for the next owner of their cell.
+//! A connection's copy of its clients' memberships and queue locks, for the next owner of their home shard.
 //!
 //! The coordinator keeps both in memory only, and clients repeat both only every 20 to 30 s. A client notices no change
 //! of owner, so its session repeats them at once. Otherwise another consumer could lock a queue that is still in use.

@@ -9,7 +9,7 @@
 
 use contract::Submission;
 use kernel::Reply;
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// One hand-over can refuse a command twice: at the old owner, and on the way to the new owner.
@@ -19,7 +19,7 @@ const AGE_MS_MAX: u64 = 5_000;
 
 #[derive(Default)]
 pub struct Resends {
-    unanswered: BTreeMap<Ticket, Unanswered>,
+    unanswered: BTreeMap<RequestId, Unanswered>,
     due: VecDeque<Submission>,
 }
 
@@ -34,18 +34,18 @@ impl Resends {
         if submission.command.is_answered() {
             let submission = submission.clone();
             let until_us = now.mono_us_after_ms(AGE_MS_MAX);
-            self.unanswered.insert(submission.ticket, Unanswered { submission, until_us, resend_count: 0 });
+            self.unanswered.insert(submission.request_id, Unanswered { submission, until_us, resend_count: 0 });
         }
     }
 
     /// Returns true if the command goes out again, so that the session must ignore this reply.
-    pub fn absorbs(&mut self, now: Now, ticket: Ticket, reply: &Reply) -> bool {
-        let Some(sent) = self.unanswered.remove(&ticket) else { return false };
+    pub fn absorbs(&mut self, now: Now, request_id: RequestId, reply: &Reply) -> bool {
+        let Some(sent) = self.unanswered.remove(&request_id) else { return false };
         let is_refused = Reply::not_owner(&sent.submission.command).as_ref() == Some(reply);
         let is_resent = is_refused && sent.resend_count < RESENDS_MAX && now.mono_us < sent.until_us;
         if is_resent {
             self.due.push_back(sent.submission.clone());
-            self.unanswered.insert(ticket, Unanswered { resend_count: sent.resend_count + 1, ..sent });
+            self.unanswered.insert(request_id, Unanswered { resend_count: sent.resend_count + 1, ..sent });
         }
         is_resent
     }

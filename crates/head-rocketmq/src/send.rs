@@ -88,7 +88,7 @@ pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Publ
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     }
 }
 
@@ -191,7 +191,7 @@ impl Broker {
             return Ok(message_id);
         }
         let recall = Recall { topic: topic.stored.name.clone(), id: message_id.clone().into(), due_ms };
-        match self.acting_as(topic.ctx).ask(self.cell(), Command::Recall(recall)).await {
+        match self.acting_as(topic.ctx).ask(self.home_shard(), Command::Recall(recall)).await {
             Reply::Done(done) => Ok(done.map(|_| message_id)?),
             _ => Err(Error::unexpected()),
         }
@@ -254,7 +254,7 @@ impl Broker {
         let sender = topic.sender(&message).map(Box::new);
         let promise = if topic.is_answered { Promise::Answer } else { Promise::Storage };
         let route = Route { id, sender, promise, ..route };
-        match self.acting_as(topic.ctx.clone()).ask(self.cell(), Command::Route(Box::new(route))).await {
+        match self.acting_as(topic.ctx.clone()).ask(self.home_shard(), Command::Route(Box::new(route))).await {
             Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),
             Reply::Routed(Ok(_)) => {
                 self.count_stored(Event::SentDelayed, &[message], began_us);

@@ -14,7 +14,7 @@ use contract::memory::ClientMemory;
 use contract::tasks::{Shared, Task, TaskId};
 use contract::{Submission, login};
 use kernel::{Catalog, Command, Ctx};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -82,7 +82,12 @@ impl<T> Tasks<T> {
         let mut submissions = Vec::new();
         for (ctx, report) in self.tally.take() {
             let command = Command::Coordinator { which: NUMBER, input: Verb::Report(Box::new(report)).encode(&[]) };
-            submissions.push(Submission { shard: catalog.cell(ctx.namespace), ctx, ticket: Ticket(0), command });
+            submissions.push(Submission {
+                shard: catalog.home_shard(ctx.namespace),
+                ctx,
+                request_id: RequestId(0),
+                command,
+            });
         }
         submissions
     }
@@ -95,7 +100,7 @@ impl<T> Tasks<T> {
         let catalog = self.runner.catalog();
         let mut listener = None;
         for (ctx, verb) in self.registrations.lock().repetitions(self.runner.now()) {
-            if catalog.cell(ctx.namespace) == shard
+            if catalog.home_shard(ctx.namespace) == shard
                 && let Ok(ctx) = login::renew(ctx, &catalog.access)
             {
                 // No task takes the reply. After a failure, the client's next heartbeat or lock request helps.

@@ -11,7 +11,7 @@ use kernel::shard::{Loaded, ShardConfig};
 use kernel::telemetry::drops::DropReason;
 use kernel::{Catalog, Command, Effect, Reply, Shard};
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, Lsn, Now, RequestId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 
 const SHARD_COUNT: usize = 4;
@@ -22,7 +22,7 @@ pub struct Shards {
     pub catalog: Catalog,
     shards: Vec<Shard>,
     /// The reply that each unanswered long poll gets if its shard is lost.
-    in_doubt: BTreeMap<(HolderId, Ticket), Reply>,
+    in_doubt: BTreeMap<(ConnectionId, RequestId), Reply>,
     epoch: u32,
     logs: [Vec<(Lsn, Bytes)>; SHARD_COUNT],
     files: Files,
@@ -51,32 +51,32 @@ impl Shards {
     }
 
     /// Returns the events of a session that has outlived a restart, as sessions on other nodes do.
-    pub fn losses(&mut self, holder: HolderId) -> Vec<Event> {
-        let replies = self.in_doubt.extract_if(.., |key, _| key.0 == holder);
+    pub fn losses(&mut self, connection: ConnectionId) -> Vec<Event> {
+        let replies = self.in_doubt.extract_if(.., |key, _| key.0 == connection);
         let lost = (0..SHARD_COUNT as u32).map(|shard| Event::ShardLost(ShardId(shard)));
-        replies.map(|((_, ticket), reply)| Event::Reply(ticket, reply)).chain(lost).collect()
+        replies.map(|((_, request_id), reply)| Event::Reply(request_id, reply)).chain(lost).collect()
     }
 
-    pub fn submit(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
+    pub fn submit(&mut self, Submission { shard, ctx, request_id, command }: Submission) {
         let in_doubt = match command {
             Command::Acquire(_) => Some(Reply::Acquired(Err(LeaseError::LogFailed))),
             Command::Coordinator { .. } => Some(Reply::Coordinated(Err(CoordinatorError::LogFailed))),
             _ => None,
         };
-        self.in_doubt.extend(in_doubt.map(|reply| ((ctx.holder, ticket), reply)));
-        self.shards[shard.0 as usize].submit(self.now, &ctx, ticket, command);
+        self.in_doubt.extend(in_doubt.map(|reply| ((ctx.connection, request_id), reply)));
+        self.shards[shard.0 as usize].submit(self.now, &ctx, request_id, command);
     }
 
     /// Tells every shard that its WAL is in the last slot that the disk has room for.
     pub fn fill_disk(&mut self) {
         for shard in &mut self.shards {
-            shard.handle_wal(self.now, WalDone::Room { is_there: false, left_bytes: 1 << 20 });
+            shard.handle_wal(self.now, WalDone::Capacity { is_there: false, left_bytes: 1 << 20 });
         }
     }
 
     /// The drops of all shards, by reason.
     pub fn drops(&self) -> Vec<(DropReason, u64)> {
-        self.shards.iter().flat_map(|shard| shard.figures().drops.iter().collect::<Vec<_>>()).collect()
+        self.shards.iter().flat_map(|shard| shard.stats().drops.iter().collect::<Vec<_>>()).collect()
     }
 
     /// Moves the clock to the next timer of a shard, but not beyond `until_us`.
@@ -87,7 +87,7 @@ impl Shards {
     }
 
     /// Runs until every shard is idle, and returns the events for sessions.
-    pub fn run(&mut self) -> Vec<(HolderId, Event)> {
+    pub fn run(&mut self) -> Vec<(ConnectionId, Event)> {
         let mut events = Vec::new();
         let mut has_moved = true;
         while std::mem::take(&mut has_moved) {
@@ -117,15 +117,15 @@ impl Shards {
         Shard::open(config, loaded, opened, vec![Box::new(Registry::new(Declared::default()))], self.now).unwrap()
     }
 
-    fn carry_out(&mut self, index: usize, effect: Effect) -> Option<(HolderId, Event)> {
+    fn carry_out(&mut self, index: usize, effect: Effect) -> Option<(ConnectionId, Event)> {
         let shard = &mut self.shards[index];
         let now = self.now;
         match effect {
-            Effect::Reply { holder, ticket, reply } => {
-                self.in_doubt.remove(&(holder, ticket));
-                return Some((holder, Event::Reply(ticket, reply)));
+            Effect::Reply { connection, request_id, reply } => {
+                self.in_doubt.remove(&(connection, request_id));
+                return Some((connection, Event::Reply(request_id, reply)));
             }
-            Effect::Wake { holder, watch } => return Some((holder, Event::Wake(watch))),
+            Effect::Wake { connection, watch } => return Some((connection, Event::Wake(watch))),
             Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
             Effect::Wal(WalOp::Append { lsn, body }) => {
                 self.logs[index].push((lsn, body));
@@ -154,9 +154,9 @@ impl Files {
                 self.by_name.insert(name, parts.concat());
                 BlobDone::Put(Ok(()))
             }
-            BlobOp::PutPiece { name, at, parts, .. } => {
+            BlobOp::PutChunk { name, at, parts, .. } => {
                 self.by_name.entry(name).or_default().splice(at as usize.., parts.concat());
-                BlobDone::PutPiece(Ok(()))
+                BlobDone::PutChunk(Ok(()))
             }
             BlobOp::Get { name, at, len } => {
                 BlobDone::Got(Ok(self.by_name[&name][at as usize..][..len as usize].to_vec().into()))

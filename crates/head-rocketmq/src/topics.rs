@@ -31,7 +31,7 @@ pub const UNDECIDED: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 pub const PERM_WRITE: u32 = 2;
 pub const PERM_READ: u32 = 4;
 
-/// Apache's brokers keep their own state under these names, and tools read the names' figures as the broker's.
+/// Apache's brokers keep their own state under these names, and tools read the names' stats as the broker's.
 const RESERVED: [&str; 7] = [
     TEMPLATE,
     "SCHEDULE_TOPIC_XXXX",
@@ -57,8 +57,8 @@ pub struct Topic {
     pub stored: Arc<catalog::Topic>,
     /// The identity for commands on this topic. The identity is unchecked where `copies.rs` asks in the kernel's place.
     pub ctx: Arc<Ctx>,
-    /// The caller, if the topic mixes messages of several topics and each message needs its own question.
-    pub asker: Option<Arc<Ctx>>,
+    /// The caller, if the topic mixes messages of several topics and each message needs its own request.
+    pub requester: Option<Arc<Ctx>>,
     pub shape: Shape,
     /// A producer waits for the answer, so the topic may limit the wait under overload.
     pub is_answered: bool,
@@ -97,7 +97,7 @@ impl Topic {
     }
 
     fn of(stored: Arc<catalog::Topic>, ctx: &Arc<Ctx>, action: Action) -> Topic {
-        let (ctx, asker) = copies::identities(ctx, &stored.name, action);
+        let (ctx, requester) = copies::identities(ctx, &stored.name, action);
         let count = stored.partitions.len() as u32;
         let mut shape = Shape::of_queues(count);
         for (name, value) in stored.settings.stored.iter() {
@@ -109,7 +109,7 @@ impl Topic {
                 _ => {}
             }
         }
-        Topic { stored, ctx, asker, shape, is_answered: false }
+        Topic { stored, ctx, requester, shape, is_answered: false }
     }
 
     pub fn name(&self) -> &str {
@@ -261,7 +261,7 @@ impl Broker {
         let topic = old.id;
         let seen = old.settings.clone();
         let alter = AlterTopic { topic, seen, seen_partition_count, settings, partition_count, validate_only: false };
-        match self.ask(self.cell(), Command::AlterTopic(alter)).await {
+        match self.ask(self.home_shard(), Command::AlterTopic(alter)).await {
             Reply::Altered(altered) => Ok(altered.map(drop)?),
             _ => Err(Error::unexpected()),
         }
@@ -277,7 +277,7 @@ impl Broker {
             return Err(conflict(name));
         }
         self.delete_lite_topics(&topic).await?;
-        match self.acting_as(topic.ctx).ask(self.cell(), Command::DeleteTopic { topic: topic.stored.id }).await {
+        match self.acting_as(topic.ctx).ask(self.home_shard(), Command::DeleteTopic { topic: topic.stored.id }).await {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),
         }
@@ -286,7 +286,7 @@ impl Broker {
     pub(crate) async fn declare(&self, name: &str, partition_count: u32, settings: TopicSettings) -> Result<(), Error> {
         let topic = TopicId::from_random(self.random());
         let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
-        match self.ask(self.cell(), Command::DeclareTopic(declare)).await {
+        match self.ask(self.home_shard(), Command::DeclareTopic(declare)).await {
             Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => Ok(()),
             Reply::Declared(Err(error)) => Err(error.into()),
             _ => Err(Error::unexpected()),

@@ -2,7 +2,7 @@
 //! Counts one connection's messages for the rates that RocketMQ's tools show.
 //!
 //! A connection counts for itself, and reports to the coordinator a second after its first count. The coordinator's
-//! figures thus cover all nodes, and no message touches state that connections share.
+//! stats thus cover all nodes, and no message touches state that connections share.
 //!
 //! Must not know: how a report travels, or how the coordinator keeps the counts.
 
@@ -65,7 +65,7 @@ pub struct Reading<T> {
     pub pulled: BTreeMap<u32, u64>,
 }
 
-/// The traffic of a namespace since its cell came to this node.
+/// The traffic of a namespace since its home shard came to this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Traffic {
     pub events: [Rates; EVENT_COUNT],

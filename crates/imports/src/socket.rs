@@ -2,7 +2,7 @@
 //! A connection to another broker, as two buffers.
 //!
 //! Owns: reading and writing at the same time, and the clocks of silence. Must not know: any protocol.
-//! Bound: the caller stops reading while it has no room, and adds no message while [`Socket::has_room`] is false.
+//! Bound: the caller stops reading while it has no room, and adds no message while [`Socket::has_capacity`] is false.
 
 use bytes::{Buf, BytesMut};
 use node::net::dial::Dialled;
@@ -25,7 +25,7 @@ pub struct Socket {
     pub output: BytesMut,
     /// TLS may hold bytes that have left `output`.
     needs_flush: bool,
-    heard: Instant,
+    received: Instant,
     spoke: Instant,
 }
 
@@ -34,10 +34,10 @@ impl Socket {
         let input = BytesMut::new();
         let output = BytesMut::new();
         let now = Instant::now();
-        Socket { stream, input, output, needs_flush: false, heard: now, spoke: now }
+        Socket { stream, input, output, needs_flush: false, received: now, spoke: now }
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.output.len() < OUTPUT_BYTES_MAX
     }
 
@@ -49,7 +49,7 @@ impl Socket {
     pub async fn exchange(&mut self, wants_input: bool) -> Result<(), String> {
         if !wants_input {
             // The other side is not to blame for this silence.
-            self.heard = Instant::now();
+            self.received = Instant::now();
         }
         let moved = poll_fn(|context| {
             // The input comes first: a broker explains a failed write there.
@@ -69,12 +69,12 @@ impl Socket {
     /// The other side has been silent for two intervals.
     pub fn keep_alive(&mut self, interval: Duration, ping: &[u8]) -> Result<(), String> {
         // An MQTT broker speaks only when asked, so a silent broker gets a ping too.
-        let is_due = self.spoke.elapsed().max(self.heard.elapsed()) >= interval / 2;
+        let is_due = self.spoke.elapsed().max(self.received.elapsed()) >= interval / 2;
         if is_due && self.output.is_empty() {
             self.output.extend_from_slice(ping);
         }
-        match self.heard.elapsed() > interval * 2 {
-            true => Err(format!("the other broker has been silent for {} s", self.heard.elapsed().as_secs())),
+        match self.received.elapsed() > interval * 2 {
+            true => Err(format!("the other broker has been silent for {} s", self.received.elapsed().as_secs())),
             false => Ok(()),
         }
     }
@@ -84,7 +84,7 @@ impl Socket {
             self.input.reserve(READ_BYTES);
         }
         let Poll::Ready(count) = pin!(self.stream.read_buf(&mut self.input)).poll(context)? else { return Ok(false) };
-        self.heard = Instant::now();
+        self.received = Instant::now();
         if count == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(true) }
     }
 

@@ -109,14 +109,14 @@ type Answers = BTreeMap<(kafka_wire::Uuid, String, i32), PartitionData>;
 pub fn check<'a>(
     topic: &'a str,
     partition: i32,
-    pieces: &'a [Bytes],
+    chunks: &'a [Bytes],
     aborted: &[AbortedTransaction],
 ) -> impl Iterator<Item = Result<CheckedBatch, ClientError>> + use<'a> {
     // A listed transaction covers its producer's batches from its first offset to the producer's next marker.
     let mut listed: Vec<_> = aborted.iter().map(|one| (one.first_offset, one.producer_id)).collect();
     listed.sort_unstable_by(|a, b| b.cmp(a));
     let mut aborting = BTreeSet::new();
-    pieces.iter().cloned().flat_map(split).map(move |bytes| {
+    chunks.iter().cloned().flat_map(split).map(move |bytes| {
         let offset = bytes.first_chunk().map_or(0, |offset| i64::from_be_bytes(*offset));
         let damaged = |why: String| ClientError::Damaged { topic: topic.to_owned(), partition, offset, why };
         let Some(header) = Header::read(&bytes).filter(|header| header.magic == 2) else {

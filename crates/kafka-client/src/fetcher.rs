@@ -300,7 +300,7 @@ impl Fetcher {
     }
 }
 
-/// A partition at its end answers with one piece of no bytes.
+/// A partition at its end answers with one chunk of no bytes.
 fn has_records(data: &PartitionData) -> bool {
-    data.records.0.iter().any(|piece| !piece.is_empty())
+    data.records.0.iter().any(|chunk| !chunk.is_empty())
 }

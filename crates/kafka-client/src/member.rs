@@ -164,7 +164,7 @@ impl Member {
             group_instance_id: None,
         };
         let answer = client.ask_coordinator(&self.group, &request, |answer| answer.error_code)?;
-        self.standing(answer.error_code, "a heartbeat")
+        self.status(answer.error_code, "a heartbeat")
     }
 
     /// Commits the next offset to read for each partition.
@@ -175,10 +175,10 @@ impl Member {
         let offsets: BTreeMap<TopicPartition, i64> =
             offsets.iter().map(|(partition, offset)| ((self.topic.clone(), *partition), *offset)).collect();
         let error_code = client.commit(&self.group, &self.committer, &offsets)?;
-        self.standing(error_code, "a commit")
+        self.status(error_code, "a commit")
     }
 
-    fn standing(&mut self, error_code: i16, what: &str) -> Result<Membership, ClientError> {
+    fn status(&mut self, error_code: i16, what: &str) -> Result<Membership, ClientError> {
         match ErrorCode::from_number(error_code) {
             Some(ErrorCode::None) => Ok(Membership::Member),
             Some(ErrorCode::RebalanceInProgress) => Ok(Membership::Rebalancing),

@@ -51,12 +51,12 @@ impl Socket {
         &self.server
     }
 
-    /// Sends all pieces.
+    /// Sends all chunks.
     ///
     /// # Errors
     /// The connection failed, or the server took no bytes for a whole timeout.
-    pub fn send(&mut self, pieces: &[impl AsRef<[u8]>]) -> Result<(), ClientError> {
-        let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece.as_ref())).collect();
+    pub fn send(&mut self, chunks: &[impl AsRef<[u8]>]) -> Result<(), ClientError> {
+        let mut slices: Vec<IoSlice<'_>> = chunks.iter().map(|chunk| IoSlice::new(chunk.as_ref())).collect();
         let sent = match &mut self.stream {
             Stream::Plain(stream) => write_all(stream, &mut slices),
             Stream::Tls(stream) => write_all(stream, &mut slices),

@@ -21,7 +21,7 @@ fn written(message: &impl Field, format: Format) -> Bytes {
     let mut writer = Writer::response(0, false);
     message.write(&mut writer, format);
     let mut all = BytesMut::new();
-    writer.finish().iter().for_each(|piece| all.extend_from_slice(piece));
+    writer.finish().iter().for_each(|chunk| all.extend_from_slice(chunk));
     all.freeze().slice(8..)
 }
 

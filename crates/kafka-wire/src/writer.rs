@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Encodes one frame, usually a response. Large records are not copied: the frame is a list of encoded pieces and batch
+//! Encodes one frame, usually a response. Large records are not copied: the frame is a list of encoded chunks and batch
 //! slices.
 
 use super::reader::STRING_BYTES_MAX;
 use super::{ApiKey, Format};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Records up to this size are copied, which is cheaper than sending another piece.
+/// Records up to this size are copied, which is cheaper than sending another chunk.
 const COPIED_BYTES_MAX: usize = 512;
 
 /// The first spliced slice makes room for this many, because a fetch usually answers for several partitions.
@@ -28,7 +28,7 @@ pub struct Writer {
 pub enum Encoded {
     /// One buffer, to which a sender may append the next frames.
     Whole(BytesMut),
-    Pieces(Vec<Bytes>),
+    Chunks(Vec<Bytes>),
 }
 
 impl Writer {
@@ -84,11 +84,11 @@ impl Writer {
         whole.freeze()
     }
 
-    /// Fills in the frame's length and returns its pieces in order.
+    /// Fills in the frame's length and returns its chunks in order.
     pub fn finish(self) -> Vec<Bytes> {
         match self.into_encoded() {
             Encoded::Whole(frame) => vec![frame.freeze()],
-            Encoded::Pieces(pieces) => pieces,
+            Encoded::Chunks(chunks) => chunks,
         }
     }
 
@@ -102,19 +102,19 @@ impl Writer {
             return Encoded::Whole(self.written);
         }
         let mut written = self.written.freeze();
-        let mut pieces = Vec::with_capacity(1 + 2 * self.inserts.len());
+        let mut chunks = Vec::with_capacity(1 + 2 * self.inserts.len());
         let mut at = 0;
         for (position, insert) in self.inserts {
             if position > at {
-                pieces.push(written.split_to(position - at));
+                chunks.push(written.split_to(position - at));
                 at = position;
             }
-            pieces.push(insert);
+            chunks.push(insert);
         }
         if !written.is_empty() {
-            pieces.push(written);
+            chunks.push(written);
         }
-        Encoded::Pieces(pieces)
+        Encoded::Chunks(chunks)
     }
 
     #[inline]

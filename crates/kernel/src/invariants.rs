@@ -21,7 +21,7 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
     if partition.stable() > partition.decided_stable().max(partition.visible_start) {
         return Err("stable is beyond an open transaction");
     }
-    if partition.owed_from().is_some_and(|from| from < partition.start) {
+    if partition.pending_feed_from().is_some_and(|from| from < partition.start) {
         return Err("trimmed records are owed");
     }
     if partition.visible_start > partition.high {

@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn http_values_are_decoded_once_and_flaws_are_named() {
+    fn http_values_are_decoded_once_and_violations_are_named() {
         let examples =
             [("Euro%20%E2%82%ac", "Euro €"), ("%2520", "%20"), ("100%", "100%"), (r#""a \"b\"""#, r#"a "b""#)];
         for (sent, meant) in examples {

@@ -100,17 +100,17 @@ pub(crate) fn inflated_bytes_max(compression: Compression, bytes: &[u8]) -> usiz
     }
 }
 
-/// A streaming decompressor; the caller limits the total output. `piece_bytes_max` limits a snappy chunk, which must be
+/// A streaming decompressor; the caller limits the total output. `chunk_bytes_max` limits a snappy chunk, which must be
 /// decompressed at once.
 pub fn reader<'a>(
     compression: Compression,
     bytes: &'a [u8],
-    piece_bytes_max: usize,
+    chunk_bytes_max: usize,
 ) -> Result<Box<dyn Read + 'a>, InflateError> {
     Ok(match compression {
         Compression::None => Box::new(bytes),
         Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(bytes)),
-        Compression::Snappy => Box::new(SnappyChunks::of(bytes, piece_bytes_max)?),
+        Compression::Snappy => Box::new(SnappyChunks::of(bytes, chunk_bytes_max)?),
         Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(bytes)),
         Compression::Zstd => {
             Box::new(zstd::stream::read::Decoder::with_buffer(bytes).map_err(|_| InflateError::Malformed)?)
@@ -134,14 +134,14 @@ struct SnappyChunks<'a> {
     is_raw: bool,
     inflated: Vec<u8>,
     taken: usize,
-    piece_bytes_max: usize,
+    chunk_bytes_max: usize,
 }
 
 impl<'a> SnappyChunks<'a> {
-    fn of(bytes: &'a [u8], piece_bytes_max: usize) -> Result<SnappyChunks<'a>, InflateError> {
+    fn of(bytes: &'a [u8], chunk_bytes_max: usize) -> Result<SnappyChunks<'a>, InflateError> {
         let is_raw = !bytes.starts_with(&XERIAL_MAGIC);
         let rest = if is_raw { bytes } else { bytes.get(16..).ok_or(InflateError::Malformed)? };
-        Ok(SnappyChunks { rest, is_raw, inflated: Vec::new(), taken: 0, piece_bytes_max })
+        Ok(SnappyChunks { rest, is_raw, inflated: Vec::new(), taken: 0, chunk_bytes_max })
     }
 
     fn next_chunk(&mut self) -> io::Result<&'a [u8]> {
@@ -168,7 +168,7 @@ impl Read for SnappyChunks<'_> {
             if announced > chunk.len().saturating_mul(24) {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            if announced > self.piece_bytes_max {
+            if announced > self.chunk_bytes_max {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             self.inflated.resize(announced, 0);

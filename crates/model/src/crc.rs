@@ -3,16 +3,16 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// The checksum of one piece.
+/// The checksum of one chunk.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// The checksum of the concatenated pieces.
-pub fn crc32c_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
+/// The checksum of the concatenated chunks.
+pub fn crc32c_of<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    for piece in pieces {
-        digest.update(piece);
+    for chunk in chunks {
+        digest.update(chunk);
     }
     digest.finalize() as u32
 }

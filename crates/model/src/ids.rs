@@ -54,11 +54,11 @@ number!(
 );
 number!(
     /// The sender of commands: a connection or a durable identity. Replies and wakes are addressed to the holder.
-    HolderId(u64)
+    ConnectionId(u64)
 );
 number!(
     /// A holder's own number for one command, returned with the reply.
-    Ticket(u64)
+    RequestId(u64)
 );
 number!(
     /// An idempotent producer.
@@ -80,7 +80,7 @@ impl NamespaceId {
 }
 
 impl ShardId {
-    /// The shard that holds the meta catalog and the default namespace's cell.
+    /// The shard that holds the meta catalog and the default namespace's home shard.
     pub const META: ShardId = ShardId(0);
 }
 

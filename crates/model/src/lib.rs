@@ -31,7 +31,7 @@ pub mod varint;
 
 pub use error::{Corrupt, ErrorKind};
 pub use ids::{
-    HolderId, LeaderEpoch, Lsn, NamespaceId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch,
-    ShardId, Ticket, TopicId,
+    ConnectionId, LeaderEpoch, Lsn, NamespaceId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId,
+    ShardEpoch, ShardId, TopicId,
 };
 pub use time::Now;

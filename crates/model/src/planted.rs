@@ -95,7 +95,7 @@ pub enum Bug {
     LeaseGivenTwice,
     /// Acknowledgements are not logged.
     AckForgotten,
-    /// A disconnected holder's leased records are settled instead of requeued.
+    /// A disconnected connection's leased records are settled instead of requeued.
     HeldRecordsDropped,
     /// An unused queue expires after half its idle time.
     UnusedQueueGoneEarly,
@@ -119,8 +119,8 @@ pub enum Bug {
     PollNotWoken,
     /// A group's record is settled one frame after its dead letter is logged.
     LeaseDeadLetterTwice,
-    /// A disconnect leaves the leases running that should end with their holder.
-    LeaseOutlivesHolder,
+    /// A disconnect leaves the leases running that should end with their connection.
+    LeaseOutlivesConnection,
     /// A share consumer's release settles the record.
     ShareReleaseAccepts,
     /// A record is settled one frame after its dead letter is logged.
@@ -141,10 +141,10 @@ pub enum Bug {
     ForeignPartitionsDropped,
     /// Only the meta shard repeats its placements after a start.
     OnlyMetaReconciles,
-    /// A binding is answered before the shards of its topic feed the cell.
+    /// A binding is answered before the shards of its topic feed the home shard.
     BoundBeforeOwnersKnow,
-    /// A coordinator's acts are logged one frame after its notes.
-    ActedLater,
+    /// A coordinator's inline commands are logged one frame after its key-value pairs.
+    InlineCommandLater,
     /// Shared records are read without translating their offsets.
     SharedUnshifted,
     /// A lease lasts half the time that the consumer asked for.
@@ -197,20 +197,20 @@ pub enum Bug {
     WillDelayIgnored,
     /// The stable offset follows a marker that is not durable yet.
     StableBeforeDurable,
-    /// A transaction that times out ends in the cell, but stays open on its partitions.
+    /// A transaction that times out ends in the home shard, but stays open on its partitions.
     TimeoutLeavesNoMarker,
     /// A restart forgets the timeouts of open transactions.
     TimeoutLostAtRestart,
-    /// An abort commits the notes that its transaction has staged.
-    StagedNotesOutliveAbort,
+    /// An abort commits the key-value pairs that its transaction has staged.
+    StagedPairsOutliveAbort,
     /// A stable fetch of offsets tells the old offset while a transaction has staged a new offset.
     StagedOffsetIgnored,
     /// The retry of a successful commit hears that no transaction is open.
     RepeatedCommitRefused,
     /// A delayed end from an abandoned connection is not challenged.
     StrayEndAccepted,
-    /// Delayed notes from an abandoned connection are not challenged.
-    StrayNotesAccepted,
+    /// Delayed key-value pairs from an abandoned connection are not challenged.
+    StrayPairsAccepted,
     /// A committed read from a segment goes on beyond the stable offset.
     ColdReadPassesStable,
     /// A marker empties its producer's dedupe window within one epoch.
@@ -230,11 +230,11 @@ pub enum Bug {
     /// Bound queues get a transactional batch at its append.
     FedAtAppend,
     /// A plain batch reaches the bound queues before the transaction ahead of that batch.
-    OwedOvertaken,
+    PendingFeedOvertaken,
     /// Owed records are marked as fed one frame after their copies.
-    OwedFedTwice,
+    PendingFedTwice,
     /// Retention removes records that the bound queues still lack.
-    OwedExpired,
+    PendingFeedExpired,
     /// An owner deletes objects without looking for a later claim.
     DeletedWithoutLook,
     /// A look that was sent before the checkpoint became durable permits the checkpoint's deletes.
@@ -281,8 +281,8 @@ pub enum Bug {
     MoveForgetsLeases,
     /// A planned move seals its shard while the peers' acknowledgements are on their way.
     MoveSealsAtOnce,
-    /// A holder that has ended during a planned move gets no `Gone`.
-    MovedHolderNeverGone,
+    /// A connection that has ended during a planned move gets no `Gone`.
+    MovedConnectionNeverGone,
     /// A shard's live state stays in the bucket, and a later owner takes the state again.
     LiveStateUsedTwice,
     /// A copy's position is logged in a later frame than its batch.
@@ -395,7 +395,7 @@ impl Bug {
         Bug::KeyOrderIgnored,
         Bug::PollNotWoken,
         Bug::LeaseDeadLetterTwice,
-        Bug::LeaseOutlivesHolder,
+        Bug::LeaseOutlivesConnection,
         Bug::ShareReleaseAccepts,
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
@@ -407,7 +407,7 @@ impl Bug {
         Bug::ForeignPartitionsDropped,
         Bug::OnlyMetaReconciles,
         Bug::BoundBeforeOwnersKnow,
-        Bug::ActedLater,
+        Bug::InlineCommandLater,
         Bug::SharedUnshifted,
         Bug::InvisibleTimeHalved,
         Bug::ExtensionIgnored,
@@ -436,11 +436,11 @@ impl Bug {
         Bug::StableBeforeDurable,
         Bug::TimeoutLeavesNoMarker,
         Bug::TimeoutLostAtRestart,
-        Bug::StagedNotesOutliveAbort,
+        Bug::StagedPairsOutliveAbort,
         Bug::StagedOffsetIgnored,
         Bug::RepeatedCommitRefused,
         Bug::StrayEndAccepted,
-        Bug::StrayNotesAccepted,
+        Bug::StrayPairsAccepted,
         Bug::ColdReadPassesStable,
         Bug::MarkerClearsWindow,
         Bug::AbortedSupersedes,
@@ -450,9 +450,9 @@ impl Bug {
         Bug::AbortedFound,
         Bug::AbortedFed,
         Bug::FedAtAppend,
-        Bug::OwedOvertaken,
-        Bug::OwedFedTwice,
-        Bug::OwedExpired,
+        Bug::PendingFeedOvertaken,
+        Bug::PendingFedTwice,
+        Bug::PendingFeedExpired,
         Bug::DeletedWithoutLook,
         Bug::LookedBeforeCheckpoint,
         Bug::FenceCollected,
@@ -476,7 +476,7 @@ impl Bug {
         Bug::ReleasedWithPutsUnderWay,
         Bug::MoveForgetsLeases,
         Bug::MoveSealsAtOnce,
-        Bug::MovedHolderNeverGone,
+        Bug::MovedConnectionNeverGone,
         Bug::LiveStateUsedTwice,
         Bug::CopyPositionApart,
         Bug::CopyPositionIgnored,
@@ -530,13 +530,13 @@ impl Bug {
             | Bug::EvictedBeforeCopied
             | Bug::CheckpointCopiedBeforeSegments
             | Bug::AbortedSupersedes
-            | Bug::OwedExpired => Some("A1"),
+            | Bug::PendingFeedExpired => Some("A1"),
             Bug::DuplicateAfterRestart
             | Bug::DedupeWindowLost
             | Bug::TimeoutTakenForFailure
             | Bug::DedupeLostInHandOver
             | Bug::MarkerClearsWindow
-            | Bug::OwedFedTwice => Some("A2"),
+            | Bug::PendingFedTwice => Some("A2"),
             Bug::PackedOutOfOrder => Some("A3"),
             Bug::OffsetReuse => Some("A4"),
             Bug::SequenceGapAccepted | Bug::ColdReadSkips => Some("A5"),
@@ -562,9 +562,9 @@ impl Bug {
             Bug::BindingsLeftOutOfCheckpoint => Some("A33"),
             Bug::OffsetsLeftOutOfCheckpoint
             | Bug::FencedCommitAccepted
-            | Bug::StagedNotesOutliveAbort
+            | Bug::StagedPairsOutliveAbort
             | Bug::StagedOffsetIgnored
-            | Bug::StrayNotesAccepted => Some("A29"),
+            | Bug::StrayPairsAccepted => Some("A29"),
             Bug::AssignmentGivenTwice | Bug::GenerationReused | Bug::ReplacedMemberHeard => Some("A30"),
             Bug::AssignedBeforeRevoked => Some("A30"),
             Bug::UnusedQueueGoneEarly => Some("A31"),
@@ -597,7 +597,7 @@ impl Bug {
             | Bug::KeyOrderIgnored
             | Bug::PollNotWoken
             | Bug::LeaseDeadLetterTwice
-            | Bug::LeaseOutlivesHolder
+            | Bug::LeaseOutlivesConnection
             | Bug::ShareReleaseAccepts
             | Bug::CutWithoutHold
             | Bug::LapsedHoldCounted
@@ -610,7 +610,7 @@ impl Bug {
             | Bug::ForeignPartitionsDropped
             | Bug::OnlyMetaReconciles
             | Bug::BoundBeforeOwnersKnow
-            | Bug::ActedLater
+            | Bug::InlineCommandLater
             | Bug::SharedUnshifted
             | Bug::InvisibleTimeHalved
             | Bug::ExtensionIgnored
@@ -643,10 +643,10 @@ impl Bug {
             | Bug::AbortedFound
             | Bug::AbortedFed
             | Bug::FedAtAppend
-            | Bug::OwedOvertaken
+            | Bug::PendingFeedOvertaken
             | Bug::MoveForgetsLeases
             | Bug::MoveSealsAtOnce
-            | Bug::MovedHolderNeverGone
+            | Bug::MovedConnectionNeverGone
             | Bug::LiveStateUsedTwice
             | Bug::CopyPositionApart
             | Bug::CopyPositionIgnored

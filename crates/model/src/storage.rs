@@ -57,14 +57,14 @@ pub enum WalDone {
     /// Reports each change of available space. Without space, the WAL has no next slot and cannot create one. The
     /// caller should then log only entries that free space. Excess appends wait and are not lost.
     /// `left_bytes` is the room for such entries, and 0 with space.
-    Room { is_there: bool, left_bytes: u64 },
+    Capacity { is_there: bool, left_bytes: u64 },
     /// Answers each [`WalOp::Lend`] exactly once, in order. The WAL MUST NOT write to a lent slot until it is returned,
     /// regardless of trims.
     Lent { slots: Vec<LentSlot> },
     /// The WAL could start another write now, although earlier frames are not durable. The caller SHOULD append its
     /// open frame. Only a WAL with concurrent writes reports this.
     Free,
-    /// The WAL has so many pieces that recovery would be slow. The caller SHOULD checkpoint and trim.
+    /// The WAL has so many chunks that recovery would be slow. The caller SHOULD checkpoint and trim.
     SpillWanted,
 }
 
@@ -154,7 +154,7 @@ impl BlobOp {
         let is_slot = |name: &BlobName| name.kind == BlobKind::Slot;
         match self {
             BlobOp::Put { name, .. } if is_slot(name) => Some(BlobDone::Put(Err(refused(name)))),
-            BlobOp::PutPiece { name, .. } if is_slot(name) => Some(BlobDone::PutPiece(Err(refused(name)))),
+            BlobOp::PutChunk { name, .. } if is_slot(name) => Some(BlobDone::PutChunk(Err(refused(name)))),
             BlobOp::Delete { name } if is_slot(name) => Some(BlobDone::Deleted(Err(refused(name)))),
             BlobOp::List { shard, kind: BlobKind::Slot } => {
                 Some(BlobDone::Listed(Err(refused(&format_args!("wal/{:02}", shard.0)))))
@@ -191,10 +191,10 @@ impl fmt::Display for BlobName {
 pub enum BlobOp {
     /// Creates the blob if its name is unused. On completion the blob is either whole and durable or absent.
     Put { name: BlobName, parts: Vec<Bytes> },
-    /// Writes one piece of a blob that is too large to buffer. The first piece is at 0 and needs an unused name. Each
-    /// piece must wait for the previous one. The blob appears, whole and durable, only with the last piece.
+    /// Writes one chunk of a blob that is too large to buffer. The first chunk is at 0 and needs an unused name. Each
+    /// chunk must wait for the previous one. The blob appears, whole and durable, only with the last chunk.
     /// [`BlobOp::Delete`] aborts the write.
-    PutPiece { name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool },
+    PutChunk { name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool },
     /// Reads exactly `len` bytes at `at`. A short read is an error.
     Get { name: BlobName, at: u64, len: u32 },
     /// Lists a shard's blobs of one kind with their lengths, sorted by number.
@@ -212,8 +212,8 @@ pub enum BlobOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobDone {
     Put(Result<(), StorageError>),
-    /// The piece was accepted. After the last piece, the blob is durable.
-    PutPiece(Result<(), StorageError>),
+    /// The chunk was accepted. After the last chunk, the blob is durable.
+    PutChunk(Result<(), StorageError>),
     Got(Result<Bytes, StorageError>),
     Listed(Result<Vec<(BlobName, u64)>, StorageError>),
     Deleted(Result<(), StorageError>),

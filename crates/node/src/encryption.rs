@@ -23,7 +23,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use storage::bucket::names;
 use storage::encrypted::{Cipher, KeyRing, RingError, RingHead};
 
-/// A reading of the keys answers the questions of one rotation for this long.
+/// A reading of the keys answers the requests of one rotation for this long.
 const READING_LIFE: Duration = Duration::from_secs(30);
 
 /// The default stores clear text.

@@ -11,10 +11,10 @@ use crate::encryption::Encryption;
 use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::loops::Loops;
-use crate::net::mailboxes::Holders;
+use crate::net::mailboxes::Mailboxes;
 use crate::own_records::state::OwnRecords;
 use crate::peers::forwarding::{BLIND, Forwarding};
-use crate::peers::requests::Questions;
+use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
@@ -53,7 +53,7 @@ pub struct Node {
     pub failure: Failure,
     pub damage: Damage,
     pub own_records: OwnRecords,
-    pub holders: Holders,
+    pub mailboxes: Mailboxes,
     pub fetch_memory: Arc<FetchMemory>,
     /// Set in a cluster, where every command goes through the router, even to a local shard.
     pub forwarding: OnceLock<Arc<Forwarding>>,
@@ -77,7 +77,7 @@ pub struct Node {
     pub(crate) deferral_turns: DeferralTurns,
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
-    pub questions: Arc<Questions>,
+    pub peer_requests: Arc<PeerRequests>,
     /// Set before any listener accepts a client.
     pub administration: OnceLock<Arc<dyn ops::admin::host::Host>>,
     pub visitors: crate::net::visitors::Visitors,
@@ -110,7 +110,7 @@ impl Node {
     /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
     pub fn new(parts: Parts, upgrade: Upgrade, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
-        let questions = Arc::new(Questions::new(parts.metrics.clone()));
+        let peer_requests = Arc::new(PeerRequests::new(parts.metrics.clone()));
         Arc::new_cyclic(|node| Node {
             egress: egress_client(&parts.loaded, node.clone()),
             sql_worker: Arc::new(Supervisor::new(&parts.loaded.settings, parts.metrics.clone())),
@@ -125,7 +125,7 @@ impl Node {
             visitors: Default::default(),
             links_are_due: Default::default(),
             own_records: OwnRecords::default(),
-            holders: Holders::new(fetch_memory.clone()),
+            mailboxes: Mailboxes::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default().with_format(upgrade.format.clone())),
@@ -144,7 +144,7 @@ impl Node {
             schemas: parts.schemas,
             deferral_turns: DeferralTurns::new(crate::process::machine::processors()),
             peers: OnceLock::new(),
-            questions,
+            peer_requests,
             loops: parts.loops,
             logins,
             connection_limits: Arc::default(),
@@ -190,10 +190,10 @@ impl Node {
     }
 
     /// Names the shards that are damaged or stand still, with the reasons.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         self.shards
             .iter()
-            .filter_map(|mailbox| mailbox.trouble.lock().clone())
+            .filter_map(|mailbox| mailbox.problem.lock().clone())
             .chain(self.damage.describe(&self.metrics))
             .reduce(|all, next| format!("{all}; {next}"))
     }

@@ -8,7 +8,7 @@
 //! for many users at once, so the driver of connections, with its one login and its one user's quotas, does not fit.
 
 use crate::net::accept::Shared;
-use crate::net::fetches::{Appetite, Fetches, Holder};
+use crate::net::fetches::{FetchClient, Fetches, Readiness};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
 use crate::process::machine;
@@ -41,7 +41,7 @@ struct Post {
     slots: Slots,
 }
 
-/// One open session. Dropping the value ends the session's holder and abandons its requests, even after a panic.
+/// One open session. Dropping the value ends the session's connection and abandons its requests, even after a panic.
 struct Running {
     node: Arc<Node>,
     shard: ShardId,
@@ -109,15 +109,15 @@ impl Post {
 
     async fn run(self, mut is_served: watch::Receiver<bool>) -> Close {
         let node = self.shared.node.clone();
-        let (holder, mailbox) = node.holders.join();
-        // The stop may have passed over the holders just before this one joined.
+        let (connection, mailbox) = node.mailboxes.join();
+        // The stop may have passed over the connections just before this one joined.
         if *self.shared.stop.borrow() {
             mailbox.ask_close();
         }
         let keeper = node.clone();
         let session = (self.open)(&Opening {
             shard: self.shard,
-            holder,
+            connection,
             seed: random::seed(),
             now: node.clock.now(),
             values: self.values,
@@ -187,7 +187,7 @@ impl Running {
 
     fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
         let event = match self.fetches.intercept(mail) {
-            Some(ConnectionMail::Reply(ticket, reply)) => Event::Reply(ticket, reply),
+            Some(ConnectionMail::Reply(request_id, reply)) => Event::Reply(request_id, reply),
             Some(ConnectionMail::Wake(watch)) => Event::Wake(watch),
             Some(ConnectionMail::Records(records)) => Event::Records(records),
             Some(ConnectionMail::Notice(notice)) => Event::Notice(notice),
@@ -204,12 +204,12 @@ impl Running {
     /// The session's commands leave first, so that none overtakes the commands that the lost shard has failed.
     fn fail_commands(&mut self, now: Now, catalog: &Catalog, shard: ShardId) {
         self.submit();
-        let holder = self.session.ctx().holder;
-        for (ticket, reply) in self.node.router().take_loss(&self.node, holder, shard) {
-            if let Some(ConnectionMail::Reply(ticket, reply)) =
-                self.fetches.intercept(ConnectionMail::Reply(ticket, reply))
+        let connection = self.session.ctx().connection;
+        for (request_id, reply) in self.node.router().take_loss(&self.node, connection, shard) {
+            if let Some(ConnectionMail::Reply(request_id, reply)) =
+                self.fetches.intercept(ConnectionMail::Reply(request_id, reply))
             {
-                self.session.handle_event(now, catalog, Event::Reply(ticket, reply));
+                self.session.handle_event(now, catalog, Event::Reply(request_id, reply));
             }
         }
     }
@@ -220,8 +220,8 @@ impl Running {
         let owner = &|| Owner::Administrator(OWNER.into());
         // A reservation that has just arrived goes out first, and may make room for the next reservation.
         wave.extend(self.fetches.poll_command(ctx));
-        let holder = Holder { memory: &self.node.fetch_memory, owner, ctx, mailbox: &self.mailbox };
-        self.fetches.settle(holder, self.session.held_bytes() as u64, Appetite::Ordinary);
+        let connection = FetchClient { memory: &self.node.fetch_memory, owner, ctx, mailbox: &self.mailbox };
+        self.fetches.settle(connection, self.session.held_bytes() as u64, Readiness::Ordinary);
         wave.extend(self.fetches.poll_command(ctx));
         if !wave.is_empty() {
             client::send(&self.node, &self.mailbox, wave);

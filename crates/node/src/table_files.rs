@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 const FILE_BYTES_MAX: u32 = 16 << 20;
 /// A reader stops after this many versions beyond the hint, and returns the last one.
 const STEPS_MAX: usize = 16;
-const PATIENCE_US: u64 = 5_000_000;
+const TIMEOUT_US: u64 = 5_000_000;
 
 /// The files below `tables.url`. The client of a bucket starts with the first read.
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl TableFiles {
         let store = self.0.get_or_try_init(open).await?;
         let key = url.strip_prefix(root.as_str()).ok_or("the table lies outside tables.url")?.trim_start_matches('/');
         let request = Request::Get { key: key.to_owned(), span: Span::Range { at: 0, len: FILE_BYTES_MAX } };
-        match store.ask(request, PATIENCE_US).await.map_err(|why| why.to_string())? {
+        match store.ask(request, TIMEOUT_US).await.map_err(|why| why.to_string())? {
             Answer::Object { bytes, .. } => Ok(Some(bytes)),
             _ => Ok(None),
         }

@@ -24,7 +24,7 @@ use storage::bucket::store::{Answer, Request, Span, StoreError};
 use storage::disk::real::RealDisk;
 use storage::identity;
 
-const PATIENCE_US: u64 = 10_000_000;
+const TIMEOUT_US: u64 = 10_000_000;
 
 /// The places that hold a node's format.
 pub struct Upgrade {
@@ -60,7 +60,7 @@ pub fn own_versions(settings: &Settings) -> Versions {
 /// The text for the operator.
 pub(crate) async fn check_announcements(store: &Store, own: Versions) -> Result<(), String> {
     let next = Format(own.format.0 + 1);
-    match store.ask(read_request(&names::format(next)), PATIENCE_US).await {
+    match store.ask(read_request(&names::format(next)), TIMEOUT_US).await {
         Ok(Answer::Missing) => Ok(()),
         Ok(_) => own.admit_format(next).map_err(|why| format!("cannot join the cluster in {store}: {why}")),
         Err(error) => Err(format!("cannot join the cluster: {store} does not answer: {error}")),
@@ -104,7 +104,7 @@ impl Upgrade {
                 // An announcement keeps older versions out for good, so a hopeless command must not leave one.
                 check_nodes(store, format).await?;
                 let parts = vec![format.to_string().into()];
-                store.ask(Request::Create { key: names::format(format), parts }, PATIENCE_US).await?;
+                store.ask(Request::Create { key: names::format(format), parts }, TIMEOUT_US).await?;
                 check_nodes(store, format).await?;
             }
             raise_bucket(store, format).await?;
@@ -120,7 +120,7 @@ impl Upgrade {
     /// Reads the cluster's format now. Otherwise a node learns the format within 10 s.
     pub async fn refresh(&self, failure: &Failure) -> Result<(), FinalizeError> {
         let Some(Bucket::Cluster(store)) = &self.bucket else { return Ok(()) };
-        if let Answer::Object { bytes, .. } = store.ask(read_request(names::IDENTITY), PATIENCE_US).await? {
+        if let Answer::Object { bytes, .. } = store.ask(read_request(names::IDENTITY), TIMEOUT_US).await? {
             self.follow(&bytes, failure);
         }
         Ok(())
@@ -130,14 +130,14 @@ impl Upgrade {
 /// Reads the objects themselves, because the view lacks a node that has only just joined.
 async fn check_nodes(store: &Store, format: Format) -> Result<(), FinalizeError> {
     let listing = Request::List { prefix: names::NODES.to_owned(), after: None };
-    let Answer::Listed(keys) = store.ask(listing, PATIENCE_US).await? else {
+    let Answer::Listed(keys) = store.ask(listing, TIMEOUT_US).await? else {
         return Err(FinalizeError::Storage("the store did not list the nodes".to_owned()));
     };
     let mut older = Vec::new();
     for (key, _) in keys {
         let Some(Name::Node(id)) = names::parse(&key) else { continue };
         let read = Request::Get { key: key.clone(), span: Span::Whole };
-        let Answer::Object { bytes, .. } = store.ask(read, PATIENCE_US).await? else { continue };
+        let Answer::Object { bytes, .. } = store.ask(read, TIMEOUT_US).await? else { continue };
         let (versions, has_left) =
             versions_in(&bytes).ok_or_else(|| FinalizeError::Storage(format!("the object `{key}` is damaged")))?;
         if versions.format < format && !has_left {
@@ -148,11 +148,11 @@ async fn check_nodes(store: &Store, format: Format) -> Result<(), FinalizeError>
 }
 
 async fn raise_bucket(store: &Store, format: Format) -> Result<(), FinalizeError> {
-    let Answer::Object { bytes, .. } = store.ask(read_request(names::IDENTITY), PATIENCE_US).await? else {
+    let Answer::Object { bytes, .. } = store.ask(read_request(names::IDENTITY), TIMEOUT_US).await? else {
         return Err(FinalizeError::Storage("the bucket has no identity at the moment".to_owned()));
     };
     let found = identity::decode(&bytes).map_err(|error| FinalizeError::Storage(error.to_string()))?;
-    store.ask(raise_request(found, format), PATIENCE_US).await?;
+    store.ask(raise_request(found, format), TIMEOUT_US).await?;
     Ok(())
 }
 

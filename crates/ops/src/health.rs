@@ -130,14 +130,14 @@ mod tests {
     #[test]
     fn the_listener_sees_each_change_in_order() {
         let health = Health::default();
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let into = heard.clone();
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let into = received.clone();
         health.tell(move |phase| into.lock().unwrap().push(phase.to_string()));
         health.starting("shard 0");
         health.ready();
         health.failed("disk");
         health.stopping();
-        assert_eq!(*heard.lock().unwrap(), ["starting: shard 0", "ready", "failed: disk"]);
+        assert_eq!(*received.lock().unwrap(), ["starting: shard 0", "ready", "failed: disk"]);
     }
 
     #[test]

@@ -97,7 +97,8 @@ pub struct NodeLogStore {
     /// The store's state.
     pub state: LogStoreWord,
     /// The reason why the node cannot use the store, and the remedy.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
     /// The number of the node's shards that write to the store.
     pub shard_count: u32,
     /// The mean time of recent puts; null while the node does not write.
@@ -126,9 +127,9 @@ impl NodeLogStores {
     }
 
     /// The words about the first store that fails.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let store = self.stores.iter().find(|store| self.obstacle.is_none() && !store.state.is_usable())?;
-        Some(format!("the log store {} fails: {}", store.url, store.trouble.as_deref().unwrap_or_default()))
+        Some(format!("the log store {} fails: {}", store.url, store.problem.as_deref().unwrap_or_default()))
     }
 
     fn urls(&self) -> BTreeSet<&str> {
@@ -153,21 +154,21 @@ impl LogStores {
             (!ids.is_empty()).then(|| format!("{noun} {}", ids.join(", ")))
         };
         if let Some(ids) = ids(&NodeLogStores::is_failing) {
-            all.note(LogStoresWord::Failing, format!("too few log stores answer {ids}, so the bucket takes the log"));
+            all.track(LogStoresWord::Failing, format!("too few log stores answer {ids}, so the bucket takes the log"));
         }
         let in_use = nodes.iter().filter(|(_, node)| node.obstacle.is_none()).flat_map(|(_, node)| &node.stores);
         let mut failing = in_use.filter(|store| !store.state.is_usable());
         let mut urls = BTreeSet::new();
-        while let Some(NodeLogStore { url, trouble, .. }) = failing.find(|store| urls.insert(&store.url)) {
+        while let Some(NodeLogStore { url, problem, .. }) = failing.find(|store| urls.insert(&store.url)) {
             let fails = |node: &NodeLogStores| node.stores.iter().any(|it| it.url == *url && !it.state.is_usable());
             let ids = ids(&fails).unwrap_or_default();
-            let why = trouble.as_deref().unwrap_or_default();
-            all.note(LogStoresWord::Degraded, format!("the log store {url} fails for {ids}: {why}"));
+            let why = problem.as_deref().unwrap_or_default();
+            all.track(LogStoresWord::Degraded, format!("the log store {url} fails for {ids}: {why}"));
         }
         if let Some(why) = nodes.iter().find_map(|(_, node)| node.obstacle.clone()) {
-            all.note(LogStoresWord::Changing, why);
+            all.track(LogStoresWord::Changing, why);
         } else if let Some(ids) = ids(&|node| !node.waiting_shards.is_empty() && node.failing_count() == 0) {
-            all.note(
+            all.track(
                 LogStoresWord::Changing,
                 format!("shards of {ids} do not use all log stores yet. A store that has failed rests for a while"),
             );
@@ -176,7 +177,7 @@ impl LogStores {
         if let Some(ids) = ids(&|node| node.urls() != first.urls()) {
             let remedy = "Restart the nodes one at a time with the same value";
             let finding = format!("bucket.log_url differs between node {first_id} and {ids}. {remedy}");
-            all.note(LogStoresWord::Changing, finding);
+            all.track(LogStoresWord::Changing, finding);
         }
         all
     }
@@ -196,7 +197,7 @@ impl LogStores {
         store.monthly_request_cents += monthly_request_cents;
     }
 
-    fn note(&mut self, state: LogStoresWord, finding: String) {
+    fn track(&mut self, state: LogStoresWord, finding: String) {
         self.state = self.state.max(state);
         self.findings.push(finding);
     }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage::disk::real::{DirLock, DirLockError, RealDisk};
 use storage::disk::{DirName, Disk, DiskError, FileName, list, read_all};
-use storage::encrypted::{Cipher, Decrypted, PIECE_BYTES};
+use storage::encrypted::{CHUNK_BYTES, Cipher, Decrypted};
 use storage::identity::{self, Identity, IdentityError};
 use storage::local::blobs::file_of;
 use storage::local::wal::offline::{Lost, Salvaged};
@@ -74,7 +74,7 @@ impl Directory {
         }
         for file in directory.cipher.ring().iter().flat_map(|ring| key_ring::differing(path, &ring.wrapped)) {
             let consequence = "nothing is lost: the other file of the key ring is intact, and the next start copies it";
-            directory.findings.push(Finding::note(file, None, "the file is missing, damaged or older", consequence));
+            directory.findings.push(Finding::remark(file, None, "the file is missing, damaged or older", consequence));
         }
         let why = match identity::read(&mut disk) {
             Ok(Some(Identity { cluster_id, shard_count, made, .. })) => {
@@ -165,7 +165,7 @@ pub fn read_block(disk: &mut dyn Disk, file: BlobName, at: u64, bytes: u64) -> R
     read_all(disk, file, at, bytes).map(Bytes::from)
 }
 
-/// Like [`read_all`], but zeros replace each encrypted piece that does not open. The checksums inside then tell which
+/// Like [`read_all`], but zeros replace each encrypted chunk that does not open. The checksums inside then tell which
 /// batches and objects are intact.
 pub fn read_remains(disk: &mut dyn Disk, file: FileName, at: u64, bytes: u64) -> Result<Vec<u8>, DiskError> {
     match read_all(disk, file, at, bytes) {
@@ -175,10 +175,10 @@ pub fn read_remains(disk: &mut dyn Disk, file: FileName, at: u64, bytes: u64) ->
     let mut remains = Vec::new();
     while (remains.len() as u64) < bytes {
         let from = at + remains.len() as u64;
-        let step = (PIECE_BYTES - from % PIECE_BYTES).min(bytes - remains.len() as u64);
+        let step = (CHUNK_BYTES - from % CHUNK_BYTES).min(bytes - remains.len() as u64);
         match read_all(disk, file, from, step) {
-            Ok(piece) if piece.is_empty() => break,
-            Ok(piece) => remains.extend(piece),
+            Ok(chunk) if chunk.is_empty() => break,
+            Ok(chunk) => remains.extend(chunk),
             Err(DiskError::Corrupt { .. }) => remains.resize(remains.len() + step as usize, 0),
             Err(error) => return Err(error),
         }

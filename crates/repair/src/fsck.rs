@@ -37,7 +37,7 @@ use storage::disk::{Disk, FileName, read_all};
 use storage::encrypted::Cipher;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::WalOpenError;
-use storage::local::wal::scan::{Survey, SurveyRequest, survey};
+use storage::local::wal::scan::{WalScan, WalScanRequest, scan};
 use storage::tiered::{self, stub::WithStubs};
 
 /// Most findings that a report lists.
@@ -102,14 +102,14 @@ fn check_shard(
     let lent = lent_to(&mut blobs, &files, &listed);
     // Without a checkpoint the WAL cannot be replayed, but its frames can still be verified.
     let from = loaded.as_ref().map_or(model::Lsn(1), |loaded| loaded.lsn.next());
-    let question = SurveyRequest {
+    let request = WalScanRequest {
         shard,
         cluster_id: directory.cluster_id,
         from,
         may_be_new: !directory.made && from == model::Lsn(1),
         lent: &lent,
     };
-    let log = match survey(&mut disk, question) {
+    let log = match scan(&mut disk, request) {
         Ok(log) => Some(log),
         Err(error) => {
             report.add(log_finding(&error, loaded.as_ref(), shard));
@@ -117,13 +117,13 @@ fn check_shard(
         }
     };
     if let Some(log) = &log {
-        note_log(log, shard, report);
+        track_log(log, shard, report);
     }
     if let (Some(loaded), Some(_)) = (&loaded, &log)
         && let Some(passed) = &loaded.passed_over
     {
         let consequence = "nothing is lost: recovery will use the previous checkpoint and the WAL, which are intact";
-        report.add(Finding::note(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, consequence));
+        report.add(Finding::remark(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, consequence));
     }
     let Some(loaded) = loaded else {
         return check_segments(&mut disk, shard, None, report);
@@ -255,18 +255,18 @@ fn log_finding(error: &WalOpenError, loaded: Option<&LoadedCheckpoints>, shard: 
     }
 }
 
-fn note_log(log: &Survey, shard: ShardId, report: &mut FsckReport) {
+fn track_log(log: &WalScan, shard: ShardId, report: &mut FsckReport) {
     report.looked_at.slots += log.slots.len() as u64;
     report.looked_at.frames += log.frames.len() as u64;
     report.looked_at.bytes += log.slots.iter().map(|slot| slot.bytes).sum::<u64>();
     if let Some((file, at)) = log.torn_at {
         let consequence = "this write was never acknowledged; the next start discards it";
-        report.add(Finding::note(file, at, "torn write at the end of the WAL", consequence));
+        report.add(Finding::remark(file, at, "torn write at the end of the WAL", consequence));
     }
     if log.proven < log.end {
         let what = format!("frames {} to {} are intact but not proven durable", log.proven.0 + 1, log.end);
         let consequence = "the next start syncs these frames before serving them";
-        report.add(Finding::note(format!("wal/{:02}", shard.0), None, what, consequence));
+        report.add(Finding::remark(format!("wal/{:02}", shard.0), None, what, consequence));
     }
 }
 
@@ -284,7 +284,7 @@ pub(super) fn fold<'a>(
         // `check_checkpoints` has reported undecodable objects.
         let Ok(object) = Object::decode(key, value) else { continue };
         // Coordinator notes are opaque here.
-        if matches!(object, Object::Note { .. }) {
+        if matches!(object, Object::KvPair { .. }) {
             continue;
         }
         if let Err(error) = state.load(object) {
@@ -305,7 +305,7 @@ pub(super) fn fold<'a>(
                     break;
                 }
             };
-            if matches!(record, Entry::Note { .. }) {
+            if matches!(record, Entry::KvPair { .. }) {
                 continue;
             }
             report.looked_at.batches += match &record {
@@ -335,7 +335,7 @@ pub(super) fn check_segments(
     if !evicted.is_empty() {
         let what = format!("the records of {} are only in the bucket", count(evicted.len() as u64, "segment"));
         let consequence = "only the indexes were checked; `polylog restore --detach` checks the records";
-        report.add(Finding::note(format!("seg/{:02}", shard.0), None, what, consequence));
+        report.add(Finding::remark(format!("seg/{:02}", shard.0), None, what, consequence));
     }
     let listed: BTreeSet<u64> = known.map(|(loaded, _)| loaded.segments.iter().copied().collect()).unwrap_or_default();
     let let_go = known.map(|(_, state)| state.segments_gone.as_slice()).unwrap_or_default();
@@ -355,7 +355,7 @@ pub(super) fn check_segments(
         if !is_live {
             let what = "no checkpoint lists this segment";
             let consequence = "harmless: the file is from an unfinished spill or awaits deletion";
-            report.add(Finding::note(name, None, what, consequence));
+            report.add(Finding::remark(name, None, what, consequence));
         }
         let index = segment_index::load(&mut LocalBlobs::new(WithStubs::new(&mut *disk)), name, length);
         let index = match index {
@@ -480,7 +480,7 @@ fn check_runs(
             let is_compacted = compacted.get(&id).is_some_and(|row| run.first_offset < row.replaced);
             if run.first_offset > covered && !is_compacted {
                 let what = format!("{name} offsets {covered}..{} are in no segment", run.first_offset);
-                report.add(Finding::note(file, None, what, "readers skip the gap, unless a segment is damaged"));
+                report.add(Finding::remark(file, None, what, "readers skip the gap, unless a segment is damaged"));
             }
             covered = covered.max(end);
             before = before.max(Some(end));

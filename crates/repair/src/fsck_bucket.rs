@@ -7,7 +7,7 @@
 use super::bucket_disk::BucketDisk;
 use super::directory::{blobs_of, refuse_newer};
 use super::fsck::{FsckReport, check_segments, fold, load_checkpoints, replayable};
-use super::objects::{self, PATIENCE_US};
+use super::objects::{self, TIMEOUT_US};
 use super::shared_values::{KeyPlace, SharedValues};
 use super::{CannotRun, Coordinators, Finding};
 use model::storage::{BlobKind, WalOpened};
@@ -36,7 +36,7 @@ pub fn run(
     let SharedValues { identity, cipher, findings, .. } = SharedValues::read(store, key, keys)?;
     let mut report = FsckReport { directory: store.to_string(), findings, ..FsckReport::default() };
     for shard in (0..identity.shard_count).map(ShardId) {
-        let mut disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
+        let mut disk = BucketDisk::new(store.blobs(TIMEOUT_US), &cipher);
         let damage_before = report.damage_count();
         let checkpoints = blobs_of(&mut disk, shard, BlobKind::Checkpoint)?;
         check_shard(store, (identity, &cipher), &mut disk, shard, coordinators, &mut report)?;
@@ -97,8 +97,8 @@ pub(super) fn rehearse(
             log_store_count: store.logs().len(),
             tuning: Tuning::default(),
         };
-        let ended = store.run(&mut Rehearsal::new(config, resume, known_end), |rehearsal| match rehearsal.trouble() {
-            Some((since_us, why)) if now_us() > since_us + PATIENCE_US => Some(Err(CannotRun(why.to_string()))),
+        let ended = store.run(&mut Rehearsal::new(config, resume, known_end), |rehearsal| match rehearsal.problem() {
+            Some((since_us, why)) if now_us() > since_us + TIMEOUT_US => Some(Err(CannotRun(why.to_string()))),
             _ => rehearsal.poll_done().map(Ok),
         });
         match ended? {

@@ -9,7 +9,7 @@
 use super::directory::read_remains;
 use super::{CannotRun, count, thousands};
 use head_kafka::coordinator;
-use kernel::api::queue::RoutedTopic;
+use kernel::api::queue::Exchange;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
 use kernel::format::v1::head::{self, FileHead, HEAD_BYTES};
@@ -108,7 +108,7 @@ struct Source<'a> {
     length: u64,
     /// Shows an encrypted file as clear text.
     encrypted: Option<(Decrypted<RealDisk>, FileName)>,
-    /// The first piece that did not open.
+    /// The first chunk that did not open.
     fault: Option<String>,
 }
 
@@ -580,8 +580,8 @@ fn object_text(object: &Object) -> String {
                 "partition {id} below {replaced} in segment {segment}, compacted below {clean}, tombstones due ms {due}"
             )
         }
-        Object::RoutedTopic(namespace, exchange) => {
-            let RoutedTopic { id, name, settings, .. } = exchange;
+        Object::Exchange(namespace, exchange) => {
+            let Exchange { id, name, settings, .. } = exchange;
             format!("{name:?} {id} namespace {namespace}, {:?}", settings.kind)
         }
         Object::Binding(binding) => {
@@ -590,7 +590,7 @@ fn object_text(object: &Object) -> String {
         }
         Object::Aborted(id, page) => format!("partition {id}, {}", count(page.len() as u64, "aborted transaction")),
         Object::Spill { segment_next } => format!("next segment {segment_next}"),
-        Object::Note { which, key, value } => coordinator::note_text(*which, key, value)
+        Object::KvPair { which, key, value } => coordinator::pair_text(*which, key, value)
             .unwrap_or_else(|| format!("coordinator {which}, key of {} B, value of {} B", key.len(), value.len())),
     }
 }

@@ -65,7 +65,7 @@ impl Finding {
         Finding { file: file.to_string(), at: at.into(), what, consequence, is_damage: true }
     }
 
-    pub fn note(
+    pub fn remark(
         file: impl fmt::Display,
         at: impl Into<Option<u64>>,
         what: impl Into<String>,

@@ -9,7 +9,7 @@ use storage::bucket::names::{self, Name};
 use storage::bucket::objects::Claim;
 use storage::bucket::store::{Answer, Request, Span};
 
-pub const PATIENCE_US: u64 = 30_000_000;
+pub const TIMEOUT_US: u64 = 30_000_000;
 /// A download may damage bytes, so only this many bad reads show a damaged object.
 const READS_MAX: usize = 4;
 
@@ -32,7 +32,7 @@ impl<T> Stored<T> {
 }
 
 pub fn ask_all(store: &Store, requests: Vec<Request>) -> Result<Vec<Answer>, CannotRun> {
-    store.ask_all(requests, PATIENCE_US).map_err(|error| CannotRun(format!("{store}: {error}")))
+    store.ask_all(requests, TIMEOUT_US).map_err(|error| CannotRun(format!("{store}: {error}")))
 }
 
 pub fn ask(store: &Store, request: Request) -> Result<Answer, CannotRun> {

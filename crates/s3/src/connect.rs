@@ -17,7 +17,7 @@ use storage::encrypted::RingId;
 use storage::identity::Identity;
 
 /// Covers a store that starts together with the node, and one retry after a timeout.
-const PATIENCE_US: u64 = 15_000_000;
+const TIMEOUT_US: u64 = 15_000_000;
 
 /// The use that a process makes of its bucket.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ impl Store {
         // A founder stores the key before these two, so they must be read before the key.
         let print = self.agree::<KeyPrint>(None)?;
         let claims = Request::List { prefix: names::claims(ShardId::META), after: None };
-        let claims = self.ask_all(vec![claims], PATIENCE_US).map_err(|error| self.failed(&error))?;
+        let claims = self.ask_all(vec![claims], TIMEOUT_US).map_err(|error| self.failed(&error))?;
         let is_unused = print.is_none() && claims == [Answer::Listed(Vec::new())];
         let own = own.filter(|key| print.is_none_or(|print| print.hash == keys::fingerprint(key)));
         self.agree(own.or(is_unused.then(random::bytes)))?.ok_or_else(|| {
@@ -148,7 +148,7 @@ impl Store {
 
     /// Returns the finding against a broken store.
     fn probe(&self) -> Result<Option<String>, ConnectError> {
-        match self.run(&mut Probe::new(random::seed(), PATIENCE_US), Probe::poll_done) {
+        match self.run(&mut Probe::new(random::seed(), TIMEOUT_US), Probe::poll_done) {
             Ok(()) => Ok(None),
             Err(ProbeError::Broken(finding)) => Ok(Some(finding)),
             Err(ProbeError::Store(error)) => Err(self.failed(&error)),
@@ -161,7 +161,7 @@ impl Store {
 
     fn agree<T: Shared>(&self, proposal: Option<T>) -> Result<Option<T>, ConnectError> {
         let key = T::KEY;
-        match self.run(&mut Agreement::new(random::seed(), PATIENCE_US, proposal), Agreement::poll_done) {
+        match self.run(&mut Agreement::new(random::seed(), TIMEOUT_US, proposal), Agreement::poll_done) {
             Ok(value) => Ok(Some(value)),
             Err(SetupError::Absent) => Ok(None),
             Err(SetupError::Deleted) => Err(self.refused(&format!(

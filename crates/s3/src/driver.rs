@@ -8,7 +8,7 @@
 //! The blocking functions panic inside a task, like every blocking call of tokio.
 
 use crate::handle::Store;
-use crate::lanes::Lane;
+use crate::lanes::RequestLane;
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use ops::Metrics;
 use rustix::time::{ClockId, clock_gettime};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::bucket::blobs::BucketBlobs;
 use storage::bucket::retry::Calls;
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
+use storage::bucket::store::{Answer, Outcome, Request, StoreClient, StoreError, StoreRequestId};
 use tokio::task::{Id, JoinError, JoinSet};
 
 /// The time of all bucket machines. Unlike `Instant`, this clock goes on while the computer is suspended.
@@ -31,7 +31,7 @@ pub fn now_us() -> u64 {
 pub struct Driver {
     store: Store,
     running: JoinSet<Outcome>,
-    ids: HashMap<Id, RequestId>,
+    ids: HashMap<Id, StoreRequestId>,
     /// Gets the duration of each successful put of a log object.
     log_metrics: Option<Arc<Metrics>>,
 }
@@ -58,7 +58,7 @@ impl Driver {
         let now_us = now_us();
         has_moved |= machine.poll_timeout().is_some_and(|due_us| due_us <= now_us);
         while let Some((id, request)) = machine.poll_request(now_us) {
-            let lane = Lane::of(&request);
+            let lane = RequestLane::of(&request);
             let store = machine.log_store_of(id).map_or(&self.store, |index| &self.store.logs()[index]);
             let task = self.running.spawn_on(self.execute(store, lane, request), store.threads(lane));
             self.ids.insert(task.id(), id);
@@ -81,10 +81,10 @@ impl Driver {
         self.pump(machine);
     }
 
-    fn execute(&self, store: &Store, lane: Lane, request: Request) -> impl Future<Output = Outcome> + use<> {
+    fn execute(&self, store: &Store, lane: RequestLane, request: Request) -> impl Future<Output = Outcome> + use<> {
         let store = store.clone();
         let started_us = now_us();
-        let metrics = self.log_metrics.clone().filter(|_| lane == Lane::Log);
+        let metrics = self.log_metrics.clone().filter(|_| lane == RequestLane::Log);
         async move {
             let outcome = store.execute(lane, request).await;
             if let (Some(metrics), Ok(Answer::Done)) = (metrics, &outcome) {
@@ -95,7 +95,7 @@ impl Driver {
     }
 
     fn turn_blocking(&mut self, machine: &mut impl StoreClient) {
-        self.store.threads(Lane::Control).clone().block_on(self.turn(machine));
+        self.store.threads(RequestLane::Control).clone().block_on(self.turn(machine));
     }
 
     /// Blocks until `result` yields.
@@ -124,9 +124,9 @@ impl Store {
         Driver::new(self).run(machine, result)
     }
 
-    /// Sends one request until the store gives a definite answer, for at most `patience_us`.
-    pub async fn ask(&self, request: Request, patience_us: u64) -> Outcome {
-        let mut calls = Calls::new(random::seed(), patience_us, vec![request]);
+    /// Sends one request until the store gives a definite answer, for at most `timeout_us`.
+    pub async fn ask(&self, request: Request, timeout_us: u64) -> Outcome {
+        let mut calls = Calls::new(random::seed(), timeout_us, vec![request]);
         let mut driver = Driver::new(self);
         loop {
             driver.turn(&mut calls).await;
@@ -137,13 +137,13 @@ impl Store {
     }
 
     /// Like [`Store::ask`] for many requests at once, whose answers keep their order. Blocks.
-    pub fn ask_all(&self, requests: Vec<Request>, patience_us: u64) -> Result<Vec<Answer>, StoreError> {
-        self.run(&mut Calls::new(random::seed(), patience_us, requests), Calls::poll_done)
+    pub fn ask_all(&self, requests: Vec<Request>, timeout_us: u64) -> Result<Vec<Answer>, StoreError> {
+        self.run(&mut Calls::new(random::seed(), timeout_us, requests), Calls::poll_done)
     }
 
-    /// The bucket's blobs for a blocking thread. `patience_us` limits the retries of each request.
-    pub fn blobs(&self, patience_us: u64) -> StoreBlobs {
-        StoreBlobs { machine: BucketBlobs::new(random::seed(), patience_us), driver: Driver::new(self) }
+    /// The bucket's blobs for a blocking thread. `timeout_us` limits the retries of each request.
+    pub fn blobs(&self, timeout_us: u64) -> StoreBlobs {
+        StoreBlobs { machine: BucketBlobs::new(random::seed(), timeout_us), driver: Driver::new(self) }
     }
 }
 

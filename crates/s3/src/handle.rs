@@ -5,7 +5,7 @@
 //! Invariant: every request ends in bounded time unless the store keeps sending.
 
 use crate::client::{self, Account, Client};
-use crate::lanes::Lane;
+use crate::lanes::RequestLane;
 use crate::log_address::LogAddress;
 use crate::transport::Transport;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -62,7 +62,7 @@ struct Shared {
     cluster_name: String,
     put_rate_max: Option<u32>,
     metrics: Arc<BucketMetrics>,
-    lanes: [Semaphore; Lane::ALL.len()],
+    lanes: [Semaphore; RequestLane::ALL.len()],
     urgent: Workers,
     bulk: Workers,
 }
@@ -146,7 +146,7 @@ impl Store {
             Some(rate) => (rate > 0).then_some(rate as u32),
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
-        let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
+        let lanes = RequestLane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
         let prices = options.prices;
         let cluster_name = options.cluster_name.clone();
         Ok(Store(Arc::new(Shared {
@@ -198,7 +198,7 @@ impl Store {
 
     /// The most connections that a store's requests use at once.
     pub fn connections_max() -> u64 {
-        Lane::ALL.iter().map(|lane| lane.requests_max() as u64).sum()
+        RequestLane::ALL.iter().map(|lane| lane.requests_max() as u64).sum()
     }
 
     pub(crate) fn cluster_name(&self) -> &str {
@@ -219,12 +219,12 @@ impl Store {
         self.0.bulk.handle.block_on(self.0.bulk.client.harmful_rules()).unwrap_or_default()
     }
 
-    pub(crate) fn threads(&self, lane: Lane) -> &Handle {
+    pub(crate) fn threads(&self, lane: RequestLane) -> &Handle {
         &self.workers(lane).handle
     }
 
     /// Must run on [`Store::threads`] of the lane.
-    pub(crate) async fn execute(self, lane: Lane, request: Request) -> Outcome {
+    pub(crate) async fn execute(self, lane: RequestLane, request: Request) -> Outcome {
         let outcome = match tokio::time::timeout(LANE_WAIT_MAX, self.0.lanes[lane as usize].acquire()).await {
             Ok(_permit) => self.workers(lane).client.execute(&request).await,
             Err(_) => Err(StoreError::Unavailable("the store is too slow for the node's requests".to_owned())),
@@ -240,7 +240,7 @@ impl Store {
         outcome
     }
 
-    fn workers(&self, lane: Lane) -> &Workers {
+    fn workers(&self, lane: RequestLane) -> &Workers {
         if lane.is_urgent() { &self.0.urgent } else { &self.0.bulk }
     }
 
@@ -253,7 +253,7 @@ impl Store {
             Request::Create { .. } | Request::Overwrite { .. } | Request::Upload { .. } => RequestKind::Put,
         };
         let metrics = self.0.metrics.of(kind);
-        let kind = kind.word();
+        let kind = kind.as_str();
         let Err(why) = outcome else {
             if metrics.succeeded() {
                 tracing::info!(bucket = %self, kind, "requests to the bucket succeed again");

@@ -15,7 +15,7 @@ use storage::bucket::store::{Answer, Request, Span};
 use storage::encrypted::{Cipher, KeyRing, RingError, RingHead};
 use storage::identity::Identity;
 
-const PATIENCE_US: u64 = 15_000_000;
+const TIMEOUT_US: u64 = 15_000_000;
 /// A download may damage bytes, and a rotation may delete the listed ring.
 const READS_MAX: usize = 8;
 
@@ -81,7 +81,7 @@ impl Store {
     }
 
     fn ask_for_keys(&self, request: Request) -> Result<Answer, String> {
-        let answers = self.ask_all(vec![request], PATIENCE_US);
+        let answers = self.ask_all(vec![request], TIMEOUT_US);
         Ok(answers.map_err(|error| format!("cannot reach the key ring in {self}: {error}"))?.remove(0))
     }
 }

@@ -11,7 +11,7 @@ use storage::bucket::store::Request;
 const BULK_BYTES_MIN: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum RequestLane {
     /// Claims, lease renewals, heartbeats and the probe's writers.
     Control,
     /// Puts of log objects, for which acknowledgements wait.
@@ -23,33 +23,41 @@ pub enum Lane {
     Background,
 }
 
-impl Lane {
-    pub const ALL: [Lane; 5] = [Lane::Control, Lane::Log, Lane::Recovery, Lane::SegmentReads, Lane::Background];
+impl RequestLane {
+    pub const ALL: [RequestLane; 5] = [
+        RequestLane::Control,
+        RequestLane::Log,
+        RequestLane::Recovery,
+        RequestLane::SegmentReads,
+        RequestLane::Background,
+    ];
 
-    pub fn of(request: &Request) -> Lane {
+    pub fn of(request: &Request) -> RequestLane {
         match (request, names::parse(request.key())) {
-            (_, Some(Name::Claim { .. } | Name::Node(_))) => Lane::Control,
-            (Request::List { prefix, .. }, _) if prefix == names::NODES => Lane::Control,
-            (Request::Get { .. }, Some(Name::Blob(BlobName { kind: BlobKind::Segment, .. }))) => Lane::SegmentReads,
-            (Request::Get { .. } | Request::List { .. }, _) => Lane::Recovery,
-            (Request::Delete { .. } | Request::Upload { .. }, _) | (_, Some(Name::Blob(_))) => Lane::Background,
-            (_, Some(Name::Wal { .. })) => Lane::Log,
-            (_, None) if request.body_bytes() >= BULK_BYTES_MIN => Lane::Background,
-            (_, None) => Lane::Control,
+            (_, Some(Name::Claim { .. } | Name::Node(_))) => RequestLane::Control,
+            (Request::List { prefix, .. }, _) if prefix == names::NODES => RequestLane::Control,
+            (Request::Get { .. }, Some(Name::Blob(BlobName { kind: BlobKind::Segment, .. }))) => {
+                RequestLane::SegmentReads
+            }
+            (Request::Get { .. } | Request::List { .. }, _) => RequestLane::Recovery,
+            (Request::Delete { .. } | Request::Upload { .. }, _) | (_, Some(Name::Blob(_))) => RequestLane::Background,
+            (_, Some(Name::Wal { .. })) => RequestLane::Log,
+            (_, None) if request.body_bytes() >= BULK_BYTES_MIN => RequestLane::Background,
+            (_, None) => RequestLane::Control,
         }
     }
 
     /// Further requests wait in order. Each running request holds one connection.
     pub fn requests_max(self) -> usize {
         match self {
-            Lane::Control | Lane::Log | Lane::Recovery => 128,
-            Lane::SegmentReads => 256,
-            Lane::Background => 8,
+            RequestLane::Control | RequestLane::Log | RequestLane::Recovery => 128,
+            RequestLane::SegmentReads => 256,
+            RequestLane::Background => 8,
         }
     }
 
     /// Urgent lanes have their own thread and connections, because signing one segment takes tens of milliseconds.
     pub fn is_urgent(self) -> bool {
-        matches!(self, Lane::Control | Lane::Log)
+        matches!(self, RequestLane::Control | RequestLane::Log)
     }
 }

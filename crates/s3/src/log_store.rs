@@ -37,31 +37,31 @@ impl From<StoreError> for LogStoreError {
 
 impl Store {
     /// Reads this log store's id. `None` means an empty prefix. Blocks, and writes nothing.
-    pub fn log_id(&self, cluster_id: [u8; 16], patience_us: u64) -> Result<Option<StoreId>, LogStoreError> {
-        match self.agree_on_log::<Label>(None, patience_us)? {
+    pub fn log_id(&self, cluster_id: [u8; 16], timeout_us: u64) -> Result<Option<StoreId>, LogStoreError> {
+        match self.agree_on_log::<Label>(None, timeout_us)? {
             Some(found) if found.cluster_id == cluster_id => Ok(Some(found.id)),
             Some(found) => Err(foreign(&format!("the log of the cluster {}", base64::write_id(&found.cluster_id)))),
-            None if self.agree_on_log::<Identity>(None, patience_us)?.is_some() => Err(foreign("a cluster's data")),
+            None if self.agree_on_log::<Identity>(None, timeout_us)?.is_some() => Err(foreign("a cluster's data")),
             None => Ok(None),
         }
     }
 
     /// Probes this log store, and gives an empty store a label. Returns the id. Blocks.
-    pub fn adopt_log(&self, cluster_id: [u8; 16], patience_us: u64) -> Result<StoreId, LogStoreError> {
-        self.log_id(cluster_id, patience_us)?;
-        self.run(&mut Probe::new(random::seed(), patience_us), Probe::poll_done).map_err(|error| match error {
+    pub fn adopt_log(&self, cluster_id: [u8; 16], timeout_us: u64) -> Result<StoreId, LogStoreError> {
+        self.log_id(cluster_id, timeout_us)?;
+        self.run(&mut Probe::new(random::seed(), timeout_us), Probe::poll_done).map_err(|error| match error {
             ProbeError::Store(error) => error.into(),
             ProbeError::Broken(finding) => LogStoreError::Unusable(format!(
                 "the store breaks conditional puts: {finding}. Two nodes could own one shard. Use another store"
             )),
         })?;
-        self.agree_on_log(Some(Label::fresh(cluster_id, random::seed())), patience_us)?;
+        self.agree_on_log(Some(Label::fresh(cluster_id, random::seed())), timeout_us)?;
         let wiped = || LogStoreError::Away("the store lost its new id at once".to_owned());
-        self.log_id(cluster_id, patience_us)?.ok_or_else(wiped)
+        self.log_id(cluster_id, timeout_us)?.ok_or_else(wiped)
     }
 
-    fn agree_on_log<T: Shared>(&self, proposal: Option<T>, patience_us: u64) -> Result<Option<T>, LogStoreError> {
-        match self.run(&mut Agreement::new(random::seed(), patience_us, proposal), Agreement::poll_done) {
+    fn agree_on_log<T: Shared>(&self, proposal: Option<T>, timeout_us: u64) -> Result<Option<T>, LogStoreError> {
+        match self.run(&mut Agreement::new(random::seed(), timeout_us, proposal), Agreement::poll_done) {
             Ok(value) => Ok(Some(value)),
             // A wiped store may already hold new log objects of an owner that has not noticed the wipe.
             Err(SetupError::Absent | SetupError::Deleted) => Ok(None),

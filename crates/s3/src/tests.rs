@@ -5,7 +5,7 @@
 #[path = "../../polylog/tests/it/support/s3/mod.rs"]
 mod servers;
 
-use crate::lanes::Lane;
+use crate::lanes::RequestLane;
 use crate::{LogStoreError, Options, Purpose, Store};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
@@ -32,12 +32,12 @@ fn scripted(respond: impl Fn(Message) -> Option<Message> + Send + Sync + 'static
 }
 
 fn start(store: &Store, request: Request) -> tokio::task::JoinHandle<Outcome> {
-    let lane = Lane::of(&request);
+    let lane = RequestLane::of(&request);
     store.threads(lane).spawn(store.clone().execute(lane, request))
 }
 
 fn once(store: &Store, request: Request) -> Outcome {
-    store.threads(Lane::Control).block_on(start(store, request)).unwrap()
+    store.threads(RequestLane::Control).block_on(start(store, request)).unwrap()
 }
 
 fn create(key: &str, body: &'static str) -> Request {
@@ -122,7 +122,7 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
         }
         Some(Message::response(200, ""))
     });
-    let slots = Lane::Background.requests_max();
+    let slots = RequestLane::Background.requests_max();
     // The size gives each stalled put a long timeout.
     let segment = Request::Create { key: names::blob(SEGMENT), parts: vec![vec![0; 4 << 20].into()] };
     let stalled: Vec<_> = (0..slots + 1).map(|_| start(&store, segment.clone())).collect();
@@ -135,7 +135,7 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
     assert!(arrivals.try_recv().is_err(), "the last segment waits for its lane");
     gate.set(()).unwrap();
     for put in stalled {
-        assert_eq!(store.threads(Lane::Control).block_on(put).unwrap(), Ok(Answer::Done));
+        assert_eq!(store.threads(RequestLane::Control).block_on(put).unwrap(), Ok(Answer::Done));
     }
 }
 
@@ -170,22 +170,22 @@ fn a_real_store_answers_like_the_store_of_the_simulator() {
 
 #[test]
 fn a_log_store_keeps_its_id_until_a_wipe_and_a_foreign_prefix_gets_no_write() {
-    const PATIENCE_US: u64 = 60_000_000;
+    const TIMEOUT_US: u64 = 60_000_000;
     let (Some(bucket), Some(log)) = (Bucket::new(), Bucket::new()) else { return };
     let main = open(bucket.url(), bucket.endpoint());
     let address = log.url().parse().unwrap();
     let store = main.open_log(&address).unwrap();
-    assert_eq!(store.log_id([1; 16], PATIENCE_US), Ok(None));
-    let id = store.adopt_log([1; 16], PATIENCE_US).unwrap();
-    assert_eq!(store.adopt_log([1; 16], PATIENCE_US), Ok(id));
-    assert!(matches!(store.adopt_log([2; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+    assert_eq!(store.log_id([1; 16], TIMEOUT_US), Ok(None));
+    let id = store.adopt_log([1; 16], TIMEOUT_US).unwrap();
+    assert_eq!(store.adopt_log([1; 16], TIMEOUT_US), Ok(id));
+    assert!(matches!(store.adopt_log([2; 16], TIMEOUT_US), Err(LogStoreError::Foreign(_))));
 
     log.delete(names::LABEL);
-    assert_ne!(store.adopt_log([1; 16], PATIENCE_US).unwrap(), id);
+    assert_ne!(store.adopt_log([1; 16], TIMEOUT_US).unwrap(), id);
 
     log.delete(names::LABEL);
     log.put(names::IDENTITY, b"a stranger's");
-    assert!(matches!(store.adopt_log([1; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+    assert!(matches!(store.adopt_log([1; 16], TIMEOUT_US), Err(LogStoreError::Foreign(_))));
     assert_eq!(log.keys(""), [names::IDENTITY]);
 }
 
@@ -200,15 +200,15 @@ fn a_real_store_passes_the_probe_and_takes_a_blob_in_parts() {
     assert_eq!(store.connect(Purpose::Read), Ok(founded));
 
     let mut blobs = store.blobs(60_000_000);
-    let piece = Bytes::from(b"012".repeat(1 << 20));
+    let chunk = Bytes::from(b"012".repeat(1 << 20));
     for index in 0..4 {
-        let at = index * piece.len() as u64;
-        let parts = vec![piece.clone()];
-        blobs.submit(BlobTag(1), BlobOp::PutPiece { name: SEGMENT, at, parts, is_last: index == 3 });
-        assert_eq!(blobs.wait_done().1, BlobDone::PutPiece(Ok(())));
+        let at = index * chunk.len() as u64;
+        let parts = vec![chunk.clone()];
+        blobs.submit(BlobTag(1), BlobOp::PutChunk { name: SEGMENT, at, parts, is_last: index == 3 });
+        assert_eq!(blobs.wait_done().1, BlobDone::PutChunk(Ok(())));
     }
     assert_eq!(bucket.keys("0000/"), [names::blob(SEGMENT)]);
-    assert!(bucket.get(&names::blob(SEGMENT)).unwrap() == piece.repeat(4));
+    assert!(bucket.get(&names::blob(SEGMENT)).unwrap() == chunk.repeat(4));
 
     let metrics = ops::Metrics::default();
     store.report_to(&metrics);

@@ -54,8 +54,8 @@ impl Transport {
             tokio::time::sleep(self.added_latency).await;
         }
         let pool = self.pool.get().expect("the builder connects before the first request");
-        let patience = SILENCE_MAX + Duration::from_secs(sent_bytes / UPLOAD_BYTES_PER_S_MIN);
-        let (head, body) = within(patience, pool.execute(request)).await??.into_parts();
+        let timeout = SILENCE_MAX + Duration::from_secs(sent_bytes / UPLOAD_BYTES_PER_S_MIN);
+        let (head, body) = within(timeout, pool.execute(request)).await??.into_parts();
         self.metrics.count(kind, sent_bytes, Instant::now());
         if let Some(server) = head.headers.get(http::header::SERVER) {
             self.server.get_or_init(|| printable(&String::from_utf8_lossy(server.as_bytes())));
@@ -105,9 +105,9 @@ impl HttpService for Transport {
     }
 }
 
-async fn within<T>(patience: Duration, work: impl Future<Output = T>) -> Result<T, HttpError> {
-    let silent = |_| io::Error::other(format!("no answer within {} s", patience.as_secs()));
-    let outcome = tokio::time::timeout(patience, work).await.map_err(silent);
+async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T, HttpError> {
+    let silent = |_| io::Error::other(format!("no answer within {} s", timeout.as_secs()));
+    let outcome = tokio::time::timeout(timeout, work).await.map_err(silent);
     outcome.map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))
 }
 

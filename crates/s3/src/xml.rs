@@ -139,7 +139,7 @@ pub fn is_whole_list(body: &[u8]) -> bool {
     root.is_some_and(|root| reader.read_to_end(root.name()).is_ok())
 }
 
-/// Cuts a stranger's text to one short line.
+/// Cuts an unauthenticated client's text to one short line.
 pub fn printable(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(WORDS_CHARS_MAX).collect()
 }

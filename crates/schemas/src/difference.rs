@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// 2,000 lines against 2,000, in 8 MB. A larger changed stretch appears as wholly removed and wholly added.
+/// 2,000 lines against 2,000, in 8 MB. A larger changed range appears as wholly removed and wholly added.
 const CELLS_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

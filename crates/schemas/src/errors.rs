@@ -97,7 +97,7 @@ impl fmt::Display for Invalid {
 
 impl std::error::Error for Invalid {}
 
-/// Shows at most 100 bytes of a stranger's text, without control characters.
+/// Shows at most 100 bytes of an unauthenticated client's text, without control characters.
 pub(crate) struct Short<'a>(pub &'a str);
 
 impl fmt::Display for Short<'_> {

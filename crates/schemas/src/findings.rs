@@ -22,7 +22,7 @@ const PAIR_STEPS: usize = 60;
 const PLACE_STEPS_MAX: usize = 24;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Verdict {
+enum CompareOutcome {
     Compatible,
     FailedInTrial,
     Reported,
@@ -36,7 +36,7 @@ pub(crate) struct Findings {
     /// Within a trial, the count of faults at the trial's start.
     trial_start: Option<usize>,
     depth: usize,
-    verdicts: BTreeMap<Vec<usize>, Verdict>,
+    verdicts: BTreeMap<Vec<usize>, CompareOutcome>,
     assumed: Vec<Vec<usize>>,
 }
 
@@ -111,13 +111,13 @@ impl Findings {
             return;
         }
         match self.verdicts.get(&key) {
-            Some(Verdict::Compatible) => return,
-            Some(verdict) if in_trial || *verdict == Verdict::Reported => return self.fault_count += 1,
+            Some(CompareOutcome::Compatible) => return,
+            Some(verdict) if in_trial || *verdict == CompareOutcome::Reported => return self.fault_count += 1,
             Some(_) | None => {}
         }
         let faults_before = self.fault_count;
         let assumed_before = self.assumed.len();
-        self.verdicts.insert(key.clone(), Verdict::Compatible);
+        self.verdicts.insert(key.clone(), CompareOutcome::Compatible);
         self.assumed.push(key.clone());
         self.depth += 1;
         compare(self);
@@ -126,7 +126,7 @@ impl Findings {
             for doubtful in self.assumed.drain(assumed_before..) {
                 self.verdicts.remove(&doubtful);
             }
-            self.verdicts.insert(key, if in_trial { Verdict::FailedInTrial } else { Verdict::Reported });
+            self.verdicts.insert(key, if in_trial { CompareOutcome::FailedInTrial } else { CompareOutcome::Reported });
         }
     }
 }

@@ -4,8 +4,8 @@
 //! Owns: the compiled `Schema`, and the choice between the three formats.
 //! Must not know: subjects, versions, topics, I/O.
 //!
-//! Schemas and payloads come from strangers. Every function has a bound in steps, depth and memory, and fits a stack of
-//! 2 MB. docs/internals/schemas.md lists the bounds and the rules of compatibility.
+//! Schemas and payloads come from unauthenticated clients. Every function has a bound in steps, depth and memory, and
+//! fits a stack of 2 MB. docs/internals/schemas.md lists the bounds and the rules of compatibility.
 
 mod avro;
 mod bounds;

@@ -33,7 +33,7 @@ impl Builder {
         Ok(self.result)
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
+    fn has_capacity(&mut self, bytes: usize) -> bool {
         self.memory_bytes = self.memory_bytes.saturating_add(bytes);
         self.memory_bytes <= MEMORY_BYTES_MAX
     }
@@ -47,7 +47,7 @@ impl Builder {
     }
 
     fn begin(&mut self, empty: Value, bytes: usize) {
-        if self.has_room(bytes) {
+        if self.has_capacity(bytes) {
             self.open.push((empty, String::new()));
         }
     }
@@ -66,7 +66,7 @@ impl Visitor for Builder {
             Scalar::Bytes(bytes) => bytes.len() / 3 * 4,
             _ => 0,
         };
-        if self.has_room(VALUE_BYTES + text_bytes) {
+        if self.has_capacity(VALUE_BYTES + text_bytes) {
             self.add(value.to_json());
         }
     }
@@ -88,11 +88,11 @@ impl Visitor for Builder {
     }
 
     fn field(&mut self, name: &str, _: Option<u32>) -> bool {
-        let has_room = self.has_room(VALUE_BYTES + name.len());
-        if has_room && let Some((_, current)) = self.open.last_mut() {
+        let has_capacity = self.has_capacity(VALUE_BYTES + name.len());
+        if has_capacity && let Some((_, current)) = self.open.last_mut() {
             name.clone_into(current);
         }
-        has_room
+        has_capacity
     }
 }
 

@@ -17,7 +17,7 @@ use crate::private_file;
 use crate::random;
 use contract::login::{Secret, SigV4};
 use contract::users::{ACCESS_KEY, TOKEN};
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use model::base64;
 use ops::admin::AdminError;
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ impl Keyring {
     }
 
     /// Whether this process has made a new master key, although the account has credentials under an older key.
-    pub fn has_lost_the_key_of(&self, account: &Account) -> bool {
+    pub fn has_lost_the_key_of(&self, account: &UserDefinition) -> bool {
         self.unsaved.lock().is_some() && stored(ACCESS_KEY, account).chain(stored(TOKEN, account)).next().is_some()
     }
 
@@ -97,17 +97,17 @@ impl Keyring {
     }
 
     /// Whether `secret` belongs to one of the user's access keys.
-    pub fn is_access_key(&self, user: &str, account: &Account, secret: &[u8]) -> bool {
+    pub fn is_access_key(&self, user: &str, account: &UserDefinition, secret: &[u8]) -> bool {
         self.find(ACCESS_KEY, user, account, secret).is_some()
     }
 
     /// Returns the expiry of one of the user's tokens, in Unix milliseconds.
-    pub fn token_expiry_ms(&self, user: &str, account: &Account, token: &str) -> Option<u64> {
+    pub fn token_expiry_ms(&self, user: &str, account: &UserDefinition, token: &str) -> Option<u64> {
         self.find(TOKEN, user, account, token.as_bytes())?.parse().ok()
     }
 
     /// Whether `signature` is the HMAC-SHA1 of the parts under one of the user's access keys.
-    pub fn has_signed(&self, user: &str, account: &Account, parts: &[Secret], signature: &[u8]) -> bool {
+    pub fn has_signed(&self, user: &str, account: &UserDefinition, parts: &[Secret], signature: &[u8]) -> bool {
         stored(ACCESS_KEY, account).filter_map(|(_, sealed)| self.signing_key(user, sealed)).any(|key| {
             let mut mac = hmac::Context::with_key(&key);
             parts.iter().for_each(|part| mac.update(&part.0));
@@ -116,7 +116,7 @@ impl Keyring {
     }
 
     /// Whether one of the user's access keys made the signature. Source: AWS, "Create a signed AWS API request".
-    pub fn has_signed_v4(&self, user: &str, account: &Account, proof: &SigV4) -> bool {
+    pub fn has_signed_v4(&self, user: &str, account: &UserDefinition, proof: &SigV4) -> bool {
         let key_of = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
         stored(ACCESS_KEY, account).filter_map(|(_, sealed)| self.decrypt(user, sealed)).any(|secret| {
             let first = key_of(&[b"AWS4", &secret[..]].concat());
@@ -131,7 +131,7 @@ impl Keyring {
     }
 
     /// Returns the last field of the credential that matches `secret`.
-    fn find<'a>(&self, kind: &'static str, user: &str, account: &'a Account, secret: &[u8]) -> Option<&'a str> {
+    fn find<'a>(&self, kind: &'static str, user: &str, account: &'a UserDefinition, secret: &[u8]) -> Option<&'a str> {
         let wanted = self.hash(user, secret);
         stored(kind, account).find(|(hash, _)| is_same(hash.as_bytes(), wanted.as_bytes())).map(|(_, last)| last)
     }
@@ -248,7 +248,7 @@ fn write_master_key(path: &Path, text: &str) -> Result<(), String> {
 }
 
 /// The hash and the last field of each credential of one kind.
-fn stored<'a>(kind: &'static str, account: &'a Account) -> impl Iterator<Item = (&'a str, &'a str)> {
+fn stored<'a>(kind: &'static str, account: &'a UserDefinition) -> impl Iterator<Item = (&'a str, &'a str)> {
     let fields =
         move |text: &'a Arc<str>| text.strip_prefix(kind)?.strip_prefix('$')?.split_once('$')?.1.split_once('$');
     account.credentials.iter().filter_map(fields)
@@ -261,8 +261,10 @@ mod tests {
     #[test]
     fn a_key_works_only_for_its_user_and_under_its_master_key() {
         let [keyring, other] = [None, None].map(|path| Keyring::open(path).unwrap());
-        let account =
-            Account { credentials: vec![keyring.access_key("ann", "k", b"Jefe").unwrap()], ..Account::default() };
+        let account = UserDefinition {
+            credentials: vec![keyring.access_key("ann", "k", b"Jefe").unwrap()],
+            ..UserDefinition::default()
+        };
         // RFC 2202, test case 2.
         let parts = ["what do ya ", "want for nothing?"].map(|part| Secret(part.into()));
         let signature = base64::read("7/zfauXrL6LSdBbV8YTfnCWafHk=").unwrap();
@@ -279,7 +281,8 @@ mod tests {
     fn a_signature_of_version_4_covers_its_scope_and_its_text() {
         let keyring = Keyring::open(None).unwrap();
         let credentials = [("old", b"Jeff"), ("new", b"Jefe")].map(|(name, it)| keyring.access_key("ann", name, it));
-        let account = Account { credentials: credentials.map(Result::unwrap).into(), ..Account::default() };
+        let account =
+            UserDefinition { credentials: credentials.map(Result::unwrap).into(), ..UserDefinition::default() };
         let right = SigV4 {
             user: "ann".into(),
             scope: "20260101/us-east-1/sqs/aws4_request".into(),
@@ -302,7 +305,7 @@ mod tests {
     fn a_token_is_no_password_and_so_cannot_outlive_its_expiry() {
         let keyring = Keyring::open(None).unwrap();
         let (token, stored) = keyring.token("a.b", "ci", 7).unwrap();
-        let account = Account { credentials: vec![stored], ..Account::default() };
+        let account = UserDefinition { credentials: vec![stored], ..UserDefinition::default() };
         assert_eq!(token_user(&token).as_deref(), Some("a.b"));
         assert_eq!(keyring.token_expiry_ms("a.b", &account, &token), Some(7));
         assert!(!keyring.is_access_key("a.b", &account, token.as_bytes()));

@@ -49,8 +49,8 @@ impl Debts {
 impl Debt {
     /// Moves the debt to the present rate, and returns the time in which that rate pays the rest.
     fn left_us(&mut self, now: Now, bytes_per_s: u64) -> u64 {
-        let owed = u128::from(self.paid_us.saturating_sub(now.mono_us)) * u128::from(self.bytes_per_s);
-        let left_us = u64::try_from(owed / u128::from(bytes_per_s)).unwrap_or(u64::MAX);
+        let pending = u128::from(self.paid_us.saturating_sub(now.mono_us)) * u128::from(self.bytes_per_s);
+        let left_us = u64::try_from(pending / u128::from(bytes_per_s)).unwrap_or(u64::MAX);
         *self = Debt { bytes_per_s, paid_us: now.mono_us.saturating_add(left_us) };
         left_us
     }

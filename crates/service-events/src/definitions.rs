@@ -14,7 +14,7 @@ use kernel::api::origin::Origin;
 use kernel::api::queue::{DeadLetter, QueueSettings};
 use kernel::auth::{Access, Action, Principal, Resource};
 use kernel::ledger::queue::{Overflow, Settings};
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -359,7 +359,7 @@ impl Owner {
     }
 
     /// The owner with the rights of today. `None` if the user is gone or disabled, or has no right in the namespace.
-    pub fn ctx(&self, access: &Access, namespace: NamespaceId, holder: HolderId) -> Option<Ctx> {
+    pub fn ctx(&self, access: &Access, namespace: NamespaceId, connection: ConnectionId) -> Option<Ctx> {
         let mut principal = match &self.user {
             Some(user) => access.principal(namespace, user)?,
             // Unchecked: only a caller whom no right limits leaves a definition without a user.
@@ -369,6 +369,6 @@ impl Owner {
             principal = principal.with_address(address);
         }
         let vhost = access.namespace_name(namespace).map_or("", |name| &**name);
-        Some(Ctx { principal: principal.with_labels("events", vhost), namespace, holder })
+        Some(Ctx { principal: principal.with_labels("events", vhost), namespace, connection })
     }
 }

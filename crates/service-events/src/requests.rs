@@ -2,10 +2,11 @@
 //! The requests to the coordinator, each with the type of its answer.
 //!
 //! Owns: their encoding, which is a number and then borsh. Requests and answers cross links, and are never stored.
-//! Must not know: the state. Every request concerns the namespace of its command, and goes to that namespace's cell.
+//! Must not know: the state. Every request concerns the namespace of its command, and goes to that
+//! namespace's home shard.
 //!
 //! ```text
-//! let reply = ask(catalog.cell(namespace), DescribeTrigger(name).command());
+//! let reply = ask(catalog.home shard(namespace), DescribeTrigger(name).command());
 //! let status: Result<TriggerStatus, EventsError> = DescribeTrigger::answer(reply);
 //! ```
 //! Rights follow the queues `KIND.NAME` and `KIND.NAME.dead`. A change needs the right to configure both queues.
@@ -201,7 +202,7 @@ pub struct DescribeWebhook(pub String);
 
 /// The facts that triggers and webhooks share.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Standing {
+pub struct DefinitionStatus {
     pub owner: Owner,
     pub pause: Option<Pause>,
     /// Grows with every change, also across a deletion.
@@ -214,17 +215,17 @@ pub struct Standing {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TriggerStatus {
     pub trigger: Trigger,
-    pub standing: Standing,
+    pub status: DefinitionStatus,
     /// The first open offset of each partition. A cursor follows events that match nothing within a second.
     pub cursors: Offsets,
     /// The records that the latest replay has still to pass.
     pub replay_count: u64,
-    pub figures: TriggerFigures,
+    pub stats: TriggerStats,
 }
 
 /// Counts since the shard opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct TriggerFigures {
+pub struct TriggerStats {
     /// Events that have matched the pattern.
     pub matched: u64,
     /// Copies that a target has taken.
@@ -245,7 +246,7 @@ pub struct TriggerFigures {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct WebhookStatus {
     pub webhook: Webhook,
-    pub standing: Standing,
+    pub status: DefinitionStatus,
     pub header_names: Vec<String>,
     /// The wall-clock time until which the previous secret signs too.
     pub previous_secret_until_ms: Option<u64>,
@@ -362,14 +363,14 @@ pub struct Position {
 
 impl Offsets {
     /// One command for each partition. `by` is [`LocateBy::End`] for [`PutTrigger`], and a time for [`Replay`].
-    pub fn questions(topic: &Topic, by: LocateBy) -> impl Iterator<Item = (ShardId, Command)> + use<'_> {
+    pub fn requests(topic: &Topic, by: LocateBy) -> impl Iterator<Item = (ShardId, Command)> + use<'_> {
         topic.partitions.iter().map(move |placement| {
             let locate = Locate { partition: placement.partition, by, isolation: Isolation::High, leader_epoch: None };
             (placement.shard, Command::Locate(locate))
         })
     }
 
-    /// Joins the replies to [`Offsets::questions`], in their order. `None` if a partition has refused.
+    /// Joins the replies to [`Offsets::requests`], in their order. `None` if a partition has refused.
     pub fn of(topic: &Topic, replies: impl IntoIterator<Item = Reply>) -> Option<Offsets> {
         let offset = |reply| match reply {
             Reply::Located(Ok(located)) => Some(located.offset.map_or(u64::MAX, |offset| offset.0)),

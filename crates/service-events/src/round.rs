@@ -18,7 +18,7 @@ use model::TopicId;
 use model::batch::Batch;
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
-pub(crate) struct Round {
+pub(crate) struct TriggerRound {
     pub topic: TopicId,
     /// The partition of all cursors in `steps`.
     pub partition: u32,
@@ -60,7 +60,7 @@ pub(crate) struct Parcel {
     pub batch: Batch,
 }
 
-/// The fate of one step. Only `Done` has changed anything.
+/// The outcome of one step. Only `Done` has changed anything.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) enum Outcome {
     Done,
@@ -76,7 +76,7 @@ pub(crate) enum Outcome {
     Busy,
 }
 
-impl Request for Round {
+impl Request for TriggerRound {
     const NUMBER: u8 = 96;
     /// One outcome for each step.
     type Answer = Vec<Outcome>;

@@ -11,22 +11,22 @@ use crate::requests::{Follow, Request, Update};
 use contract::Submission;
 use kernel::auth::Principal;
 use kernel::{Catalog, Ctx, Reply};
-use model::{HolderId, NamespaceId, Now, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, Now, RequestId, ShardId};
 use std::sync::Arc;
 
 const RETRY_US: u64 = 100_000;
 
-/// A session calls `observe` in each of its `handle_*`, and passes the replies with [`Watch::TICKET`] on.
+/// A session calls `observe` in each of its `handle_*`, and passes the replies with [`Watch::REQUEST_ID`] on.
 pub struct Watch {
     kind: Kind,
     shard: ShardId,
-    holder: HolderId,
+    connection: ConnectionId,
     is_first: bool,
     state: State,
 }
 
 enum State {
-    /// The request leaves as soon as the shard is the cell of some namespace.
+    /// The request leaves as soon as the shard is the home shard of some namespace.
     Due,
     Ready(NamespaceId),
     Asked,
@@ -36,17 +36,17 @@ enum State {
 }
 
 /// The broker's own identity, for the requests of its sessions to the coordinator.
-pub fn system_ctx(namespace: NamespaceId, holder: HolderId) -> Arc<Ctx> {
+pub fn system_ctx(namespace: NamespaceId, connection: ConnectionId) -> Arc<Ctx> {
     // Unchecked: the coordinator checks the rights of each definition's owner.
-    Arc::new(Ctx { principal: Principal::System, namespace, holder })
+    Arc::new(Ctx { principal: Principal::System, namespace, connection })
 }
 
 impl Watch {
-    /// Below the tickets of `contract::tasks`, and far above those of `contract::Tickets`.
-    pub const TICKET: Ticket = Ticket(contract::tasks::TICKET_MIN - 1);
+    /// Below the request ids of `contract::tasks`, and far above those of `contract::RequestIds`.
+    pub const REQUEST_ID: RequestId = RequestId(contract::tasks::REQUEST_ID_MIN - 1);
 
-    pub fn new(kind: Kind, shard: ShardId, holder: HolderId) -> Watch {
-        Watch { kind, shard, holder, is_first: true, state: State::Due }
+    pub fn new(kind: Kind, shard: ShardId, connection: ConnectionId) -> Watch {
+        Watch { kind, shard, connection, is_first: true, state: State::Due }
     }
 
     /// Prepares the next request, if one is due.
@@ -58,7 +58,7 @@ impl Watch {
             // A shard takes a request to a coordinator only in the name of one of its namespaces.
             let named = catalog.access.namespaces().map(|(_, namespace)| namespace.id);
             let mut namespaces = std::iter::once(NamespaceId::DEFAULT).chain(named);
-            self.state = namespaces.find(|id| catalog.cell(*id) == self.shard).map_or(State::Due, State::Ready);
+            self.state = namespaces.find(|id| catalog.home_shard(*id) == self.shard).map_or(State::Due, State::Ready);
         }
     }
 
@@ -74,7 +74,12 @@ impl Watch {
         let State::Ready(namespace) = self.state else { return None };
         self.state = State::Asked;
         let command = Follow { kind: self.kind, is_first: self.is_first }.command();
-        Some(Submission { shard: self.shard, ctx: system_ctx(namespace, self.holder), ticket: Watch::TICKET, command })
+        Some(Submission {
+            shard: self.shard,
+            ctx: system_ctx(namespace, self.connection),
+            request_id: Watch::REQUEST_ID,
+            command,
+        })
     }
 
     /// The next deadline for `observe`, in monotonic microseconds.

@@ -49,7 +49,7 @@ pub struct Definition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Keeps a whole namespace at two sites, of which one is the home site.
+    /// Keeps a whole namespace at two sites, of which one is the primary site.
     Mirror(Mirroring),
     /// Copies topics between two sites that both accept writes.
     Copy(Copying),
@@ -173,9 +173,9 @@ pub struct Sealed(pub String);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    /// Moves a mirror's home to the other of the two sites. The order is done once the term exceeds `term`.
+    /// Moves a mirror's primary to the other of the two sites. The order is done once the term exceeds `term`.
     ///
-    /// The home site stops only when the mirror is close behind. The order lapses if that has not happened by the
+    /// The primary site stops only when the mirror is close behind. The order lapses if that has not happened by the
     /// wall-clock time `until_ms`. A switch that has begun ends without any order, as soon as the sites meet.
     Switch { term: u64, until_ms: u64 },
     /// An import drains its source, makes its topics writable, and finishes.

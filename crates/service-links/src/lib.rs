@@ -6,7 +6,7 @@
 //! | module | story |
 //! |---|---|
 //! | [`definitions`], [`report`] | a link as an administrator defines it, and as operators see it |
-//! | [`requests`], `coordinator` | the links of a cell |
+//! | [`requests`], `coordinator` | the links of a home shard |
 //! | `wire` | the frames between two sites |
 //! | `end` | one side of a connection: greeting, credit, pulses and reports |
 //! | `mirror` | the roles of two sites, and the rounds that keep a mirror level |

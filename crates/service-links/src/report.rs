@@ -3,7 +3,7 @@
 //!
 //! Owns: the states of a link, and the meaning of lag. Must not know: how a runner measures anything.
 //!
-//! Reports are volatile. The counts begin at 0 when the cell's shard opens.
+//! Reports are volatile. The counts begin at 0 when the home shard's shard opens.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ pub enum State {
     Paused,
     /// The link does not work, and tries again by itself. The error says why.
     Broken,
-    /// Both sites believe that they are home. An operator must choose.
+    /// Both sites believe that they are primary. An operator must choose.
     Split,
     /// The import has been cut over, and copies late records until its deletion.
     Finished,

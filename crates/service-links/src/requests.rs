@@ -8,7 +8,7 @@
 //! ```
 //! The class lets the shard tell a question from a change without parsing the request.
 //!
-//! A request goes to the cell of its context's namespace. [`Request::Run`] is open to the link's local user, and
+//! A request goes to the home shard of its context's namespace. [`Request::Run`] is open to the link's local user, and
 //! [`Request::Accept`] to every user of the namespace. All other requests need the administrator tag.
 //! The sender of `Create` and `Accept` must have asked the format gate for version 4.
 
@@ -29,7 +29,7 @@ pub const PROGRESS_BYTES_MAX: u64 = 8 << 20;
 /// The key in a mirror's progress for the id of the other site.
 pub const MET: &str = "met";
 
-pub(crate) const QUESTION: u8 = 0;
+pub(crate) const REQUEST: u8 = 0;
 pub(crate) const REPORT: u8 = 1;
 const CHANGE: u8 = 2;
 
@@ -37,16 +37,17 @@ const CHANGE: u8 = 2;
 pub enum Request {
     /// Answers [`Answer::Links`] with the links of the namespace, sorted by name. Certificates and keys are empty.
     List,
-    /// Like `List`, for every namespace of the cell.
+    /// Like `List`, for every namespace of the home shard.
     All,
-    /// Answers [`Answer::Runners`] for every namespace of the cell. A supervisor asks about once a second.
+    /// Answers [`Answer::Runners`] for every namespace of the home shard. A supervisor asks about once a second.
     Runners,
     /// Answers [`Answer::Link`].
     Get { name: String },
     /// Answers [`Answer::Link`]. `id` is random.
     Create { id: u64, definition: Box<Definition>, is_paused: bool },
     /// Answers [`Answer::Link`], or [`Answer::Done`] for a deletion.
-    Steer { name: String, verb: Verb },
+    #[serde(rename = "Steer")]
+    Control { name: String, verb: Verb },
     /// A request of the link's runner. Fails with [`Refusal::Missing`] once the link with this id is gone.
     Run { name: String, id: u64, change: Change },
     /// Finds or stores the twin `id` of a link that another site has dialled. Answers [`Answer::Link`].
@@ -77,7 +78,8 @@ pub enum Change {
     /// Answers [`Answer::Progress`].
     Progress,
     /// Stores these values of the link's progress in one frame. `None` removes a key.
-    Note(Vec<(String, Option<String>)>),
+    #[serde(rename = "Note")]
+    SaveProgress(Vec<(String, Option<String>)>),
     /// Notes under [`MET`] that a mirror joins the site with this id. Fails if another mirror joins that site.
     Meet(String),
     /// Ends the open order if it equals this order. An import is then finished.
@@ -125,16 +127,16 @@ pub enum Refusal {
     Conflict(String),
     /// A limit or a quota has no room.
     Full(String),
-    /// The cell cannot answer now. The request may have had its effect.
+    /// The home shard cannot answer now. The request may have had its effect.
     Unavailable,
 }
 
 impl Request {
-    /// The command for the namespace's cell.
+    /// The command for the namespace's home shard.
     pub fn command(&self) -> Command {
         let class = match self {
-            Request::List | Request::All | Request::Runners | Request::Get { .. } => QUESTION,
-            Request::Run { change: Change::Progress, .. } => QUESTION,
+            Request::List | Request::All | Request::Runners | Request::Get { .. } => REQUEST,
+            Request::Run { change: Change::Progress, .. } => REQUEST,
             Request::Run { change: Change::Report(_), .. } => REPORT,
             _ => CHANGE,
         };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Decides the requests that change the registry, and writes their notes and audit lines.
+//! Decides the requests that change the registry, and writes their key-value pairs and audit lines.
 //!
-//! Owns: the ids, the rules of modes and deletes, and the bounds of a namespace. Must not know: how notes are folded.
+//! Owns: the ids, the rules of modes and deletes, and the bounds of a namespace. Must not know: how pairs are folded.
 //!
 //! Invariants:
 //! - A schema exists for as long as some version has that schema, also a softly deleted version.
@@ -16,15 +16,16 @@ use crate::shapes::{Applied, Config, Digest, Guid, Mode, NUMBER_MAX, SCHEMA_BYTE
 use crate::state::{self, Counters, Entry, Heading, Key, Space};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::account::Payer;
-use kernel::api::coordinator::{DECISION_BYTES_MAX, Decision, Note, PaidBy};
+use kernel::api::account::Account;
+use kernel::api::coordinator::{DECISION_BYTES_MAX, Decision, KvPair, PaidBy};
 use kernel::api::error::CoordinatorError;
 use kernel::auth::{Action, Resource};
-use kernel::limits::capacity::Room;
+use kernel::limits::capacity::Capacity;
 use kernel::telemetry::refusal::Values;
 use std::collections::BTreeSet;
 
-/// A namespace with this many bytes of keys takes no new note, so that one decision can always delete all notes.
+/// A namespace with this many bytes of keys takes no new key-value pair, so that one decision can
+/// always delete all pairs.
 const PURGE_BYTES_MAX: usize = DECISION_BYTES_MAX / 2;
 /// A subject takes no further version. The bound keeps the answer about a subject, and a soft delete, near 1 MB.
 const VERSIONS_MAX: usize = 5_000;
@@ -37,7 +38,7 @@ const NAMED_REFERRERS_MAX: usize = 10;
 pub(crate) struct Change<'a> {
     pub space: &'a Space,
     pub ctx: &'a Ctx,
-    pub room: &'a Room,
+    pub capacity: &'a Capacity,
     pub now_ms: u64,
     pub decision: Decision,
 }
@@ -93,7 +94,7 @@ impl Change<'_> {
             }
         };
         self.write(Key::Version(name, version), Some(state::json(&entry)));
-        self.check_room(name)?;
+        self.check_capacity(name)?;
         self.count(id);
         self.ctx.audit(format_args!("subject {name}"), format_args!("registered version {version} with the id {id}"));
         Ok(registered)
@@ -132,8 +133,8 @@ impl Change<'_> {
 
     fn choose_guid(&self, request: &Register, digest: Digest) -> Result<Guid, RegistryError> {
         let guid = request.id.and(request.guid).unwrap_or(digest.of_all);
-        let holder = self.space.id_of_guid(guid).and_then(|id| self.space.schemas.get(&id));
-        if holder.is_some_and(|there| there.heading.digest != digest) {
+        let owner = self.space.id_of_guid(guid).and_then(|id| self.space.schemas.get(&id));
+        if owner.is_some_and(|there| there.heading.digest != digest) {
             return Err(NotPermitted("The guid belongs to another schema.".to_owned()));
         }
         Ok(guid)
@@ -174,7 +175,7 @@ impl Change<'_> {
             } else {
                 self.write(key, Some(state::json(&Entry { is_deleted: true, ..entry.clone() })));
                 let key = key.encode(self.ctx.namespace);
-                self.decision.payers.insert(key.clone(), PaidBy::PayerOf(key));
+                self.decision.accounts.insert(key.clone(), PaidBy::AccountOf(key));
             }
         }
         unused.into_iter().for_each(|id| self.write(Key::Schema(id), None));
@@ -263,7 +264,7 @@ impl Change<'_> {
             return Err(self.limit(name, format!("A config has at most {SETTINGS_BYTES_MAX} bytes.")));
         }
         self.write(Key::Settings(name), (after.own != Settings::default()).then_some(value));
-        self.check_room(name)?;
+        self.check_capacity(name)?;
         self.count(0);
         let object = if name.is_empty() { "the schema registry".to_owned() } else { format!("subject {name}") };
         let values = Values::between(audited(&before.own), audited(&after.own));
@@ -275,37 +276,37 @@ impl Change<'_> {
         if !self.ctx.may(Resource::Node, Action::Write) {
             return Err(RegistryError::Shard(CoordinatorError::Denied));
         }
-        self.decision.notes.extend(self.space.notes.keys().map(|key| Note { key: key.clone(), value: None }));
+        self.decision.pairs.extend(self.space.pairs.keys().map(|key| KvPair { key: key.clone(), value: None }));
         Ok(())
     }
 
     fn write(&mut self, key: Key<'_>, value: Option<Bytes>) {
-        self.decision.notes.push(Note { key: key.encode(self.ctx.namespace), value });
+        self.decision.pairs.push(KvPair { key: key.encode(self.ctx.namespace), value });
     }
 
-    /// Notes the next revision, and that `id` is taken. The namespace pays for this note, and no user.
+    /// Notes the next revision, and that `id` is taken. The namespace pays for this key-value pair, and no user.
     fn count(&mut self, id: u32) {
         let Counters { last_id, revision } = self.space.counters;
         self.write(Key::Counters, Some(state::json(&Counters { last_id: last_id.max(id), revision: revision + 1 })));
-        let payer = Payer { namespace: self.ctx.namespace, user: None };
-        self.decision.payers.insert(Key::Counters.encode(self.ctx.namespace), PaidBy::Payer(payer));
+        let account = Account { namespace: self.ctx.namespace, user: None };
+        self.decision.accounts.insert(Key::Counters.encode(self.ctx.namespace), PaidBy::Account(account));
     }
 
-    /// Checks the notes so far. The registry checks by itself, so that a refused change leaves no audit line.
-    fn check_room(&self, subject: &str) -> Result<(), RegistryError> {
+    /// Checks the key-value pairs so far. The registry checks by itself, so that a refused change leaves no audit line.
+    fn check_capacity(&self, subject: &str) -> Result<(), RegistryError> {
         let mut before_bytes = 0;
         let mut after_bytes = 0u64;
         let mut has_new_key = false;
-        for Note { key, value } in &self.decision.notes {
-            let before = self.space.notes.get(key);
-            before_bytes += before.map_or(0, |value| state::note_bytes(key, value));
-            after_bytes += value.as_ref().map_or(0, |value| state::note_bytes(key, value));
+        for KvPair { key, value } in &self.decision.pairs {
+            let before = self.space.pairs.get(key);
+            before_bytes += before.map_or(0, |value| state::pair_bytes(key, value));
+            after_bytes += value.as_ref().map_or(0, |value| state::pair_bytes(key, value));
             has_new_key |= before.is_none();
         }
         if has_new_key && self.space.purge_bytes > PURGE_BYTES_MAX {
             return Err(self.limit(subject, "The namespace has too many versions. Delete some permanently.".to_owned()));
         }
-        let checked = self.room.check(format_args!("subject {subject}"), after_bytes.saturating_sub(before_bytes));
+        let checked = self.capacity.check(format_args!("subject {subject}"), after_bytes.saturating_sub(before_bytes));
         checked.map_err(|full| RegistryError::Shard(CoordinatorError::Full(full)))
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The registry as a shard sees it: requests in, notes and replies out.
+//! The registry as a shard sees it: requests in, key-value pairs and replies out.
 //!
 //! Owns: the registries of the shard's namespaces, and the dispatch of requests. Must not know: what a request does.
 
@@ -10,11 +10,11 @@ use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListU
 use crate::shapes::NUMBER_MAX;
 use crate::state::{self, Counters, Key, Space};
 use bytes::Bytes;
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
-use kernel::limits::capacity::Room;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
+use kernel::limits::capacity::Capacity;
 use kernel::{Command, Ctx};
-use model::{NamespaceId, Now, Ticket};
+use model::{NamespaceId, Now, RequestId};
 use std::collections::BTreeMap;
 
 /// This coordinator's number within a shard. Part of the on-disk format.
@@ -22,13 +22,13 @@ pub const SCHEMAS: u8 = 150;
 /// A forced promotion skips this many ids. Producers and orphans may carry ids that only the old home knows.
 const UNSEEN_IDS: u32 = 10_000;
 
-/// The schemas of all namespaces whose cell is one shard.
+/// The schemas of all namespaces whose home shard is one shard.
 #[derive(Debug, Default)]
 pub struct Registry {
     pub(crate) spaces: BTreeMap<NamespaceId, Space>,
     held_bytes: u64,
-    /// The room of the latest request.
-    room: Room,
+    /// The capacity of the latest request.
+    capacity: Capacity,
 }
 
 pub fn coordinator() -> Box<dyn Coordinator> {
@@ -82,14 +82,14 @@ impl Coordinator for Registry {
         true
     }
 
-    fn skip_unseen(&self, namespace: NamespaceId) -> Vec<Note> {
+    fn skip_unseen(&self, namespace: NamespaceId) -> Vec<KvPair> {
         let before = self.spaces.get(&namespace).map(|space| space.counters).unwrap_or_default();
         let last_id = before.last_id.saturating_add(UNSEEN_IDS).min(NUMBER_MAX);
-        vec![Note { key: Key::Counters.encode(namespace), value: Some(state::json(&Counters { last_id, ..before })) }]
+        vec![KvPair { key: Key::Counters.encode(namespace), value: Some(state::json(&Counters { last_id, ..before })) }]
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
     /// Each request checks its own rights, which depend on the state.
@@ -97,15 +97,16 @@ impl Coordinator for Registry {
         true
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         let empty = Space::default();
         let space = self.spaces.get(&ctx.namespace).unwrap_or(&empty);
-        let mut change = Change { space, ctx, room: &self.room, now_ms: now.wall_ms, decision: Decision::default() };
+        let mut change =
+            Change { space, ctx, capacity: &self.capacity, now_ms: now.wall_ms, decision: Decision::default() };
         let (decision, answer) = match dispatch(&mut change, input) {
             Ok(answer) => (change.decision, answer),
             Err(error) => (Decision::default(), borsh::to_vec(&Err::<(), _>(error)).expect("a vector takes all bytes")),
         };
-        Decision { replies: vec![(ctx.holder, ticket, answer.into())], ..decision }
+        Decision { replies: vec![(ctx.connection, request_id, answer.into())], ..decision }
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
@@ -120,12 +121,12 @@ impl Coordinator for Registry {
         self.held_bytes
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        state::note_bytes(key, value)
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        state::pair_bytes(key, value)
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -133,24 +134,24 @@ impl Coordinator for Registry {
         Key::decode(key).is_some()
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some((namespace, key)) = Key::decode(&note.key) else { return };
+    fn apply(&mut self, pair: &KvPair) {
+        let Some((namespace, key)) = Key::decode(&pair.key) else { return };
         let space = self.spaces.entry(namespace).or_default();
         self.held_bytes -= space.held_bytes;
-        space.apply(key, note);
+        space.apply(key, pair);
         self.held_bytes += space.held_bytes;
-        if space.notes.is_empty() {
+        if space.pairs.is_empty() {
             self.spaces.remove(&namespace);
         }
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (key, value) in self.spaces.values().flat_map(|space| &space.notes) {
-            emit(Note { key: key.clone(), value: Some(value.clone()) });
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (key, value) in self.spaces.values().flat_map(|space| &space.pairs) {
+            emit(KvPair { key: key.clone(), value: Some(value.clone()) });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.spaces.get(&Key::decode(key)?.0)?.notes.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.spaces.get(&Key::decode(key)?.0)?.pairs.get(key).cloned()
     }
 }

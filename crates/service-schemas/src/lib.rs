@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The schema registry's state: a coordinator in the cell of each namespace.
+//! The schema registry's state: a coordinator in the home shard of each namespace.
 //!
-//! Owns: subjects, versions, ids, configs and modes; their notes; the rights on subjects.
+//! Owns: subjects, versions, ids, configs and modes; their key-value pairs; the rights on subjects.
 //! Must not know: what a schema's text means, HTTP, clocks or threads.
 //!
 //! Compiling a schema can take seconds, so the coordinator never compiles. A caller reads the subject, compiles and
@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! let request = GetSchema(SchemaKey::Id(7));
-//! let reply = ask(catalog.cell(namespace), request.command());
+//! let reply = ask(catalog.home shard(namespace), request.command());
 //! let resolved: Result<Resolved, RegistryError> = GetSchema::answer(reply);
 //! ```
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The answers to the requests that change nothing.
 //!
-//! Owns: the bounds of each answer. Must not know: how notes are written.
+//! Owns: the bounds of each answer. Must not know: how key-value pairs are written.
 
 use crate::RegistryError::{self, InvalidSchema, SchemaNotFound, SubjectNotFound, VersionNotFound};
 use crate::requests::{GetVersion, ListReferrers, ListSubjects, Pick, SchemaKey};
@@ -15,8 +15,8 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// One piece of a list examines this many subjects, so that the shard's turn stays short.
-const PIECE_SUBJECTS_MAX: usize = 500;
+/// One chunk of a list examines this many subjects, so that the shard's turn stays short.
+const PAGE_SUBJECTS_MAX: usize = 500;
 /// The registry refuses a schema whose direct and indirect references exceed one of these two bounds.
 const SOURCES_MAX: usize = 500;
 const SOURCES_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -135,7 +135,7 @@ impl Space {
         let from = request.from.as_str().max(request.prefix.as_str());
         let names = self.subjects.range::<str, _>((Bound::Included(from), Bound::Unbounded)).map(|(name, _)| name);
         let mut names = names.take_while(|name| name.starts_with(&request.prefix));
-        let visible = names.by_ref().take(PIECE_SUBJECTS_MAX).filter(|name| rights::is_listed(self, ctx, name));
+        let visible = names.by_ref().take(PAGE_SUBJECTS_MAX).filter(|name| rights::is_listed(self, ctx, name));
         let rows = visible.filter_map(|name| self.row(name)).collect();
         Ok(Subjects { rows, next: names.next().cloned() })
     }

@@ -2,7 +2,8 @@
 //! The requests to the registry, each with the type of its answer.
 //!
 //! Owns: their encoding, which is a number and then borsh. Requests and answers cross links, and are never stored.
-//! Must not know: the state. Every request concerns the namespace of its command, and goes to that namespace's cell.
+//! Must not know: the state. Every request concerns the namespace of its command, and goes to that
+//! namespace's home shard.
 
 use crate::shapes::{Applied, Config, Definition, Guid, Mode, Reference, Resolved, Schema, Source};
 use crate::shapes::{Stamp, Subject, Subjects, Summary, Use, Version};
@@ -94,7 +95,7 @@ pub struct GetVersion {
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct GetSources(pub Vec<Reference>);
 
-/// Lists a piece of the subjects that the caller may see, by name, with the softly deleted subjects.
+/// Lists a chunk of the subjects that the caller may see, by name, with the softly deleted subjects.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct ListSubjects {
     pub prefix: String,

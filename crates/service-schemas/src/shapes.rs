@@ -2,7 +2,7 @@
 //! The values that the registry keeps and answers with.
 //!
 //! Owns: their fields and bounds. Must not know: how the values are stored or asked for.
-//! A shape with `Serialize` is part of a note, so its names are a stored format (`state.rs`).
+//! A shape with `Serialize` is part of a key-value pair, so its names are a stored format (`state.rs`).
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -176,11 +176,11 @@ pub struct SubjectRow {
     pub mode: Mode,
 }
 
-/// A piece of the list of subjects.
+/// A chunk of the list of subjects.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Subjects {
     pub rows: Vec<SubjectRow>,
-    /// The name at which the next piece starts. The caller may have no right to see that name.
+    /// The name at which the next chunk starts. The caller may have no right to see that name.
     pub next: Option<String>,
 }
 
@@ -192,7 +192,7 @@ pub struct Use {
     pub is_deleted: bool,
 }
 
-/// The figures of one namespace.
+/// The stats of one namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Summary {
     /// Grows with every change in the namespace, and survives restarts.

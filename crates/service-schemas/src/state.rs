@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One namespace's registry, as its notes build it.
+//! One namespace's registry, as its key-value pairs build it.
 //!
 //! Owns: the stored format, and the indexes. Must not know: who may change what.
 //!
@@ -10,18 +10,18 @@
 //!   2 version    version u32 | subject         JSON of `Entry`
 //!   3 settings   subject, or nothing           JSON of `Settings`
 //! ```
-//! Invariant: notes may arrive in any order, so no index looks at another note.
+//! Invariant: pairs may arrive in any order, so no index looks at another note.
 
 use crate::shapes::{Applied, Config, Definition, Digest, Format, Guid, Mode, Reference, Schema, Settings, Version};
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The memory of a note beside its bytes: entries in up to four trees, and their allocations.
-const NOTE_BYTES: usize = 640;
-/// The bytes of a log entry that deletes a note, beside the key.
+/// The memory of a key-value pair beside its bytes: entries in up to four trees, and their allocations.
+const PAIR_BYTES: usize = 640;
+/// The bytes of a log entry that deletes a key-value pair, beside the key.
 const DELETION_BYTES: usize = 24;
 /// Parsed JSON takes at most this many times its length, with its copies in the indexes.
 const SPREAD: usize = 6;
@@ -87,7 +87,7 @@ pub(crate) struct Heading {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Stored {
     pub heading: Heading,
-    /// A slice of the note's value.
+    /// A slice of the key-value pair's value.
     pub text: Bytes,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Entry {
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Space {
-    pub notes: BTreeMap<Bytes, Bytes>,
+    pub pairs: BTreeMap<Bytes, Bytes>,
     pub counters: Counters,
     pub schemas: BTreeMap<u32, Stored>,
     pub subjects: BTreeMap<String, BTreeMap<u32, Entry>>,
@@ -114,7 +114,7 @@ pub(crate) struct Space {
     /// The subject, the version, and the id of a schema that refers to that version.
     referrers: BTreeSet<(String, u32, u32)>,
     pub held_bytes: u64,
-    /// The size of the decision that deletes every note.
+    /// The size of the decision that deletes every key-value pair.
     pub purge_bytes: usize,
 }
 
@@ -131,8 +131,8 @@ fn json_bytes(value: &[u8]) -> usize {
     value.iter().position(|byte| *byte == b'\n').unwrap_or(value.len())
 }
 
-pub(crate) fn note_bytes(key: &[u8], value: &[u8]) -> u64 {
-    (NOTE_BYTES + (key.len() + json_bytes(value)) * SPREAD + value.len()) as u64
+pub(crate) fn pair_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (PAIR_BYTES + (key.len() + json_bytes(value)) * SPREAD + value.len()) as u64
 }
 
 fn set<T: Ord>(index: &mut BTreeSet<T>, item: T, is_present: bool) {
@@ -144,19 +144,19 @@ fn set<T: Ord>(index: &mut BTreeSet<T>, item: T, is_present: bool) {
 }
 
 impl Space {
-    pub fn apply(&mut self, key: Key<'_>, note: &Note) {
-        if let Some(before) = self.notes.remove(&note.key) {
-            self.held_bytes -= note_bytes(&note.key, &before);
-            self.purge_bytes -= DELETION_BYTES + note.key.len();
+    pub fn apply(&mut self, key: Key<'_>, pair: &KvPair) {
+        if let Some(before) = self.pairs.remove(&pair.key) {
+            self.held_bytes -= pair_bytes(&pair.key, &before);
+            self.purge_bytes -= DELETION_BYTES + pair.key.len();
             self.remove(key);
         }
-        let Some(value) = &note.value else { return };
+        let Some(value) = &pair.value else { return };
         // A slice would keep the whole frame or checkpoint in memory.
         let value = Bytes::copy_from_slice(value);
-        self.held_bytes += note_bytes(&note.key, &value);
-        self.purge_bytes += DELETION_BYTES + note.key.len();
+        self.held_bytes += pair_bytes(&pair.key, &value);
+        self.purge_bytes += DELETION_BYTES + pair.key.len();
         self.insert(key, &value);
-        self.notes.insert(Bytes::copy_from_slice(&note.key), value);
+        self.pairs.insert(Bytes::copy_from_slice(&pair.key), value);
     }
 
     /// Returns `None` for a value that this version has not written.

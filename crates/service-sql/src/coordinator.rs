@@ -1,28 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers the requests about one cell's objects.
+//! Answers the requests about one home shard's objects.
 //!
 //! Owns: the bound on all objects, the rule that a state topic has one writer, and the state that a job shows.
 //! Must not know: who may see or steer an object. Only administration sends requests.
 
-use crate::message::{Answer, Fixed, HEARTBEAT, Heard, Name, QUESTION, Refusal, Request, Shown, Verb};
+use crate::message::{Answer, Fixed, HEARTBEAT, Name, REQUEST, Refusal, Request, SeenWorker, Shown, Verb};
 use crate::message::{errors_topic, json, state_topic};
-use crate::sharing::Round;
-use crate::store::{self, Entry, Halt, Key, Run, Steering, Store};
+use crate::sharing::AssignmentRound;
+use crate::store::{self, Entry, Halt, JobControl, Key, Run, Store};
 use crate::workers::Workers;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, LogRoom, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, LogCapacity, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::auth::Access;
-use kernel::limits::capacity::{Bound, Room};
-use model::{NamespaceId, Now, Ticket, TopicId};
+use kernel::limits::capacity::{Bound, Capacity};
+use model::{NamespaceId, Now, RequestId, TopicId};
 use sql_api::NO_WORKER;
 use sql_api::job::{Definition, Kind, Object, State};
 use std::sync::Arc;
 
 /// The coordinator's number, as stored.
 pub const SQL_JOBS: u8 = 151;
-/// A cell refuses further objects. At over 4 KiB each, a cell has under 2,048 objects, and one answer holds them all.
+/// A home shard refuses further objects. At over 4 KiB each, a home shard has under 2,048 objects, and one
+/// answer holds them all.
 const STORE_BYTES_MAX: u64 = 8 << 20;
 
 /// The coordinator of sources and jobs.
@@ -31,14 +32,14 @@ pub(crate) struct SqlJobs {
     store: Store,
     workers: Workers,
     access: Arc<Access>,
-    room: Room,
-    log_room: LogRoom,
+    capacity: Capacity,
+    log_capacity: LogCapacity,
 }
 
 /// The texts that an answer includes.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 enum Detail {
-    Figures,
+    Stats,
     Statement,
     Plan,
 }
@@ -49,40 +50,41 @@ impl SqlJobs {
         now: Now,
         namespace: NamespaceId,
         request: Request,
-        notes: &mut Vec<Note>,
+        pairs: &mut Vec<KvPair>,
     ) -> Result<Answer, Refusal> {
         let now_us = now.mono_us;
         Ok(match request {
             Request::Purge => {
-                notes.extend(self.store.within(namespace).flat_map(|(key, _)| key.remove()));
+                pairs.extend(self.store.within(namespace).flat_map(|(key, _)| key.remove()));
                 Answer::Done
             }
             // Without the users, every owner would seem deleted.
             _ if self.access.is_empty() && !self.store.entries.is_empty() => return Err(Refusal::Starting),
             Request::List => self.show(now_us, self.store.within(namespace), Detail::Statement),
             Request::Jobs => {
-                self.show(now_us, self.store.entries.iter().filter(|(_, entry)| entry.is_job()), Detail::Figures)
+                self.show(now_us, self.store.entries.iter().filter(|(_, entry)| entry.is_job()), Detail::Stats)
             }
             Request::Get(name) => {
                 self.show(now_us, self.store.entries.get_key_value(&Key { namespace, name }).into_iter(), Detail::Plan)
             }
-            Request::Workers => Answer::Workers(self.heard(now_us)),
+            Request::Workers => Answer::Workers(self.seen_workers(now_us)),
             Request::Create { name, id, fixed } => {
-                notes.extend(self.create(
+                pairs.extend(self.create(
                     &Key { namespace, name: Name::of(fixed.definition.kind, &name) },
                     id,
                     &fixed,
                 )?);
                 Answer::Done
             }
-            Request::Steer { name, id, verb } => {
-                notes.extend(self.steer(&Key { namespace, name }, id, verb)?);
+            Request::Control { name, id, verb } => {
+                pairs.extend(self.control(&Key { namespace, name }, id, verb)?);
                 Answer::Done
             }
             Request::Heartbeat(beat) => {
                 self.workers.hear(now_us, &beat)?;
-                let SqlJobs { store, workers, access, log_room, .. } = self;
-                let assigned = Round { now_us, beat: &beat, workers, access, log_room: *log_room }.run(store, notes);
+                let SqlJobs { store, workers, access, log_capacity, .. } = self;
+                let assigned = AssignmentRound { now_us, beat: &beat, workers, access, log_capacity: *log_capacity }
+                    .run(store, pairs);
                 if let Some(worker) = workers.by_id.get_mut(&beat.worker) {
                     worker.job_count = beat.jobs_elsewhere.saturating_add(assigned.len() as u32);
                 }
@@ -91,7 +93,7 @@ impl SqlJobs {
         })
     }
 
-    fn create(&self, key: &Key, id: u64, fixed: &Fixed) -> Result<[Note; 2], Refusal> {
+    fn create(&self, key: &Key, id: u64, fixed: &Fixed) -> Result<[KvPair; 2], Refusal> {
         if self.store.entries.contains_key(key) {
             return Err(Refusal::Exists);
         }
@@ -104,30 +106,30 @@ impl SqlJobs {
                 }
             }
         }
-        let note = key.fix(fixed);
+        let pair = key.fix(fixed);
         let bound = Bound { setting: "SQL objects", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
-        let bytes = store::price(&note.key, note.value.as_deref().unwrap_or_default());
-        let room = self.room.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
-        room.map_err(|full| Refusal::Full(full.to_string()))?;
-        Ok([note, key.steer(&Steering { id, ..Steering::default() })])
+        let bytes = store::memory_bytes(&pair.key, pair.value.as_deref().unwrap_or_default());
+        let capacity = self.capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
+        capacity.map_err(|full| Refusal::Full(full.to_string()))?;
+        Ok([pair, key.control(&JobControl { id, ..JobControl::default() })])
     }
 
-    fn steer(&mut self, key: &Key, id: u64, verb: Verb) -> Result<Vec<Note>, Refusal> {
-        let entry = self.store.entries.get_mut(key).filter(|entry| entry.steering.id == id).ok_or(Refusal::Changed)?;
-        let before = entry.steering.clone();
-        let steering = match (verb, before.halt) {
+    fn control(&mut self, key: &Key, id: u64, verb: Verb) -> Result<Vec<KvPair>, Refusal> {
+        let entry = self.store.entries.get_mut(key).filter(|entry| entry.control.id == id).ok_or(Refusal::Changed)?;
+        let before = entry.control.clone();
+        let control = match (verb, before.halt) {
             (Verb::Drop, _) => return Ok(key.remove().into()),
             (Verb::Pause, Some(_)) | (Verb::Resume, None) => return Ok(Vec::new()),
-            (Verb::Pause, None) => Steering { halt: Some(Halt::Paused), reason: None, holder: None, ..before },
-            (Verb::Resume, Some(_)) => Steering { halt: None, reason: None, ..before },
-            (Verb::Replay { id }, _) => Steering { id, ..Steering::default() },
+            (Verb::Pause, None) => JobControl { halt: Some(Halt::Paused), reason: None, lease_holder: None, ..before },
+            (Verb::Resume, Some(_)) => JobControl { halt: None, reason: None, ..before },
+            (Verb::Replay { id }, _) => JobControl { id, ..JobControl::default() },
         };
-        entry.run = Run { status: entry.run.status.take().filter(|_| steering.id == id), ..Run::default() };
-        Ok(vec![key.steer(&steering)])
+        entry.run = Run { status: entry.run.status.take().filter(|_| control.id == id), ..Run::default() };
+        Ok(vec![key.control(&control)])
     }
 
-    fn heard(&self, now_us: u64) -> Vec<Heard> {
-        let workers = self.workers.by_id.iter().map(|(id, worker)| Heard {
+    fn seen_workers(&self, now_us: u64) -> Vec<SeenWorker> {
+        let workers = self.workers.by_id.iter().map(|(id, worker)| SeenWorker {
             worker: id.clone(),
             silent_ms: worker.silent_us(now_us) / 1000,
             is_alive: worker.is_alive(now_us),
@@ -140,23 +142,24 @@ impl SqlJobs {
 
     fn show<'a>(&self, now_us: u64, entries: impl Iterator<Item = (&'a Key, &'a Entry)>, detail: Detail) -> Answer {
         let shown = entries.map(|(key, entry)| {
-            let Entry { fixed, steering, run, .. } = entry;
+            let Entry { fixed, control, run, .. } = entry;
             let Definition { kind, statement, topic, inputs, plan } = &fixed.definition;
             let text = |text: &String, from: Detail| if detail >= from { text.clone() } else { String::new() };
             let statement = text(statement, Detail::Statement);
             let plan = text(plan, Detail::Plan);
             let (state, reason) = entry.is_job().then(|| self.state(now_us, key, entry)).unzip();
-            let holder = steering.holder.as_ref().filter(|_| matches!(state, Some(State::Starting | State::Running)));
+            let lease_holder =
+                control.lease_holder.as_ref().filter(|_| matches!(state, Some(State::Starting | State::Running)));
             let object = Object {
                 name: key.name.text.clone(),
-                id: steering.id,
+                id: control.id,
                 owner: fixed.owner.name.clone(),
                 created_at_ms: fixed.created_at_ms,
                 definition: Definition { kind: *kind, statement, topic: topic.clone(), inputs: inputs.clone(), plan },
                 state,
                 reason: reason.flatten(),
-                worker: holder.map(|holder| holder.worker.to_string()),
-                restarts: steering.restarts,
+                worker: lease_holder.map(|lease_holder| lease_holder.worker.to_string()),
+                restarts: control.restarts,
                 status: run.status.clone(),
             };
             let is_orphan = fixed.owner.is_deleted(&self.access);
@@ -167,12 +170,12 @@ impl SqlJobs {
 
     /// A job's state, with the reason for that state.
     fn state(&self, now_us: u64, key: &Key, entry: &Entry) -> (State, Option<String>) {
-        let Entry { fixed, steering, run, .. } = entry;
+        let Entry { fixed, control, run, .. } = entry;
         let owner = &fixed.owner;
         let waits = |reason: &str| (State::Waiting, Some(reason.to_owned()));
         let serving = || self.workers.serving(now_us, fixed);
-        let state = match (steering.halt, &steering.holder) {
-            (None, _) if self.store.resting.contains(&key.namespace) => {
+        let state = match (control.halt, &control.lease_holder) {
+            (None, _) if self.store.suspended.contains(&key.namespace) => {
                 return waits("this site is a mirror, and the job runs at the home site");
             }
             _ if owner.is_deleted(&self.access) => {
@@ -188,22 +191,18 @@ impl SqlJobs {
                 ));
             }
             _ if run.not_before_us > now_us => State::Waiting,
-            (None, Some(holder)) if self.workers.is_alive(now_us, &holder.worker) => {
-                if run.since.is_some() {
-                    State::Running
-                } else {
-                    State::Starting
-                }
+            (None, Some(lease_holder)) if self.workers.is_alive(now_us, &lease_holder.worker) => {
+                if run.since.is_some() { State::Running } else { State::Starting }
             }
             _ if serving().next().is_none() => return waits(NO_WORKER),
             _ if !serving().any(|(_, worker)| worker.reaches(fixed)) => {
                 return waits("no worker reaches the folder of the tables; set tables.url to a bucket");
             }
-            (None, Some(holder)) => return waits(&format!("the worker {} is silent", holder.worker)),
+            (None, Some(lease_holder)) => return waits(&format!("the worker {} is silent", lease_holder.worker)),
             (None, None) if serving().any(|(_, it)| it.reaches(fixed) && it.job_count < it.jobs_max) => State::Waiting,
             (None, None) => return waits("every worker has reached its limit of jobs or of memory"),
         };
-        (state, steering.reason.clone())
+        (state, control.reason.clone())
     }
 }
 
@@ -223,11 +222,11 @@ impl Coordinator for SqlJobs {
         Mirroring::AFTER_KIND
     }
 
-    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        if is_resting {
-            self.store.resting.insert(namespace)
+    fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        if is_suspended {
+            self.store.suspended.insert(namespace)
         } else {
-            self.store.resting.remove(&namespace)
+            self.store.suspended.remove(&namespace)
         };
         let entries = self.store.entries.iter_mut().filter(|(key, _)| key.namespace == namespace);
         entries.for_each(|(_, entry)| entry.run = Run::default());
@@ -235,28 +234,28 @@ impl Coordinator for SqlJobs {
     }
 
     /// The workers come back with their next heartbeats, and keep their jobs until then.
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let mut notes = Vec::new();
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let mut pairs = Vec::new();
         let request = Request::decode(input).ok_or(Refusal::Malformed);
-        let answer = request.and_then(|request| self.decide(now, ctx.namespace, request, &mut notes));
+        let answer = request.and_then(|request| self.decide(now, ctx.namespace, request, &mut pairs));
         let answer = json(&answer.unwrap_or_else(Answer::Refused));
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer)], ..Decision::default() }
+        Decision { pairs, replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() }
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(QUESTION | HEARTBEAT)))
+        matches!(input.first(), Some(&(REQUEST | HEARTBEAT)))
     }
 
     fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&QUESTION)
+        input.first() == Some(&REQUEST)
     }
 
-    fn set_log_room(&mut self, room: LogRoom) {
-        self.log_room = room;
+    fn set_log_capacity(&mut self, capacity: LogCapacity) {
+        self.log_capacity = capacity;
     }
 
     fn held_bytes(&self) -> u64 {
@@ -267,12 +266,12 @@ impl Coordinator for SqlJobs {
         self.access = access.clone();
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        store::price(key, value)
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        store::memory_bytes(key, value)
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -280,22 +279,22 @@ impl Coordinator for SqlJobs {
         store::knows(key, value)
     }
 
-    fn apply(&mut self, note: &Note) {
-        self.store.apply(note);
+    fn apply(&mut self, pair: &KvPair) {
+        self.store.apply(pair);
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let tables = self.store.entries.iter().filter(|(_, entry)| entry.fixed.topic_id == Some(topic.0));
-        let notes: Vec<Note> = tables.flat_map(|(key, _)| key.remove()).collect();
-        notes.iter().for_each(|note| self.store.apply(note));
-        notes.into_iter().map(|note| note.key).collect()
+        let pairs: Vec<KvPair> = tables.flat_map(|(key, _)| key.remove()).collect();
+        pairs.iter().for_each(|pair| self.store.apply(pair));
+        pairs.into_iter().map(|pair| pair.key).collect()
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         self.store.snapshot(emit);
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.store.note(key)
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.pair(key)
     }
 }

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Stores SQL's sources, sinks, views and tables in the cell of their namespace, and shares the jobs among workers.
+//! Stores SQL's sources, sinks, views and tables in the home shard of their namespace, and shares
+//! the jobs among workers.
 //!
 //! Owns: the stored objects, and the worker of each job. Must not know: SQL, HTTP, tokens, or who may see an object.
 //!
 //! | module | story |
 //! |---|---|
 //! | [`message`] | the requests of administration, and their answers |
-//! | `store` | the objects as notes |
-//! | `workers` | the workers that the cell has heard |
+//! | `store` | the objects as key-value pairs |
+//! | `workers` | the workers that the home shard has heard |
 //! | `sharing` | the effect of one heartbeat on the jobs |
 //! | `coordinator` | the answer to each request |
 

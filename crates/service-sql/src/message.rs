@@ -18,7 +18,7 @@ pub const OWNER_MARK: &str = "sql.owner";
 /// A worker's longer text is cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 
-pub(crate) const QUESTION: u8 = 0;
+pub(crate) const REQUEST: u8 = 0;
 pub(crate) const HEARTBEAT: u8 = 1;
 const CHANGE: u8 = 2;
 
@@ -91,13 +91,13 @@ impl fmt::Display for WorkerId {
     }
 }
 
-/// The part of a heartbeat that concerns one cell.
+/// The part of a heartbeat that concerns one home shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Beat {
     pub worker: WorkerId,
     pub instance: u64,
     pub jobs_max: u32,
-    /// The worker's jobs in other cells.
+    /// The worker's jobs in other home shards.
     pub jobs_elsewhere: u32,
     /// The worker reaches the place of the tables.
     pub keeps_tables: bool,
@@ -137,15 +137,15 @@ pub enum Verb {
     Drop,
 }
 
-/// A request about the caller's namespace, unless the variant names the cell.
+/// A request about the caller's namespace, unless the variant names the home shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     /// All objects, without their plans.
     List,
-    /// The jobs of the whole cell, without their statements and plans.
+    /// The jobs of the whole home shard, without their statements and plans.
     Jobs,
     Get(Name),
-    /// The workers that the cell has heard lately.
+    /// The workers that the home shard has heard lately.
     Workers,
     /// The caller pays for the object.
     Create {
@@ -154,12 +154,13 @@ pub enum Request {
         fixed: Fixed,
     },
     /// Acts on the object only while the object has this id.
-    Steer {
+    #[serde(rename = "Steer")]
+    Control {
         name: Name,
         id: u64,
         verb: Verb,
     },
-    /// Concerns the whole cell.
+    /// Concerns the whole home shard.
     Heartbeat(Beat),
     /// Forgets all objects.
     Purge,
@@ -168,9 +169,9 @@ pub enum Request {
 impl Request {
     pub fn encode(&self) -> Bytes {
         let class = match self {
-            Request::List | Request::Jobs | Request::Get(_) | Request::Workers => QUESTION,
+            Request::List | Request::Jobs | Request::Get(_) | Request::Workers => REQUEST,
             Request::Heartbeat(_) => HEARTBEAT,
-            Request::Create { .. } | Request::Steer { .. } | Request::Purge => CHANGE,
+            Request::Create { .. } | Request::Control { .. } | Request::Purge => CHANGE,
         };
         [&[class][..], &json(self)].concat().into()
     }
@@ -201,13 +202,13 @@ pub struct Assigned {
     pub address: IpAddr,
 }
 
-/// A worker as a cell has heard it.
+/// A worker as a home shard has heard it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Heard {
+pub struct SeenWorker {
     pub worker: WorkerId,
     pub silent_ms: u64,
     pub is_alive: bool,
-    /// The jobs in all cells.
+    /// The jobs in all home shards.
     pub job_count: u32,
     pub jobs_max: u32,
     pub keeps_tables: bool,
@@ -216,7 +217,7 @@ pub struct Heard {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
     Objects(Vec<Shown>),
-    Workers(Vec<Heard>),
+    Workers(Vec<SeenWorker>),
     Assigned(Vec<Assigned>),
     Done,
     Refused(Refusal),
@@ -234,7 +235,7 @@ pub enum Refusal {
     Full(String),
     /// Another running worker has taken this worker's name.
     Replaced,
-    /// The cell does not know the users yet.
+    /// The home shard does not know the users yet.
     Starting,
     Malformed,
 }

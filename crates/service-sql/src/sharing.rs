@@ -6,12 +6,12 @@
 //! Invariants:
 //! - A job stays with a live worker that runs the job. A free job goes to the fitting worker with the fewest jobs.
 //! - Only a job's holder can report on the job, so a repeated heartbeat changes nothing more.
-//! - A heartbeat writes a note only when a job ends, restarts or moves.
+//! - A heartbeat writes a key-value pair only when a job ends, restarts or moves.
 
 use crate::message::{Assigned, Beat, Reported, WorkerId};
-use crate::store::{Entry, Halt, Holder, Key, Run, Steering, Store};
+use crate::store::{Entry, Halt, JobControl, Key, LeaseHolder, Run, Store};
 use crate::workers::Workers;
-use kernel::api::coordinator::{LogRoom, Note};
+use kernel::api::coordinator::{KvPair, LogCapacity};
 use kernel::auth::Access;
 use sql_api::job::{End, Status};
 use std::collections::BTreeMap;
@@ -21,75 +21,77 @@ pub(crate) const PAUSE_US_MIN: u64 = 500_000;
 pub(crate) const PAUSE_US_MAX: u64 = 30_000_000;
 
 /// One heartbeat, which [`Workers::hear`] has entered.
-pub(crate) struct Round<'a> {
+pub(crate) struct AssignmentRound<'a> {
     pub now_us: u64,
     pub beat: &'a Beat,
     pub workers: &'a Workers,
     pub access: &'a Access,
-    pub log_room: LogRoom,
+    pub log_capacity: LogCapacity,
 }
 
 /// A job with its steering after the heartbeat.
 struct Draft<'a> {
     key: &'a Key,
     entry: &'a mut Entry,
-    steering: Steering,
+    control: JobControl,
     /// The heartbeat lists a living process of the job.
     is_reported: bool,
 }
 
-/// The number of jobs that each worker holds in this cell.
+/// The number of jobs that each worker holds in this home shard.
 type Loads = BTreeMap<WorkerId, u32>;
 
-impl Round<'_> {
-    /// Returns the worker's jobs, and adds the notes of the jobs that have changed.
-    pub fn run(&self, store: &mut Store, notes: &mut Vec<Note>) -> Vec<Assigned> {
+impl AssignmentRound<'_> {
+    /// Returns the worker's jobs, and adds the key-value pairs of the jobs that have changed.
+    pub fn run(&self, store: &mut Store, pairs: &mut Vec<KvPair>) -> Vec<Assigned> {
         let reports: BTreeMap<_, _> = self.beat.reports.iter().map(|it| ((it.namespace, it.id), it)).collect();
         let jobs =
-            store.entries.iter_mut().filter(|(key, entry)| entry.is_job() && !store.resting.contains(&key.namespace));
+            store.entries.iter_mut().filter(|(key, entry)| entry.is_job() && !store.suspended.contains(&key.namespace));
         let drafts = jobs.map(|(key, entry)| {
-            let report = reports.get(&(key.namespace.0, entry.steering.id)).copied();
+            let report = reports.get(&(key.namespace.0, entry.control.id)).copied();
             self.take_report(key, entry, report)
         });
         let mut drafts: Vec<Draft> = drafts.collect();
         self.share(&mut drafts);
         let mut assigned = Vec::new();
-        for Draft { key, entry, mut steering, .. } in drafts {
+        for Draft { key, entry, mut control, .. } in drafts {
             // On a full disk every job stays where the job is.
-            if self.log_room != LogRoom::Ample {
-                steering.clone_from(&entry.steering);
+            if self.log_capacity != LogCapacity::Ample {
+                control.clone_from(&entry.control);
             }
-            if steering != entry.steering {
-                notes.push(key.steer(&steering));
+            if control != entry.control {
+                pairs.push(key.control(&control));
             }
-            if self.is_held_here(&steering) && self.may_run(key, entry, &steering) {
+            if self.is_held_here(&control) && self.may_run(key, entry, &control) {
                 let kind = entry.fixed.definition.kind;
                 let owner = entry.fixed.owner.name.clone();
                 let name = key.name.text.clone();
                 let address = entry.fixed.address;
-                assigned.push(Assigned { namespace: key.namespace.0, name, id: steering.id, kind, owner, address });
+                assigned.push(Assigned { namespace: key.namespace.0, name, id: control.id, kind, owner, address });
             }
         }
         assigned
     }
 
-    fn is_held_here(&self, steering: &Steering) -> bool {
-        steering.holder.as_ref().is_some_and(|holder| holder.worker == self.beat.worker)
+    fn is_held_here(&self, control: &JobControl) -> bool {
+        control.lease_holder.as_ref().is_some_and(|lease_holder| lease_holder.worker == self.beat.worker)
     }
 
-    fn may_run(&self, key: &Key, entry: &Entry, steering: &Steering) -> bool {
-        steering.halt.is_none()
+    fn may_run(&self, key: &Key, entry: &Entry, control: &JobControl) -> bool {
+        control.halt.is_none()
             && entry.run.not_before_us <= self.now_us
             && entry.fixed.owner.may_enter(self.access, key.namespace)
     }
 
     fn take_report<'a>(&self, key: &'a Key, entry: &'a mut Entry, report: Option<&Reported>) -> Draft<'a> {
-        let mut steering = entry.steering.clone();
+        let mut control = entry.control.clone();
         let run = &mut entry.run;
         let is_reported = report.is_some_and(|report| report.end.is_none());
-        if let Some(holder) = steering.holder.as_mut().filter(|holder| holder.worker == self.beat.worker) {
-            if std::mem::replace(&mut holder.instance, self.beat.instance) != self.beat.instance {
-                restart(&mut steering, run, format!("the worker {} started again", self.beat.worker));
+        if let Some(lease_holder) =
+            control.lease_holder.as_mut().filter(|lease_holder| lease_holder.worker == self.beat.worker)
+        {
+            if std::mem::replace(&mut lease_holder.instance, self.beat.instance) != self.beat.instance {
+                restart(&mut control, run, format!("the worker {} started again", self.beat.worker));
             }
             match report.and_then(|report| report.status.as_ref()) {
                 Some(status) => self.take_status(run, status),
@@ -99,19 +101,23 @@ impl Round<'_> {
                 Some(End::Crashed(reason)) => {
                     let pause_us = (PAUSE_US_MIN << run.crash_count.min(16)).min(PAUSE_US_MAX);
                     (run.crash_count, run.not_before_us) = (run.crash_count.saturating_add(1), self.now_us + pause_us);
-                    restart(&mut steering, run, reason.clone());
-                    steering.holder = None;
+                    restart(&mut control, run, reason.clone());
+                    control.lease_holder = None;
                 }
                 Some(End::Failed(reason)) => {
                     // The pause matters only on a full disk, which cannot store the failure.
                     (run.since, run.not_before_us) = (None, self.now_us + PAUSE_US_MAX);
-                    steering =
-                        Steering { halt: Some(Halt::Failed), reason: Some(reason.clone()), holder: None, ..steering };
+                    control = JobControl {
+                        halt: Some(Halt::Failed),
+                        reason: Some(reason.clone()),
+                        lease_holder: None,
+                        ..control
+                    };
                 }
                 None => {}
             }
         }
-        Draft { key, entry, steering, is_reported }
+        Draft { key, entry, control, is_reported }
     }
 
     fn take_status(&self, run: &mut Run, status: &Status) {
@@ -128,26 +134,27 @@ impl Round<'_> {
         let mut loads = Loads::new();
         // Running jobs come first, so a worker that lowers its limit gives up only jobs that have not started.
         drafts.sort_by_key(|draft| !draft.is_reported);
-        for Draft { key, entry, steering, is_reported } in drafts.iter_mut() {
-            let Some(holder) = &steering.holder else { continue };
-            let load = loads.entry(holder.worker.clone()).or_default();
-            let has_room = *is_reported || load.saturating_add(here.jobs_elsewhere) < here.jobs_max;
-            let fits = holder.worker != self.beat.worker || (has_room && here.reaches(&entry.fixed));
-            if fits && self.may_run(key, entry, steering) {
+        for Draft { key, entry, control, is_reported } in drafts.iter_mut() {
+            let Some(lease_holder) = &control.lease_holder else { continue };
+            let load = loads.entry(lease_holder.worker.clone()).or_default();
+            let has_capacity = *is_reported || load.saturating_add(here.jobs_elsewhere) < here.jobs_max;
+            let fits = lease_holder.worker != self.beat.worker || (has_capacity && here.reaches(&entry.fixed));
+            if fits && self.may_run(key, entry, control) {
                 *load += 1;
             } else {
-                (steering.holder, entry.run.since) = (None, None);
+                (control.lease_holder, entry.run.since) = (None, None);
             }
         }
-        for draft in drafts.iter_mut().filter(|draft| self.may_run(draft.key, draft.entry, &draft.steering)) {
-            let is_lost = |holder: &Holder| self.workers.is_lost(self.now_us, &holder.worker, &self.beat.worker);
-            if draft.steering.holder.as_ref().is_none_or(is_lost)
-                && let Some(holder) = self.choose(draft, &loads)
+        for draft in drafts.iter_mut().filter(|draft| self.may_run(draft.key, draft.entry, &draft.control)) {
+            let is_lost =
+                |lease_holder: &LeaseHolder| self.workers.is_lost(self.now_us, &lease_holder.worker, &self.beat.worker);
+            if draft.control.lease_holder.as_ref().is_none_or(is_lost)
+                && let Some(lease_holder) = self.choose(draft, &loads)
             {
-                *loads.entry(holder.worker.clone()).or_default() += 1;
-                if let Some(lost) = draft.steering.holder.replace(holder) {
+                *loads.entry(lease_holder.worker.clone()).or_default() += 1;
+                if let Some(lost) = draft.control.lease_holder.replace(lease_holder) {
                     restart(
-                        &mut draft.steering,
+                        &mut draft.control,
                         &mut draft.entry.run,
                         format!("the worker {} fell silent", lost.worker),
                     );
@@ -156,7 +163,7 @@ impl Round<'_> {
         }
     }
 
-    fn choose(&self, draft: &Draft, loads: &Loads) -> Option<Holder> {
+    fn choose(&self, draft: &Draft, loads: &Loads) -> Option<LeaseHolder> {
         let fixed = &draft.entry.fixed;
         let ranked = self.workers.serving(self.now_us, fixed).filter_map(|(id, worker)| {
             let load = loads.get(id).copied().unwrap_or(0).saturating_add(worker.jobs_elsewhere);
@@ -164,10 +171,10 @@ impl Round<'_> {
             let rank = (!(is_here && draft.is_reported), load, !is_here);
             (load < worker.jobs_max && worker.reaches(fixed)).then_some((rank, id, worker.instance))
         });
-        ranked.min().map(|(_, id, instance)| Holder { worker: id.clone(), instance })
+        ranked.min().map(|(_, id, instance)| LeaseHolder { worker: id.clone(), instance })
     }
 }
 
-fn restart(steering: &mut Steering, run: &mut Run, reason: String) {
-    (steering.restarts, steering.reason, run.since) = (steering.restarts.saturating_add(1), Some(reason), None);
+fn restart(control: &mut JobControl, run: &mut Run, reason: String) {
+    (control.restarts, control.reason, run.since) = (control.restarts.saturating_add(1), Some(reason), None);
 }

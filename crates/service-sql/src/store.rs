@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The objects of a cell, and their notes.
+//! The objects of a home shard, and their key-value pairs.
 //!
-//! Owns: the stored form, and the price of an object. Must not know: why an object changes.
+//! Owns: the stored form, and the memory charge of an object. Must not know: why an object changes.
 //!
 //! ```text
 //! key:   kind u8 | namespace u64, big-endian | is_table u8 | name
-//! value: kind 0: `Fixed` as JSON; kind 1: `Steering` as JSON
+//! value: kind 0: `Fixed` as JSON; kind 1: `JobControl` as JSON
 //! ```
-//! An object is two notes, so that a pause or a move does not write the statement again. Kind 0 precedes kind 1.
+//! An object is two pairs, so that a pause or a move does not write the statement again. Kind 0 precedes kind 1.
 
 use crate::message::{Fixed, Name, OWNER_MARK, Owner, WorkerId, json};
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use kernel::auth::Access;
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use sql_api::job::{Kind, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 const FIXED: u8 = 0;
-const STEERING: u8 = 1;
+const CONTROL: u8 = 1;
 /// An object's entry, its steering with a reason of 1 KiB, and its status with a remark of 1 KiB.
 const OBJECT_BYTES: u64 = 4096;
 
@@ -31,13 +31,14 @@ pub(crate) struct Key {
 
 /// The durable part of an object that changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Steering {
+pub(crate) struct JobControl {
     pub id: u64,
     pub halt: Option<Halt>,
     /// The cause of a failure, or of the last restart.
     pub reason: Option<String>,
     /// Durable, so that a new owner of the shard leaves a healthy job where the job runs.
-    pub holder: Option<Holder>,
+    #[serde(rename = "holder")]
+    pub lease_holder: Option<LeaseHolder>,
     pub restarts: u64,
 }
 
@@ -49,7 +50,7 @@ pub(crate) enum Halt {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Holder {
+pub(crate) struct LeaseHolder {
     pub worker: WorkerId,
     pub instance: u64,
 }
@@ -68,7 +69,7 @@ pub(crate) struct Run {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub fixed: Fixed,
-    pub steering: Steering,
+    pub control: JobControl,
     pub run: Run,
     bytes: u64,
 }
@@ -78,7 +79,7 @@ pub(crate) struct Store {
     pub entries: BTreeMap<Key, Entry>,
     pub bytes: u64,
     /// The namespaces whose jobs run at another site.
-    pub resting: BTreeSet<NamespaceId>,
+    pub suspended: BTreeSet<NamespaceId>,
 }
 
 impl Owner {
@@ -112,29 +113,29 @@ impl Key {
         Some((*kind, Key { namespace: NamespaceId(u64::from_be_bytes(*namespace)), name }))
     }
 
-    pub fn fix(&self, fixed: &Fixed) -> Note {
-        Note { key: self.encode(FIXED), value: Some(json(fixed)) }
+    pub fn fix(&self, fixed: &Fixed) -> KvPair {
+        KvPair { key: self.encode(FIXED), value: Some(json(fixed)) }
     }
 
-    pub fn steer(&self, steering: &Steering) -> Note {
-        Note { key: self.encode(STEERING), value: Some(json(steering)) }
+    pub fn control(&self, control: &JobControl) -> KvPair {
+        KvPair { key: self.encode(CONTROL), value: Some(json(control)) }
     }
 
-    pub fn remove(&self) -> [Note; 2] {
-        [STEERING, FIXED].map(|kind| Note { key: self.encode(kind), value: None })
+    pub fn remove(&self) -> [KvPair; 2] {
+        [CONTROL, FIXED].map(|kind| KvPair { key: self.encode(kind), value: None })
     }
 }
 
-/// The memory of a note. The fixed part pays for all parts that grow later, so no heartbeat lacks room.
-pub(crate) fn price(key: &[u8], value: &[u8]) -> u64 {
+/// The memory of a key-value pair. The fixed part pays for all parts that grow later, so no heartbeat lacks room.
+pub(crate) fn memory_bytes(key: &[u8], value: &[u8]) -> u64 {
     if key.first() == Some(&FIXED) { OBJECT_BYTES + (key.len() + value.len()) as u64 } else { 0 }
 }
 
-/// False for a note of a newer version.
+/// False for a key-value pair of a newer version.
 pub(crate) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
     match Key::decode(key) {
         Some((FIXED, _)) => value.is_none_or(|value| serde_json::from_slice::<Fixed>(value).is_ok()),
-        Some((STEERING, _)) => value.is_none_or(|value| serde_json::from_slice::<Steering>(value).is_ok()),
+        Some((CONTROL, _)) => value.is_none_or(|value| serde_json::from_slice::<JobControl>(value).is_ok()),
         _ => false,
     }
 }
@@ -145,38 +146,38 @@ impl Store {
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    pub fn apply(&mut self, note: &Note) {
-        match (Key::decode(&note.key), &note.value) {
+    pub fn apply(&mut self, pair: &KvPair) {
+        match (Key::decode(&pair.key), &pair.value) {
             (Some((FIXED, key)), value) => {
                 self.bytes -= self.entries.remove(&key).map_or(0, |before| before.bytes);
                 if let Some(value) = value
                     && let Ok(fixed) = serde_json::from_slice(value)
                 {
-                    let bytes = price(&note.key, value);
+                    let bytes = memory_bytes(&pair.key, value);
                     self.bytes += bytes;
                     self.entries
-                        .insert(key, Entry { fixed, steering: Steering::default(), run: Run::default(), bytes });
+                        .insert(key, Entry { fixed, control: JobControl::default(), run: Run::default(), bytes });
                 }
             }
-            (Some((STEERING, key)), Some(value)) => {
+            (Some((CONTROL, key)), Some(value)) => {
                 if let Some(entry) = self.entries.get_mut(&key)
-                    && let Ok(steering) = serde_json::from_slice(value)
+                    && let Ok(control) = serde_json::from_slice(value)
                 {
-                    entry.steering = steering;
+                    entry.control = control;
                 }
             }
             _ => {}
         }
     }
 
-    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         self.entries.iter().for_each(|(key, entry)| emit(key.fix(&entry.fixed)));
-        self.entries.iter().for_each(|(key, entry)| emit(key.steer(&entry.steering)));
+        self.entries.iter().for_each(|(key, entry)| emit(key.control(&entry.control)));
     }
 
-    pub fn note(&self, key: &[u8]) -> Option<Bytes> {
+    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
         let (kind, key) = Key::decode(key)?;
         let entry = self.entries.get(&key)?;
-        Some(if kind == FIXED { json(&entry.fixed) } else { json(&entry.steering) })
+        Some(if kind == FIXED { json(&entry.fixed) } else { json(&entry.control) })
     }
 }

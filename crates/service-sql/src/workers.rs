@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The workers that a cell has heard. Nothing here outlasts a restart.
+//! The workers that a home shard has heard. Nothing here outlasts a restart.
 //!
 //! Owns: when a worker counts as alive or as lost. Must not know: which worker has which job.
 //!
@@ -27,7 +27,7 @@ pub(crate) struct Worker {
     pub instance: u64,
     pub jobs_max: u32,
     pub jobs_elsewhere: u32,
-    /// The jobs in all cells, after the latest heartbeat.
+    /// The jobs in all home shards, after the latest heartbeat.
     pub job_count: u32,
     pub keeps_tables: bool,
     /// The latest heartbeats, newest first.
@@ -44,12 +44,12 @@ pub(crate) struct Workers {
 }
 
 impl Worker {
-    fn heard_us(&self) -> u64 {
+    fn last_seen_us(&self) -> u64 {
         self.beats_us[0].unwrap_or(0)
     }
 
     pub fn silent_us(&self, now_us: u64) -> u64 {
-        now_us.saturating_sub(self.heard_us())
+        now_us.saturating_sub(self.last_seen_us())
     }
 
     pub fn is_alive(&self, now_us: u64) -> bool {
@@ -77,7 +77,7 @@ impl Workers {
             }
             Some(known) => (known.beats_us, Some(known.instance)),
             None => {
-                self.make_room(now_us, &beat.worker)?;
+                self.free_capacity(now_us, &beat.worker)?;
                 ([None; WITNESS_BEATS], None)
             }
         };
@@ -89,13 +89,14 @@ impl Workers {
         Ok(())
     }
 
-    fn make_room(&mut self, now_us: u64, new: &WorkerId) -> Result<(), Refusal> {
+    fn free_capacity(&mut self, now_us: u64, new: &WorkerId) -> Result<(), Refusal> {
         let count_max = if new.user.is_some() { USER_WORKERS_MAX } else { SHARED_WORKERS_MAX };
         let peers = self.by_id.iter().filter(|(id, _)| id.user == new.user);
         if peers.clone().count() < count_max {
             return Ok(());
         }
-        let silent = peers.filter(|(_, worker)| !worker.is_alive(now_us)).min_by_key(|(_, worker)| worker.heard_us());
+        let silent =
+            peers.filter(|(_, worker)| !worker.is_alive(now_us)).min_by_key(|(_, worker)| worker.last_seen_us());
         let Some(silent) = silent.map(|(id, _)| id.clone()) else {
             return Err(Refusal::Full(format!("{count_max} such workers run already")));
         };
@@ -103,11 +104,12 @@ impl Workers {
         Ok(())
     }
 
-    /// True if the jobs of `holder` may move, as the heartbeats of `witness` prove.
-    pub fn is_lost(&self, now_us: u64, holder: &WorkerId, witness: &WorkerId) -> bool {
-        let heard_us = self.by_id.get(holder).map(Worker::heard_us).or(self.first_beat_us).unwrap_or(now_us);
+    /// True if the jobs of `connection` may move, as the heartbeats of `witness` prove.
+    pub fn is_lost(&self, now_us: u64, connection: &WorkerId, witness: &WorkerId) -> bool {
+        let last_seen_us =
+            self.by_id.get(connection).map(Worker::last_seen_us).or(self.first_beat_us).unwrap_or(now_us);
         let oldest_us = self.by_id.get(witness).and_then(|witness| witness.beats_us[WITNESS_BEATS - 1]);
-        now_us.saturating_sub(heard_us) > SILENCE_US_MAX && oldest_us.is_some_and(|beat_us| beat_us > heard_us)
+        now_us.saturating_sub(last_seen_us) > SILENCE_US_MAX && oldest_us.is_some_and(|beat_us| beat_us > last_seen_us)
     }
 
     pub fn is_alive(&self, now_us: u64, id: &WorkerId) -> bool {

@@ -3,7 +3,7 @@
 
 use crate::process::Process;
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{HolderId, ShardId, Ticket};
+use model::{ConnectionId, RequestId, ShardId};
 
 /// One process of one node. A restart gives the node another seat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,13 +17,13 @@ pub trait Broker {
     fn catalog(&self) -> &Catalog;
 
     /// Submits a command to any shard. The effects appear at the next pump.
-    fn submit(&mut self, shard: ShardId, ctx: &Ctx, ticket: Ticket, command: Command);
+    fn submit(&mut self, shard: ShardId, ctx: &Ctx, request_id: RequestId, command: Command);
 
     /// Tells the shards that a session has ended.
     fn leave(&mut self, ctx: &Ctx);
 
     /// Returns the error replies that belong to an `Output::Lost`.
-    fn take_loss(&mut self, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)>;
+    fn take_loss(&mut self, connection: ConnectionId, shard: ShardId) -> Vec<(RequestId, Reply)>;
 
     /// Asks every shard of this process to write a checkpoint.
     fn request_checkpoint(&mut self);
@@ -34,17 +34,17 @@ impl Broker for Process {
         Process::catalog(self)
     }
 
-    fn submit(&mut self, shard: ShardId, ctx: &Ctx, ticket: Ticket, command: Command) {
-        Process::submit(self, shard, ctx, ticket, command);
+    fn submit(&mut self, shard: ShardId, ctx: &Ctx, request_id: RequestId, command: Command) {
+        Process::submit(self, shard, ctx, request_id, command);
     }
 
     fn leave(&mut self, ctx: &Ctx) {
         for shard in 0..self.shard_count() {
-            Process::submit(self, ShardId(shard), ctx, Ticket(0), Command::Gone);
+            Process::submit(self, ShardId(shard), ctx, RequestId(0), Command::Gone);
         }
     }
 
-    fn take_loss(&mut self, _holder: HolderId, _shard: ShardId) -> Vec<(Ticket, Reply)> {
+    fn take_loss(&mut self, _connection: ConnectionId, _shard: ShardId) -> Vec<(RequestId, Reply)> {
         unreachable!("a process on a disk never loses a shard")
     }
 

@@ -9,7 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::grpc::{Framed, Request, Service};
-use contract::login::Question;
+use contract::login::DriverRequest;
 use contract::settings::Values;
 use contract::{
     CallId, Close, Event, Head, MachineHead, NodeInfo, Part, Peer, Protocol, Served, Session, Stream, Submission,
@@ -148,8 +148,8 @@ impl<S: Stream, M: Service> Session for Connection<S, M> {
         self.session_mut().handle_end()
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.session_mut().poll_question()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.session_mut().poll_driver_request()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {

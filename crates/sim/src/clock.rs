@@ -67,7 +67,7 @@ impl Clock {
     }
 
     /// Records an event: hashes `what` and `numbers`, and formats `text` only if the text trace is on.
-    pub fn note(&self, what: u8, numbers: [u64; 3], text: Arguments<'_>) {
+    pub fn record(&self, what: u8, numbers: [u64; 3], text: Arguments<'_>) {
         let mut hash = self.inner.hash.get() ^ u64::from(what) ^ self.us().rotate_left(8);
         for number in numbers {
             hash = scatter(hash ^ number);

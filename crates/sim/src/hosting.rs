@@ -15,12 +15,12 @@ use crate::world::{Violation, World};
 use contract::service::{HttpRequest, Open, Opening, Outcome, Service, Slots};
 use contract::{CallId, Event, Submission};
 use kernel::auth::Access;
-use model::{HolderId, ShardId};
+use model::{ConnectionId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The holders of sessions lie above those of a scenario's clients.
-const FIRST_HOLDER: u64 = 1 << 32;
+/// The connections of sessions lie above those of a scenario's clients.
+const FIRST_CONNECTION: u64 = 1 << 32;
 /// A session may split its work into turns by asking for a timeout at once. More turns in a row are a busy loop.
 const TURNS_MAX: u32 = 10_000;
 
@@ -54,13 +54,13 @@ struct Hosted {
 
 /// One session's request to an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Caller(HolderId, CallId);
+pub struct Caller(ConnectionId, CallId);
 
 /// All sessions of some services, in all processes.
 pub struct Hosting {
     services: &'static [Open],
     shard_count: u32,
-    sessions: BTreeMap<HolderId, Hosted>,
+    sessions: BTreeMap<ConnectionId, Hosted>,
     opened_count: u64,
     slots: BTreeMap<usize, Slots>,
     rng: Rng,
@@ -100,25 +100,27 @@ impl Hosting {
     /// Passes a shard's output to its session, if that session still runs.
     pub fn deliver(&mut self, world: &mut World, output: Output) {
         let now = world.clock.now();
-        let (holder, event) = event(output);
-        let Some(hosted) = self.sessions.get_mut(&holder).filter(|hosted| !hosted.has_lost_its_shard) else { return };
+        let (connection, event) = event(output);
+        let Some(hosted) = self.sessions.get_mut(&connection).filter(|hosted| !hosted.has_lost_its_shard) else {
+            return;
+        };
         let Some(broker) = world.broker(hosted.post.seat) else { return };
         if let Event::ShardLost(shard) = event {
             if shard == hosted.post.shard {
                 hosted.has_lost_its_shard = true;
                 return;
             }
-            for (ticket, reply) in broker.take_loss(holder, shard) {
-                hosted.session.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
+            for (request_id, reply) in broker.take_loss(connection, shard) {
+                hosted.session.handle_event(now, broker.catalog(), Event::Reply(request_id, reply));
             }
         }
         hosted.session.handle_event(now, broker.catalog(), event);
     }
 
     /// Ends a request. Returns false if the session has gone.
-    pub fn respond(&mut self, world: &mut World, Caller(holder, call): Caller, outcome: Outcome) -> bool {
+    pub fn respond(&mut self, world: &mut World, Caller(connection, call): Caller, outcome: Outcome) -> bool {
         let now = world.clock.now();
-        let Some(hosted) = self.sessions.get_mut(&holder) else { return false };
+        let Some(hosted) = self.sessions.get_mut(&connection) else { return false };
         let Some(broker) = world.broker(hosted.post.seat) else { return false };
         hosted.session.handle_response(now, broker.catalog(), call, outcome);
         true
@@ -137,11 +139,11 @@ impl Hosting {
                 self.open(world, post, None);
             }
         }
-        for (holder, hosted) in &mut self.sessions {
+        for (connection, hosted) in &mut self.sessions {
             if !is_paused(world, hosted.post.seat) {
                 busy |= hosted.serve(world)?;
                 while let Some((call, request)) = hosted.session.poll_request() {
-                    self.requests.push((Caller(*holder, call), request));
+                    self.requests.push((Caller(*connection, call), request));
                     busy = true;
                 }
             }
@@ -153,7 +155,7 @@ impl Hosting {
     fn posts(&self, world: &World) -> Vec<Post> {
         let mut posts = Vec::new();
         for shard in (0..self.shard_count).map(ShardId) {
-            for seat in world.fleet.as_ref().map_or_else(|| world.seats(), |fleet| fleet.holders(shard)) {
+            for seat in world.fleet.as_ref().map_or_else(|| world.seats(), |fleet| fleet.owners(shard)) {
                 posts.extend((0..self.services.len()).map(|service| Post { seat, shard, service }));
             }
         }
@@ -162,19 +164,19 @@ impl Hosting {
 
     fn end_sessions(&mut self, world: &mut World, posts: &[Post]) -> bool {
         let now_us = world.clock.us();
-        let is_over = |_: &HolderId, hosted: &mut Hosted| {
+        let is_over = |_: &ConnectionId, hosted: &mut Hosted| {
             let is_due = hosted.twin.map_or_else(|| !posts.contains(&hosted.post), |twin| twin.until_us <= now_us);
             let has_ended = is_due || hosted.has_lost_its_shard || hosted.session.poll_close().is_some();
             has_ended && !is_paused(world, hosted.post.seat)
         };
-        let ended: Vec<(HolderId, Hosted)> = self.sessions.extract_if(.., is_over).collect();
+        let ended: Vec<(ConnectionId, Hosted)> = self.sessions.extract_if(.., is_over).collect();
         let busy = !ended.is_empty();
-        for (holder, mut hosted) in ended {
-            world.clock.note(46, [holder.0, 0, 0], format_args!("service session {} ends", holder.0));
+        for (connection, mut hosted) in ended {
+            world.clock.record(46, [connection.0, 0, 0], format_args!("service session {} ends", connection.0));
             let Some(broker) = world.broker(hosted.post.seat) else { continue };
             let late = hosted.commands.into_iter().map(|(_, submission)| submission);
-            for Submission { shard, ctx, ticket, command } in late.chain(hosted.session.handle_end()) {
-                broker.submit(shard, &ctx, ticket, command);
+            for Submission { shard, ctx, request_id, command } in late.chain(hosted.session.handle_end()) {
+                broker.submit(shard, &ctx, request_id, command);
             }
             broker.leave(hosted.session.ctx());
         }
@@ -183,14 +185,18 @@ impl Hosting {
 
     fn open(&mut self, world: &World, post: Post, twin: Option<Twin>) {
         self.opened_count += 1;
-        let holder = HolderId(FIRST_HOLDER + self.opened_count);
-        world.clock.note(45, [holder.0, 0, 0], format_args!("service session {} opens: {post:?} {twin:?}", holder.0));
+        let connection = ConnectionId(FIRST_CONNECTION + self.opened_count);
+        world.clock.record(
+            45,
+            [connection.0, 0, 0],
+            format_args!("service session {} opens: {post:?} {twin:?}", connection.0),
+        );
         let slots = self.slots.entry(post.seat.node).or_default().clone();
-        let opening = Opening { slots, ..Opening::plain(post.shard, holder, self.rng.bits(), world.clock.now()) };
+        let opening = Opening { slots, ..Opening::plain(post.shard, connection, self.rng.bits(), world.clock.now()) };
         let session = self.services[post.service](&opening);
         let commands = VecDeque::new();
         self.sessions.insert(
-            holder,
+            connection,
             Hosted { post, twin, session, access: None, commands, has_lost_its_shard: false, turn_count: 0 },
         );
     }
@@ -211,7 +217,7 @@ impl Hosted {
         let mut busy = has_timeout;
         self.commands.extend(std::iter::from_fn(|| self.session.poll_command()).map(|command| (due_us, command)));
         while let Some((_, submission)) = self.commands.pop_front_if(|(due_us, _)| *due_us <= now.mono_us) {
-            broker.submit(submission.shard, &submission.ctx, submission.ticket, submission.command);
+            broker.submit(submission.shard, &submission.ctx, submission.request_id, submission.command);
             busy = true;
         }
         self.turn_count = if is_due(&*self.session) { self.turn_count + 1 } else { 0 };

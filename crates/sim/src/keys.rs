@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use storage::encrypted::{Cipher, KeyRing, OuterKey};
 
 const OUTER_KEY: OuterKey = OuterKey([1; 32]);
-/// Rotations this frequent also fall between the pieces of one blob.
+/// Rotations this frequent also fall between the chunks of one blob.
 const STEPS_A_ROTATION: usize = 7;
 
 pub fn cipher(seed: u64) -> Cipher {

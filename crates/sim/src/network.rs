@@ -17,7 +17,7 @@ pub struct LinkProfile {
     pub latency_us: u64,
     pub jitter_bits: u64,
     /// Largest fragment. 1 delivers byte by byte.
-    pub piece_bytes_max: u64,
+    pub chunk_bytes_max: u64,
     /// Bandwidth limit, or 0 for unlimited.
     pub bytes_per_ms: u64,
     /// Frequency, per fragment, of stalls of up to one second. 0 means never.
@@ -44,19 +44,19 @@ pub struct Pipe {
 }
 
 /// After this many fragments the rest of a message is sent whole, which keeps byte-by-byte runs fast.
-const PIECES_MAX: u64 = 96;
+const CHUNKS_MAX: u64 = 96;
 /// Longest stall.
 const STALL_US_MAX: u64 = 1_000_000;
 
 impl Pipe {
     /// Sends bytes in random fragments.
     pub fn send(&mut self, now_us: u64, profile: LinkProfile, rng: &mut Rng, mut bytes: Bytes) {
-        let mut pieces = 0;
+        let mut chunks = 0;
         while !bytes.is_empty() {
-            let piece = if pieces >= PIECES_MAX { bytes.len() as u64 } else { 1 + rng.below(profile.piece_bytes_max) };
-            let piece = bytes.split_to((piece as usize).min(bytes.len()));
-            self.push(now_us, profile, rng, Arrival::Bytes(piece));
-            pieces += 1;
+            let chunk = if chunks >= CHUNKS_MAX { bytes.len() as u64 } else { 1 + rng.below(profile.chunk_bytes_max) };
+            let chunk = bytes.split_to((chunk as usize).min(bytes.len()));
+            self.push(now_us, profile, rng, Arrival::Bytes(chunk));
+            chunks += 1;
         }
     }
 
@@ -86,7 +86,7 @@ impl Pipe {
         self.in_flight.pop_front_if(|(due_us, _)| *due_us <= now_us).map(|(_, arrival)| arrival)
     }
 
-    /// When the next piece arrives.
+    /// When the next chunk arrives.
     pub fn next_due_us(&self) -> Option<u64> {
         self.in_flight.front().map(|(due_us, _)| *due_us)
     }
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     const PROMPT: LinkProfile =
-        LinkProfile { latency_us: 0, jitter_bits: 0, piece_bytes_max: 100, bytes_per_ms: 0, stall_one_in: 0 };
+        LinkProfile { latency_us: 0, jitter_bits: 0, chunk_bytes_max: 100, bytes_per_ms: 0, stall_one_in: 0 };
 
     #[test]
     fn a_slow_link_queues_later_bytes() {
@@ -126,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn bytes_arrive_in_order_in_pieces_and_late() {
-        let profile = LinkProfile { latency_us: 10, jitter_bits: 6, piece_bytes_max: 3, ..PROMPT };
+    fn bytes_arrive_in_order_in_chunks_and_late() {
+        let profile = LinkProfile { latency_us: 10, jitter_bits: 6, chunk_bytes_max: 3, ..PROMPT };
         let mut pipe = Pipe::default();
         let mut rng = Rng::new(1);
         pipe.send(0, profile, &mut rng, Bytes::from_static(b"hello, "));
@@ -135,16 +135,16 @@ mod tests {
         pipe.end(0, profile, &mut rng);
         assert_eq!(pipe.arrived(9), None);
         let mut text = Vec::new();
-        let mut pieces = 0;
+        let mut chunks = 0;
         while let Some(arrival) = pipe.arrived(1000) {
             match arrival {
                 Arrival::Bytes(bytes) => text.extend_from_slice(&bytes),
                 Arrival::End => break,
             }
-            pieces += 1;
+            chunks += 1;
         }
         assert_eq!(text, b"hello, world");
-        assert!(pieces > 3);
+        assert!(chunks > 3);
     }
 
     #[test]

@@ -15,11 +15,11 @@ use kernel::api::queue::{Delivery, Demand, Notice};
 use kernel::auth::Principal;
 use kernel::log::read::BlockRead;
 use kernel::segments::Work;
-use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardFigures, ShardMessage};
+use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardMessage, ShardStats};
 use kernel::{Catalog, Ctx, Effect, Reply};
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, ShardImage, StorageError, Wal, WalDone, WalOpened};
-use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, RequestId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs, EncryptedWal};
@@ -28,8 +28,8 @@ use storage::local::blobs::LocalBlobs;
 use storage::local::wal::{LocalWal, WalOpenError, WalOptions};
 use storage::tiered::{Event, Tier, TierConfig, stub::WithStubs};
 
-/// The ticket of every reservation. The process takes the replies itself.
-const RESERVATION: Ticket = Ticket(u64::MAX);
+/// The request id of every reservation. The process takes the replies itself.
+const RESERVATION: RequestId = RequestId(u64::MAX);
 /// Longest wait for fetch memory.
 const RESERVATION_US_MAX: u64 = 2_000;
 
@@ -94,21 +94,21 @@ impl Settings {
 /// An effect addressed to a client. `Lost` tells that a shard has changed its owner, or that its link has broken.
 #[derive(Debug)]
 pub enum Output {
-    Reply { holder: HolderId, ticket: Ticket, reply: Reply },
-    Wake { holder: HolderId, watch: u64 },
-    Deliver { holder: HolderId, deliveries: Vec<Delivery> },
-    Notice { holder: HolderId, notice: Notice },
-    Lost { holder: HolderId, shard: ShardId },
+    Reply { connection: ConnectionId, request_id: RequestId, reply: Reply },
+    Wake { connection: ConnectionId, watch: u64 },
+    Deliver { connection: ConnectionId, deliveries: Vec<Delivery> },
+    Notice { connection: ConnectionId, notice: Notice },
+    Lost { connection: ConnectionId, shard: ShardId },
 }
 
 impl Output {
-    pub fn holder(&self) -> HolderId {
-        let (Output::Reply { holder, .. }
-        | Output::Wake { holder, .. }
-        | Output::Deliver { holder, .. }
-        | Output::Notice { holder, .. }
-        | Output::Lost { holder, .. }) = self;
-        *holder
+    pub fn connection(&self) -> ConnectionId {
+        let (Output::Reply { connection, .. }
+        | Output::Wake { connection, .. }
+        | Output::Deliver { connection, .. }
+        | Output::Notice { connection, .. }
+        | Output::Lost { connection, .. }) = self;
+        *connection
     }
 }
 
@@ -130,7 +130,7 @@ struct DrivenShard {
     /// Blocks being read, by the tag of the operation.
     reads: BTreeMap<u64, BlockRead>,
     /// Open demands for fetch memory, each with the time of its reservation.
-    demands: Vec<(u64, HolderId, Demand)>,
+    demands: Vec<(u64, ConnectionId, Demand)>,
     touched: bool,
     /// The last frame that the WAL reported durable in this process.
     durable: Lsn,
@@ -178,7 +178,7 @@ impl DrivenShard {
         let coordinators = settings.all_coordinators();
         let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
         let recovered = Lsn(next.0 - 1);
-        let lent_slots = shard.figures().lent_slots;
+        let lent_slots = shard.stats().lent_slots;
         let has_damage = shard.damage().next().is_some();
         let recovery =
             Recovery { copied_forward, lent_slots, has_damage, torn, recovered, state_hash: shard.state_hash(), from };
@@ -207,7 +207,7 @@ impl DrivenShard {
 
     /// Passes a result to the shard, or continues the block read that waits for the result.
     fn blob_done(&mut self, now: Now, mut tier: Option<&mut DrivenTier>, tag: BlobTag, done: BlobDone) {
-        if matches!(done, BlobDone::Put(_) | BlobDone::PutPiece(_)) {
+        if matches!(done, BlobDone::Put(_) | BlobDone::PutChunk(_)) {
             self.puts_under_way -= 1;
         }
         self.touched = true;
@@ -321,9 +321,9 @@ impl Process {
     }
 
     /// Submits a command to a shard. Its effects appear at the next `pump`.
-    pub fn submit(&mut self, shard: ShardId, ctx: &Ctx, ticket: Ticket, command: Command) {
+    pub fn submit(&mut self, shard: ShardId, ctx: &Ctx, request_id: RequestId, command: Command) {
         let Some(unit) = self.units.get_mut(shard.0 as usize) else { return };
-        unit.shard.submit(self.clock.now(), ctx, ticket, command);
+        unit.shard.submit(self.clock.now(), ctx, request_id, command);
         unit.touched = true;
     }
 
@@ -374,7 +374,7 @@ impl Process {
                 Event::CheckpointWanted => self.request_checkpoint(),
                 Event::Refused(refusal) => panic!("the only data directory is refused: {refusal}"),
                 Event::Claimed | Event::Finished | Event::Mended(_) | Event::Warning(_) => {
-                    self.clock.note(22, [0; 3], format_args!("tier: {event:?}"))
+                    self.clock.record(22, [0; 3], format_args!("tier: {event:?}"))
                 }
             }
         }
@@ -404,19 +404,19 @@ impl Process {
                 assert!(*through >= unit.durable, "durable went back from {} to {through}", unit.durable);
                 unit.durable = *through;
             }
-            self.clock.note(10, [index as u64, unit.durable.0, 0], format_args!("shard {index} wal {done:?}"));
+            self.clock.record(10, [index as u64, unit.durable.0, 0], format_args!("shard {index} wal {done:?}"));
             unit.shard.handle_wal(now, done);
             unit.touched = true;
             busy = true;
         }
         if unit.prepare_us <= now.mono_us {
             unit.wal.inner.prepare_step();
-            if unit.wal.inner.figures().preparing_failed.is_some() {
+            if unit.wal.inner.stats().preparing_failed.is_some() {
                 unit.prepare_us = now.mono_us + PREPARE_AGAIN_US;
             }
         }
         while let Some((tag, done)) = unit.blobs.poll_done() {
-            self.clock.note(11, [index as u64, tag.0, 0], format_args!("shard {index} blob {} done", tag.0));
+            self.clock.record(11, [index as u64, tag.0, 0], format_args!("shard {index} blob {} done", tag.0));
             busy = true;
             let for_shard = match &mut self.tier {
                 Some(tier) => tier.handle_local(unit.id, tag, done),
@@ -426,14 +426,14 @@ impl Process {
         }
         while let Some(at) = self.work.iter().position(|(due, of, _)| *of == index && *due <= now.mono_us) {
             let (_, _, work) = self.work.remove(at);
-            self.clock.note(12, [index as u64, 0, 0], format_args!("shard {index} work done"));
+            self.clock.record(12, [index as u64, 0, 0], format_args!("shard {index} work done"));
             unit.shard.handle_work(now, work.run());
             unit.touched = true;
             busy = true;
         }
         while let Some(at) = self.due_message(index, now.mono_us) {
             let Some((_, from, _, message)) = self.messages.remove(at) else { break };
-            self.clock.note(
+            self.clock.record(
                 13,
                 [index as u64, u64::from(from.0), 0],
                 format_args!("shard {index} from {from}: {}", name_of(&message)),
@@ -444,15 +444,21 @@ impl Process {
             busy = true;
         }
         let unit = &mut self.units[index];
-        for (_, holder, Demand { number, bytes, .. }) in unit.demands.extract_if(.., |(due, ..)| *due <= now.mono_us) {
-            self.clock.note(23, [holder.0, number, bytes], format_args!("reserve {bytes} bytes for {holder}"));
-            let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
+        for (_, connection, Demand { number, bytes, .. }) in
+            unit.demands.extract_if(.., |(due, ..)| *due <= now.mono_us)
+        {
+            self.clock.record(
+                23,
+                [connection.0, number, bytes],
+                format_args!("reserve {bytes} bytes for {connection}"),
+            );
+            let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection };
             unit.shard.submit(now, &ctx, RESERVATION, Command::Reserved { demand: number, bytes });
             unit.touched = true;
             busy = true;
         }
         if unit.shard.poll_timeout().is_some_and(|due| due <= now.mono_us) {
-            self.clock.note(14, [index as u64, 0, 0], format_args!("shard {index} timeout"));
+            self.clock.record(14, [index as u64, 0, 0], format_args!("shard {index} timeout"));
             unit.shard.handle_timeout(now);
             unit.touched = true;
             busy = true;
@@ -472,62 +478,62 @@ impl Process {
         if !std::mem::take(&mut unit.touched) {
             return false;
         }
-        let before = unit.shard.figures().applied;
+        let before = unit.shard.stats().applied;
         let had_open_frame = unit.shard.has_open_frame();
         unit.shard.finish(now);
         unit.shard.set_spare_bytes(self.settings.spare_bytes);
         if let Some(hashes) = hashes {
-            let figures = unit.shard.figures();
+            let stats = unit.shard.stats();
             assert!(
-                figures.durable <= unit.durable,
+                stats.durable <= unit.durable,
                 "shard {index} treats frames as durable before the WAL reports them"
             );
             if let Err(why) = kernel::invariants::shard(&unit.shard) {
                 panic!("shard {index}: {why}");
             }
             // Record a hash only for closed frames, because an open frame can still change.
-            if !unit.shard.has_open_frame() && (figures.applied != before || had_open_frame) {
-                hashes.push((ShardId(index as u32), figures.applied, unit.shard.state_hash()));
+            if !unit.shard.has_open_frame() && (stats.applied != before || had_open_frame) {
+                hashes.push((ShardId(index as u32), stats.applied, unit.shard.state_hash()));
             }
         }
         while let Some(effect) = unit.shard.poll_effect() {
             match effect {
-                Effect::Reply { ticket: RESERVATION, reply: Reply::Done(_), .. } => {}
-                Effect::Notice { holder, notice: Notice::Demand(demand) } => {
-                    unit.demands.push((now.mono_us + self.rng.below(RESERVATION_US_MAX), holder, demand));
+                Effect::Reply { request_id: RESERVATION, reply: Reply::Done(_), .. } => {}
+                Effect::Notice { connection, notice: Notice::Demand(demand) } => {
+                    unit.demands.push((now.mono_us + self.rng.below(RESERVATION_US_MAX), connection, demand));
                 }
-                Effect::Reply { holder, ticket, reply } => {
-                    self.clock.note(
+                Effect::Reply { connection, request_id, reply } => {
+                    self.clock.record(
                         15,
-                        [holder.0, ticket.0, 0],
-                        format_args!("reply {holder}/{ticket} {}", brief(&reply)),
+                        [connection.0, request_id.0, 0],
+                        format_args!("reply {connection}/{request_id} {}", brief(&reply)),
                     );
-                    self.outputs.push(Output::Reply { holder, ticket, reply });
+                    self.outputs.push(Output::Reply { connection, request_id, reply });
                 }
-                Effect::Wake { holder, watch } => {
-                    self.clock.note(16, [holder.0, watch, 0], format_args!("wake {holder}/{watch}"));
-                    self.outputs.push(Output::Wake { holder, watch });
+                Effect::Wake { connection, watch } => {
+                    self.clock.record(16, [connection.0, watch, 0], format_args!("wake {connection}/{watch}"));
+                    self.outputs.push(Output::Wake { connection, watch });
                 }
-                Effect::Deliver { holder, deliveries } => {
+                Effect::Deliver { connection, deliveries } => {
                     for delivery in &deliveries {
                         let handle = delivery.lease.handle;
-                        self.clock.note(
+                        self.clock.record(
                             19,
-                            [holder.0, delivery.lease.queue.0, handle.key],
-                            format_args!("deliver {holder} {:?} {:?}", delivery.consumer, delivery.lease),
+                            [connection.0, delivery.lease.queue.0, handle.key],
+                            format_args!("deliver {connection} {:?} {:?}", delivery.consumer, delivery.lease),
                         );
                     }
-                    self.outputs.push(Output::Deliver { holder, deliveries });
+                    self.outputs.push(Output::Deliver { connection, deliveries });
                 }
-                Effect::Notice { holder, notice } => {
-                    self.clock.note(20, [holder.0, 0, 0], format_args!("notice {holder} {notice:?}"));
-                    self.outputs.push(Output::Notice { holder, notice });
+                Effect::Notice { connection, notice } => {
+                    self.clock.record(20, [connection.0, 0, 0], format_args!("notice {connection} {notice:?}"));
+                    self.outputs.push(Output::Notice { connection, notice });
                 }
                 Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(op) => unit.wal.submit(op),
                 Effect::Blob(tag, op) => {
-                    if let BlobOp::Put { name, .. } | BlobOp::PutPiece { name, .. } = &op {
-                        self.clock.note(17, [name.number, tag.0, 0], format_args!("shard {index} puts {name}"));
+                    if let BlobOp::Put { name, .. } | BlobOp::PutChunk { name, .. } = &op {
+                        self.clock.record(17, [name.number, tag.0, 0], format_args!("shard {index} puts {name}"));
                         unit.puts_under_way += 1;
                     }
                     unit.submit_blob(self.tier.as_mut(), tag, op);
@@ -549,7 +555,7 @@ impl Process {
                 }
                 Effect::Validate(_) => unreachable!("the shards have no validator"),
                 Effect::Fatal(error) => {
-                    self.clock.note(18, [index as u64, 0, 0], format_args!("shard {index} fatal: {error}"));
+                    self.clock.record(18, [index as u64, 0, 0], format_args!("shard {index} fatal: {error}"));
                     self.fatal = Some(error);
                 }
             }
@@ -610,8 +616,8 @@ impl Process {
     }
 
     /// Statistics of all shards.
-    pub fn figures(&self) -> impl Iterator<Item = ShardFigures> {
-        self.units.iter().map(|unit| unit.shard.figures())
+    pub fn stats(&self) -> impl Iterator<Item = ShardStats> {
+        self.units.iter().map(|unit| unit.shard.stats())
     }
 
     /// Whether a segment or checkpoint is being written.
@@ -621,7 +627,7 @@ impl Process {
 
     /// Whether any applied frame is not durable yet.
     pub fn frames_under_way(&self) -> bool {
-        self.units.iter().any(|unit| unit.shard.figures().applied > unit.durable)
+        self.units.iter().any(|unit| unit.shard.stats().applied > unit.durable)
     }
 }
 
@@ -641,7 +647,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Placed { .. } => "placed",
         ShardMessage::Epoch { .. } => "epoch",
         ShardMessage::Resync { .. } => "resync",
-        ShardMessage::Cells { .. } => "cells",
+        ShardMessage::HomeShards { .. } => "cells",
         ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",
         ShardMessage::Stored { .. } => "stored",

@@ -51,7 +51,7 @@ pub fn walk(bytes: &Bytes, mut each: impl FnMut(u64, u64, i64)) {
 }
 
 /// Records a read's result as `saw` events, skipping records before `from`. Returns the offset after the last record.
-pub fn note_saw(history: &mut History, at_us: u64, op: Op, from: u64, pieces: &[Bytes]) -> u64 {
+pub fn track_saw(history: &mut History, at_us: u64, op: Op, from: u64, chunks: &[Bytes]) -> u64 {
     let mut next = from;
     let mut run: Option<(u64, u64, u32)> = None;
     let flush = |history: &mut History, run: Option<(u64, u64, u32)>| {
@@ -59,8 +59,8 @@ pub fn note_saw(history: &mut History, at_us: u64, op: Op, from: u64, pieces: &[
             history.push(at_us, Event::Saw { op, offset, first, count });
         }
     };
-    for piece in pieces {
-        walk(piece, |offset, number, _| {
+    for chunk in chunks {
+        walk(chunk, |offset, number, _| {
             if offset < from && number != NOT_A_VALUE {
                 return;
             }

@@ -12,7 +12,7 @@ use crate::world::{Death, World};
 use bytes::{Bytes, BytesMut};
 use contract::{Close, Event, Flow, Head, Peer, Session, Stream, Submission, login};
 use kernel::api::queue::Notice;
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::collections::BTreeMap;
 
 struct Link<S> {
@@ -71,22 +71,22 @@ pub struct Service<H: Head> {
 }
 
 /// An input buffer's capacity may reach this size or four times its peak length.
-const INPUT_ROOM_BYTES_MAX: usize = 64 * 1024;
+const INPUT_CAPACITY_BYTES_MAX: usize = 64 * 1024;
 /// Paces the clients while no node accepts them.
 const REFUSAL_US: u64 = 300_000;
 
 /// Answers the questions of a session of either layer and submits its commands. Returns true if there were any.
 pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session, flow: &mut Flow) -> bool {
     let mut busy = false;
-    while let Some(question) = session.poll_question() {
+    while let Some(request) = session.poll_driver_request() {
         let catalog = broker.catalog().clone();
-        let verdict = login::trust(&question, session.ctx(), &catalog);
+        let verdict = login::trust(&request, session.ctx(), &catalog);
         session.handle_event(now, &catalog, Event::Verdict(verdict));
         busy = true;
     }
     while let Some(submission) = session.poll_command().or_else(|| flow.poll_command(session)) {
-        for Submission { shard, ctx, ticket, command } in flow.before(&submission).into_iter().chain([submission]) {
-            broker.submit(shard, &ctx, ticket, command);
+        for Submission { shard, ctx, request_id, command } in flow.before(&submission).into_iter().chain([submission]) {
+            broker.submit(shard, &ctx, request_id, command);
         }
         busy = true;
     }
@@ -95,13 +95,13 @@ pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session, flow
 }
 
 /// Turns a shard's output into the event for a session, and names that session.
-pub fn event(output: Output) -> (HolderId, Event) {
+pub fn event(output: Output) -> (ConnectionId, Event) {
     match output {
-        Output::Reply { holder, ticket, reply } => (holder, Event::Reply(ticket, reply)),
-        Output::Wake { holder, watch } => (holder, Event::Wake(watch)),
-        Output::Deliver { holder, deliveries } => (holder, Event::Records(deliveries)),
-        Output::Notice { holder, notice } => (holder, Event::Notice(notice)),
-        Output::Lost { holder, shard } => (holder, Event::ShardLost(shard)),
+        Output::Reply { connection, request_id, reply } => (connection, Event::Reply(request_id, reply)),
+        Output::Wake { connection, watch } => (connection, Event::Wake(watch)),
+        Output::Deliver { connection, deliveries } => (connection, Event::Records(deliveries)),
+        Output::Notice { connection, notice } => (connection, Event::Notice(notice)),
+        Output::Lost { connection, shard } => (connection, Event::ShardLost(shard)),
     }
 }
 
@@ -111,7 +111,7 @@ impl<H: Head> Service<H> {
         Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, profiles, late }
     }
 
-    /// Numbers the connections, and so the holders, from `first` on. Several services can then share a broker.
+    /// Numbers the connections, and so the connections, from `first` on. Several services can then share a broker.
     #[must_use]
     pub fn numbered_from(self, first: u64) -> Service<H> {
         Service { next_link: first, ..self }
@@ -131,7 +131,7 @@ impl<H: Head> Service<H> {
         let id = self.next_link;
         self.next_link += 1;
         let profile = self.net.pick(&self.profiles);
-        let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
+        let session = self.head.open(&Peer::local(ConnectionId(id), self.net.bits(), world.clock.now()));
         let flow = Flow::default();
         let input = BytesMut::new();
         let server =
@@ -142,14 +142,18 @@ impl<H: Head> Service<H> {
         if seat.is_none() {
             link.down.end(world.clock.us() + REFUSAL_US, profile, &mut self.net);
         }
-        world.clock.note(44, [id, client as u64, 0], format_args!("client {client} opens connection {id} to {seat:?}"));
+        world.clock.record(
+            44,
+            [id, client as u64, 0],
+            format_args!("client {client} opens connection {id} to {seat:?}"),
+        );
         self.links.insert(id, link);
         id
     }
 
     /// Sends bytes from the client.
     pub fn send(&mut self, world: &World, id: u64, bytes: Bytes) {
-        world.clock.note(43, [id, bytes.len() as u64, 0], format_args!("connection {id} -> {} bytes", bytes.len()));
+        world.clock.record(43, [id, bytes.len() as u64, 0], format_args!("connection {id} -> {} bytes", bytes.len()));
         if let Some(link) = self.links.get_mut(&id) {
             link.up.send(world.clock.us(), link.profile, &mut self.net, bytes);
         }
@@ -195,7 +199,7 @@ impl<H: Head> Service<H> {
 
     /// Releases the client's end of a connection.
     pub fn forget(&mut self, world: &World, id: u64, client: usize) {
-        world.clock.note(42, [id, client as u64, 0], format_args!("client {client} lost connection {id}"));
+        world.clock.record(42, [id, client as u64, 0], format_args!("client {client} lost connection {id}"));
         if let Some(link) = self.links.get_mut(&id) {
             link.down.die();
             link.is_forgotten = true;
@@ -244,20 +248,20 @@ impl<H: Head> Service<H> {
     pub fn deliver(&mut self, world: &mut World, outputs: Vec<Output>) {
         let now = world.clock.now();
         for output in outputs {
-            let (holder, event) = event(output);
-            let Some(server) = self.links.get_mut(&holder.0).and_then(|link| link.server.as_mut()) else {
+            let (connection, event) = event(output);
+            let Some(server) = self.links.get_mut(&connection.0).and_then(|link| link.server.as_mut()) else {
                 continue;
             };
             if let Event::Notice(Notice::Pause { shard, .. }) = event {
-                let is_remote = world.fleet.as_ref().is_some_and(|fleet| !fleet.holders(shard).contains(&server.seat));
+                let is_remote = world.fleet.as_ref().is_some_and(|fleet| !fleet.owners(shard).contains(&server.seat));
                 world.sightings.saw(if is_remote { "sender paused from another node" } else { "sender paused" });
             }
             let Some(broker) = world.broker(server.seat) else { continue };
             if let Event::ShardLost(shard) = event {
                 // The commands that the session has ready must not overtake the failed commands.
                 server.drive(now, broker);
-                for (ticket, reply) in broker.take_loss(holder, shard) {
-                    server.session.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
+                for (request_id, reply) in broker.take_loss(connection, shard) {
+                    server.session.handle_event(now, broker.catalog(), Event::Reply(request_id, reply));
                 }
             }
             server.flow.excuse(now, &mut server.session, 0);
@@ -319,11 +323,11 @@ impl<H: Head> Service<H> {
                         server.session.handle_input(now, catalog, &mut server.input);
                     }
                     server.blocked = !server.wants_input();
-                    let room = server.input.capacity();
+                    let capacity = server.input.capacity();
                     let came = server.input_bytes_max;
-                    if !clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
+                    if !clients_alone && capacity > INPUT_CAPACITY_BYTES_MAX.max(4 * came) {
                         return Err(format!(
-                            "an announced length was allocated: {room} bytes are held for {came} received"
+                            "an announced length was allocated: {capacity} bytes are held for {came} received"
                         ));
                     }
                 }
@@ -355,14 +359,14 @@ impl<H: Head> Service<H> {
         busy |= self.flush(world, id);
         let over = self.links.get(&id).and_then(|link| link.server.as_ref()?.session.poll_close());
         if let Some(reason) = close.or(over) {
-            world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
+            world.clock.record(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
             let Some(link) = self.links.get_mut(&id) else { return Ok(true) };
             if let Some(mut server) = link.server.take()
                 && let Some(broker) = world.broker(server.seat)
             {
                 link.down.end(now.mono_us, link.profile, &mut self.net);
-                for Submission { shard, ctx, ticket, command } in server.session.handle_end() {
-                    broker.submit(shard, &ctx, ticket, command);
+                for Submission { shard, ctx, request_id, command } in server.session.handle_end() {
+                    broker.submit(shard, &ctx, request_id, command);
                 }
                 broker.leave(server.session.ctx());
             }
@@ -390,7 +394,7 @@ impl<H: Head> Service<H> {
             let mut is_any = world.broker(server.seat).is_some_and(|broker| server.drive(now, broker));
             while let Some(bytes) = server.session.poll_output(now) {
                 let length = bytes.len() as u64;
-                world.clock.note(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));
+                world.clock.record(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));
                 link.down.send(now_us, link.profile, &mut self.net, bytes);
                 is_any = true;
             }

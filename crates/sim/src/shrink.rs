@@ -20,12 +20,12 @@ pub fn shrink(setup: &Setup, plan: Vec<usize>, failure: &Failure, run: impl Fn(&
     let mut kept = plan;
     let mut best = None;
     let mut runs = 0;
-    let mut piece = kept.len().div_ceil(2).max(1);
+    let mut chunk = kept.len().div_ceil(2).max(1);
     loop {
         let mut smaller = false;
         let mut from = 0;
         while from < kept.len() && runs < RUNS_MAX {
-            let to = (from + piece).min(kept.len());
+            let to = (from + chunk).min(kept.len());
             let without: Vec<usize> = kept[..from].iter().chain(&kept[to..]).copied().collect();
             runs += 1;
             if let Some(outcome) = attempt(&without) {
@@ -36,11 +36,11 @@ pub fn shrink(setup: &Setup, plan: Vec<usize>, failure: &Failure, run: impl Fn(&
                 from = to;
             }
         }
-        if runs >= RUNS_MAX || (piece == 1 && !smaller) {
+        if runs >= RUNS_MAX || (chunk == 1 && !smaller) {
             break;
         }
-        if !smaller || piece > kept.len() {
-            piece = (piece / 2).max(1);
+        if !smaller || chunk > kept.len() {
+            chunk = (chunk / 2).max(1);
         }
     }
     let setup = Setup { keep: Some(kept), trace: false, ..setup.clone() };

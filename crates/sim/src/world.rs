@@ -8,13 +8,13 @@
 
 use crate::broker::{Broker, Seat};
 use crate::clock::Clock;
-use crate::disk::{DiskFigures, Knobs, SimDisk};
+use crate::disk::{DiskStats, Knobs, SimDisk};
 use crate::fleet::{self, Fleet, Layout};
 use crate::process::{HashAt, Output, Process, Settings, StartError};
 use crate::rng::Rng;
 use crate::sometimes::Sightings;
 use crate::tiered::audit::Audit;
-use kernel::shard::{OpenError, ShardFigures};
+use kernel::shard::{OpenError, ShardStats};
 use model::storage::{BlobKind, StorageError};
 use model::{Corrupt, Lsn, ShardId};
 use std::collections::BTreeMap;
@@ -191,9 +191,9 @@ impl World {
     }
 
     /// The statistics of all open shards, in order.
-    pub fn figures(&self) -> impl Iterator<Item = ShardFigures> {
+    pub fn stats(&self) -> impl Iterator<Item = ShardStats> {
         let owned = (0..self.settings.shard_count).filter_map(|shard| self.fleet.as_ref()?.shard(ShardId(shard)));
-        self.process.iter().flat_map(Process::figures).chain(owned.map(|shard| shard.figures()))
+        self.process.iter().flat_map(Process::stats).chain(owned.map(|shard| shard.stats()))
     }
 
     /// Starts at 1, and grows whenever a shard loses its memory.
@@ -250,7 +250,7 @@ impl World {
                 self.disk.heal();
             }
             let rng = Rng::new(self.rng.bits());
-            let before = self.disk.figures();
+            let before = self.disk.stats();
             let started = Process::start(&self.settings, &self.disk, &self.clock, rng);
             if self.disk.dead() {
                 self.sightings.saw("death in recovery");
@@ -266,7 +266,7 @@ impl World {
                         self.sightings.saw_if(found.copied_forward > 0, "frames copied forward");
                         self.sightings.saw_if(found.lent_slots > 0, "start with lent slots");
                         self.sightings.saw_if(found.from > Lsn(1), "checkpoint loaded");
-                        self.clock.note(
+                        self.clock.record(
                             20,
                             [shard as u64, found.recovered.0, found.state_hash],
                             format_args!("life {}: shard {shard} {found:?}", self.lives),
@@ -306,7 +306,7 @@ impl World {
                 | Err(StartError::Wal(WalOpenError::Corrupt(corrupt))) => return Err(self.refused(corrupt)),
                 Err(error) => {
                     // A disk error ends the process, and a supervisor restarts it.
-                    self.clock.note(21, [u64::from(attempt), 0, 0], format_args!("start failed: {error:?}"));
+                    self.clock.record(21, [u64::from(attempt), 0, 0], format_args!("start failed: {error:?}"));
                     self.sightings.saw("read error ended a start");
                     self.disk.kill();
                     self.clock.advance_to(self.clock.us() + 100_000);
@@ -334,7 +334,7 @@ impl World {
 
     /// Checks that a start read only the WAL, checkpoints and segment indexes. Startup time must not grow with the
     /// stored data.
-    fn check_reads(&self, before: DiskFigures) -> Result<(), Refused> {
+    fn check_reads(&self, before: DiskStats) -> Result<(), Refused> {
         if self.clients_alone {
             return Ok(());
         }
@@ -349,14 +349,14 @@ impl World {
             }
         }
         if self.settings.cipher.is_on() {
-            // A read grows to whole pieces, and a stub's header takes a piece of its own.
+            // A read grows to whole chunks, and a stub's header takes a chunk of its own.
             (segments_max, others_max) = (2 * segments_max, 2 * others_max);
         }
         if self.damage_done {
             // A start reads a damaged index twice, to tell stored damage from damage in transit.
             segments_max *= 2;
         }
-        let now = self.disk.figures();
+        let now = self.disk.stats();
         let segments = now.segment_read_bytes - before.segment_read_bytes;
         let others = now.other_read_bytes - before.other_read_bytes;
         if segments > segments_max || others > others_max {
@@ -451,22 +451,22 @@ impl World {
         self.fleet.iter_mut().for_each(Fleet::kill_all);
         self.paused_until_us = self.paused_until_us.min(self.clock.us());
         if let Some(process) = self.process.take() {
-            for figures in process.figures() {
-                self.sightings.saw_if(figures.outbox_bytes > 0, "death with unconfirmed transfers");
-                self.sightings.saw_if(figures.spills > 0, "spill");
-                self.sightings.saw_if(figures.scratch_bytes > 0, "records of a volatile queue in a file");
-                self.sightings.saw_if(figures.spill_failures > 0, "spill failed");
-                self.sightings.saw_if(figures.reserve_uses > 0, "reserve used");
-                self.sightings.saw_if(figures.reserve_uses > 0 && !figures.reserve_in_use, "reserve used and restored");
-                self.sightings.saw_if(figures.spilled_in_place_bytes > 0, "batches left in a slot of the log");
-                self.sightings.saw_if(figures.lent_slots_freed > 0, "lent slot given back");
-                self.sightings.saw_if(figures.parked_publishes > 0, "publish parked");
-                self.sightings.saw_if(figures.early_acks > 0, "acknowledged before the sync");
+            for stats in process.stats() {
+                self.sightings.saw_if(stats.outbox_bytes > 0, "death with unconfirmed transfers");
+                self.sightings.saw_if(stats.spills > 0, "spill");
+                self.sightings.saw_if(stats.scratch_bytes > 0, "records of a volatile queue in a file");
+                self.sightings.saw_if(stats.spill_failures > 0, "spill failed");
+                self.sightings.saw_if(stats.reserve_uses > 0, "reserve used");
+                self.sightings.saw_if(stats.reserve_uses > 0 && !stats.reserve_in_use, "reserve used and restored");
+                self.sightings.saw_if(stats.spilled_in_place_bytes > 0, "batches left in a slot of the log");
+                self.sightings.saw_if(stats.lent_slots_freed > 0, "lent slot given back");
+                self.sightings.saw_if(stats.parked_publishes > 0, "publish parked");
+                self.sightings.saw_if(stats.early_acks > 0, "acknowledged before the sync");
                 let at_risk = match death {
                     Death::Kill => "kill with unsynced acknowledgements",
                     Death::Power => "power cut with unsynced acknowledgements",
                 };
-                self.sightings.saw_if(figures.unsynced_bytes > 0, at_risk);
+                self.sightings.saw_if(stats.unsynced_bytes > 0, at_risk);
             }
             self.sightings.saw_if(process.spilling(), "death while a spill is under way");
             self.sightings.saw_if(process.frames_under_way(), "death with frames under way");
@@ -482,8 +482,8 @@ impl World {
     }
 
     /// Counts the rare paths that only statistics reveal, and ends the process.
-    pub fn note_figures(&mut self) {
-        let disk = self.disk.figures();
+    pub fn track_stats(&mut self) {
+        let disk = self.disk.stats();
         self.sightings.saw_if(disk.failed_writes > 0, "write error");
         self.sightings.saw_if(disk.removed_when_full > 0, "segment removed from a full disk");
         if self.process.is_some() {

@@ -158,7 +158,7 @@ impl MemoryBlobs {
         Ok(())
     }
 
-    fn put_piece(&mut self, name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool) -> Result<(), StorageError> {
+    fn put_chunk(&mut self, name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool) -> Result<(), StorageError> {
         if at == 0 {
             self.begun.insert(name, Vec::new());
             if self.storage.lock().blobs.contains_key(&name) {
@@ -198,8 +198,8 @@ impl Blobs for MemoryBlobs {
         }
         let done = match op {
             BlobOp::Put { name, parts } => BlobDone::Put(self.put(name, parts)),
-            BlobOp::PutPiece { name, at, parts, is_last } => {
-                BlobDone::PutPiece(self.put_piece(name, at, parts, is_last))
+            BlobOp::PutChunk { name, at, parts, is_last } => {
+                BlobDone::PutChunk(self.put_chunk(name, at, parts, is_last))
             }
             BlobOp::Get { name, at, len } => BlobDone::Got(self.get(name, at, len)),
             BlobOp::List { shard, kind } => BlobDone::Listed(Ok(self.list(shard, kind))),

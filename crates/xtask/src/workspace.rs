@@ -60,7 +60,8 @@ impl Workspace {
     /// Runs git in the root, and returns its output.
     ///
     /// # Errors
-    /// Git failed, or the root is no repository. A source archive may lie inside a stranger's repository.
+    /// Git failed, or the root is no repository.
+    /// A source archive may lie inside an unauthenticated client's repository.
     pub fn git(&self, words: &str) -> Result<String, String> {
         if !self.root.join(".git").exists() {
             return Err(format!("{} is not a git repository", self.root.display()));

@@ -183,10 +183,10 @@ impl Context {
     }
 
     /// Evaluates `condition`, and rejects the rows that fail.
-    pub fn test(&mut self, condition: &Expression, flow: &Flow) -> Result<Verdicts, Stop> {
+    pub fn test(&mut self, condition: &Expression, flow: &Flow) -> Result<FilterResults, Stop> {
         let mask = |column: ArrayRef| Ok::<_, Stop>(cast(&column, &DataType::Boolean)?.as_boolean().clone());
         if let Ok(column) = condition.evaluate(&flow.batch) {
-            return Ok(Verdicts { is_true: mask(column)?, failed: Vec::new() });
+            return Ok(FilterResults { is_true: mask(column)?, failed: Vec::new() });
         }
         let good = self.good_rows(std::slice::from_ref(condition), flow)?;
         let mut is_true = vec![false; flow.tags.len()];
@@ -194,7 +194,7 @@ impl Context {
             is_true[good[at] as usize] = true;
         }
         let failed = (0..flow.tags.len()).filter(|row| good.binary_search(&(*row as u32)).is_err()).collect();
-        Ok(Verdicts { is_true: is_true.into(), failed })
+        Ok(FilterResults { is_true: is_true.into(), failed })
     }
 
     /// Rejects the rows that fail, and returns the others. One bad row fails its whole batch, so halves find the row.
@@ -217,7 +217,7 @@ fn evaluate_all(expressions: &[Expression], batch: &RecordBatch) -> Result<Vec<A
     expressions.iter().map(|expression| expression.evaluate(batch)).collect()
 }
 
-pub(crate) struct Verdicts {
+pub(crate) struct FilterResults {
     /// Null counts as false.
     pub is_true: BooleanArray,
     /// The rejected rows.

@@ -56,7 +56,8 @@ fn serve() -> io::Result<()> {
         std::process::exit(1);
     })?;
 
-    let role = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || act(start, broker, front, client))?;
+    let role =
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || perform(start, broker, front, client))?;
     role.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
@@ -76,7 +77,7 @@ fn limit_this_process(memory_bytes_max: u64) -> io::Result<()> {
     Ok(rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 
-fn act(start: Start, broker: Broker, front: Front, client: UnixStream) -> io::Result<()> {
+fn perform(start: Start, broker: Broker, front: Front, client: UnixStream) -> io::Result<()> {
     let open = || {
         let broker_again = broker.clone();
         let front_again = front.clone();

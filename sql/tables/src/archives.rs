@@ -30,7 +30,7 @@ use topics::{Archive, Broker, Columns, History};
 
 /// A session remembers the manifests of so many tables. Then the session forgets them all.
 const TABLES_MAX: usize = 8;
-/// A job without figures may have written no file for this long.
+/// A job without stats may have written no file for this long.
 const START_MS_MAX: i64 = 60_000;
 
 /// The tables that one user may read, for [`topics::Catalog`].
@@ -57,7 +57,7 @@ impl Archives {
         let Some(job) = self.broker.find::<Object>(&format!("/v1/topics/{}/table", topics::escape(topic)))? else {
             return Ok(None);
         };
-        // The broker forgets the figures of a job at a restart.
+        // The broker forgets the stats of a job at a restart.
         let is_new = job.status.map_or(now_ms() - job.created_at_ms < START_MS_MAX, |status| status.records_out == 0);
         let why = match self.open(&job.definition.plan, columns) {
             Ok(Some(archive)) => {
@@ -65,7 +65,7 @@ impl Archives {
             }
             Ok(None) if is_new => return Ok(None),
             Ok(None) => "this worker finds no table there".to_owned(),
-            Err(trouble) => trouble.to_string(),
+            Err(error) => error.to_string(),
         };
         let bounds = self.with_client(|client| client.topic(topic).and_then(|topic| client.bounds(&topic)))?;
         if bounds.values().all(|(start, _)| *start == 0) {

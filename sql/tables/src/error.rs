@@ -5,11 +5,11 @@
 
 use std::fmt;
 
-pub type Result<T> = std::result::Result<T, Trouble>;
+pub type Result<T> = std::result::Result<T, TableError>;
 
 /// The reason that work on a table stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum TableError {
     /// Another writer has committed first. Open the table again, and continue from its offsets.
     Overtaken,
     /// Another attempt may succeed.
@@ -18,17 +18,17 @@ pub enum Trouble {
     Lasting(String),
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for TableError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Trouble::Overtaken => f.write_str("another writer has changed the table"),
-            Trouble::Passing(why) | Trouble::Lasting(why) => f.write_str(why),
+            TableError::Overtaken => f.write_str("another writer has changed the table"),
+            TableError::Passing(why) | TableError::Lasting(why) => f.write_str(why),
         }
     }
 }
 
-impl<E: std::error::Error> From<E> for Trouble {
-    fn from(error: E) -> Trouble {
-        Trouble::Passing(error.to_string())
+impl<E: std::error::Error> From<E> for TableError {
+    fn from(error: E) -> TableError {
+        TableError::Passing(error.to_string())
     }
 }

@@ -4,7 +4,7 @@
 //! Invariant: a file is whole and durable when its write returns, and no reader sees a part of a file.
 //! Must not know: Iceberg, or the meaning of a name.
 
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -34,11 +34,11 @@ static REQUESTS: LazyLock<io::Result<Runtime>> =
 #[derive(Clone, Debug)]
 pub struct Folder {
     url: String,
-    place: Place,
+    place: FolderStore,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum FolderStore {
     Directory(PathBuf),
     Bucket(Arc<dyn ObjectStore>),
 }
@@ -50,11 +50,11 @@ impl Folder {
     /// `url` is neither `file:///…` nor `s3://NAME/PREFIX`.
     pub fn open(url: &str) -> Result<Folder> {
         let place = if let Some(path) = url.strip_prefix("file://") {
-            Place::Directory(path.into())
+            FolderStore::Directory(path.into())
         } else if let Some((bucket, prefix)) = url.strip_prefix("s3://").and_then(|path| path.split_once('/')) {
-            Place::Bucket(Arc::new(PrefixStore::new(client(bucket).build()?, prefix)))
+            FolderStore::Bucket(Arc::new(PrefixStore::new(client(bucket).build()?, prefix)))
         } else {
-            return Err(Trouble::Lasting(format!("the location {url:?} is neither a folder nor a bucket")));
+            return Err(TableError::Lasting(format!("the location {url:?} is neither a folder nor a bucket")));
         };
         Ok(Folder { url: url.to_owned(), place })
     }
@@ -70,16 +70,18 @@ impl Folder {
     /// The same files for DataFusion. The directory must exist.
     pub fn store(&self) -> Result<Arc<dyn ObjectStore>> {
         Ok(match &self.place {
-            Place::Directory(root) => Arc::new(LocalFileSystem::new_with_prefix(root)?),
-            Place::Bucket(store) => store.clone(),
+            FolderStore::Directory(root) => Arc::new(LocalFileSystem::new_with_prefix(root)?),
+            FolderStore::Bucket(store) => store.clone(),
         })
     }
 
     /// Returns `None` for a missing file.
     pub fn find(&self, name: &str) -> Result<Option<Bytes>> {
         match &self.place {
-            Place::Directory(root) => Ok(self.about(name, unless_missing(fs::read(root.join(name))))?.map(Bytes::from)),
-            Place::Bucket(store) => match wait(async { store.get(&name.into()).await?.bytes().await })? {
+            FolderStore::Directory(root) => {
+                Ok(self.about(name, unless_missing(fs::read(root.join(name))))?.map(Bytes::from))
+            }
+            FolderStore::Bucket(store) => match wait(async { store.get(&name.into()).await?.bytes().await })? {
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
                 found => Ok(Some(found?)),
             },
@@ -88,7 +90,7 @@ impl Folder {
 
     /// Reads a file that must exist.
     pub fn read(&self, name: &str) -> Result<Bytes> {
-        self.find(name)?.ok_or_else(|| Trouble::Passing(format!("the file {} is missing", self.url_of(name))))
+        self.find(name)?.ok_or_else(|| TableError::Passing(format!("the file {} is missing", self.url_of(name))))
     }
 
     /// Writes a file, and replaces an older one.
@@ -104,8 +106,10 @@ impl Folder {
     /// Succeeds for a missing file too.
     pub fn delete(&self, name: &str) -> Result<()> {
         match &self.place {
-            Place::Directory(root) => self.about(name, unless_missing(fs::remove_file(root.join(name)))).map(drop),
-            Place::Bucket(store) => match wait(store.delete(&name.into()))? {
+            FolderStore::Directory(root) => {
+                self.about(name, unless_missing(fs::remove_file(root.join(name)))).map(drop)
+            }
+            FolderStore::Bucket(store) => match wait(store.delete(&name.into()))? {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 deleted => Ok(deleted?),
             },
@@ -115,16 +119,16 @@ impl Folder {
     /// Passes the name and the time of writing of each file in a subfolder, in any order.
     pub fn list(&self, subfolder: &str, visit: &mut dyn FnMut(String, SystemTime)) -> Result<()> {
         match &self.place {
-            Place::Directory(root) => {
+            FolderStore::Directory(root) => {
                 let entries = self.about(subfolder, unless_missing(fs::read_dir(root.join(subfolder))))?;
                 for entry in entries.into_iter().flatten() {
                     let entry = entry?;
-                    if let Some(facts) = unless_missing(entry.metadata())?.filter(fs::Metadata::is_file) {
-                        visit(format!("{subfolder}/{}", entry.file_name().display()), facts.modified()?);
+                    if let Some(details) = unless_missing(entry.metadata())?.filter(fs::Metadata::is_file) {
+                        visit(format!("{subfolder}/{}", entry.file_name().display()), details.modified()?);
                     }
                 }
             }
-            Place::Bucket(store) => {
+            FolderStore::Bucket(store) => {
                 let mut objects = store.list(Some(&subfolder.into()));
                 while let Some(object) = wait(objects.try_next())?? {
                     visit(object.location.to_string(), object.last_modified.into());
@@ -136,8 +140,8 @@ impl Folder {
 
     fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<bool> {
         match &self.place {
-            Place::Directory(root) => self.about(name, put_file(&root.join(name), &bytes, &mode)),
-            Place::Bucket(store) => match wait(store.put_opts(&name.into(), bytes.into(), mode.into()))? {
+            FolderStore::Directory(root) => self.about(name, put_file(&root.join(name), &bytes, &mode)),
+            FolderStore::Bucket(store) => match wait(store.put_opts(&name.into(), bytes.into(), mode.into()))? {
                 Ok(_) => Ok(true),
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
                 Err(error) => Err(error.into()),
@@ -146,7 +150,7 @@ impl Folder {
     }
 
     fn about<T>(&self, name: &str, outcome: io::Result<T>) -> Result<T> {
-        outcome.map_err(|error| Trouble::Passing(format!("{}: {error}", self.url_of(name))))
+        outcome.map_err(|error| TableError::Passing(format!("{}: {error}", self.url_of(name))))
     }
 }
 

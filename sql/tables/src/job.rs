@@ -4,7 +4,7 @@
 //! Must not know: the contents of a table.
 
 use crate::draft::now_ms;
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::keeper::Keeper;
 use crate::maintenance::Reach;
 use crate::records::day_of;
@@ -20,7 +20,7 @@ const BUFFERS_IN_MEMORY: u64 = 8;
 const FETCH_WAIT: Duration = Duration::from_millis(250);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(3600);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Records wait this long for further records, and during a backlog this long for the first commit of a run.
 const GATHER_TIME: Duration = Duration::from_secs(1);
@@ -35,14 +35,14 @@ const SAVED_TIME_MAX: Duration = Duration::from_secs(600);
 pub fn keep(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut dyn FnMut(&Status)) -> End {
     let buffer_bytes_max = BUFFER_BYTES_MAX.min(limits.child_memory_bytes_max / BUFFERS_IN_MEMORY);
     loop {
-        let Err(trouble) = run(broker, name, id, buffer_bytes_max, report);
-        match trouble {
+        let Err(error) = run(broker, name, id, buffer_bytes_max, report);
+        match error {
             // One of two writers always wins, so the table advances until the broker stops one of them.
-            Trouble::Overtaken => {
+            TableError::Overtaken => {
                 tracing::info!(topic = name, "another writer has changed the table; reading it again")
             }
-            Trouble::Passing(why) => return End::Crashed(why),
-            Trouble::Lasting(why) => return End::Failed(why),
+            TableError::Passing(why) => return End::Crashed(why),
+            TableError::Lasting(why) => return End::Failed(why),
         }
     }
 }
@@ -50,7 +50,7 @@ pub fn keep(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut 
 fn run(broker: &Broker, name: &str, id: u64, bytes_max: u64, report: &mut dyn FnMut(&Status)) -> Result<Infallible> {
     let job: Object = broker.get(&format!("/v1/topics/{}/table", topics::escape(name)))?;
     if job.id != id {
-        return Err(Trouble::Passing("another job has replaced this job".to_owned()));
+        return Err(TableError::Passing("another job has replaced this job".to_owned()));
     }
     let mut keeper = Keeper::open(broker, name, &job.definition.plan, bytes_max)?;
     report(&keeper.status());
@@ -59,7 +59,7 @@ fn run(broker: &Broker, name: &str, id: u64, bytes_max: u64, report: &mut dyn Fn
     // A job that restarts often still gets its maintenance.
     let mut look_at = started;
     let mut check_at = started + CHECK_INTERVAL;
-    let mut upkeep_at = started + CHECK_INTERVAL;
+    let mut maintenance_at = started + CHECK_INTERVAL;
     loop {
         keeper.read(FETCH_WAIT)?;
         let now = Instant::now();
@@ -76,10 +76,10 @@ fn run(broker: &Broker, name: &str, id: u64, bytes_max: u64, report: &mut dyn Fn
             report(&keeper.status());
             keeper.merge(Reach::Recent)?;
         }
-        if now >= upkeep_at && keeper.buffered_bytes() == 0 {
+        if now >= maintenance_at && keeper.buffered_bytes() == 0 {
             let has_merged = keeper.merge(Reach::All { today: day_of(now_ms()).unwrap_or(0) })?;
             keeper.sweep(SystemTime::now())?;
-            upkeep_at = Instant::now() + if has_merged { UPKEEP_INTERVAL / 6 } else { UPKEEP_INTERVAL };
+            maintenance_at = Instant::now() + if has_merged { MAINTENANCE_INTERVAL / 6 } else { MAINTENANCE_INTERVAL };
         }
     }
 }

@@ -6,7 +6,7 @@
 //! Must not know: when a step is due.
 
 use crate::draft::{Change, Draft, TOTAL_BYTES, TOTAL_RECORDS};
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::folder::Folder;
 use crate::layout::{self, Layout};
 use crate::maintenance::{self, Reach};
@@ -60,7 +60,7 @@ impl Keeper {
         if table.folder.create(HINT, table.version.to_string().into())? {
             let why =
                 "the store of tables.url breaks conditional puts, so a table could lose records. Use another store";
-            return Err(Trouble::Lasting(why.to_owned()));
+            return Err(TableError::Lasting(why.to_owned()));
         }
         if table.metadata.location() != location {
             table = maintenance::relocate(&table)?;
@@ -116,14 +116,14 @@ impl Keeper {
         if !resets.is_empty() {
             self.check_resets(&resets)?;
         }
-        for piece in &fetched {
+        for chunk in &fetched {
             let records = &mut self.records;
             let bytes_max = self.buffer_bytes_max;
-            self.fetcher.walk::<Trouble>(piece, |offset, record| {
+            self.fetcher.walk::<TableError>(chunk, |offset, record| {
                 if is_full(records, bytes_max) {
                     return Ok(Visit::NotTaken);
                 }
-                records.push(piece.partition, offset, record);
+                records.push(chunk.partition, offset, record);
                 Ok(Visit::Taken)
             })?;
         }
@@ -228,7 +228,7 @@ impl Keeper {
         if let Some(OffsetReset { topic, partition, from_offset, to_offset }) =
             resets.iter().find(|reset| reset.to_offset < reset.from_offset)
         {
-            return Err(Trouble::Lasting(format!(
+            return Err(TableError::Lasting(format!(
                 "{topic}-{partition} ends at offset {to_offset}, but the table holds records up to {from_offset}. The \
                  broker has lost records or runs on a backup. Move the table's folder away, and resume for a new table"
             )));
@@ -244,7 +244,7 @@ impl Keeper {
         self.position.missed_offsets += missed as u64;
         self.commit()?;
         let OffsetReset { topic, partition, from_offset, .. } = &resets[0];
-        Err(Trouble::Lasting(format!(
+        Err(TableError::Lasting(format!(
             "the topic has dropped {missed} offsets before the table held them, from offset {from_offset} of \
              {topic}-{partition}. Raise the topic's retention. Resume to continue behind the gap"
         )))
@@ -275,7 +275,7 @@ fn is_full(records: &Records, bytes_max: u64) -> bool {
 fn find(client: &mut Client, name: &str, location: &str) -> Result<Topic> {
     match client.topic(name) {
         Ok(topic) if location.ends_with(&model::TopicId(topic.id).to_string()) => Ok(topic),
-        Ok(_) | Err(ClientError::NoTopic { .. }) => Err(Trouble::Lasting(format!(
+        Ok(_) | Err(ClientError::NoTopic { .. }) => Err(TableError::Lasting(format!(
             "the topic {name:?} was deleted, or the job's owner may no longer see the topic. The files remain in \
              {location}"
         ))),

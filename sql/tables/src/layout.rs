@@ -5,7 +5,7 @@
 //! Invariants: a layout never changes. A field keeps its id as long as Iceberg allows the change of its type.
 //! Must not know: files, or which types can be joined. Source: Apache Iceberg's table specification, schema evolution.
 
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::evolution::{self, FIELDS_MAX, OnConflict};
 use crate::folder::Folder;
 use crate::table::Table;
@@ -90,7 +90,7 @@ impl Layout {
     /// `Lasting` if a newer schema of the registry contradicts an older one.
     pub fn following(self, table: &Table, news: &[Columns]) -> Result<(Layout, bool)> {
         let columns = news.iter().try_fold(self.columns.clone(), |old, new| joined(&old, new)).map_err(|why| {
-            Trouble::Lasting(format!(
+            TableError::Lasting(format!(
                 "{why}, and a table's column cannot follow. Register a compatible schema, or choose the column's type \
                  with CREATE SOURCE under the topic's name. Then resume"
             ))
@@ -141,8 +141,8 @@ fn key(number: u32) -> String {
     format!("{CURRENT}.{number}")
 }
 
-fn foreign(table: &Table) -> Trouble {
-    Trouble::Lasting(format!("another program, or a newer version, has changed the table at {}", table.folder.url()))
+fn foreign(table: &Table) -> TableError {
+    TableError::Lasting(format!("another program, or a newer version, has changed the table at {}", table.folder.url()))
 }
 
 /// A declaration overrules the registry, and the registry overrules a sample. One stray record changes no type.

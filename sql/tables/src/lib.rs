@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! job: the pace -> keeper: the steps -> records -> parts: Parquet -> draft: a snapshot -> table: versions -> folder
-//!                     |-> layout, evolution: columns       |-> upkeep: merges and the sweep
+//!                     |-> layout, evolution: columns       |-> maintenance: merges and the sweep
 //! archives: the files of a query -> scan: DataFusion's plan
 //! ```
 //! Invariants:
@@ -27,7 +27,7 @@ mod scan;
 mod table;
 
 pub use archives::Archives;
-pub use error::Trouble;
+pub use error::TableError;
 pub use job::keep;
 pub use keeper::Keeper;
 pub use maintenance::Reach;

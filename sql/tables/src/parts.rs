@@ -7,7 +7,7 @@
 //! ```
 //! Must not know: snapshots, or which files a table needs.
 
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::folder::Folder;
 use crate::layout::Layout;
 use crate::records::{self, Day, Held, RAW_COLUMNS, Records};
@@ -54,7 +54,7 @@ impl Part {
         let name = name_in("data", file.file_path());
         let numbers: Vec<u64> = name.split('_').skip(1).take(3).filter_map(|number| number.parse().ok()).collect();
         let [layout, record_bytes, bad_rows] = numbers[..] else {
-            return Err(Trouble::Lasting(format!("another program has added the file {}", file.file_path())));
+            return Err(TableError::Lasting(format!("another program has added the file {}", file.file_path())));
         };
         let day = match file.partition().fields() {
             [Some(Literal::Primitive(PrimitiveLiteral::Int(day)))] => Some(*day),

@@ -9,7 +9,7 @@
 //! ```
 //! Invariant: `_envelope` is NULL if all of this is zero. Must not know: files, or a body's format.
 
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::layout::{ENVELOPE, PARTITION};
 use datafusion::arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::arrow::compute::cast;
@@ -109,7 +109,7 @@ pub fn envelope(record: &Record<'_>) -> Option<Vec<u8>> {
 
 /// Passes each row's partition, offset and record. The batch has at least the [`RAW_COLUMNS`].
 pub fn restore(batch: &RecordBatch, visit: &mut dyn FnMut(i32, i64, &Record<'_>) -> Result<()>) -> Result<()> {
-    let damaged = || Trouble::Lasting("a data file of the table is damaged".to_owned());
+    let damaged = || TableError::Lasting("a data file of the table is damaged".to_owned());
     let [partitions, offsets, times, keys, values, envelopes] =
         RAW_COLUMNS.map(|name| batch.column_by_name(name).ok_or_else(damaged));
     let partitions = partitions?.as_primitive_opt::<Int32Type>().ok_or_else(damaged)?;

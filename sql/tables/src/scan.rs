@@ -239,7 +239,7 @@ impl PartitionStream for Decoding {
                     &batch?,
                     &mut |partition, offset, record| Ok(decoder.push(partition, offset, record)?),
                 )
-                .map_err(|trouble| DataFusionError::Execution(trouble.to_string()))?;
+                .map_err(|error| DataFusionError::Execution(error.to_string()))?;
                 if sender.blocking_send(Ok(decoder.finish())).is_err() {
                     break;
                 }

@@ -14,7 +14,7 @@
 //!
 //! Must not know: topics, or the contents of a data file. Source: Apache Iceberg's table specification, version 2.
 
-use crate::error::{Result, Trouble};
+use crate::error::{Result, TableError};
 use crate::folder::Folder;
 use bytes::Bytes;
 use iceberg::spec::{FormatVersion, Manifest, ManifestEntry, ManifestFile, ManifestList, Snapshot, TableMetadata};
@@ -76,7 +76,7 @@ impl Table {
 
     fn parse(folder: &Folder, version: u64, text: Bytes) -> Result<Table> {
         let metadata = serde_json::from_slice(&text).map_err(|why| {
-            Trouble::Lasting(format!("the file {} is damaged: {why}", folder.url_of(&version_name(version))))
+            TableError::Lasting(format!("the file {} is damaged: {why}", folder.url_of(&version_name(version))))
         })?;
         Ok(Table { folder: folder.clone(), version, metadata, text })
     }
@@ -89,7 +89,7 @@ impl Table {
         }
         self.summary(POSITION).and_then(|text| serde_json::from_str(text).ok()).ok_or_else(|| {
             let url = self.folder.url();
-            Trouble::Lasting(format!("another program has written to {url}, so the table's offsets are unknown"))
+            TableError::Lasting(format!("another program has written to {url}, so the table's offsets are unknown"))
         })
     }
 
@@ -140,7 +140,7 @@ impl Table {
         self.check_kept()?;
         // A repeated request can meet its own first attempt.
         if !self.folder.create(&name, text.clone())? && self.folder.find(&name)?.as_ref() != Some(&text) {
-            return Err(Trouble::Overtaken);
+            return Err(TableError::Overtaken);
         }
         self.check_kept()?;
         let next = Table { folder: self.folder.clone(), version, metadata, text };
@@ -155,7 +155,7 @@ impl Table {
     pub(crate) fn mend_hint(&self) -> Result<()> {
         self.check_kept()?;
         if self.folder.find(&version_name(self.version + 1))?.is_some() {
-            return Err(Trouble::Overtaken);
+            return Err(TableError::Overtaken);
         }
         if hint(&self.folder)? == Some(self.version) { Ok(()) } else { self.write_hint() }
     }
@@ -171,7 +171,7 @@ impl Table {
             0 => newest_version(&self.folder)?.is_none_or(|newest| newest == 1),
             version => self.folder.find(&version_name(version))?.as_ref() == Some(&self.text),
         };
-        if is_kept { Ok(()) } else { Err(Trouble::Overtaken) }
+        if is_kept { Ok(()) } else { Err(TableError::Overtaken) }
     }
 }
 

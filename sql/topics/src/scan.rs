@@ -185,7 +185,7 @@ impl TopicScan {
 }
 
 /// One thread's part of a scan.
-struct Lane {
+struct ScanLane {
     order: Arc<Order>,
     decoder: Decoder,
     batches: tokio::sync::mpsc::Sender<Result<RecordBatch>>,
@@ -194,7 +194,7 @@ struct Lane {
     progress: Progress,
 }
 
-impl Lane {
+impl ScanLane {
     fn run(mut self, ranges: &[Range]) -> Result<(), Failure> {
         if ranges.is_empty() {
             return Ok(());
@@ -261,15 +261,15 @@ impl DisplayAs for TopicScan {
         }
         let schema = self.schema();
         let columns: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-        let mut facts = vec![
+        let mut details = vec![
             format!("topic={}", topic.name),
             format!("offsets=[{}]", offsets.join(", ")),
             format!("columns=[{}]", columns.join(", ")),
         ];
-        facts.extend(limit.map(|limit| format!("limit={limit}")));
+        details.extend(limit.map(|limit| format!("limit={limit}")));
         match format {
-            DisplayFormatType::TreeRender => write!(f, "{}", facts.join("\n")),
-            DisplayFormatType::Default | DisplayFormatType::Verbose => write!(f, "TopicScan: {}", facts.join(", ")),
+            DisplayFormatType::TreeRender => write!(f, "{}", details.join("\n")),
+            DisplayFormatType::Default | DisplayFormatType::Verbose => write!(f, "TopicScan: {}", details.join(", ")),
         }
     }
 }
@@ -298,7 +298,7 @@ impl ExecutionPlan for TopicScan {
         let mut stream = RecordBatchReceiverStreamBuilder::new(self.schema(), 2);
         let decoder = Decoder::new(&order.broker, &order.columns, &order.projection);
         let batches = stream.tx();
-        let lane = Lane {
+        let lane = ScanLane {
             decoder,
             batches,
             rows_left: order.limit.unwrap_or(usize::MAX),

@@ -133,7 +133,7 @@ impl Figures {
     }
 }
 
-/// A FUSE disk, its broker, and the history of all stretches.
+/// A FUSE disk, its broker, and the history of all ranges.
 pub struct FaultRun {
     disk: Disk,
     mount: PathBuf,

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Last octet of the attackers' address.
 const HOST: u8 = 12;
 /// Below the negotiated frame size of every broker.
-const PIECE_BYTES: usize = 100_000;
+const CHUNK_BYTES: usize = 100_000;
 
 const HALF_SENT_CONNECTIONS: usize = 64;
 const HALF_SENT_BYTES: u64 = 15 << 20;
@@ -44,7 +44,7 @@ fn open(field: &WaveContext) -> Result<Connection, LinkError> {
 
 /// Sends large unfinished messages that together exceed the memory cap.
 pub fn half_sent(field: &WaveContext) -> Result<String, String> {
-    let piece = vec![7; PIECE_BYTES];
+    let chunk = vec![7; CHUNK_BYTES];
     let mut connections: Vec<(Connection, u64)> = Vec::new();
     let mut taken: u64 = 0;
     let mut closed: u64 = 0;
@@ -52,15 +52,15 @@ pub fn half_sent(field: &WaveContext) -> Result<String, String> {
         if connections.len() < HALF_SENT_CONNECTIONS
             && let Ok(mut connection) = open(field)
         {
-            let announced = HALF_SENT_BYTES + PIECE_BYTES as u64;
+            let announced = HALF_SENT_BYTES + CHUNK_BYTES as u64;
             frames::put_beginning(&mut connection.out, 0, (b"", b"nobody"), Properties::default(), announced);
             connections.push((connection, HALF_SENT_BYTES));
         }
         let before = taken;
         connections.retain_mut(|(connection, left)| {
             if connection.waiting_bytes() == 0 && *left > 0 {
-                frames::put_body(&mut connection.out, &piece[..piece.len().min(*left as usize)]);
-                *left -= *left.min(&mut (PIECE_BYTES as u64));
+                frames::put_body(&mut connection.out, &chunk[..chunk.len().min(*left as usize)]);
+                *left -= *left.min(&mut (CHUNK_BYTES as u64));
             }
             let waiting = connection.waiting_bytes();
             let is_alive = connection.flush().is_ok();
@@ -81,7 +81,7 @@ pub fn slow_consumers(field: &WaveContext) -> Result<String, String> {
     let mut consumers = Vec::new();
     let mut failed = 0u64;
     let mut sender = open(field).map_err(words)?;
-    let body = vec![7; PIECE_BYTES];
+    let body = vec![7; CHUNK_BYTES];
     let mut sent = 0u64;
     let mut senders = 1u64;
     while !field.over() {

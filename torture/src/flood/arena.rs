@@ -40,7 +40,7 @@ impl<'a> Arena<'a> {
         if folder.exists() {
             std::fs::remove_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         }
-        // Without this setting, a stranger on a loopback address would act as guest.
+        // Without this setting, an unauthenticated client on a loopback address would act as guest.
         let broker_plan = broker_plan(plan, cap, folder, &[("POLYLOG_AUTH_REQUIRE_LOGIN", "true")]);
         let kills_before = cap.killed()?;
         let broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;

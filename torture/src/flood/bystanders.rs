@@ -22,15 +22,15 @@ const VISIT_BYTES: usize = 100_000;
 const SETUP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A bystander's requests, in the notation of `rig::samples`. Each request gets one answer.
-struct Habits {
+struct Requests {
     setup: &'static [&'static str],
     steady: &'static str,
     visit: &'static [&'static str],
 }
 
-fn habits(wire: Wire) -> Habits {
+fn habits(wire: Wire) -> Requests {
     match wire {
-        Wire::Kafka => Habits {
+        Wire::Kafka => Requests {
             setup: &["19 v2 [ '$u 2 1i16 [ ] [ ] ; ] 30000 0i8"],
             steady: "0 v7 null -1i16 30000 [ '$u [ 1 ( batch=x ) ; ] ; ]",
             visit: &[
@@ -39,7 +39,7 @@ fn habits(wire: Wire) -> Habits {
                 "8 v7 '$u -1 ' null [ '$u [ 0 1i64 -1 ' ; ] ; ]",
             ],
         },
-        Wire::Amqp => Habits {
+        Wire::Amqp => Requests {
             setup: &[
                 "40.10 0i16 '$u 'direct 2i8 ( )",
                 "50.10 0i16 '$u-visit 2i8 ( )",
@@ -50,7 +50,7 @@ fn habits(wire: Wire) -> Habits {
             steady: "85.10 1i8 & 60.40 0i16 '$u 'steady 0i8 & content x",
             visit: &["85.10 1i8 & 60.40 0i16 '$u 'visit 0i8 & content <100000:x>", "60.20 0i16 '$u-visit ' 2i8 ( )"],
         },
-        Wire::Remoting => Habits {
+        Wire::Remoting => Requests {
             setup: &["17 topic=$u readQueueNums=2 writeQueueNums=2 perm=6"],
             steady: "10 topic=$u queueId=1 body=x",
             visit: &[
@@ -60,7 +60,7 @@ fn habits(wire: Wire) -> Habits {
                 "15 topic=$u consumerGroup=$u commitOffset=1",
             ],
         },
-        Wire::Grpc => Habits {
+        Wire::Grpc => Requests {
             setup: &[],
             steady: "SendMessage 1( 1( 2=$u-steady ) 3( 3=id 5:1 6:1 ) 4=x )",
             visit: &[
@@ -68,17 +68,17 @@ fn habits(wire: Wire) -> Habits {
                 "ReceiveMessage 1( 2=$u ) 2( 1( 2=$u ) 2:-1 ) 4:1 5( 1:3600 ) 7( 2:100000000 )",
             ],
         },
-        Wire::Mqtt => Habits {
+        Wire::Mqtt => Requests {
             setup: &[],
             steady: "32 '$u/steady 1i16 ( ) =x",
             visit: &["82 1i16 ( ) '$u/visit 1i8", "32 '$u/visit 2i16 ( ) =<100000:x>"],
         },
-        Wire::Web => Habits {
+        Wire::Web => Requests {
             setup: &[],
             steady: "POST /topics/$u-steady x",
             visit: &["POST /topics/$u <100000:x>", "POST /topics/$u/groups/$u/receive?wait_s=30&invisible_s=3600"],
         },
-        Wire::Http => Habits {
+        Wire::Http => Requests {
             setup: &[
                 r#"PUT /v1/exchanges/$u {"type":"direct"}"#,
                 "PUT /v1/queues/$u-visit {}",

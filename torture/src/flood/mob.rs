@@ -23,7 +23,7 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Identity {
     /// Has no credentials.
-    Stranger,
+    Unauthenticated,
     /// Logs in as the samples' user before the first request.
     User,
     /// Sends the login as a part of the request.
@@ -84,7 +84,7 @@ impl Attack {
     fn encode(&mut self) -> Request {
         let number = self.first_number.unwrap_or_else(|| NEXT_NUMBER.fetch_add(1, Ordering::Relaxed));
         self.first_number = self.first_number.map(|number| number + 1);
-        self.template.request((self.identity != Identity::Stranger).then_some(OWNER), self.size, number)
+        self.template.request((self.identity != Identity::Unauthenticated).then_some(OWNER), self.size, number)
     }
 }
 

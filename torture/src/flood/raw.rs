@@ -73,7 +73,7 @@ impl WaveContext {
 
     /// Connects from 127.0.0.`host` to the Kafka listener, and logs in as [`ATTACKER`].
     pub fn connect(&self, host: u8) -> io::Result<TcpStream> {
-        let mut stream = self.connect_as_stranger(host)?;
+        let mut stream = self.connect_as_unauthenticated(host)?;
         let login = format!("\0{ATTACKER}\0{ATTACKER}");
         stream.write_all(&request(17, 1, &Encoder::default().string("PLAIN").bytes))?;
         stream.write_all(&request(36, 1, &Encoder::default().byte_string(login.as_bytes()).bytes))?;
@@ -91,7 +91,7 @@ impl WaveContext {
     }
 
     /// Connects from 127.0.0.`host` to the Kafka listener.
-    pub fn connect_as_stranger(&self, host: u8) -> io::Result<TcpStream> {
+    pub fn connect_as_unauthenticated(&self, host: u8) -> io::Result<TcpStream> {
         self.connect_to(self.endpoints.kafka, host)
     }
 

@@ -52,10 +52,11 @@ pub fn run(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Str
     Ok(good)
 }
 
-/// Strangers hold large unfinished frames, and send just enough to count as alive. Many small frames follow.
+/// Unauthenticated clients hold large unfinished frames, and send just enough to count as alive.
+/// Many small frames follow.
 fn unfinished_frames(arena: &mut Arena<'_>) -> Result<(), String> {
     let slow = |count, first_percent, bytes_per_s| Attack {
-        identity: Identity::Stranger,
+        identity: Identity::Unauthenticated,
         pace: Pace::Slow { first_percent, bytes_per_s },
         ..arena.attack(Wire::Remoting, "10 topic=t body=<16700000:x>", count)
     };
@@ -120,23 +121,23 @@ fn ask_as_bystander(arena: &Arena<'_>, text: &str) -> Result<(), String> {
     answered.map(drop).map_err(|error| format!("a bystander's request {text:?}: {error}"))
 }
 
-/// Strangers send large messages in calls that never end.
+/// Unauthenticated clients send large messages in calls that never end.
 fn unfinished_calls(arena: &mut Arena<'_>) -> Result<(), String> {
     let attack = arena.attack(Wire::Grpc, "SendMessage 1( 4=<4000000:x> )", 160);
     let pace = Pace::Slow { first_percent: 95, bytes_per_s: 20_000 };
-    arena.endure([Attack { identity: Identity::Stranger, pace, reads: true, ..attack }]).map(drop)
+    arena.endure([Attack { identity: Identity::Unauthenticated, pace, reads: true, ..attack }]).map(drop)
 }
 
-/// Strangers open thousands of calls on each connection, and send no message.
+/// Unauthenticated clients open thousands of calls on each connection, and send no message.
 fn idle_calls(arena: &mut Arena<'_>) -> Result<(), String> {
     let attack = arena.attack(Wire::Grpc, "<4000 Telemetry open &>", 14);
-    arena.complete(Attack { identity: Identity::Stranger, reads: true, ..attack }).map(drop)
+    arena.complete(Attack { identity: Identity::Unauthenticated, reads: true, ..attack }).map(drop)
 }
 
-/// Strangers send nothing but the PING and SETTINGS frames of HTTP/2.
+/// Unauthenticated clients send nothing but the PING and SETTINGS frames of HTTP/2.
 fn pings(arena: &mut Arena<'_>) -> Result<(), String> {
     let frames = "hex <2000:0000080600000000000000000000000000000000040000000000>";
-    let attack = Attack { identity: Identity::Stranger, reads: true, ..arena.attack(Wire::Grpc, frames, 100) };
+    let attack = Attack { identity: Identity::Unauthenticated, reads: true, ..arena.attack(Wire::Grpc, frames, 100) };
     arena.endure([Attack { request_count: 1000, ..attack }]).map(drop)
 }
 

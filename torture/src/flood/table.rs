@@ -53,7 +53,7 @@ impl Manner {
                 // A gRPC client must read the updates of its window.
                 let pace = Pace::Slow { first_percent: 90, bytes_per_s: 8000 };
                 let user = Attack { pace, reads: true, ..sharing(64, 4) };
-                vec![Attack { identity: Identity::Stranger, ..user.clone() }, user]
+                vec![Attack { identity: Identity::Unauthenticated, ..user.clone() }, user]
             }
             Manner::Largest => {
                 let deaf = sharing(16, 2);

@@ -153,7 +153,7 @@ fn crowd(field: &WaveContext, host: u8, most: usize) -> (usize, u64, u64) {
             }
             field.pause(CHURN_PAUSE);
         }
-        match field.connect_as_stranger(host) {
+        match field.connect_as_unauthenticated(host) {
             Ok(mut stream) => {
                 // An immediate disconnect is expected here.
                 let _ = match opened % 4 {
@@ -221,7 +221,7 @@ fn byte_by_byte(field: &WaveContext) -> Result<String, String> {
     let mut closed = 0u64;
     while !field.over() {
         while streams.len() < DRIPS && !field.over() {
-            match field.connect_as_stranger(5) {
+            match field.connect_as_unauthenticated(5) {
                 Ok(stream) => streams.push((stream, &bytes)),
                 Err(_) => break,
             }

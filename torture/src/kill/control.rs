@@ -7,7 +7,7 @@
 //! Any violation, unexpected rejection or failed restart counts. A failed start on an empty directory does not count,
 //! because the build may lack the bug.
 
-use super::{GROUPS, KillPlan, TIMEOUT, Verdict, run_group};
+use super::{GROUPS, KillPlan, KillVerdict, TIMEOUT, run_group};
 use rig::broker::{Broker, BrokerPlan};
 use std::fs;
 
@@ -48,7 +48,7 @@ fn seen(plan: &KillPlan, bug: &str) -> Result<Option<String>, String> {
     let folder = plan.folder.join(format!("planted-{bug}"));
     let plan = KillPlan { planted: Some(bug.to_owned()), program, folder, ..*plan };
     knows(&plan, bug)?;
-    let mut verdict = Verdict::default();
+    let mut verdict = KillVerdict::default();
     for (index, group) in GROUPS.iter().enumerate().rev() {
         match run_group(&plan, index as u64, group, plan.rounds, &mut verdict) {
             Ok(()) if verdict.tally.clean() => {}

@@ -83,7 +83,7 @@ const ENCRYPTED: &[(&str, &str)] = &[SMALL_SETTINGS[0], SMALL_SETTINGS[1], SMALL
 
 /// The combined result of all groups.
 #[derive(Default)]
-struct Verdict {
+struct KillVerdict {
     tally: Tally,
     kills: u64,
     kills_while_starting: u64,
@@ -108,7 +108,7 @@ pub fn run(plan: &KillPlan) -> Result<bool, String> {
 }
 
 fn honest(plan: &KillPlan) -> Result<bool, String> {
-    let mut verdict = Verdict::default();
+    let mut verdict = KillVerdict::default();
     let count = GROUPS.len() as u64;
     for (index, group) in (0..).zip(&GROUPS) {
         let rounds = plan.rounds / count + u64::from(index < plan.rounds % count);
@@ -139,7 +139,7 @@ fn honest(plan: &KillPlan) -> Result<bool, String> {
     Ok(verdict.tally.clean() && never.is_empty())
 }
 
-impl Verdict {
+impl KillVerdict {
     /// Prints request counts and returns the advertised requests that were never sent.
     fn never_sent(&self, rounds: u64) -> Vec<String> {
         let sent = kafka::sent();
@@ -168,7 +168,7 @@ struct ExtraTopic {
     partitions: i32,
 }
 
-fn run_group(plan: &KillPlan, index: u64, group: &Group, rounds: u64, verdict: &mut Verdict) -> Result<(), String> {
+fn run_group(plan: &KillPlan, index: u64, group: &Group, rounds: u64, verdict: &mut KillVerdict) -> Result<(), String> {
     let folder = plan.folder.join(format!("seed-{}-group-{index}", plan.seed));
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
@@ -213,7 +213,7 @@ struct GroupRun {
     begin: Instant,
     rng: Rng,
     broker: BrokerPlan,
-    /// The history of all stretches, without their final reads.
+    /// The history of all ranges, without their final reads.
     history: History,
     extra: Vec<ExtraTopic>,
     next_client: u32,
@@ -221,7 +221,7 @@ struct GroupRun {
 
 impl GroupRun {
     /// Some rounds, then everything is read and judged. The broker is down before and after.
-    fn stretch(&mut self, rounds: u64, verdict: &mut Verdict) -> Result<(Report, Findings), String> {
+    fn stretch(&mut self, rounds: u64, verdict: &mut KillVerdict) -> Result<(Report, Findings), String> {
         let shared = Shared::new(std::mem::take(&mut self.history), self.begin);
         let first_client = self.next_client;
         // One more for the topic maker.
@@ -256,7 +256,13 @@ impl GroupRun {
     }
 
     /// Runs the rounds. Returns the restarted broker after all sends have completed.
-    fn rounds(&mut self, rounds: u64, shared: &Shared, client: u32, verdict: &mut Verdict) -> Result<Broker, String> {
+    fn rounds(
+        &mut self,
+        rounds: u64,
+        shared: &Shared,
+        client: u32,
+        verdict: &mut KillVerdict,
+    ) -> Result<Broker, String> {
         let mut extra_number = value::first_of_client(client);
         for _ in 0..rounds {
             let mut broker = self.start(shared, verdict)?;
@@ -287,7 +293,7 @@ impl GroupRun {
     }
 
     /// Starts the broker and waits for its first answer about data.
-    fn start(&mut self, shared: &Shared, verdict: &mut Verdict) -> Result<Broker, String> {
+    fn start(&mut self, shared: &Shared, verdict: &mut KillVerdict) -> Result<Broker, String> {
         if self.rng.once_in(8) && self.broker.data_dir.exists() {
             let starting = Broker::spawn(&self.broker).map_err(|error| error.to_string())?;
             std::thread::sleep(Duration::from_micros(self.rng.within(0..60_000)));

@@ -93,7 +93,7 @@ const ENCRYPTED: &Settings =
 
 /// Totals over all cuts.
 #[derive(Default)]
-struct Verdict {
+struct PowerVerdict {
     cuts: u64,
     kills: u64,
     tally: Tally,
@@ -149,7 +149,7 @@ pub fn run(plan: &PowerPlan) -> Result<bool, String> {
 
 /// Tests the unmodified broker, dividing the cuts among the machine configurations.
 fn honest(plan: &PowerPlan, folder: &Path, machine: impl Fn(&Settings, &str) -> GuestPlan) -> Result<bool, String> {
-    let mut verdict = Verdict::default();
+    let mut verdict = PowerVerdict::default();
     let count = MACHINES.len() as u64;
     for (index, Machine { name, settings, shards }) in (0..).zip(MACHINES) {
         let cuts = plan.cuts / count + u64::from(index < plan.cuts % count);
@@ -189,7 +189,7 @@ fn control(
     let mut seen = 0;
     for cut in 0..plan.cuts {
         image::write_disk(&guest.disk, DISK_BYTES)?;
-        let mut verdict = Verdict::default();
+        let mut verdict = PowerVerdict::default();
         let mut rng = Rng::of(plan.seed, cut);
         // Do not aim at a flush, which would persist the data that the bug fails to sync. A refused start does not
         // count as a detected loss.
@@ -213,7 +213,7 @@ fn life_of(
     aimed: bool,
     rng: &mut Rng,
     evidence: &Path,
-    verdict: &mut Verdict,
+    verdict: &mut PowerVerdict,
 ) -> Result<(Report, Findings), String> {
     let begin = Instant::now();
     let shared = Shared::new(History::default(), begin);
@@ -258,7 +258,7 @@ fn cuts_of(
     aimed: bool,
     rng: &mut Rng,
     shared: &Shared,
-    verdict: &mut Verdict,
+    verdict: &mut PowerVerdict,
 ) -> Result<Guest, String> {
     for number in 0..cuts {
         let pace = rng.once_in(2).then(|| Pace { rng: Rng::new(rng.bits()), flush_us: FLUSH_US });
@@ -300,7 +300,7 @@ fn serve(
     pace: Option<Pace>,
     shared: &Shared,
     again: bool,
-    verdict: &mut Verdict,
+    verdict: &mut PowerVerdict,
 ) -> Result<Guest, String> {
     let mut boots = 1;
     let mut pace = pace;

@@ -47,7 +47,7 @@ pub struct RotPlan {
 /// Detection counts for one kind of file.
 #[derive(Default)]
 struct Row {
-    pieces: u64,
+    chunks: u64,
     fsck: u64,
     start: u64,
     read: u64,
@@ -87,7 +87,7 @@ pub fn run(plan: &RotPlan) -> Result<bool, String> {
         salvaged += u64::from(with_salvage);
         let verdict = judge(plan, &path, written, &damage, with_salvage)?;
         let row = rows.entry(damage.kind).or_default();
-        row.pieces += 1;
+        row.chunks += 1;
         row.fsck += u64::from(verdict.fsck);
         row.start += u64::from(verdict.start);
         row.read += u64::from(verdict.read);
@@ -106,11 +106,11 @@ pub fn run(plan: &RotPlan) -> Result<bool, String> {
     for sentence in wrong.iter().take(WRONG_SHOWN_MAX) {
         println!("  FAILED {sentence}");
     }
-    let pieces: u64 = rows.values().map(|row| row.pieces).sum();
+    let chunks: u64 = rows.values().map(|row| row.chunks).sum();
     let harmless: u64 = rows.values().map(|row| row.harmless).sum();
     println!(
-        "{pieces} corruptions: {} found, {harmless} harmless, {} wrong",
-        pieces - harmless,
+        "{chunks} corruptions: {} found, {harmless} harmless, {} wrong",
+        chunks - harmless,
         rows.values().map(|row| row.wrong).sum::<u64>()
     );
     if wrong.is_empty() {
@@ -129,13 +129,13 @@ fn print_table(rows: &BTreeMap<&'static str, Row>) {
     for (kind, row) in rows {
         println!(
             "{kind:<12} {:>7} {:>8} {:>8} {:>8} {:>9} {:>6}",
-            row.pieces, row.fsck, row.start, row.read, row.harmless, row.wrong
+            row.chunks, row.fsck, row.start, row.read, row.harmless, row.wrong
         );
     }
 }
 
 #[derive(Default)]
-struct Verdict {
+struct RotVerdict {
     fsck: bool,
     start: bool,
     read: bool,
@@ -148,8 +148,8 @@ fn judge(
     written: &Written,
     damage: &Damage,
     with_salvage: bool,
-) -> Result<Verdict, String> {
-    let mut verdict = Verdict::default();
+) -> Result<RotVerdict, String> {
+    let mut verdict = RotVerdict::default();
     let (code, told) = tool(&plan.program, &["fsck".as_ref(), path.as_ref()])?;
     match code {
         Some(0) => {}
@@ -201,7 +201,7 @@ fn salvage(
     path: &Path,
     written: &Written,
     damage: &Damage,
-    verdict: &mut Verdict,
+    verdict: &mut RotVerdict,
 ) -> Result<(), String> {
     let out = path.with_file_name("salvaged");
     let _ = fs::remove_dir_all(&out);

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const CONNECTIONS_MAX: u64 = 200;
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// One connection in this many is dropped, after `CUT_BYTES` in one direction.
 const CUT_ONE_IN: u64 = 3;
 const CUT_BYTES: std::ops::Range<u64> = 1_000..20_000_000;
@@ -113,11 +113,11 @@ fn carry(client: TcpStream, state: &Arc<State>, cut_after: Option<u64>) -> std::
 
 /// Copies bytes until either side closes or the limit is reached. Returns true at the limit.
 fn pass_on(mut from: TcpStream, mut to: TcpStream, cut_after: Option<u64>) -> bool {
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     let mut left = cut_after.unwrap_or(u64::MAX);
-    while let Ok(count @ 1..) = from.read(&mut piece) {
+    while let Ok(count @ 1..) = from.read(&mut chunk) {
         let passed = (count as u64).min(left);
-        if to.write_all(&piece[..passed as usize]).is_err() {
+        if to.write_all(&chunk[..passed as usize]).is_err() {
             break;
         }
         left -= passed;

@@ -143,7 +143,7 @@ impl Soak {
         mixed::prepare(broker.address)?;
         let outcome = std::thread::scope(|scope| {
             mixed::start(scope, &mixed, self.cuts.address(), self.rng.bits());
-            let outcome = self.stretches(&mut broker);
+            let outcome = self.ranges(&mut broker);
             mixed.end();
             outcome
         });
@@ -162,7 +162,7 @@ impl Soak {
         Ok(self.figures.wrong.is_empty())
     }
 
-    fn stretches(&mut self, broker: &mut Broker) -> Result<(), String> {
+    fn ranges(&mut self, broker: &mut Broker) -> Result<(), String> {
         while Instant::now() < self.until {
             let end = self.until.min(Instant::now() + STRETCH);
             self.stretch(broker, end)?;

@@ -7,7 +7,7 @@
 //! Owns: the cookie's text, and the token of forms. Must not know: HTTP, pages, rights.
 
 use contract::users;
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use model::base64;
 use node::Node;
 use ops::admin::logouts::LoginId;
@@ -48,7 +48,7 @@ pub struct Login {
 
 impl Login {
     /// Returns the cookie or the code of a new login.
-    pub fn issue(node: &Node, proof: Proof, user: &str, account: &Account, expires_at_ms: u64) -> String {
+    pub fn issue(node: &Node, proof: Proof, user: &str, account: &UserDefinition, expires_at_ms: u64) -> String {
         let user = base64::write_id(user.as_bytes());
         let id = base64::write_id(&random::bytes::<16>());
         let claim = format!("{user}.{id}.{expires_at_ms}");
@@ -63,7 +63,7 @@ impl Login {
         let login = Login { user: user.into(), id: id.to_owned(), expires_at_ms: expiry.parse().ok()? };
         let account = node.catalog.load().access.user(&login.user).cloned();
         // An unknown user costs a signature too, so timing reveals no names.
-        let wanted = signature(node, proof, claim, account.as_deref().unwrap_or(&Account::default()));
+        let wanted = signature(node, proof, claim, account.as_deref().unwrap_or(&UserDefinition::default()));
         let is_valid = passwords::is_same(given.as_bytes(), wanted.as_bytes())
             && login.expires_at_ms > node.clock.now().wall_ms
             && account.is_some_and(|account| !login.id().has_ended(&account));
@@ -80,7 +80,7 @@ impl Login {
     }
 }
 
-fn signature(node: &Node, proof: Proof, claim: &str, account: &Account) -> String {
+fn signature(node: &Node, proof: Proof, claim: &str, account: &UserDefinition) -> String {
     let credentials = account.credentials.iter().map(|text| &**text);
     let hashes = credentials.filter(|text| proof != Proof::Password || users::key_name(text).is_none());
     node.logins.keyring.sign([proof.purpose(), claim].into_iter().chain(hashes))

@@ -23,10 +23,10 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::any;
 use backend::Endpoints;
-use console::{Fields, LoginTrouble, Look, Outcome, ROOT, Visit};
+use console::{Fields, LoginProblem, Look, Outcome, ROOT, Visit};
 use contract::users::GUEST;
 use cookie::{Login, Proof};
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use kernel::telemetry::refusal::Requester;
 use node::Node;
 use node::access::failures::LoginFailure;
@@ -61,7 +61,7 @@ pub fn router(endpoints: Vec<&'static Endpoint>) -> Router<Arc<Pages>> {
     let serve = any(move |State(pages): State<Arc<Pages>>, request: Request| async move {
         let (head, body) = request.into_parts();
         let look = Look::choose(cookies(&head, LOOK_COOKIE).next(), text(&head, "accept-language"));
-        let exchange = Exchange { pages: &pages, table: &table, head: &head, look };
+        let exchange = HttpExchange { pages: &pages, table: &table, head: &head, look };
         let mut response = exchange.answer(body).await.unwrap_or_else(|error| {
             let page = console::failure_page(look, &error);
             (status_of(error), Html(page)).into_response()
@@ -81,21 +81,21 @@ pub fn is_login(request: &Request) -> bool {
 }
 
 /// Returns the path of a login address. Opening the path spends nothing, so a link preview cannot use the code up.
-pub fn login_path(node: &Node, user: &str, account: &Account, expires_at_ms: u64) -> String {
+pub fn login_path(node: &Node, user: &str, account: &UserDefinition, expires_at_ms: u64) -> String {
     format!("{ENTER}?code={}", query::encoded(&Login::issue(node, Proof::Code, user, account, expires_at_ms)))
 }
 
 /// One request to the console.
-struct Exchange<'a> {
+struct HttpExchange<'a> {
     pages: &'a Pages,
     table: &'a [&'static Endpoint],
     head: &'a Parts,
     look: Look,
 }
 
-impl Exchange<'_> {
+impl HttpExchange<'_> {
     async fn answer(&self, body: Body) -> Result<Response> {
-        let Exchange { pages, table, head, look } = *self;
+        let HttpExchange { pages, table, head, look } = *self;
         let path = head.uri.path();
         let is_post = head.method == Method::POST;
         if !is_post && !matches!(head.method, Method::GET | Method::HEAD) {
@@ -186,10 +186,10 @@ impl Exchange<'_> {
         };
         let Some(user) = checked.filter(|user| !is_key && self.admits(node, user)) else {
             LoginFailure::Wrong.report(requester);
-            return Ok(self.login_page(node, form, Some(LoginTrouble::Wrong)).await);
+            return Ok(self.login_page(node, form, Some(LoginProblem::Wrong)).await);
         };
         if !self.may_enter(node, host, &user) {
-            return Ok(self.login_page(node, form, Some(LoginTrouble::NoTag)).await);
+            return Ok(self.login_page(node, form, Some(LoginProblem::NoTag)).await);
         }
         node::access::grants::await_upgrade(node, &user).await;
         self.begin_login(node, Proof::Password, &user, form.get("next"))
@@ -207,7 +207,7 @@ impl Exchange<'_> {
                 protocol: Some("http"),
                 ..Requester::default()
             });
-            return Ok(self.login_page(node, &nothing, Some(LoginTrouble::Spent)).await);
+            return Ok(self.login_page(node, &nothing, Some(LoginProblem::Spent)).await);
         };
         if self.head.method != Method::POST {
             return Ok(Html(console::enter_page(self.look, &login.user, code)).into_response());
@@ -215,7 +215,7 @@ impl Exchange<'_> {
         match Admin::new(host.clone(), login.user.clone(), peer).end_login(login.id()).await {
             Ok(()) => self.begin_login(node, Proof::SpentCode, &login.user, ROOT),
             Err(error) if error.kind == ErrorKind::Conflict => {
-                Ok(self.login_page(node, &nothing, Some(LoginTrouble::Spent)).await)
+                Ok(self.login_page(node, &nothing, Some(LoginProblem::Spent)).await)
             }
             Err(error) => Err(error),
         }
@@ -235,13 +235,13 @@ impl Exchange<'_> {
         Ok(self.redirect_with(next, &self.cookie_name(), &cookie, lifetime_s))
     }
 
-    async fn login_page(&self, node: &Arc<Node>, given: &Fields, trouble: Option<LoginTrouble>) -> Response {
+    async fn login_page(&self, node: &Arc<Node>, given: &Fields, problem: Option<LoginProblem>) -> Response {
         // The node caches a right password, and the queue of logins bounds the cost of a wrong one.
         let names_guest = self.admits(node, GUEST)
             && node.catalog.load().access.user(GUEST).is_some()
             && login::basic(node, self.head, GUEST, GUEST).await.is_ok_and(|user| user.is_some());
-        let status = if trouble.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
-        (status, Html(console::login_page(self.look, given, names_guest, trouble))).into_response()
+        let status = if problem.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
+        (status, Html(console::login_page(self.look, given, names_guest, problem))).into_response()
     }
 
     fn admits(&self, node: &Node, user: &str) -> bool {

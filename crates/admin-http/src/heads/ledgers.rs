@@ -4,7 +4,7 @@
 //! Owns: the translation of ledgers into administration's shapes. Must not know: rights, paging, lag.
 //! `group` is always the name of the ledgers, with the head's scope.
 
-use kernel::api::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::api::lease::{LeaseError, LedgerAction, LedgerStats, Manage, Start};
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};
@@ -20,11 +20,11 @@ fn manage(group: &Arc<str>, partitions: Vec<PartitionId>, action: LedgerAction) 
     Command::Ledgers(Box::new(Manage { group: Some(group.clone()), partitions, action }))
 }
 
-async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<LedgerFigures>> {
+async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<LedgerStats>> {
     let mut ledgers = Vec::new();
     for reply in scope.ask_shards(commands).await? {
-        let Reply::Ledgers(figures) = reply else { return Err(AdminError::wrong_reply()) };
-        ledgers.extend(figures.map_err(|error| match error {
+        let Reply::Ledgers(stats) = reply else { return Err(AdminError::wrong_reply()) };
+        ledgers.extend(stats.map_err(|error| match error {
             LeaseError::Denied => AdminError::forbidden("a right on the group or on one of its topics is missing"),
             LeaseError::Full(full) => AdminError::conflict(full.to_string()),
             LeaseError::NotFound => AdminError::conflict("a topic of the group has been deleted"),
@@ -39,14 +39,14 @@ async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<Led
     Ok(ledgers)
 }
 
-pub async fn on_all_shards(scope: &Scope, group: &Arc<str>, action: LedgerAction) -> Result<Vec<LedgerFigures>> {
+pub async fn on_all_shards(scope: &Scope, group: &Arc<str>, action: LedgerAction) -> Result<Vec<LedgerStats>> {
     let command = |shard| (shard, manage(group, Vec::new(), action));
     let commands = scope.catalog().shards_of(scope.ctx.namespace).map(command).collect();
     run(scope, commands).await
 }
 
 /// The sums over a group's ledgers, without a topic for dead letters.
-pub fn unfinished(ledgers: &[LedgerFigures]) -> Unfinished {
+pub fn unfinished(ledgers: &[LedgerStats]) -> Unfinished {
     Unfinished {
         leased: ledgers.iter().map(|ledger| ledger.leased).sum(),
         retrying: ledgers.iter().map(|ledger| ledger.retried).sum(),

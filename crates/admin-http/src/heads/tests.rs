@@ -5,7 +5,7 @@ use super::{amqp, kafka, mqtt, rocketmq};
 use crate::exporter::{Exporter, Scrape};
 use contract::Head;
 use contract::settings::{Declaration, Value, Values};
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices};
 use ops::metrics::{DiskLevels, Levels};
@@ -29,7 +29,7 @@ fn full() -> String {
     let levels = Levels {
         alerts: ops::alerts::AlertLevels::example(),
         forward: Some(Default::default()),
-        shards: [(0, ShardFigures::default())].into(),
+        shards: [(0, ShardStats::default())].into(),
         refusals: vec![("login".to_owned(), 1)],
         stored: [("/".to_owned(), (0, 1))].into(),
         resident_bytes: Some(1),
@@ -101,7 +101,7 @@ fn repository(path: &str) -> PathBuf {
 
 /// `UPDATE_EXPECT=1 cargo test -p admin-http` regenerates the table.
 #[test]
-fn every_figure_is_documented() {
+fn every_stat_is_documented() {
     let mut table = String::from("| name | kind | labels | meaning |\n|---|---|---|---|\n");
     for (name, told) in families(&full()) {
         assert!(told.has_samples, "the test's page has no sample of {name}");
@@ -220,7 +220,7 @@ fn the_rules_for_prometheus_are_the_built_in_rules_and_query_exported_metrics() 
     for (text, rule) in shipped.into_iter().zip(built_in) {
         let field = |name: &str| text.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
         let expression = field("expr: ");
-        assert_eq!(field("labels: "), format!("{{ rule: {}, severity: {} }}", rule.name, rule.severity.word()));
+        assert_eq!(field("labels: "), format!("{{ rule: {}, severity: {} }}", rule.name, rule.severity.as_str()));
         assert_eq!(field("for: "), format!("{}s", rule.duration_ms / 1000), "{}", rule.name);
         let limit = format!(" {} {}", if rule.below { '<' } else { '>' }, rule.threshold);
         assert!(expression.split(" and ").next().unwrap().ends_with(&limit), "{expression} lacks{limit}");

@@ -19,7 +19,7 @@ use node::settings::StorageMode;
 use ops::admin::Result;
 use ops::admin::cluster::ShardWord;
 use ops::admin::host::{Host, Pending};
-use ops::alerts::{Board, Duty, NodeFacts, Outlet, Post, Watch};
+use ops::alerts::{Assignment, Board, NodeDetails, Outlet, Post, Watch};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,9 +119,14 @@ impl Outlet for NodeOutlet {
 /// Starts both watches, which end with the runtime. `offers` are the certificates of all listeners.
 pub fn start(pages: Arc<Pages>, offers: Vec<Offer>) {
     let (Some(node), Some(host), Some(id)) = (pages.node.get(), pages.host.get(), pages.node_id.get()) else { return };
-    let watch = |duty| Watch::new(host.clone(), duty);
-    node.runtime.spawn(watch_cluster(watch(Duty::Cluster), host.clone(), node.clone(), pages.about.alerts_interval));
-    node.runtime.spawn(watch_node(watch(Duty::Node(id.unsigned_abs())), pages.clone(), node.clone(), offers));
+    let watch = |assignment| Watch::new(host.clone(), assignment);
+    node.runtime.spawn(watch_cluster(
+        watch(Assignment::Cluster),
+        host.clone(),
+        node.clone(),
+        pages.about.alerts_interval,
+    ));
+    node.runtime.spawn(watch_node(watch(Assignment::Node(id.unsigned_abs())), pages.clone(), node.clone(), offers));
 }
 
 fn samples_max(node: &Node) -> usize {
@@ -137,7 +142,7 @@ fn ticks(period: Duration) -> Interval {
 async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, interval: Duration) {
     let mut looks = ticks(LOOK_INTERVAL);
     let mut rounds = ticks(interval);
-    let mut tenure = None;
+    let mut ownership = None;
     loop {
         let is_round = tokio::select! {
             _ = rounds.tick() => true,
@@ -148,12 +153,12 @@ async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, i
         let local = cluster.nodes.iter().find(|node| node.is_local).map(|node| node.id);
         let meta = cluster.shards.get(ShardId::META.0 as usize);
         let epoch = meta.filter(|it| it.node == local && it.state == ShardWord::Serving).map(|shard| shard.epoch);
-        if std::mem::replace(&mut tenure, epoch) != epoch {
+        if std::mem::replace(&mut ownership, epoch) != epoch {
             // The first round waits a moment, so that the catalog has the last documents of the previous owner.
             watch.rest();
             rounds = ticks(interval);
         } else if is_round && epoch.is_some() {
-            crate::turns::aside(watch.round(&NodeFacts::default(), samples_max(&node))).await;
+            crate::turns::aside(watch.round(&NodeDetails::default(), samples_max(&node))).await;
         }
     }
 }
@@ -165,19 +170,19 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
         rounds.tick().await;
         throttled.look(&node).await;
         let log_stores = node.metrics.log_stores.seen.lock().clone();
-        let facts = NodeFacts {
+        let details = NodeDetails {
             // A hung file system must not stop the other alerts.
             disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
             is_disk_full: about::is_disk_full(&pages),
             failing_log_stores: (!log_stores.stores.is_empty()).then(|| log_stores.failing_count() as u64),
-            is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.trouble(Instant::now()).is_some()),
+            is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.problem(Instant::now()).is_some()),
             backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
             instant_age_s: about::instant_age_s(&node),
             certificate_expiry_ms: offers.iter().filter_map(Offer::expiry_ms).min(),
             is_unfit: node.unfitness().is_some(),
             throttled_users: throttled.users.clone(),
         };
-        watch.round(&facts, samples_max(&node)).await;
+        watch.round(&details, samples_max(&node)).await;
     }
 }
 
@@ -189,8 +194,8 @@ impl Throttled {
         if began < self.next_look || (count == self.throttle_count && self.users.is_empty()) {
             return;
         }
-        let holders = views::labels(node).iter().map(|label| label.holder).collect();
-        let views = views::collect(node, holders, STORE_TIMEOUT).await;
+        let connections = views::labels(node).iter().map(|label| label.connection).collect();
+        let views = views::collect(node, connections, STORE_TIMEOUT).await;
         let users = views.into_iter().filter(|view| view.throttled_by.is_some()).filter_map(|view| view.user);
         self.users = users.collect::<BTreeSet<_>>().into_iter().collect();
         self.throttle_count = count;

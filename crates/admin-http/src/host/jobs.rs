@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 /// In a cluster, other nodes start jobs and give up shards, so a node looks for jobs this often.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the jobs of this node's cells until the runtime stops. `is_due` announces a new job.
+/// Runs the jobs of this node's home shards until the runtime stops. `is_due` announces a new job.
 pub async fn keep_running(node: Arc<Node>, host: Arc<dyn Host>, is_due: Arc<Notify>) {
     let runner = Runner { host, metrics: node.metrics.clone(), sleep: |pause| Box::pin(sleep(pause)) };
     let mut tasks = BTreeMap::<(Arc<str>, u64), JoinHandle<()>>::new();
@@ -37,5 +37,5 @@ pub async fn keep_running(node: Arc<Node>, host: Arc<dyn Host>, is_due: Arc<Noti
 /// The jobs of a mirrored namespace arrive with its home, and nobody announces them.
 fn has_mirror(node: &Node) -> bool {
     let catalog = node.catalog.load();
-    catalog.access.namespaces().any(|(_, namespace)| catalog.standing(namespace.id).term > 0)
+    catalog.access.namespaces().any(|(_, namespace)| catalog.site_status(namespace.id).term > 0)
 }

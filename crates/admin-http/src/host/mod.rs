@@ -22,12 +22,12 @@ use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use dialects::Dialects;
 use kernel::auth::Principal;
-use kernel::auth::entries::{Account, Namespace};
+use kernel::auth::entries::{Namespace, UserDefinition};
 use kernel::auth::registry::{Change, Changed};
 use kernel::telemetry::refusal::Requester;
 use kernel::{Catalog, Command, Ctx};
 use model::layout::Layout;
-use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
+use model::{ConnectionId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
 use node::access::failures::LoginFailure;
 use node::access::{changes, grants};
@@ -134,11 +134,11 @@ impl Host for NodeHost {
         self.node.newest_settings().report.clone()
     }
 
-    fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String {
+    fn login_path(&self, user: &str, account: &UserDefinition, expires_at_ms: u64) -> String {
         crate::console::login_path(&self.node, user, account, expires_at_ms)
     }
 
-    fn sign_grant(&self, claim: &Claim, account: &Account) -> String {
+    fn sign_grant(&self, claim: &Claim, account: &UserDefinition) -> String {
         grants::sign(&self.node.logins, claim, account)
     }
 
@@ -196,8 +196,8 @@ impl Host for NodeHost {
         views::labels(&self.node)
     }
 
-    fn views(&self, holders: Vec<HolderId>) -> Pending<'_, Vec<ConnectionView>> {
-        Box::pin(views::collect(&self.node, holders, TIMEOUT))
+    fn views(&self, connections: Vec<ConnectionId>) -> Pending<'_, Vec<ConnectionView>> {
+        Box::pin(views::collect(&self.node, connections, TIMEOUT))
     }
 
     fn cluster(&self) -> Cluster {
@@ -215,12 +215,12 @@ impl Host for NodeHost {
         node::quotas::rounds::readings(&self.node)
     }
 
-    fn may_hold(&self, node: NodeId, holder: HolderId) -> bool {
-        cluster::forward::may_hold(node, holder)
+    fn may_hold(&self, node: NodeId, connection: ConnectionId) -> bool {
+        cluster::forward::may_hold(node, connection)
     }
 
-    fn ask_nodes(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
-        self.node.questions.ask(nodes, question)
+    fn ask_nodes(&self, nodes: Vec<NodeId>, request: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
+        self.node.peer_requests.ask(nodes, request)
     }
 
     fn protocols(&self) -> Vec<&'static str> {
@@ -307,8 +307,8 @@ impl Host for NodeHost {
         self.node.heads.purges()
     }
 
-    fn close_connection(&self, holder: HolderId, reason: &str) {
-        views::close(&self.node, holder, reason);
+    fn close_connection(&self, connection: ConnectionId, reason: &str) {
+        views::close(&self.node, connection, reason);
     }
 
     fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect> {

@@ -77,13 +77,13 @@ pub async fn change_layout(node: &Node, edit: Edit) -> Result<Arc<Layout>> {
         "this node runs alone, and gains shards at a start with a larger --shards; pools and pins need a cluster";
     let peers = node.peers.get().ok_or_else(|| AdminError::conflict(alone))?;
     let active = peers.view().nodes.into_values().filter(|node| node.state == NodeState::Active);
-    let room: u64 = active.map(|node| u64::from(node.profile.shards_max)).sum();
+    let capacity: u64 = active.map(|node| u64::from(node.profile.shards_max)).sum();
     let within_memory = move |layout: &Layout| {
         let next = edit(layout)?;
         let count = next.shard_count();
-        if count > layout.shard_count() && u64::from(count) > room {
+        if count > layout.shard_count() && u64::from(count) > capacity {
             return Err(format!(
-                "the active nodes have memory for {room} shards, not {count}. Add nodes or memory first"
+                "the active nodes have memory for {capacity} shards, not {count}. Add nodes or memory first"
             ));
         }
         Ok(next)

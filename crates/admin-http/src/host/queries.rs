@@ -211,8 +211,8 @@ impl Stream {
         let lost = || Failure::new("57P01", "the SQL worker ended during the query");
         let mut page_bytes = 0;
         while page_bytes < PAGE_BYTES {
-            let room = (LINE_BYTES_MAX + 1).saturating_sub(self.line.len()) as u64;
-            (&mut self.socket).take(room).read_until(b'\n', &mut self.line).await.map_err(|_| lost())?;
+            let capacity = (LINE_BYTES_MAX + 1).saturating_sub(self.line.len()) as u64;
+            (&mut self.socket).take(capacity).read_until(b'\n', &mut self.line).await.map_err(|_| lost())?;
             let line = std::mem::take(&mut self.line);
             match line.last() {
                 Some(b'\n') => {}
@@ -221,7 +221,7 @@ impl Stream {
                 }
                 _ => return Err(lost()),
             }
-            self.charge.try_grow(body::price(&line)).map_err(|_| Failure::new("53200", body::NO_MEMORY))?;
+            self.charge.try_grow(body::memory_bytes(&line)).map_err(|_| Failure::new("53200", body::NO_MEMORY))?;
             let unreadable = |error| Failure::new("XX000", format!("the SQL worker's answer is unreadable: {error}"));
             match serde_json::from_slice::<Event>(&line).map_err(unreadable)? {
                 Event::Columns(columns) => self.columns = Some(columns),

@@ -11,7 +11,7 @@ use kernel::auth::registry::DEFAULT_NAMESPACE;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::groups::GroupName;
 use ops::admin::history::{HistoryQuery, Subject};
-use ops::admin::inspect::Place;
+use ops::admin::inspect::MessageAddress;
 use ops::admin::listing::{NameFilter, Sort};
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
@@ -184,8 +184,8 @@ impl<'a> Call<'a> {
     }
 
     /// The record that the path names in a topic.
-    pub fn in_topic(&self) -> Result<Place<'_>> {
-        Ok(Place::Topic {
+    pub fn in_topic(&self) -> Result<MessageAddress<'_>> {
+        Ok(MessageAddress::Topic {
             name: self.name(),
             partition: self.parsed("partition")?.unwrap_or(0),
             offset: self.offset()?,
@@ -193,8 +193,8 @@ impl<'a> Call<'a> {
     }
 
     /// The message that the path names in a queue.
-    pub fn in_queue(&self) -> Result<Place<'_>> {
-        Ok(Place::Queue { name: self.name(), offset: self.offset()? })
+    pub fn in_queue(&self) -> Result<MessageAddress<'_>> {
+        Ok(MessageAddress::Queue { name: self.name(), offset: self.offset()? })
     }
 
     fn offset(&self) -> Result<u64> {

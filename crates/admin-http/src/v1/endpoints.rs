@@ -7,12 +7,12 @@ use super::schemas::{DELETED, OF_SUBJECT, PERMANENT, VERSIONS};
 use super::table::{Endpoint, Text, endpoints};
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
-use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
+use ops::admin::access_checks::{AccessAnswer, AccessCheckRequest};
 use ops::admin::alerts::{AlertChannel, AlertChannelTest, AlertRuleChange};
 use ops::admin::alerts::{NewAlertChannel, NewAlertSilence, SavedAlertChannel};
 use ops::admin::audit::AuditLog;
 use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
-use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, ShardMove};
+use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::dead_letters::LetterQuery;
@@ -43,7 +43,7 @@ use ops::admin::rules::{NewRule, Rule};
 use ops::admin::schemas::shapes::{DeletedVersions, NewSchema, SchemaAnswer, SchemaConfig, SchemaConfigChange};
 use ops::admin::schemas::shapes::{SchemaDiff, SchemaOutcome, SchemaVersion, SubjectAnswer, SubjectSummary};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
-use ops::admin::sql_jobs::{Name, SqlWorker, Steer};
+use ops::admin::sql_jobs::{JobAction, Name, SqlWorker};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
@@ -107,7 +107,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Describes every node: disk, memory and load.
-    cluster: GET "/v1/cluster", Monitor, [] -> ClusterFigures = call.admin()?.cluster_figures().await;
+    cluster: GET "/v1/cluster", Monitor, [] -> ClusterStats = call.admin()?.cluster_stats().await;
     /// Describes the log stores, as all nodes see them.
     log_stores: GET "/v1/log-stores", Monitor, [] -> LogStores = call.admin()?.log_stores().await;
     /// Moves all shards off a node, and answers when other nodes serve the shards.
@@ -412,13 +412,13 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.drop_sql_object(call.namespace(), &Name::statement(call.name())).await;
     /// Pauses a sink or a view.
     pause_sql_job: POST "/v1/sql/objects/{name}/pause", Connect, [NAMESPACE] -> Object =
-        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Pause).await;
+        call.admin()?.control_sql_job(call.namespace(), &Name::statement(call.name()), JobAction::Pause).await;
     /// Resumes a paused or failed sink or view.
     resume_sql_job: POST "/v1/sql/objects/{name}/resume", Connect, [NAMESPACE] -> Object =
-        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Resume).await;
+        call.admin()?.control_sql_job(call.namespace(), &Name::statement(call.name()), JobAction::Resume).await;
     /// Discards the state of a sink or a view, which then reads its inputs again.
     replay_sql_job: POST "/v1/sql/objects/{name}/replay", Connect, [NAMESPACE] -> Object =
-        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Replay).await;
+        call.admin()?.control_sql_job(call.namespace(), &Name::statement(call.name()), JobAction::Replay).await;
     /// Lists the workers that run SQL jobs.
     sql_workers: GET "/v1/sql/workers", Connect, [LIST] -> Page<SqlWorker> =
         call.admin()?.sql_workers(&call.query()?).await;
@@ -436,10 +436,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.drop_sql_object(call.namespace(), &Name::table(call.name())).await;
     /// Pauses the job of a topic's table.
     pause_table: POST "/v1/topics/{name}/table/pause", Connect, [NAMESPACE] -> Object =
-        call.admin()?.steer_sql_job(call.namespace(), &Name::table(call.name()), Steer::Pause).await;
+        call.admin()?.control_sql_job(call.namespace(), &Name::table(call.name()), JobAction::Pause).await;
     /// Resumes the paused or failed job of a topic's table.
     resume_table: POST "/v1/topics/{name}/table/resume", Connect, [NAMESPACE] -> Object =
-        call.admin()?.steer_sql_job(call.namespace(), &Name::table(call.name()), Steer::Resume).await;
+        call.admin()?.control_sql_job(call.namespace(), &Name::table(call.name()), JobAction::Resume).await;
 
     /// Lists open transactions with their ages and partitions.
     transactions: GET "/v1/transactions", Manage, [ANY_NAMESPACE, LIST] -> Page<Transaction> =
@@ -624,8 +624,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     add_rule: POST "/v1/rules", Administer, [NAMESPACE] (rule: NewRule) -> Saved =
         call.admin()?.add_rule(call.namespace(), &rule).await;
     /// Says whether a user may perform an action, and names the rule or the permission that decides.
-    check_access: POST "/v1/rules/check", Administer, [NAMESPACE] (question: AccessQuestion) -> AccessAnswer =
-        call.admin()?.check_access(call.namespace(), &question);
+    check_access: POST "/v1/rules/check", Administer, [NAMESPACE] (request: AccessCheckRequest) -> AccessAnswer =
+        call.admin()?.check_access(call.namespace(), &request);
     /// Removes exactly this rule from a namespace.
     remove_rule: POST "/v1/rules/remove", Administer, [NAMESPACE] (rule: NewRule) =
         call.admin()?.remove_rule(call.namespace(), &rule).await;

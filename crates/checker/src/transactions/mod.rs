@@ -154,20 +154,20 @@ pub enum Event {
 
 /// Returns all violations. Only a history with [`Event::Drain`] is checked for completeness.
 pub fn check(history: &[Event]) -> Vec<Violation> {
-    let mut facts = Facts::default();
-    history.iter().enumerate().for_each(|(at, event)| facts.take(at, event));
-    facts.check_sightings();
-    facts.check_cycles();
-    facts.check_cursors();
-    facts.check_subscribers();
+    let mut details = Observations::default();
+    history.iter().enumerate().for_each(|(at, event)| details.take(at, event));
+    details.check_sightings();
+    details.check_cycles();
+    details.check_cursors();
+    details.check_subscribers();
     for (at, event) in history.iter().enumerate() {
         if let Event::Read { partition, offsets, records, .. } = event {
-            facts.check_read(at, *partition, offsets, records);
+            details.check_read(at, *partition, offsets, records);
         }
     }
-    facts.check_drain();
-    facts.violations.sort_by_key(|violation| violation.rule);
-    facts.violations
+    details.check_drain();
+    details.violations.sort_by_key(|violation| violation.rule);
+    details.violations
 }
 
 #[derive(Clone, Copy)]
@@ -181,7 +181,7 @@ struct Record {
 }
 
 #[derive(Default)]
-struct Fate {
+struct TransactionOutcome {
     commit_at: Option<usize>,
     is_committed: bool,
     is_aborted: bool,
@@ -199,10 +199,10 @@ struct Subscription {
 }
 
 #[derive(Default)]
-struct Facts {
+struct Observations {
     records: BTreeMap<Value, Record>,
     by_offset: BTreeMap<(Partition, u64), Value>,
-    fates: BTreeMap<Transaction, Fate>,
+    outcomes: BTreeMap<Transaction, TransactionOutcome>,
     grants: BTreeMap<(i64, i16), u64>,
     subscriptions: BTreeMap<Subscriber, Subscription>,
     /// Each rise of a partition's stable offset, with its time.
@@ -213,13 +213,13 @@ struct Facts {
     violations: Vec<Violation>,
 }
 
-impl Facts {
+impl Observations {
     fn report(&mut self, rule: Rule, text: String) {
         self.violations.push(Violation { rule, text });
     }
 
-    fn fate(&mut self, transaction: Transaction) -> &mut Fate {
-        self.fates.entry(transaction).or_default()
+    fn outcome(&mut self, transaction: Transaction) -> &mut TransactionOutcome {
+        self.outcomes.entry(transaction).or_default()
     }
 
     fn take(&mut self, at: usize, event: &Event) {
@@ -242,10 +242,10 @@ impl Facts {
                 self.records.entry(value).and_modify(|record| record.is_acknowledged = true);
                 offset.into_iter().for_each(|offset| self.place(value, offset));
             }
-            Event::Stage { transaction, cursor, after } => self.fate(transaction).staged = Some((cursor, after)),
-            Event::Commit(transaction) => _ = self.fate(transaction).commit_at.get_or_insert(at),
-            Event::Committed(transaction) => self.fate(transaction).is_committed = true,
-            Event::Aborted(transaction) => self.fate(transaction).is_aborted = true,
+            Event::Stage { transaction, cursor, after } => self.outcome(transaction).staged = Some((cursor, after)),
+            Event::Commit(transaction) => _ = self.outcome(transaction).commit_at.get_or_insert(at),
+            Event::Committed(transaction) => self.outcome(transaction).is_committed = true,
+            Event::Aborted(transaction) => self.outcome(transaction).is_aborted = true,
             Event::Read { partition, ref records, by, .. } => {
                 records.iter().for_each(|(offset, value)| self.take_read(at, (partition, *offset), *value, by));
             }
@@ -276,7 +276,7 @@ impl Facts {
         };
         record.is_seen = true;
         if let Source::Transaction(transaction) = record.write.source {
-            self.fate(transaction).seen.get_or_insert_with(|| (at, format!("{how} record {value}")));
+            self.outcome(transaction).seen.get_or_insert_with(|| (at, format!("{how} record {value}")));
         }
     }
 
@@ -290,7 +290,7 @@ impl Facts {
         }
         self.place(value, offset);
         if let (Some(reader), Source::Transaction(writer)) = (by, write.source) {
-            self.fate(reader).read_from.insert(writer);
+            self.outcome(reader).read_from.insert(writer);
         }
     }
 
@@ -317,9 +317,9 @@ impl Facts {
             self.last_positions.insert(cursor, found);
         }
         let Some(transaction) = found else { return };
-        let fate = self.fate(transaction);
-        fate.seen.get_or_insert_with(|| (at, format!("cursor {cursor} held the position")));
-        if fate.staged.is_none_or(|(staged, _)| staged != cursor) {
+        let outcome = self.outcome(transaction);
+        outcome.seen.get_or_insert_with(|| (at, format!("cursor {cursor} held the position")));
+        if outcome.staged.is_none_or(|(staged, _)| staged != cursor) {
             self.report(Rule::Invented, format!("transaction {transaction} never staged cursor {cursor}"));
         }
     }
@@ -337,15 +337,15 @@ impl Facts {
     }
 
     /// The rule that a missing part of this transaction breaks. `None` unless the transaction counts as committed.
-    fn duty_of(&self, transaction: Transaction) -> Option<Rule> {
-        let fate = self.fates.get(&transaction)?;
-        if fate.is_committed { Some(Rule::LostWrite) } else { fate.seen.as_ref().map(|_| Rule::Torn) }
+    fn obligation_of(&self, transaction: Transaction) -> Option<Rule> {
+        let outcome = self.outcomes.get(&transaction)?;
+        if outcome.is_committed { Some(Rule::LostWrite) } else { outcome.seen.as_ref().map(|_| Rule::Torn) }
     }
 
     /// The rule that the absence of this record breaks.
-    fn duty(&self, record: &Record) -> Option<Rule> {
+    fn obligation(&self, record: &Record) -> Option<Rule> {
         match record.write.source {
-            Source::Transaction(transaction) => self.duty_of(transaction),
+            Source::Transaction(transaction) => self.obligation_of(transaction),
             Source::Plain | Source::Routed => (record.is_acknowledged || record.is_seen).then_some(Rule::LostWrite),
         }
     }
@@ -354,10 +354,9 @@ impl Facts {
     fn may_be_compacted(&self, record: &Record, at: usize) -> bool {
         let supersedes = |later: &Record| {
             let was_visible = match later.write.source {
-                Source::Transaction(transaction) => self
-                    .fates
-                    .get(&transaction)
-                    .is_some_and(|fate| !fate.is_aborted && fate.commit_at.is_some_and(|commit_at| commit_at < at)),
+                Source::Transaction(transaction) => self.outcomes.get(&transaction).is_some_and(|outcome| {
+                    !outcome.is_aborted && outcome.commit_at.is_some_and(|commit_at| commit_at < at)
+                }),
                 Source::Plain | Source::Routed => later.written_at < at,
             };
             was_visible
@@ -368,10 +367,10 @@ impl Facts {
     }
 
     fn check_sightings(&mut self) {
-        for (transaction, fate) in &self.fates {
-            let Some((seen_at, part)) = &fate.seen else { continue };
-            let (rule, state) = match fate.commit_at {
-                Some(_) if fate.is_aborted => (Rule::AbortedRead, "whose commit was refused"),
+        for (transaction, outcome) in &self.outcomes {
+            let Some((seen_at, part)) = &outcome.seen else { continue };
+            let (rule, state) = match outcome.commit_at {
+                Some(_) if outcome.is_aborted => (Rule::AbortedRead, "whose commit was refused"),
                 None => (Rule::AbortedRead, "which never asked for its commit"),
                 Some(commit_at) if *seen_at < commit_at => (Rule::OpenRead, "which was still open"),
                 Some(_) => continue,
@@ -382,10 +381,10 @@ impl Facts {
 
     /// Removes the transactions that read only from removed transactions. The rest lies on or behind a cycle.
     fn check_cycles(&mut self) {
-        let mut rest: BTreeSet<Transaction> = self.fates.keys().copied().collect();
+        let mut rest: BTreeSet<Transaction> = self.outcomes.keys().copied().collect();
         loop {
             let before = rest.clone();
-            rest.retain(|reader| self.fates[reader].read_from.iter().any(|writer| before.contains(writer)));
+            rest.retain(|reader| self.outcomes[reader].read_from.iter().any(|writer| before.contains(writer)));
             if rest.len() == before.len() {
                 break;
             }
@@ -398,8 +397,10 @@ impl Facts {
     /// The committed transactions of a cursor must form one chain, and the cursor must end at the chain's end.
     fn check_cursors(&mut self) {
         let mut next = BTreeMap::new();
-        for (transaction, fate) in &self.fates {
-            let (Some((cursor, after)), Some(rule)) = (fate.staged, self.duty_of(*transaction)) else { continue };
+        for (transaction, outcome) in &self.outcomes {
+            let (Some((cursor, after)), Some(rule)) = (outcome.staged, self.obligation_of(*transaction)) else {
+                continue;
+            };
             if let Some((other, _)) = next.insert((cursor, after), (transaction, rule)) {
                 let text = format!("transactions {other} and {transaction} both moved cursor {cursor} from {after:?}");
                 self.violations.push(Violation { rule: Rule::Duplicate, text });
@@ -426,7 +427,7 @@ impl Facts {
             }
             for record @ Record { write, .. } in self.records.values().filter(|_| self.is_drained) {
                 let is_due = partitions.contains(&write.partition) && !write.is_tombstone;
-                if let Some(rule) = self.duty(record).filter(|_| is_due && !delivered.contains(&write.value)) {
+                if let Some(rule) = self.obligation(record).filter(|_| is_due && !delivered.contains(&write.value)) {
                     self.violations.push(Violation { rule, text: format!("subscriber {subscriber} lacks {write:?}") });
                 }
             }
@@ -438,7 +439,7 @@ impl Facts {
         for ((_, offset), value) in self.by_offset.range(covered) {
             let record = &self.records[value];
             let is_missing = !found.contains(&(*offset, *value)) && !self.may_be_compacted(record, at);
-            if let Some(rule) = self.duty(record).filter(|_| is_missing) {
+            if let Some(rule) = self.obligation(record).filter(|_| is_missing) {
                 let text = format!("a read of {offsets:?} skipped offset {offset}: {:?}", record.write);
                 self.violations.push(Violation { rule, text });
             }
@@ -451,7 +452,7 @@ impl Facts {
             self.violations.push(Violation { rule: Rule::Blocked, text });
         }
         for record @ Record { write, .. } in self.records.values().filter(|_| self.is_drained) {
-            let Some(rule) = self.duty(record).filter(|_| !record.is_drained) else { continue };
+            let Some(rule) = self.obligation(record).filter(|_| !record.is_drained) else { continue };
             let start = self.last_marks.get(&write.partition).map_or(0, |marks| marks.start);
             if record.offset.unwrap_or(0) >= start && !self.may_be_compacted(record, usize::MAX) {
                 let text = format!("the last read lacks offset {:?}: {write:?}", record.offset);

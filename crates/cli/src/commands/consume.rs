@@ -215,18 +215,18 @@ fn read_once(
     ends: &BTreeMap<i32, i64>,
     printer: &mut Printer<'_>,
 ) -> Result<(), CommandError> {
-    let pieces = fetcher.poll(client, Duration::from_millis(WAIT_MS), &mut |jump| tell!("polylog: {jump}"))?;
-    for piece in &pieces {
-        let end = ends.get(&piece.partition).copied().unwrap_or(i64::MAX);
-        fetcher.walk::<CommandError>(piece, |offset, record| {
+    let chunks = fetcher.poll(client, Duration::from_millis(WAIT_MS), &mut |jump| tell!("polylog: {jump}"))?;
+    for chunk in &chunks {
+        let end = ends.get(&chunk.partition).copied().unwrap_or(i64::MAX);
+        fetcher.walk::<CommandError>(chunk, |offset, record| {
             if offset >= end || printer.left == 0 || interrupt::happened() {
                 return Ok(Visit::NotTaken);
             }
-            printer.write(piece.partition, offset, record)?;
+            printer.write(chunk.partition, offset, record)?;
             Ok(if printer.left == 0 { Visit::TakenLast } else { Visit::Taken })
         })?;
     }
-    if !pieces.is_empty() {
+    if !chunks.is_empty() {
         printer.output.flush()?;
     }
     Ok(())
@@ -300,8 +300,8 @@ impl GroupConsumer<'_> {
                     ))),
                 };
             }
-            let mut standing = self.beat(client, member)?;
-            if standing == Membership::Rebalancing {
+            let mut status = self.beat(client, member)?;
+            if status == Membership::Rebalancing {
                 self.commit(client, member, reading)?;
                 return Ok(false);
             }
@@ -311,11 +311,11 @@ impl GroupConsumer<'_> {
             } else {
                 std::thread::sleep(Duration::from_millis(WAIT_MS));
             }
-            if standing == Membership::Member && Instant::now() >= next_commit {
+            if status == Membership::Member && Instant::now() >= next_commit {
                 next_commit = Instant::now() + Duration::from_millis(COMMIT_MS);
-                standing = self.commit(client, member, reading)?;
+                status = self.commit(client, member, reading)?;
             }
-            match standing {
+            match status {
                 Membership::Member => {}
                 Membership::Rebalancing => return Ok(false),
                 Membership::Lost => {
@@ -333,7 +333,7 @@ impl GroupConsumer<'_> {
                 client.reconnect()?;
                 Ok(Membership::Member)
             }
-            standing => Ok(standing?),
+            status => Ok(status?),
         }
     }
 
@@ -344,17 +344,17 @@ impl GroupConsumer<'_> {
         reading: &mut GroupOffsets,
     ) -> Result<Membership, CommandError> {
         let moved = reading.moved();
-        let standing = match member.commit(client, &moved) {
+        let status = match member.commit(client, &moved) {
             Err(error) if error.is_lost_connection() => {
                 client.reconnect()?;
                 member.commit(client, &moved)
             }
-            standing => standing,
+            status => status,
         }?;
-        if standing == Membership::Member {
+        if status == Membership::Member {
             reading.committed.extend(moved);
         }
-        Ok(standing)
+        Ok(status)
     }
 
     fn committed(&self, client: &mut Client, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, CommandError> {

@@ -4,7 +4,7 @@
 use super::flags::InVhost;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, parse, table};
-use crate::terminal::output::{Column, Output, Progress, facts, plain, reasons};
+use crate::terminal::output::{Column, Output, Progress, details, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::dead_letters::shapes::{
@@ -278,15 +278,15 @@ impl Orders {
         let mut job = start(false)?.job.ok_or_else(|| CommandError::failed("the broker started no job"))?;
         let mut progress = Progress::new(true);
         while job.state == JobState::Running && !self.detach {
-            let trouble = plain(job.error.as_deref().unwrap_or_default());
-            progress.show(|| format!("job {}: {} of {} {trouble}", job.id, job.finished_count, job.expected_count));
+            let problem = plain(job.error.as_deref().unwrap_or_default());
+            progress.show(|| format!("job {}: {} of {} {problem}", job.id, job.finished_count, job.expected_count));
             std::thread::sleep(POLL_INTERVAL);
             job = fetch_job(place, job.id)?;
         }
         progress.end();
         print_job(place, &job)?;
         let taken = [JobOutcome::Sent, JobOutcome::Discarded, JobOutcome::Gone];
-        let taken_count: u64 = taken.iter().filter_map(|outcome| job.outcomes.get(outcome.word())).sum();
+        let taken_count: u64 = taken.iter().filter_map(|outcome| job.outcomes.get(outcome.as_str())).sum();
         match (job.state, job.finished_count - taken_count) {
             (JobState::Running, _) | (JobState::Done, 0) => Ok(()),
             (JobState::Done, count) => Err(CommandError::failed(format!("{} stayed", counted(count, "message")))),
@@ -317,7 +317,7 @@ fn preview_text(preview: &JobPreview) -> String {
 
 fn print_job(place: &InVhost, job: &Job) -> Result<(), CommandError> {
     let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
-    let summary = facts([
+    let summary = details([
         ("job", format!("{} ({})", job.id, word(json!(job.kind)))),
         ("source", format!("{} {}", word(json!(job.source_kind)), job.source)),
         ("state", word(json!(job.state))),

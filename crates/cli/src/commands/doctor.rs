@@ -8,7 +8,7 @@ use super::flags::InVhosts;
 use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};
 use crate::remote::contexts::{self, Contexts};
-use crate::terminal::output::{Output, facts, plain};
+use crate::terminal::output::{Output, details, plain};
 use clap::Args;
 use ops::advisor::{Advice, Finding, Gap, Severity, word};
 use ops::text::counted;
@@ -104,10 +104,10 @@ fn texts(advice: &Advice, context: Option<&str>) -> Vec<String> {
 fn paragraph(finding: &Finding, context: Option<&str>) -> String {
     let Finding { code, severity, object, evidence, remedy, change, command, .. } = finding;
     let vhost = object.namespace.as_ref().filter(|name| *name != "/");
-    let details = [("topic", object.topic.as_ref()), ("user", object.user.as_ref()), ("vhost", vhost)];
-    let details: String = details.iter().filter_map(|(label, name)| Some(format!(", {label} {}", (*name)?))).collect();
+    let labels = [("topic", object.topic.as_ref()), ("user", object.user.as_ref()), ("vhost", vhost)];
+    let labels: String = labels.iter().filter_map(|(label, name)| Some(format!(", {label} {}", (*name)?))).collect();
     let protocol = object.protocol.as_ref().map(|name| format!("{name} ")).unwrap_or_default();
-    let title = format!("{} {}: {protocol}{} {}{details}", word(severity), word(code), word(&object.kind), object.name);
+    let title = format!("{} {}: {protocol}{} {}{labels}", word(severity), word(code), word(&object.kind), object.name);
     // A copied command must reach the cluster of its finding. Only `serve` runs on the broker's own machine.
     let context = context.filter(|_| !command.starts_with("polylog serve"));
     let prefix = context.map(|name| format!("POLYLOG_CONTEXT={} ", quoted(name))).unwrap_or_default();
@@ -117,5 +117,5 @@ fn paragraph(finding: &Finding, context: Option<&str>) -> String {
         ("  change", change.clone().unwrap_or_default()),
         ("  command", prefix + command),
     ];
-    format!("{}\n{}", plain(&title), facts(lines))
+    format!("{}\n{}", plain(&title), details(lines))
 }

@@ -7,7 +7,7 @@ use super::binding;
 use super::flags::{InVhost, InVhosts, Names, object, read_field};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, parse, with_printed_names};
-use crate::terminal::output::{Column, Output, facts, plain};
+use crate::terminal::output::{Column, Output, details, plain};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use contract::users::DEFAULT_EXCHANGE;
@@ -209,7 +209,7 @@ fn to_text(exchange: &Value) -> String {
             kind.push(word.to_owned());
         }
     }
-    let text = facts([
+    let text = details([
         ("exchange", field("name")),
         ("vhost", field("vhost")),
         ("type", kind.join(", ")),

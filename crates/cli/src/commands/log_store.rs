@@ -5,7 +5,7 @@
 
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, parse};
-use crate::terminal::output::{Column, Output, Table, facts};
+use crate::terminal::output::{Column, Output, Table, details};
 use clap::Subcommand;
 use ops::advisor::word;
 use ops::log_stores::LogStores;
@@ -43,5 +43,5 @@ fn text(all: &LogStores) -> String {
         table.row([word(&store.state), store.shard_count.to_string(), put, nodes.join(","), store.url.clone()]);
     }
     let findings = all.findings.iter().map(|finding| ("finding", finding.clone()));
-    format!("{}\n{}", table.to_text(), facts(findings.chain([("verdict", word(&all.state))])))
+    format!("{}\n{}", table.to_text(), details(findings.chain([("verdict", word(&all.state))])))
 }

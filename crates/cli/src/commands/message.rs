@@ -5,7 +5,7 @@ use super::flags::InVhost;
 use crate::outcome::CommandError;
 use crate::remote::api::{cell, parse};
 use crate::terminal::interrupt;
-use crate::terminal::output::{Column, Output, Progress, Table, facts, plain};
+use crate::terminal::output::{Column, Output, Progress, Table, details, plain};
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::inspect::{Matches, MessageAnswer, StoredMessage, Tailed};
 use ops::admin::messages::{Encoding, Payload};
@@ -281,7 +281,7 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
         None => format!("{}, id {}", it.format, it.schema_id),
         Some(why) => format!("{}, id {}; the body does not fit: {why}", it.format, it.schema_id),
     };
-    let position = facts([
+    let position = details([
         ("protocol", message.protocol.clone()),
         ("partition", message.partition.map(|number| number.to_string()).unwrap_or_default()),
         ("offset", message.offset.to_string()),
@@ -290,7 +290,10 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
         ("id", message.id.clone().unwrap_or_default()),
         ("schema", decoded.map(schema).unwrap_or_default()),
         ("state", message.state.map(|state| cell(&json!(state))).unwrap_or_default()),
-        ("held by", answer.holder.as_ref().map(|it| format!("connection {}, {}", it.id, it.name)).unwrap_or_default()),
+        (
+            "held by",
+            answer.lease_holder.as_ref().map(|it| format!("connection {}, {}", it.id, it.name)).unwrap_or_default(),
+        ),
         ("due", message.due_at_ms.map(|ms| time(ms as i64)).unwrap_or_default()),
     ]);
     let pairs = |title, pairs: Vec<[String; 2]>| {

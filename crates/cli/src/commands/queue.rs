@@ -5,7 +5,7 @@ use super::binding;
 use super::flags::{InVhost, InVhosts, Names, object, read_field};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, table, with_printed_names};
-use crate::terminal::output::{Column, Output, facts, reasons};
+use crate::terminal::output::{Column, Output, details, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::text::bytes;
@@ -189,7 +189,7 @@ fn to_text(queue: &Value) -> String {
     let size = bytes(queue["bytes"].as_u64().unwrap_or(0));
     let policies = ["regular", "operator"].into_iter().filter_map(|kind| queue["policies"][kind].as_str());
     let dropped = queue["dropped"].as_object().into_iter().flatten();
-    let mut text = facts([
+    let mut text = details([
         ("queue", field("name")),
         ("vhost", field("vhost")),
         ("type", kind.join(", ")),

@@ -138,7 +138,7 @@ fn explained(it: &QuotaUse) -> Value {
     };
     let is_rate = !it.measure.ends_with("_max");
     json!({
-        "holder": it.holder,
+        "holder": it.applies_to,
         "measure": it.measure,
         "used": amount(it.used),
         "limit": amount(it.limit),

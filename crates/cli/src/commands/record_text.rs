@@ -133,7 +133,7 @@ fn from_json(name: &str, text: Option<String>, encoded: Option<String>) -> Resul
     }
 }
 
-enum Piece {
+enum FormatPart {
     Literal(Vec<u8>),
     Topic,
     Partition,
@@ -147,7 +147,7 @@ enum Piece {
 
 /// A parsed format string.
 pub struct Format {
-    pieces: Vec<Piece>,
+    parts: Vec<FormatPart>,
     /// Printed for a null key or value.
     null: Vec<u8>,
 }
@@ -160,20 +160,20 @@ impl Format {
     /// # Errors
     /// The text contains an unknown placeholder or escape.
     pub fn read(text: &str, null: &str) -> Result<Format, String> {
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         let mut literal = Vec::new();
         let mut letters = text.chars();
         while let Some(letter) = letters.next() {
-            let piece = match letter {
+            let part = match letter {
                 '%' => match letters.next() {
-                    Some('k') => Piece::Key,
-                    Some('v') => Piece::Value,
-                    Some('p') => Piece::Partition,
-                    Some('o') => Piece::Offset,
-                    Some('t') => Piece::Time,
-                    Some('T') => Piece::TimeMs,
-                    Some('h') => Piece::Headers,
-                    Some('s') => Piece::Topic,
+                    Some('k') => FormatPart::Key,
+                    Some('v') => FormatPart::Value,
+                    Some('p') => FormatPart::Partition,
+                    Some('o') => FormatPart::Offset,
+                    Some('t') => FormatPart::Time,
+                    Some('T') => FormatPart::TimeMs,
+                    Some('h') => FormatPart::Headers,
+                    Some('s') => FormatPart::Topic,
                     Some('%') => {
                         literal.push(b'%');
                         continue;
@@ -190,29 +190,29 @@ impl Format {
                 }
             };
             if !literal.is_empty() {
-                pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+                parts.push(FormatPart::Literal(std::mem::take(&mut literal)));
             }
-            pieces.push(piece);
+            parts.push(part);
         }
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(literal));
+            parts.push(FormatPart::Literal(literal));
         }
-        Ok(Format { pieces, null: null.as_bytes().to_vec() })
+        Ok(Format { parts, null: null.as_bytes().to_vec() })
     }
 
     /// Appends one record.
     pub fn write(&self, out: &mut Vec<u8>, topic: &str, partition: i32, offset: i64, record: &Record<'_>) {
-        for piece in &self.pieces {
-            match piece {
-                Piece::Literal(bytes) => out.extend_from_slice(bytes),
-                Piece::Topic => out.extend_from_slice(topic.as_bytes()),
-                Piece::Partition => out.extend_from_slice(partition.to_string().as_bytes()),
-                Piece::Offset => out.extend_from_slice(offset.to_string().as_bytes()),
-                Piece::Key => out.extend_from_slice(record.key.unwrap_or(&self.null)),
-                Piece::Value => out.extend_from_slice(record.value.unwrap_or(&self.null)),
-                Piece::Time => out.extend_from_slice(time_of(record).as_deref().unwrap_or("-").as_bytes()),
-                Piece::TimeMs => out.extend_from_slice(record.timestamp_ms.to_string().as_bytes()),
-                Piece::Headers => {
+        for part in &self.parts {
+            match part {
+                FormatPart::Literal(bytes) => out.extend_from_slice(bytes),
+                FormatPart::Topic => out.extend_from_slice(topic.as_bytes()),
+                FormatPart::Partition => out.extend_from_slice(partition.to_string().as_bytes()),
+                FormatPart::Offset => out.extend_from_slice(offset.to_string().as_bytes()),
+                FormatPart::Key => out.extend_from_slice(record.key.unwrap_or(&self.null)),
+                FormatPart::Value => out.extend_from_slice(record.value.unwrap_or(&self.null)),
+                FormatPart::Time => out.extend_from_slice(time_of(record).as_deref().unwrap_or("-").as_bytes()),
+                FormatPart::TimeMs => out.extend_from_slice(record.timestamp_ms.to_string().as_bytes()),
+                FormatPart::Headers => {
                     for (at, (name, value)) in record.headers().enumerate() {
                         if at > 0 {
                             out.push(b',');

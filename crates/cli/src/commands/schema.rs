@@ -6,7 +6,7 @@
 use super::flags::InVhost;
 use crate::outcome::CommandError;
 use crate::remote::api::parse;
-use crate::terminal::output::{Column, Output, Table, facts, plain};
+use crate::terminal::output::{Column, Output, Table, details, plain};
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::schemas::shapes::{DeletedVersions, LineChange, SchemaAnswer, SchemaConfig, SchemaDiff, SchemaLine};
 use ops::admin::schemas::shapes::{SchemaOutcome, SchemaReference, SchemaVersion, SubjectAnswer};
@@ -182,7 +182,7 @@ impl Show {
                     None,
                 )?;
                 let schema: SchemaAnswer = parse(document.clone())?;
-                (document, vec![facts(facts_of(&schema))], schema)
+                (document, vec![details(details_of(&schema))], schema)
             }
         };
         let text = schema.schema.lines().map(|line| plain(line) + "\n").collect();
@@ -191,7 +191,7 @@ impl Show {
     }
 }
 
-fn facts_of(schema: &SchemaAnswer) -> [(&'static str, String); 4] {
+fn details_of(schema: &SchemaAnswer) -> [(&'static str, String); 4] {
     let reference = |it: &SchemaReference| format!("{}={}:{}", it.name, it.subject, it.version.unwrap_or_default());
     [
         ("id", schema.id.to_string()),
@@ -228,7 +228,7 @@ fn describe(subject: &SubjectAnswer, shown: &SchemaVersion) -> Vec<String> {
         ("mode", subject.mode.clone()),
         ("version", shown.version.version.to_string()),
     ];
-    vec![facts(own.into_iter().chain(facts_of(&shown.schema))), table.to_text()]
+    vec![details(own.into_iter().chain(details_of(&shown.schema))), table.to_text()]
 }
 
 impl Diff {
@@ -341,7 +341,7 @@ impl Configure {
         });
         let (method, body) = if is_change { ("PATCH", Some(&change)) } else { ("GET", None) };
         let config: SchemaConfig = parse(place.api.call("the config", method, &path, body)?)?;
-        let text = facts([
+        let text = details([
             ("compatibility", config.compatibility.clone()),
             ("mode", config.mode.clone()),
             ("normalize", config.normalize.to_string()),

@@ -5,7 +5,7 @@ use super::flags::InVhost;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
-use crate::terminal::output::{Column, Output, age, facts, plain};
+use crate::terminal::output::{Column, Output, age, details, plain};
 use crate::terminal::prompt::confirm;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -197,7 +197,7 @@ fn row(job: &Object) -> Value {
 fn show(api: &Api, job: &Object) -> Result<(), CommandError> {
     let definition = &job.definition;
     let kind = job.definition.kind;
-    let figure = |show: fn(&Status) -> Option<String>| job.status.as_ref().and_then(show).unwrap_or_default();
+    let stat = |show: fn(&Status) -> Option<String>| job.status.as_ref().and_then(show).unwrap_or_default();
     let mut lines = vec![
         (noun(kind), job.name.clone()),
         ("state", job.state.map(state_word).unwrap_or_default().to_owned()),
@@ -205,21 +205,21 @@ fn show(api: &Api, job: &Object) -> Result<(), CommandError> {
             if job.state == Some(State::Running) { "last restart" } else { "reason" },
             job.reason.clone().unwrap_or_default(),
         ),
-        ("note", figure(|it| it.note.clone())),
+        ("note", stat(|it| it.note.clone())),
         ("owner", job.owner.clone()),
         ("worker", job.worker.clone().unwrap_or_default()),
         ("restarts", job.state.map(|_| job.restarts.to_string()).unwrap_or_default()),
-        ("lag", figure(|it| Some(it.lag.to_string()))),
-        ("watermark", figure(|it| write_rfc3339(it.watermark_ms?))),
+        ("lag", stat(|it| Some(it.lag.to_string()))),
+        ("watermark", stat(|it| write_rfc3339(it.watermark_ms?))),
         (
             "last commit",
-            figure(|it| Some(format!("{} ago", age(now_ms().saturating_sub(it.committed_at_ms?).max(0) as u64)))),
+            stat(|it| Some(format!("{} ago", age(now_ms().saturating_sub(it.committed_at_ms?).max(0) as u64)))),
         ),
-        (if kind == Kind::Table { "size" } else { "state size" }, figure(|it| Some(bytes(it.state_bytes)))),
-        ("records in", figure(|it| Some(it.records_in.to_string()))),
-        ("records out", figure(|it| Some(it.records_out.to_string()))),
-        ("late records", figure(|it| Some(it.late_records.to_string()))),
-        ("bad records", figure(|it| Some(it.bad_records.to_string()))),
+        (if kind == Kind::Table { "size" } else { "state size" }, stat(|it| Some(bytes(it.state_bytes)))),
+        ("records in", stat(|it| Some(it.records_in.to_string()))),
+        ("records out", stat(|it| Some(it.records_out.to_string()))),
+        ("late records", stat(|it| Some(it.late_records.to_string()))),
+        ("bad records", stat(|it| Some(it.bad_records.to_string()))),
     ];
     match kind {
         Kind::Source => lines.push(("topic", definition.topic.clone())),
@@ -235,6 +235,6 @@ fn show(api: &Api, job: &Object) -> Result<(), CommandError> {
         ]),
     }
     let statement: String = definition.statement.lines().map(|line| plain(line) + "\n").collect();
-    let texts = [facts(lines), statement].into_iter().filter(|text| !text.is_empty());
+    let texts = [details(lines), statement].into_iter().filter(|text| !text.is_empty());
     Output::new(api.json).document_or_texts(job, texts)
 }

@@ -9,9 +9,9 @@
 
 use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};
-use crate::terminal::output::{Output, age, facts, plain};
+use crate::terminal::output::{Output, age, details, plain};
 use clap::Args;
-use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
 use ops::admin::queues::Totals;
 use ops::api::shapes::{NodeAnswer, StorageShape};
 use ops::text::bytes;
@@ -36,7 +36,7 @@ struct Report {
     totals: Option<Totals>,
     nodes: Option<Vec<ClusterNode>>,
     shards: Option<Vec<ClusterShard>>,
-    cluster: Option<ClusterFigures>,
+    cluster: Option<ClusterStats>,
 }
 
 impl Status {
@@ -85,7 +85,7 @@ impl Report {
                 self.problems.push(format!("{disk} is full, so publishes are refused"));
             }
             // `/readyz` has reported the answering node's own trouble.
-            if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_ref()).filter(|_| !is_own) {
+            if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.problem.as_ref()).filter(|_| !is_own) {
                 self.warnings.push(format!("the bucket fails for node {node_id}: {why}"));
             }
         }
@@ -138,11 +138,10 @@ impl Report {
             lines.push(("cluster", format!("{running} of {nodes} running, {serving} of {shards} serving")));
         }
         for node in self.cluster.iter().map(|cluster| &cluster.nodes).filter(|nodes| nodes.len() > 1).flatten() {
-            let mut figures =
-                vec![counted(node.connections, "connection"), format!("{}% busy", node.load.busy_percent)];
-            figures.extend(node.memory.resident_bytes.map(|resident| format!("{} of memory", bytes(resident))));
-            figures.extend(node.storage.disk_free_bytes.map(|free| format!("{} free on disk", bytes(free))));
-            lines.push(("", format!("node {}: {}", node.node_id, figures.join(", "))));
+            let mut stats = vec![counted(node.connections, "connection"), format!("{}% busy", node.load.busy_percent)];
+            stats.extend(node.memory.resident_bytes.map(|resident| format!("{} of memory", bytes(resident))));
+            stats.extend(node.storage.disk_free_bytes.map(|free| format!("{} free on disk", bytes(free))));
+            lines.push(("", format!("node {}: {}", node.node_id, stats.join(", "))));
         }
         if let Some(Totals { topics, queues, consumers, ready, unacknowledged, .. }) = &self.totals {
             lines.push(("topics", topics.to_string()));
@@ -155,7 +154,7 @@ impl Report {
         }
         let verdict = if self.well { "well" } else { "NOT well" };
         let gap = if lines.is_empty() { "" } else { "\n" };
-        format!("The broker at {} is {verdict}.\n{gap}{}", plain(address), facts(lines))
+        format!("The broker at {} is {verdict}.\n{gap}{}", plain(address), details(lines))
     }
 }
 

@@ -142,9 +142,9 @@ impl Publisher {
             properties: frame::properties_bytes(&properties),
         };
         frame::put_header(&mut self.output, CHANNEL, &header);
-        for piece in message.body.chunks(self.frame_bytes_max as usize - frame::OVERHEAD_BYTES) {
-            frame::put_body_head(&mut self.output, CHANNEL, piece.len() as u32);
-            self.output.put_slice(piece);
+        for chunk in message.body.chunks(self.frame_bytes_max as usize - frame::OVERHEAD_BYTES) {
+            frame::put_body_head(&mut self.output, CHANNEL, chunk.len() as u32);
+            self.output.put_slice(chunk);
             self.output.put_u8(frame::END);
         }
         self.batch.push(Sent { message, is_returned: false, is_confirmed: None });

@@ -187,7 +187,7 @@ impl Api {
         match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
             (204, _) => Ok(Value::Null),
             (200, Ok(body)) => {
-                self.note_missing_nodes(&body);
+                self.track_missing_nodes(&body);
                 Ok(body)
             }
             (300..=399, _) | (_, Err(_)) => Err(self.foreign(&answer)),
@@ -199,7 +199,7 @@ impl Api {
     }
 
     /// Names each missing node once, on standard error.
-    fn note_missing_nodes(&self, answer: &Value) {
+    fn track_missing_nodes(&self, answer: &Value) {
         for node in answer["missing_nodes"].as_array().into_iter().flatten().filter_map(Value::as_u64) {
             if self.missing_nodes.borrow_mut().insert(node) {
                 tell!("warning: node {node} did not answer, so its part is missing");

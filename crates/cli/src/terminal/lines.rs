@@ -12,31 +12,31 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 /// No record can be larger.
 const LINE_BYTES_MAX: usize = BATCH_BYTES_MAX;
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks of read-ahead.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// A chunk of complete lines, or the error that ended the input.
-pub type Piece = Result<Bytes, String>;
+pub type Chunk = Result<Bytes, String>;
 
 /// Starts the reader thread. The channel closes at the end of the input.
 ///
 /// # Errors
 /// The thread cannot be spawned.
-pub fn read(input: Box<dyn Read + Send>) -> std::io::Result<Receiver<Piece>> {
-    let (sender, receiver) = sync_channel(PIECES_MAX);
-    std::thread::Builder::new().name("input".to_owned()).spawn(move || pieces(input, &sender))?;
+pub fn read(input: Box<dyn Read + Send>) -> std::io::Result<Receiver<Chunk>> {
+    let (sender, receiver) = sync_channel(CHUNKS_MAX);
+    std::thread::Builder::new().name("input".to_owned()).spawn(move || chunks(input, &sender))?;
     Ok(receiver)
 }
 
-fn pieces(mut input: Box<dyn Read + Send>, sender: &SyncSender<Piece>) {
+fn chunks(mut input: Box<dyn Read + Send>, sender: &SyncSender<Chunk>) {
     let mut buffer = BytesMut::new();
     loop {
         let start = buffer.len();
-        buffer.resize(start + PIECE_BYTES, 0);
+        buffer.resize(start + CHUNK_BYTES, 0);
         let read = input.read(&mut buffer[start..]);
         buffer.truncate(start + *read.as_ref().unwrap_or(&0));
-        let piece = match read {
+        let chunk = match read {
             Err(why) if why.kind() == std::io::ErrorKind::Interrupted => continue,
             Err(why) => Err(format!("cannot read the input: {why}")),
             // The last line may lack a newline.
@@ -48,17 +48,17 @@ fn pieces(mut input: Box<dyn Read + Send>, sender: &SyncSender<Piece>) {
                 None => continue,
             },
         };
-        let last = piece.is_err();
+        let last = chunk.is_err();
         // The receiver may have stopped early.
-        if sender.send(piece).is_err() || last {
+        if sender.send(chunk).is_err() || last {
             return;
         }
     }
 }
 
 /// Splits a chunk into lines and strips the newlines.
-pub fn lines(piece: &Bytes) -> impl Iterator<Item = Bytes> {
-    let mut rest = piece.clone();
+pub fn lines(chunk: &Bytes) -> impl Iterator<Item = Bytes> {
+    let mut rest = chunk.clone();
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
@@ -78,8 +78,8 @@ mod tests {
     use super::*;
 
     fn all(input: &'static [u8]) -> Vec<String> {
-        let pieces = read(Box::new(input)).unwrap();
-        let lines = pieces.iter().flat_map(|piece| lines(&piece.unwrap()).collect::<Vec<_>>());
+        let chunks = read(Box::new(input)).unwrap();
+        let lines = chunks.iter().flat_map(|chunk| lines(&chunk.unwrap()).collect::<Vec<_>>());
         lines.map(|line| String::from_utf8(line.to_vec()).unwrap()).collect()
     }
 
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn an_oversized_line_is_reported() {
-        let pieces = read(Box::new(std::io::repeat(b'x'))).unwrap();
-        assert!(pieces.recv().unwrap().unwrap_err().contains("longer than"));
-        assert!(pieces.recv().is_err());
+        let chunks = read(Box::new(std::io::repeat(b'x'))).unwrap();
+        assert!(chunks.recv().unwrap().unwrap_err().contains("longer than"));
+        assert!(chunks.recv().is_err());
     }
 }

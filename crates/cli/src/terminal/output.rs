@@ -144,7 +144,7 @@ impl Table {
 }
 
 /// Returns aligned lines of a label and a value, without the lines whose value is empty.
-pub fn facts(lines: impl IntoIterator<Item = (&'static str, String)>) -> String {
+pub fn details(lines: impl IntoIterator<Item = (&'static str, String)>) -> String {
     let lines: Vec<_> = lines.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     let width = lines.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
     lines.iter().map(|(label, value)| format!("{label:width$}  {}\n", plain(value))).collect()
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_name_cannot_reverse_the_text_behind_it() {
-        assert_eq!(facts([("queue", "a\u{202e}b".to_owned()), ("policy", String::new())]), "queue  a\\u{202e}b\n");
+        assert_eq!(details([("queue", "a\u{202e}b".to_owned()), ("policy", String::new())]), "queue  a\\u{202e}b\n");
     }
 
     #[test]

@@ -8,15 +8,15 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks for a confirmation. Without a terminal the command fails, so a script must pass `--yes`.
-pub fn confirm(question: &str) -> Result<(), CommandError> {
-    let question = plain(&match contexts::chosen() {
-        Some(context) => format!("In the context {context}: {question}"),
-        None => question.to_owned(),
+pub fn confirm(prompt: &str) -> Result<(), CommandError> {
+    let prompt = plain(&match contexts::chosen() {
+        Some(context) => format!("In the context {context}: {prompt}"),
+        None => prompt.to_owned(),
     });
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
-        return Err(CommandError::usage(format!("{question} Pass --yes to confirm without a terminal")));
+        return Err(CommandError::usage(format!("{prompt} Pass --yes to confirm without a terminal")));
     }
-    tell_inline!("{question} [y/N] ");
+    tell_inline!("{prompt} [y/N] ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One node's part in backups: follows the order, holds the shards, uploads their images, and pins their blobs.
 //!
-//! Owns: the restraint on the node's shards, and its ends. Must not know: how a question reaches another node.
+//! Owns: the restraint on the node's shards, and its ends. Must not know: how a request reaches another node.
 //! Invariants:
 //! - A hold ends by itself after [`HOLD_US_MAX`], and no image counts after that end.
 //! - A pin ends by itself when its order has stood still for [`ORDER_LIFE_US`]. The command then finds a blob missing,
@@ -11,7 +11,7 @@
 
 use super::leader::{self, Leader};
 use super::objects::{self, Finished, Order, Running};
-use super::requests::{Question, Report, Step};
+use super::requests::{BackupRequest, Report, Step};
 use super::restraint::Restraint;
 use bytes::Bytes;
 use model::planted::{Bug, planted};
@@ -21,7 +21,7 @@ use model::{NodeId, Now, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use storage::bucket::retry::{Retrier, Settled};
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId};
 use storage::encrypted::Cipher;
 
 /// The longest pause that a cut causes. A sound cut takes two round trips between the nodes.
@@ -43,7 +43,7 @@ pub trait Shards {
     fn image(&self, shard: ShardId, epoch: ShardEpoch) -> Option<ShardImage>;
 }
 
-/// After any input, the driver drains the requests, sends the question, and passes the restraint to the shards.
+/// After any input, the driver drains the requests, sends the request, and passes the restraint to the shards.
 pub struct Agent {
     /// The node serves shard 0. The driver keeps the value current.
     pub is_leader: bool,
@@ -126,9 +126,9 @@ impl Agent {
         self.order.as_ref()?.last.as_ref()
     }
 
-    /// A question for this node and every node that holds a shard. [`Agent::handle_answers`] must follow once.
-    pub fn poll_question(&mut self) -> Option<Vec<u8>> {
-        self.leader.question.take().map(|question| question.encode())
+    /// A request for this node and every node that holds a shard. [`Agent::handle_answers`] must follow once.
+    pub fn poll_driver_request(&mut self) -> Option<Vec<u8>> {
+        self.leader.request.take().map(|request| request.encode())
     }
 
     /// Takes each asked node's answer, or `None` for a node that did not answer in time.
@@ -137,12 +137,12 @@ impl Agent {
     }
 
     /// Answers a leader. The shards must have the new restraint before the answer leaves, but not before this call
-    /// returns. A question of a newer version gets an empty answer.
-    pub fn answer(&mut self, now_us: u64, question: &[u8], shards: &impl Shards) -> Bytes {
-        let Some(Question { order, attempt, step }) = Question::decode(question) else { return Bytes::new() };
+    /// returns. A request of a newer version gets an empty answer.
+    pub fn answer(&mut self, now_us: u64, request: &[u8], shards: &impl Shards) -> Bytes {
+        let Some(BackupRequest { order, attempt, step }) = BackupRequest::decode(request) else { return Bytes::new() };
         let ended = self.hold.take_if(|hold| hold.attempt == attempt && matches!(step, Step::Take | Step::Cancel));
         let epochs = match (step, ended) {
-            (Step::Survey, _) => shards.epochs(),
+            (Step::Probe, _) => shards.epochs(),
             // A second leader must not prolong the pause.
             (Step::Hold, _) if self.hold.is_none() => {
                 let hold = Hold { attempt, until_us: now_us + HOLD_US_MAX, epochs: shards.epochs() };
@@ -211,7 +211,7 @@ impl Agent {
             self.join_pins();
         }
         if self.read_due_us.take_if(|due_us| *due_us <= now_us).is_some() {
-            // A stranger's object may have any size.
+            // An unauthenticated client's object may have any size.
             let span = Span::Range { at: 0, len: 64 << 10 };
             self.requests.send(Job::ReadOrder, Request::Get { key: objects::ORDER.to_owned(), span });
         }
@@ -231,12 +231,12 @@ impl Agent {
 }
 
 impl StoreClient for Agent {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.step(now_us);
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(Settled { tag, outcome, .. }) = self.requests.handle_outcome(now_us, id, outcome) else { return };
         match tag {
             Job::ReadOrder => {

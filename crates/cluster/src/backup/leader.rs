@@ -2,7 +2,7 @@
 //! Leads the owners of all shards through one cut.
 //!
 //! ```text
-//! read the cut (none yet) -> Survey -> Hold -> Take -> look for later claims -> put the cut
+//! read the cut (none yet) -> Query -> Hold -> Take -> look for later claims -> put the cut
 //! ```
 //! Invariants:
 //! - The leader sends `Take` only after every shard's owner has reported its hold. All holds therefore cover the
@@ -12,7 +12,7 @@
 //! Two leaders at once are harmless: each cut is sound, and the first put wins.
 
 use super::objects::{self, Cut};
-use super::requests::{Question, Report, Step};
+use super::requests::{BackupRequest, Report, Step};
 use bytes::Bytes;
 use model::{NodeId, Now, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub(super) struct Leader {
     /// The order that has its cut.
     answered: Option<u64>,
     retry_us: u64,
-    pub question: Option<Question>,
+    pub request: Option<BackupRequest>,
     pub requests: Vec<(Job, Request)>,
 }
 
@@ -56,7 +56,7 @@ impl Leader {
     pub fn begin(&mut self, now_us: u64, order: u64, attempt: u64) {
         if self.attempt.is_none() && self.answered != Some(order) && now_us >= self.retry_us {
             let cut = Cut { attempt, taken_ms: 0, epochs: Vec::new() };
-            self.attempt = Some(Attempt { order, step: Step::Survey, cut, looks_sent: 0, looks_clear: 0 });
+            self.attempt = Some(Attempt { order, step: Step::Probe, cut, looks_sent: 0, looks_clear: 0 });
             self.requests.push((Job::ReadCut(attempt), probe(objects::cut_key(order))));
         }
     }
@@ -65,11 +65,11 @@ impl Leader {
         let Some(Attempt { step, cut, .. }) = &mut self.attempt else { return };
         match (*step, cover(answers)) {
             (Step::Cancel, _) => self.attempt = None,
-            (Step::Survey, Ok(_)) => {
+            (Step::Probe, Ok(_)) => {
                 cut.taken_ms = now.wall_ms;
                 self.ask(Step::Hold);
             }
-            (Step::Survey, Err(why)) => self.give_up(why),
+            (Step::Probe, Err(why)) => self.give_up(why),
             (Step::Hold, Ok(epochs)) => {
                 cut.epochs = epochs;
                 self.ask(Step::Take);
@@ -92,7 +92,7 @@ impl Leader {
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.cut.attempt == number) else { return };
         match (job, outcome) {
             (_, Err(error)) => self.give_up(format!("the bucket fails: {error}")),
-            (Job::ReadCut(_), Ok(Answer::Missing)) => self.ask(Step::Survey),
+            (Job::ReadCut(_), Ok(Answer::Missing)) => self.ask(Step::Probe),
             (Job::Look(..), Ok(Answer::Missing)) => {
                 attempt.looks_clear += 1;
                 self.look();
@@ -110,7 +110,7 @@ impl Leader {
     fn ask(&mut self, step: Step) {
         let Some(attempt) = &mut self.attempt else { return };
         attempt.step = step;
-        self.question = Some(Question { order: attempt.order, attempt: attempt.cut.attempt, step });
+        self.request = Some(BackupRequest { order: attempt.order, attempt: attempt.cut.attempt, step });
     }
 
     /// A deposed owner lacks its successor's frames, on which other shards may have built.

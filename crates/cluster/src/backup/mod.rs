@@ -17,5 +17,5 @@ mod restraint;
 mod tests;
 
 pub use agent::{Agent, HOLD_US_MAX, ORDER_LIFE_US, Shards};
-pub use requests::is_question;
+pub use requests::is_request;
 pub use restraint::{Restraint, Withheld};

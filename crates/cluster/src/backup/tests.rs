@@ -42,7 +42,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// The leader is about to send its survey.
+    /// The leader is about to send its query.
     fn ordered() -> Rig {
         let nodes = [0, 1].map(|number| (Agent::new(number.into()), Owned(ShardId(number), ShardEpoch(3))));
         let mut rig = Rig { now_us: 0, store: MemoryStore::new(), nodes };
@@ -63,11 +63,11 @@ impl Rig {
         self.nodes.iter_mut().for_each(|(agent, _)| self.store.serve(self.now_us, agent));
     }
 
-    /// Carries one question. `change` may replace the answer of node 1.
+    /// Carries one request. `change` may replace the answer of node 1.
     fn ask_with(&mut self, change: impl Fn(Bytes) -> Option<Bytes>) {
-        let question = self.nodes[0].0.poll_question().expect("a question");
-        assert!(is_question(&question));
-        let [own, other] = self.nodes.each_mut().map(|(agent, shards)| agent.answer(self.now_us, &question, shards));
+        let request = self.nodes[0].0.poll_driver_request().expect("a question");
+        assert!(is_request(&request));
+        let [own, other] = self.nodes.each_mut().map(|(agent, shards)| agent.answer(self.now_us, &request, shards));
         let answers = [(NodeId(0), Some(own)), (NodeId(1), change(other))];
         self.nodes[0].0.handle_answers(Now { mono_us: self.now_us, wall_ms: 1234 }, &answers);
         self.pass(0);
@@ -106,7 +106,7 @@ fn an_order_gets_one_cut_with_an_image_of_every_shard() {
     }
     rig.nodes[1].0.is_leader = true;
     rig.renew();
-    assert_eq!(rig.nodes.each_mut().map(|(agent, _)| agent.poll_question()), [None, None]);
+    assert_eq!(rig.nodes.each_mut().map(|(agent, _)| agent.poll_driver_request()), [None, None]);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_silent_or_older_node_is_named_and_pauses_nobody() {
         let mut rig = Rig::ordered();
         rig.ask_with(|_| answer.map(Bytes::from));
         assert!(rig.obstacle().starts_with(why));
-        assert_eq!((rig.nodes[0].0.poll_question(), rig.holds()), (None, [false; 2]));
+        assert_eq!((rig.nodes[0].0.poll_driver_request(), rig.holds()), (None, [false; 2]));
     }
 }
 
@@ -127,7 +127,7 @@ fn a_lost_report_cancels_all_holds_and_a_later_attempt_succeeds() {
     rig.ask(1);
     assert_eq!((rig.holds(), rig.cut()), ([false; 2], None));
     rig.renew();
-    assert_eq!(rig.nodes[0].0.poll_question(), None, "the clients get a rest");
+    assert_eq!(rig.nodes[0].0.poll_driver_request(), None, "the clients get a rest");
     rig.renew();
     rig.ask(3);
     assert!(rig.cut().is_some());
@@ -199,5 +199,5 @@ fn the_order_of_a_killed_command_does_not_count_for_a_new_node() {
     rig.nodes[0].0.is_leader = true;
     (0..3).for_each(|_| rig.pass(2_000_000));
     assert_eq!(rig.nodes[0].0.running(), None);
-    assert_eq!(rig.nodes[0].0.poll_question(), None);
+    assert_eq!(rig.nodes[0].0.poll_driver_request(), None);
 }

@@ -14,7 +14,7 @@ use kernel::auth::Caller;
 use kernel::catalog::update::Update;
 use kernel::shard::ShardMessage;
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NamespaceId, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, RequestId, ShardEpoch, ShardId};
 use std::io;
 use std::sync::Arc;
 
@@ -27,39 +27,39 @@ pub const VERSION: u32 = 9;
 #[expect(clippy::large_enum_variant, reason = "requests and answers are the large variants, and the frequent ones")]
 pub enum Message {
     /// The sender takes commands for this shard.
-    Serving(Tenure),
+    Serving(Ownership),
     /// The sender hands the shard over, and will never start a request with a number above `started`.
     Sealed {
-        tenure: Tenure,
+        ownership: Ownership,
         started: u64,
     },
     /// The sender has closed the shard. No further answer follows.
-    Closed(Tenure),
+    Closed(Ownership),
     Request(Request),
-    /// The ticket of a reply is the number of its request.
+    /// The request id of a reply is the number of its request.
     Answer {
-        tenure: Tenure,
-        holder: HolderId,
+        ownership: Ownership,
+        connection: ConnectionId,
         event: Event,
     },
     Shard {
-        from: Tenure,
-        to: Tenure,
+        from: Ownership,
+        to: Ownership,
         message: ShardMessage,
     },
-    /// The next version of a cell's catalog.
+    /// The next version of a home shard's catalog.
     Catalog {
         shard: ShardId,
         version: Version,
         update: Arc<Update>,
     },
-    /// The sender's sessions see this version of the cell's catalog.
+    /// The sender's sessions see this version of the home shard's catalog.
     Applied {
         shard: ShardId,
         version: Version,
     },
     /// The sender has fetch memory again for this many bytes of the answers that it has received.
-    Room {
+    Capacity {
         bytes: u64,
     },
     /// The sender keeps this many bytes of the batches that it reads from the receiver. Needs format 4.
@@ -69,28 +69,28 @@ pub enum Message {
     /// Replaces the [`Message::Answer`] to a read, for a peer that keeps batches.
     SharedRead(SharedRead),
     /// A planned move begins. The receiver keeps its further requests, and answers with `Paused`.
-    Moving(Tenure),
+    Moving(Ownership),
     /// The sender has sent its last request to this owner.
-    Paused(Tenure),
+    Paused(Ownership),
     /// Like `Closed`, but the bucket holds the shard's live state, so the sessions may wait for the next owner.
-    Moved(Tenure),
+    Moved(Ownership),
     /// Like `Serving`, with the live state of the previous epoch. The receiver answers with `Attach`.
-    Resumed(Tenure),
-    /// These holders of the sender have missed nothing, and go on. The sender's other holders are gone.
+    Resumed(Ownership),
+    /// These connections of the sender have missed nothing, and go on. The sender's other connections are gone.
     Attach {
-        tenure: Tenure,
-        holders: Vec<HolderId>,
+        ownership: Ownership,
+        connections: Vec<ConnectionId>,
     },
 }
 
 /// One shard under one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Tenure {
+pub struct Ownership {
     pub shard: ShardId,
     pub epoch: ShardEpoch,
 }
 
-/// Orders the catalogs of one cell across its owners. The default precedes every catalog.
+/// Orders the catalogs of one home shard across its owners. The default precedes every catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub struct Version {
     pub epoch: ShardEpoch,
@@ -101,10 +101,10 @@ pub struct Version {
 /// A session's command on its way to the owner.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Request {
-    pub tenure: Tenure,
-    /// Grows for the life of the sending process, whereas sessions reuse their tickets.
+    pub ownership: Ownership,
+    /// Grows for the life of the sending process, whereas sessions reuse their request ids.
     pub number: u64,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub namespace: NamespaceId,
     pub caller: Caller,
     /// The owner's access tables must be at least this recent before the command runs.
@@ -120,7 +120,7 @@ pub struct Request {
 /// Input to a session.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Event {
-    Reply(Ticket, Reply),
+    Reply(RequestId, Reply),
     Wake(u64),
     Records(Vec<Delivery>),
     Notice(Notice),

@@ -13,7 +13,7 @@
 //! The driver keeps three rules:
 //! 1. A link delivers its messages in order until the link breaks. No message moves from one link to the next link.
 //! 2. Outputs are carried out in order.
-//! 3. Holder ids are unique in the cluster: see [`first_holder`].
+//! 3. Connection ids are unique in the cluster: see [`first_connection`].
 //!
 //! Source: `docs/internals/forwarding.md`.
 
@@ -26,17 +26,17 @@ mod shared_reads;
 mod tests;
 mod windows;
 
-pub use message::{Event, Message, Request, Tenure, VERSION, Version};
+pub use message::{Event, Message, Ownership, Request, VERSION, Version};
 
 use gateway::Gateway;
 use hosting::{Hosting, Phase};
 use kernel::api::coordinator::Coordinator;
-use kernel::api::live_state::Holders;
+use kernel::api::live_state::ConnectionNodes;
 use kernel::auth::Access;
 use kernel::shard::ShardMessage;
 use kernel::{Catalog, Command, Ctx, Effect, Reply};
 use model::nodes::NodeTable;
-use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NodeId, Now, RequestId, ShardEpoch, ShardId};
 use replicas::Replicas;
 use shared_reads::SharedReads;
 use std::collections::{BTreeSet, VecDeque};
@@ -75,25 +75,25 @@ pub enum Output {
     /// Mail for a shard of this node.
     Shard(ShardId, Input),
     /// An event for a session of this node.
-    Session(HolderId, Event),
+    Session(ConnectionId, Event),
     Send(NodeId, Message),
     /// Closes the link to a peer for this reason. The router already counts the link as down.
     Disconnect(NodeId, &'static str),
-    /// A cell's part of the sessions' catalog, for [`Catalog::merged`].
+    /// A home shard's part of the sessions' catalog, for [`Catalog::merged`].
     Catalog(Catalog),
 }
 
 /// The arguments of `Shard::submit`, `Shard::handle_message` or `Shard::set_access`.
 #[derive(Debug)]
 pub enum Input {
-    Command { ctx: Arc<Ctx>, ticket: Ticket, command: Command },
+    Command { ctx: Arc<Ctx>, request_id: RequestId, command: Command },
     Message { from: ShardId, message: ShardMessage },
     Access(Arc<Access>),
 }
 
 /// Counts since the start, and current levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct ForwardStats {
     /// Sent to another node.
     pub sent: u64,
     /// Started for another node.
@@ -118,17 +118,17 @@ pub struct Figures {
     pub kept_bytes: usize,
 }
 
-/// Returns the id from which a process counts its holders.
+/// Returns the id from which a process counts its connections.
 ///
 /// The node's id separates live nodes, and 40 random bits separate the lives of one node. Ids stay below 2^53, so JSON
 /// readers keep them exact.
-pub fn first_holder(node: NodeId, random: u64) -> HolderId {
-    HolderId((u64::from(node.0 % 4096) << 41) + (random >> 24) + 1)
+pub fn first_connection(node: NodeId, random: u64) -> ConnectionId {
+    ConnectionId((u64::from(node.0 % 4096) << 41) + (random >> 24) + 1)
 }
 
-/// True if [`first_holder`] starts the node's holders in the range of `holder`.
-pub fn may_hold(node: NodeId, holder: HolderId) -> bool {
-    first_holder(node, 0).0 >> 41 == holder.0 >> 41
+/// True if [`first_connection`] starts the node's connections in the range of `connection`.
+pub fn may_hold(node: NodeId, connection: ConnectionId) -> bool {
+    first_connection(node, 0).0 >> 41 == connection.0 >> 41
 }
 
 /// Returns the epochs for `Shard::hello`. The router reports the other shards' epochs once those shards are reachable.
@@ -158,7 +158,7 @@ struct Port {
     looped: VecDeque<Message>,
     windows: Windows,
     shared_reads: SharedReads,
-    figures: Figures,
+    stats: ForwardStats,
 }
 
 impl Port {
@@ -167,7 +167,7 @@ impl Port {
             self.looped.push_back(message);
         } else {
             let message = self.shared_reads.shorten(to, message);
-            self.windows.note_sent(to, &message);
+            self.windows.track_sent(to, &message);
             self.outputs.push_back(Output::Send(to, message));
         }
     }
@@ -202,7 +202,7 @@ impl Router {
                 looped: VecDeque::new(),
                 windows: Windows::default(),
                 shared_reads: SharedReads::default(),
-                figures: Figures::default(),
+                stats: ForwardStats::default(),
             },
             gateway: Gateway::new(config.shard_count),
             hosting: Hosting::new(filters),
@@ -219,14 +219,14 @@ impl Router {
     }
 
     /// Takes a command for any shard. The reply arrives once: as an [`Event::Reply`], or from [`Router::take_loss`].
-    pub fn submit(&mut self, now: Now, shard: ShardId, ctx: Arc<Ctx>, ticket: Ticket, command: Command) {
-        self.gateway.submit(now, &mut self.port, shard, ctx, ticket, command);
+    pub fn submit(&mut self, now: Now, shard: ShardId, ctx: Arc<Ctx>, request_id: RequestId, command: Command) {
+        self.gateway.submit(now, &mut self.port, shard, ctx, request_id, command);
         self.settle(now);
     }
 
     /// A session has ended. Each shard that the session used gets `Command::Gone`, after the session's other commands.
-    pub fn leave(&mut self, now: Now, holder: HolderId) {
-        self.gateway.leave(now, &mut self.port, holder);
+    pub fn leave(&mut self, now: Now, connection: ConnectionId) {
+        self.gateway.leave(now, &mut self.port, connection);
         self.settle(now);
     }
 
@@ -234,13 +234,13 @@ impl Router {
     ///
     /// The driver first submits the commands that the session has ready. Those commands must fail too, or they would
     /// overtake the failed commands.
-    pub fn take_loss(&mut self, _now: Now, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
-        self.gateway.take_loss(holder, shard)
+    pub fn take_loss(&mut self, _now: Now, connection: ConnectionId, shard: ShardId) -> Vec<(RequestId, Reply)> {
+        self.gateway.take_loss(connection, shard)
     }
 
     /// True if the session is part of a backlog, and should read nothing before its next reply.
-    pub fn must_pause(&self, holder: HolderId) -> bool {
-        self.gateway.must_pause(&self.port, holder)
+    pub fn must_pause(&self, connection: ConnectionId) -> bool {
+        self.gateway.must_pause(&self.port, connection)
     }
 
     /// False if no session must pause, so that a driver need not ask for each session.
@@ -258,7 +258,7 @@ impl Router {
         self.replicas.version(ShardId::META) > Version::default()
     }
 
-    /// True once the node has the catalog of every cell.
+    /// True once the node has the catalog of every home shard.
     pub fn is_ready(&self) -> bool {
         self.replicas.is_complete()
     }
@@ -275,8 +275,8 @@ impl Router {
         self.gateway.handle_timeout(now, &mut self.port);
     }
 
-    pub fn figures(&self) -> Figures {
-        self.port.figures
+    pub fn stats(&self) -> ForwardStats {
+        self.port.stats
     }
 
     pub fn poll_output(&mut self) -> Option<Output> {
@@ -309,12 +309,12 @@ impl Router {
     /// A shard has opened here. The shard gets commands once its catalog and the access tables are known.
     pub fn shard_opened(&mut self, now: Now, shard: ShardId, epoch: ShardEpoch) {
         self.shard_closed(now, shard);
-        self.hosting.open(Tenure { shard, epoch });
+        self.hosting.open(Ownership { shard, epoch });
     }
 
-    /// Takes the holders that a shard has inherited. Call this right after [`Router::shard_opened`].
-    pub fn shard_inherited(&mut self, shard: ShardId, holders: Holders) {
-        self.hosting.inherit(shard, holders);
+    /// Takes the connections that a shard has inherited. Call this right after [`Router::shard_opened`].
+    pub fn shard_inherited(&mut self, shard: ShardId, connections: ConnectionNodes) {
+        self.hosting.inherit(shard, connections);
     }
 
     /// Asks all nodes to keep their further commands. Returns false if the shard does not serve, or has no peer.
@@ -329,9 +329,9 @@ impl Router {
         self.hosting.is_paused(shard)
     }
 
-    /// The holders that have had no `Gone`. Ask together with [`Router::shard_releasing`].
-    pub fn holders(&self, shard: ShardId) -> Holders {
-        self.hosting.holders(shard)
+    /// The connections that have had no `Gone`. Ask together with [`Router::shard_releasing`].
+    pub fn connections(&self, shard: ShardId) -> ConnectionNodes {
+        self.hosting.connections(shard)
     }
 
     /// Like [`Router::shard_closed`], for a shard that has left its live state. The sessions stay attached.
@@ -352,13 +352,17 @@ impl Router {
         self.settle(now);
     }
 
-    /// Routes an effect for a holder, a peer shard or the catalog. Returns every other effect to the driver.
+    /// Routes an effect for a connection, a peer shard or the catalog. Returns every other effect to the driver.
     pub fn handle_effect(&mut self, now: Now, shard: ShardId, effect: Effect) -> Option<Effect> {
         match effect {
-            Effect::Reply { holder, ticket, reply } => self.answer(now, shard, holder, Event::Reply(ticket, reply)),
-            Effect::Wake { holder, watch } => self.answer(now, shard, holder, Event::Wake(watch)),
-            Effect::Deliver { holder, deliveries } => self.answer(now, shard, holder, Event::Records(deliveries)),
-            Effect::Notice { holder, notice } => self.answer(now, shard, holder, Event::Notice(notice)),
+            Effect::Reply { connection, request_id, reply } => {
+                self.answer(now, shard, connection, Event::Reply(request_id, reply))
+            }
+            Effect::Wake { connection, watch } => self.answer(now, shard, connection, Event::Wake(watch)),
+            Effect::Deliver { connection, deliveries } => {
+                self.answer(now, shard, connection, Event::Records(deliveries))
+            }
+            Effect::Notice { connection, notice } => self.answer(now, shard, connection, Event::Notice(notice)),
             Effect::Catalog(part) => self.publish(now, shard, part),
             Effect::Send { shard: to, message } => self.send_to_shard(shard, to, message),
             Effect::Fatal(_) => {
@@ -373,14 +377,14 @@ impl Router {
         None
     }
 
-    fn answer(&mut self, now: Now, shard: ShardId, holder: HolderId, event: Event) {
-        self.hosting.answer(now, &mut self.port, (shard, self.replicas.version(shard)), holder, event);
+    fn answer(&mut self, now: Now, shard: ShardId, connection: ConnectionId, event: Event) {
+        self.hosting.answer(now, &mut self.port, (shard, self.replicas.version(shard)), connection, event);
     }
 
     fn publish(&mut self, now: Now, shard: ShardId, part: Catalog) {
-        let Some((tenure, _)) = self.hosting.get(shard) else { return };
+        let Some((ownership, _)) = self.hosting.get(shard) else { return };
         let access_version = self.port.access_version;
-        self.replicas.publish(&mut self.port, tenure, part);
+        self.replicas.publish(&mut self.port, ownership, part);
         self.catalog_changed(now, access_version);
     }
 
@@ -389,14 +393,16 @@ impl Router {
         if !self.has_access() {
             return;
         }
-        for (tenure, phase) in self.hosting.all() {
+        for (ownership, phase) in self.hosting.all() {
             match phase {
-                Phase::Opening if self.replicas.version(tenure.shard).epoch == tenure.epoch => {
-                    self.mail_access(tenure.shard);
-                    self.hosting.serve(now, &mut self.port, tenure.shard);
-                    self.gateway.reachable().into_iter().for_each(|peer| self.resync(tenure.shard, peer));
+                Phase::Opening if self.replicas.version(ownership.shard).epoch == ownership.epoch => {
+                    self.mail_access(ownership.shard);
+                    self.hosting.serve(now, &mut self.port, ownership.shard);
+                    self.gateway.reachable().into_iter().for_each(|peer| self.resync(ownership.shard, peer));
                 }
-                Phase::Serving if self.port.access_version != access_version_before => self.mail_access(tenure.shard),
+                Phase::Serving if self.port.access_version != access_version_before => {
+                    self.mail_access(ownership.shard)
+                }
                 Phase::Opening | Phase::Serving | Phase::Sealed => {}
             }
         }
@@ -407,14 +413,14 @@ impl Router {
         let access = self.replicas.access();
         let epoch = self.replicas.version(ShardId::META).epoch;
         if shard != ShardId::META {
-            let message = ShardMessage::Cells { epoch, cells: access.cells().clone() };
+            let message = ShardMessage::HomeShards { epoch, home_shards: access.home_shards().clone() };
             self.port.mail(shard, Input::Message { from: ShardId::META, message });
         }
         self.port.mail(shard, Input::Access(access.clone()));
     }
 
     /// Makes a local shard repeat everything that a peer shard may have missed.
-    fn resync(&mut self, shard: ShardId, peer: Tenure) {
+    fn resync(&mut self, shard: ShardId, peer: Ownership) {
         if shard == peer.shard {
             return;
         }
@@ -428,7 +434,7 @@ impl Router {
         let Some((node, to)) = self.gateway.owner(to) else { return };
         match message {
             // The receiving router derives both from its own tables.
-            ShardMessage::Cells { .. } | ShardMessage::Epoch { .. } => return,
+            ShardMessage::HomeShards { .. } | ShardMessage::Epoch { .. } => return,
             // After a `Place`, the receiver takes each missing partition with a lower id for deleted.
             ShardMessage::Place { .. } if !self.reconciled.contains(&(from.shard, to.shard)) => return,
             ShardMessage::Reconcile { .. } => drop(self.reconciled.insert((from.shard, to.shard))),
@@ -445,9 +451,9 @@ impl Router {
         self.link_down(now, peer);
         self.port.peers.insert(peer);
         self.port.offer_to_keep(peer);
-        for (tenure, _) in self.hosting.all() {
-            self.replicas.send_snapshot(&mut self.port, peer, tenure);
-            if let Some(greeting) = self.hosting.greeting(tenure.shard, peer) {
+        for (ownership, _) in self.hosting.all() {
+            self.replicas.send_snapshot(&mut self.port, peer, ownership);
+            if let Some(greeting) = self.hosting.greeting(ownership.shard, peer) {
                 self.port.send(peer, greeting);
             }
         }
@@ -456,7 +462,7 @@ impl Router {
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         if self.port.peers.remove(&peer) {
             self.port.windows.link_down(peer);
-            self.port.shared_reads.link_down(peer, &mut self.port.figures);
+            self.port.shared_reads.link_down(peer, &mut self.port.stats);
             self.gateway.link_down(now, &mut self.port, peer);
             self.hosting.link_down(&mut self.port, peer);
             self.hosting.release_held(now, &mut self.port);
@@ -475,8 +481,8 @@ impl Router {
 
     pub fn handle_message(&mut self, now: Now, peer: NodeId, message: Message) {
         if self.port.peers.contains(&peer) {
-            self.port.windows.note_received(peer, &message);
-            match self.port.shared_reads.restore(peer, message, &mut self.port.figures) {
+            self.port.windows.track_received(peer, &message);
+            match self.port.shared_reads.restore(peer, message, &mut self.port.stats) {
                 Ok(message) => self.dispatch(now, peer, message),
                 Err(_) => self.disconnect(now, peer, "the peer named a batch that this node does not keep"),
             }
@@ -499,15 +505,15 @@ impl Router {
         each_bytes.saturating_sub(self.port.windows.fullest_bytes())
     }
 
-    /// True if a peer waits for [`Router::return_room`].
-    pub fn owes_room(&self) -> bool {
-        self.port.windows.owes_room()
+    /// True if a peer waits for [`Router::return_capacity`].
+    pub fn owes_capacity(&self) -> bool {
+        self.port.windows.owes_capacity()
     }
 
     /// Opens the peers' windows again. The driver calls this while the node has spare fetch memory.
-    pub fn return_room(&mut self) {
+    pub fn return_capacity(&mut self) {
         let Port { outputs, windows, .. } = &mut self.port;
-        outputs.extend(windows.take_owed().map(|(peer, message)| Output::Send(peer, message)));
+        outputs.extend(windows.take_pending().map(|(peer, message)| Output::Send(peer, message)));
     }
 
     fn disconnect(&mut self, now: Now, peer: NodeId, why: &'static str) {
@@ -524,33 +530,33 @@ impl Router {
 
     fn dispatch(&mut self, now: Now, node: NodeId, message: Message) {
         // A peer may open a new shard before this node has read the layout, and announces the shard only once.
-        if let Message::Serving(Tenure { shard, .. }) | Message::Catalog { shard, .. } = &message {
+        if let Message::Serving(Ownership { shard, .. }) | Message::Catalog { shard, .. } = &message {
             self.grow(shard.0.saturating_add(1));
         }
         let port = &mut self.port;
         match message {
-            Message::Serving(tenure) => {
-                if self.gateway.serving(now, port, node, tenure) {
-                    self.resync_all(tenure);
+            Message::Serving(ownership) => {
+                if self.gateway.serving(now, port, node, ownership) {
+                    self.resync_all(ownership);
                 }
             }
-            Message::Resumed(tenure) => {
-                if self.gateway.resumed(now, port, node, tenure) {
-                    self.resync_all(tenure);
+            Message::Resumed(ownership) => {
+                if self.gateway.resumed(now, port, node, ownership) {
+                    self.resync_all(ownership);
                 }
             }
-            Message::Moving(tenure) => self.gateway.pause(now, port, node, tenure),
-            Message::Paused(tenure) => self.hosting.paused(node, tenure),
-            Message::Moved(tenure) => self.gateway.moved(now, port, tenure),
-            Message::Attach { tenure, holders } => self.hosting.attach(port, node, tenure, &holders),
-            Message::Sealed { tenure, started } => self.gateway.sealed(now, port, tenure, started),
-            Message::Closed(tenure) => self.gateway.closed(now, port, tenure),
+            Message::Moving(ownership) => self.gateway.pause(now, port, node, ownership),
+            Message::Paused(ownership) => self.hosting.paused(node, ownership),
+            Message::Moved(ownership) => self.gateway.moved(now, port, ownership),
+            Message::Attach { ownership, connections } => self.hosting.attach(port, node, ownership, &connections),
+            Message::Sealed { ownership, started } => self.gateway.sealed(now, port, ownership, started),
+            Message::Closed(ownership) => self.gateway.closed(now, port, ownership),
             Message::Request(request) => {
                 if self.hosting.request(now, port, &self.replicas, node, request).is_err() {
                     self.disconnect(now, node, "too many commands of peers wait on this node");
                 }
             }
-            Message::Answer { tenure, holder, event } => self.gateway.answer(port, tenure, holder, event),
+            Message::Answer { ownership, connection, event } => self.gateway.answer(port, ownership, connection, event),
             Message::Shard { from, to, message } => self.receive_for_shard((node, from), to, message),
             Message::Catalog { shard, version, update } => {
                 let access_version = port.access_version;
@@ -563,17 +569,17 @@ impl Router {
                 self.hosting.release_held(now, port);
             }
             // `handle_message` has told the windows and the shared reads.
-            Message::Room { .. } | Message::Keeping { .. } | Message::SharedRead(_) => {}
+            Message::Capacity { .. } | Message::Keeping { .. } | Message::SharedRead(_) => {}
         }
     }
 
-    fn resync_all(&mut self, tenure: Tenure) {
+    fn resync_all(&mut self, ownership: Ownership) {
         let serving = self.hosting.all().into_iter().filter(|(_, phase)| *phase == Phase::Serving);
-        serving.for_each(|(local, _)| self.resync(local.shard, tenure));
+        serving.for_each(|(local, _)| self.resync(local.shard, ownership));
     }
 
-    fn receive_for_shard(&mut self, (node, from): (NodeId, Tenure), to: Tenure, message: ShardMessage) {
-        let is_wanted = match self.hosting.get(to.shard).filter(|(tenure, _)| *tenure == to) {
+    fn receive_for_shard(&mut self, (node, from): (NodeId, Ownership), to: Ownership, message: ShardMessage) {
+        let is_wanted = match self.hosting.get(to.shard).filter(|(ownership, _)| *ownership == to) {
             Some((_, Phase::Serving)) => true,
             // A releasing shard takes no new work, but an open command may wait for this confirmation.
             Some((_, Phase::Sealed)) => matches!(message, ShardMessage::Placed { .. } | ShardMessage::Confirm { .. }),

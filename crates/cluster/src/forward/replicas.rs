@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The newest known catalog of every cell. The meta shard's catalog includes the access tables.
+//! The newest known catalog of every home shard. The meta shard's catalog includes the access tables.
 //!
 //! Owns: the versions, and the choice between a snapshot and a difference. Must not know: the contents of a catalog.
 //!
 //! Invariants:
-//! 1. A cell's version never falls, so a replaced owner changes nothing.
-//! 2. For each tenure, a link carries one snapshot and then every difference.
+//! 1. A home shard's version never falls, so a replaced owner changes nothing.
+//! 2. For each ownership, a link carries one snapshot and then every difference.
 
-use super::{Message, Output, Port, Tenure, Version};
+use super::{Message, Output, Ownership, Port, Version};
 use kernel::Catalog;
 use kernel::auth::{Access, OriginalOf};
 use kernel::catalog::update::Update;
@@ -52,7 +52,7 @@ impl Replicas {
     }
 
     /// Takes the catalog of a local shard, and sends the change to every peer.
-    pub(super) fn publish(&mut self, port: &mut Port, Tenure { shard, epoch }: Tenure, catalog: Catalog) {
+    pub(super) fn publish(&mut self, port: &mut Port, Ownership { shard, epoch }: Ownership, catalog: Catalog) {
         let Some(part) = self.parts.get_mut(shard.0 as usize).filter(|part| part.version.epoch <= epoch) else {
             return;
         };
@@ -67,7 +67,7 @@ impl Replicas {
     }
 
     /// Sends a new peer the catalog of a local shard, if the shard has published one.
-    pub(super) fn send_snapshot(&self, port: &mut Port, peer: NodeId, Tenure { shard, epoch }: Tenure) {
+    pub(super) fn send_snapshot(&self, port: &mut Port, peer: NodeId, Ownership { shard, epoch }: Ownership) {
         if let Some(part) = self.parts.get(shard.0 as usize).filter(|part| part.version.epoch == epoch) {
             let update = Arc::new(part.catalog.snapshot());
             port.send(peer, Message::Catalog { shard, version: part.version, update });

@@ -19,7 +19,7 @@
 //!
 //! Bound: the distant peers share the node's bound equally. At the bound, the oldest batch goes.
 
-use super::{Event, Figures, Message, Tenure};
+use super::{Event, ForwardStats, Message, Ownership};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::api::reply::ReadReply;
@@ -27,7 +27,7 @@ use kernel::{Command, Reply};
 use model::batch::{HEADER_BYTES, Header};
 use model::nodes::NodeTable;
 use model::planted::{Bug, planted};
-use model::{HolderId, NodeId, Offset, PartitionId, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NodeId, Offset, PartitionId, RequestId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -40,10 +40,10 @@ const OPEN_READS_MAX: usize = 65_536;
 /// The reply to a read, for a peer that keeps batches.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct SharedRead {
-    tenure: Tenure,
-    holder: HolderId,
-    ticket: Ticket,
-    /// The reply without its pieces.
+    ownership: Ownership,
+    connection: ConnectionId,
+    request_id: RequestId,
+    /// The reply without its chunks.
     reply: ReadReply,
     parts: Vec<Part>,
     /// After this reply, the receiver forgets the batches with lower numbers.
@@ -103,7 +103,7 @@ struct Name {
 
 impl SharedRead {
     /// Both ends charge the window with the whole reply, because the sessions hold the whole reply.
-    pub(super) fn price(&self) -> u64 {
+    pub(super) fn memory_bytes(&self) -> u64 {
         self.reply.bytes as u64
     }
 }
@@ -129,28 +129,29 @@ impl SharedReads {
         self.kept.contains_key(&peer).then_some(Message::Keeping { bytes_max: 0 })
     }
 
-    pub(super) fn link_down(&mut self, peer: NodeId, figures: &mut Figures) {
+    pub(super) fn link_down(&mut self, peer: NodeId, stats: &mut ForwardStats) {
         self.sent.remove(&peer);
         if !planted(Bug::KeptBatchesOutliveLink)
             && let Some(mut kept) = self.kept.remove(&peer)
         {
-            kept.forget_below(u64::MAX, figures);
+            kept.forget_below(u64::MAX, stats);
         }
     }
 
     /// Takes a message on its way to `peer`, and shortens the reply to a read.
     pub(super) fn shorten(&mut self, peer: NodeId, message: Message) -> Message {
         let Some(sent) = self.sent.get_mut(&peer) else { return message };
-        let Message::Answer { tenure, holder, event: Event::Reply(ticket, Reply::Read(read)) } = message else {
+        let Message::Answer { ownership, connection, event: Event::Reply(request_id, Reply::Read(read)) } = message
+        else {
             return message;
         };
-        match (sent.open_reads.remove(&(tenure.shard, ticket.0)), read) {
+        match (sent.open_reads.remove(&(ownership.shard, request_id.0)), read) {
             (Some(partition), Ok(mut reply)) if reply.bytes > 0 && sent.is_in_use() => {
-                let parts = sent.parts(partition, tenure.epoch, std::mem::take(&mut reply.pieces));
+                let parts = sent.parts(partition, ownership.epoch, std::mem::take(&mut reply.chunks));
                 let kept_from = sent.evict();
-                Message::SharedRead(SharedRead { tenure, holder, ticket, reply, parts, kept_from })
+                Message::SharedRead(SharedRead { ownership, connection, request_id, reply, parts, kept_from })
             }
-            (_, read) => Message::Answer { tenure, holder, event: Event::Reply(ticket, Reply::Read(read)) },
+            (_, read) => Message::Answer { ownership, connection, event: Event::Reply(request_id, Reply::Read(read)) },
         }
     }
 
@@ -159,16 +160,16 @@ impl SharedReads {
         &mut self,
         peer: NodeId,
         message: Message,
-        figures: &mut Figures,
+        stats: &mut ForwardStats,
     ) -> Result<Message, UnknownBatch> {
         match message {
             Message::SharedRead(shared) => {
-                return self.kept.get_mut(&peer).ok_or(UnknownBatch)?.restore(shared, figures);
+                return self.kept.get_mut(&peer).ok_or(UnknownBatch)?.restore(shared, stats);
             }
             Message::Keeping { bytes_max } => self.sent.entry(peer).or_default().bytes_max = bytes_max,
             Message::Request(ref request) => {
                 if let (Command::Read(read), Some(sent)) = (&request.command, self.sent.get_mut(&peer)) {
-                    sent.note_read((request.tenure.shard, request.number), read.partition);
+                    sent.track_read((request.ownership.shard, request.number), read.partition);
                 }
             }
             _ => {}
@@ -183,25 +184,25 @@ impl Sent {
         self.bytes_max > 0 || !self.names.is_empty()
     }
 
-    fn note_read(&mut self, request: (ShardId, u64), partition: PartitionId) {
+    fn track_read(&mut self, request: (ShardId, u64), partition: PartitionId) {
         if self.open_reads.len() >= OPEN_READS_MAX {
             self.open_reads.clear();
         }
         self.open_reads.insert(request, partition);
     }
 
-    fn parts(&mut self, partition: PartitionId, epoch: ShardEpoch, pieces: Vec<Bytes>) -> Vec<Part> {
+    fn parts(&mut self, partition: PartitionId, epoch: ShardEpoch, chunks: Vec<Bytes>) -> Vec<Part> {
         let mut parts = Vec::new();
-        for piece in pieces {
+        for chunk in chunks {
             let mut new_from = 0;
-            for (span, Header { base_offset, bytes, crc, .. }) in batches(&piece) {
+            for (span, Header { base_offset, bytes, crc, .. }) in batches(&chunk) {
                 let name = Name { partition, epoch, base_offset, bytes, crc };
                 let Some(&number) = self.numbers.get(&name) else {
                     self.insert(name);
                     continue;
                 };
                 if new_from < span.start {
-                    parts.push(Part::New(piece.slice(new_from..span.start)));
+                    parts.push(Part::New(chunk.slice(new_from..span.start)));
                 }
                 new_from = span.end;
                 match parts.last_mut() {
@@ -209,8 +210,8 @@ impl Sent {
                     _ => parts.push(Part::Kept(number..number + 1)),
                 }
             }
-            if new_from < piece.len() {
-                parts.push(Part::New(piece.slice(new_from..)));
+            if new_from < chunk.len() {
+                parts.push(Part::New(chunk.slice(new_from..)));
             }
         }
         parts
@@ -236,47 +237,47 @@ impl Sent {
 }
 
 impl Kept {
-    fn restore(&mut self, shared: SharedRead, figures: &mut Figures) -> Result<Message, UnknownBatch> {
-        let SharedRead { tenure, holder, ticket, mut reply, parts, kept_from } = shared;
+    fn restore(&mut self, shared: SharedRead, stats: &mut ForwardStats) -> Result<Message, UnknownBatch> {
+        let SharedRead { ownership, connection, request_id, mut reply, parts, kept_from } = shared;
         for part in parts {
             match part {
-                Part::New(piece) => {
-                    for (span, _) in batches(&piece) {
-                        figures.kept_bytes += span.len();
-                        self.batches.push_back(piece.slice(span));
+                Part::New(chunk) => {
+                    for (span, _) in batches(&chunk) {
+                        stats.kept_bytes += span.len();
+                        self.batches.push_back(chunk.slice(span));
                     }
-                    figures.crossed_bytes += piece.len() as u64;
-                    reply.pieces.push(piece);
+                    stats.crossed_bytes += chunk.len() as u64;
+                    reply.chunks.push(chunk);
                 }
                 Part::Kept(numbers) => {
                     for number in numbers {
                         let at = number.checked_sub(self.first_number).ok_or(UnknownBatch)?;
                         let batch = self.batches.get(at as usize).ok_or(UnknownBatch)?;
-                        figures.saved_bytes += batch.len() as u64;
-                        reply.pieces.push(batch.clone());
+                        stats.saved_bytes += batch.len() as u64;
+                        reply.chunks.push(batch.clone());
                     }
                 }
             }
         }
-        self.forget_below(kept_from, figures);
-        Ok(Message::Answer { tenure, holder, event: Event::Reply(ticket, Reply::Read(Ok(reply))) })
+        self.forget_below(kept_from, stats);
+        Ok(Message::Answer { ownership, connection, event: Event::Reply(request_id, Reply::Read(Ok(reply))) })
     }
 
-    fn forget_below(&mut self, number: u64, figures: &mut Figures) {
+    fn forget_below(&mut self, number: u64, stats: &mut ForwardStats) {
         while self.first_number < number
             && let Some(batch) = self.batches.pop_front()
         {
-            figures.kept_bytes -= batch.len();
+            stats.kept_bytes -= batch.len();
             self.first_number += 1;
         }
     }
 }
 
-/// The place and the header of each batch in a piece. Both ends stop at the same malformed batch.
-fn batches(piece: &[u8]) -> impl Iterator<Item = (Range<usize>, Header)> {
+/// The place and the header of each batch in a chunk. Both ends stop at the same malformed batch.
+fn batches(chunk: &[u8]) -> impl Iterator<Item = (Range<usize>, Header)> {
     let mut start = 0;
     std::iter::from_fn(move || {
-        let rest = &piece[start..];
+        let rest = &chunk[start..];
         let header = Header::read(rest).filter(|header| (HEADER_BYTES..=rest.len()).contains(&header.bytes))?;
         start += header.bytes;
         Some((start - header.bytes..start, header))

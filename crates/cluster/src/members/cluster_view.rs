@@ -6,7 +6,7 @@
 //!
 //! Two nodes with different pictures may both want a shard. Both then claim the same epoch, and the store picks one.
 
-use super::roster::{Roster, Verdict};
+use super::roster::{Liveness, Roster};
 use super::status::{Claim, Hold, NodeObject, ShardStatus, Stage, Status};
 use model::format::Format;
 use model::layout::Layout;
@@ -15,7 +15,7 @@ use model::{NodeId, ShardId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Survey<'a> {
+pub(super) struct ClusterView<'a> {
     pub local: NodeId,
     /// The local node and the live peers.
     pub nodes: BTreeMap<NodeId, &'a NodeObject>,
@@ -23,17 +23,18 @@ pub(super) struct Survey<'a> {
     pub pools: BTreeSet<&'a str>,
     /// No node of the previous version can be a member. Such a node would fight pools, capacities and plans.
     pub has_new_rules: bool,
-    wishes: &'a Layout,
+    constraints: &'a Layout,
 }
 
-impl<'a> Survey<'a> {
-    pub fn new(local: NodeId, own: &'a NodeObject, roster: &'a Roster) -> Survey<'a> {
-        let peers = roster.peers.iter().filter(|(_, peer)| peer.verdict == Verdict::Alive);
+impl<'a> ClusterView<'a> {
+    pub fn new(local: NodeId, own: &'a NodeObject, roster: &'a Roster) -> ClusterView<'a> {
+        let peers = roster.peers.iter().filter(|(_, peer)| peer.verdict == Liveness::Alive);
         let nodes = peers.map(|(id, peer)| (*id, &peer.object)).chain([(local, own)]).collect();
         let has_new_rules = roster.format.allows(Format::V4);
-        let mut survey = Survey { local, nodes, pools: BTreeSet::new(), has_new_rules, wishes: &roster.wishes };
-        survey.pools = survey.fit_nodes().map(|node| survey.pool_of(node)).collect();
-        survey
+        let mut view =
+            ClusterView { local, nodes, pools: BTreeSet::new(), has_new_rules, constraints: &roster.constraints };
+        view.pools = view.fit_nodes().map(|node| view.pool_of(node)).collect();
+        view
     }
 
     /// The active nodes that reach the store.
@@ -58,19 +59,19 @@ impl<'a> Survey<'a> {
 
     /// The shard's own pool. While that pool has no fit node, the default pool or else another pool stands in.
     pub fn serving_pool(&self, shard: ShardId) -> &'a str {
-        let own = self.wishes.pool(shard).map_or("", |pool| &**pool);
+        let own = self.constraints.pool(shard).map_or("", |pool| &**pool);
         self.pools.get(own).or(self.pools.first()).copied().unwrap_or(own)
     }
 
     /// The node of the shard's stored pin, while that node may take the shard.
     pub fn pin(&self, shard: ShardId) -> Option<NodeId> {
-        let pin = self.wishes.shards.get(shard.0 as usize)?.pin?;
+        let pin = self.constraints.shards.get(shard.0 as usize)?.pin?;
         (self.candidates(shard).contains(&pin) && !planted(Bug::PinIgnored)).then_some(pin)
     }
 
     /// True if all nodes know the pools and pins that this node obeys.
     pub fn shares_layout(&self) -> bool {
-        self.nodes.values().all(|node| node.status.layout == self.wishes.number)
+        self.nodes.values().all(|node| node.status.layout == self.constraints.number)
     }
 
     /// True if the balancer may hand a shard from one node to the other.
@@ -97,16 +98,16 @@ impl<'a> Survey<'a> {
     }
 
     /// The live node that opens, serves or releases the shard under the highest epoch.
-    pub fn holder(&self, shard: ShardId) -> Option<(NodeId, Hold)> {
+    pub fn owner(&self, shard: ShardId) -> Option<(NodeId, Hold)> {
         let claim = self.status(self.local).shard(shard).claim;
-        let holders = self.reports(shard).filter(|(id, report)| {
+        let owners = self.reports(shard).filter(|(id, report)| {
             report.hold.is_held() && (report.epoch > claim.epoch || (report.epoch, *id) == (claim.epoch, claim.node))
         });
-        holders.max_by_key(|(_, report)| report.epoch).map(|(id, report)| (id, report.hold))
+        owners.max_by_key(|(_, report)| report.epoch).map(|(id, report)| (id, report.hold))
     }
 
     pub fn server(&self, shard: ShardId) -> Option<NodeId> {
-        self.holder(shard).filter(|(_, hold)| *hold == Hold::Serving).map(|(id, _)| id)
+        self.owner(shard).filter(|(_, hold)| *hold == Hold::Serving).map(|(id, _)| id)
     }
 
     pub fn is_pinned(&self, shard: ShardId) -> bool {
@@ -150,7 +151,7 @@ impl<'a> Survey<'a> {
                 of.placed_stage() == stage
                     && !of.is_cut_off
                     && of.shard(shard).hold != Hold::Failed
-                    && of.has_room_for(shard)
+                    && of.has_capacity_for(shard)
             };
             let is_in_pool = |id| self.pools.is_empty() || self.pool_of(id) == self.serving_pool(shard);
             self.nodes.keys().copied().filter(|id| fits(self.status(*id)) && is_in_pool(*id)).collect()
@@ -170,7 +171,7 @@ impl<'a> Survey<'a> {
     /// The node that will serve the shard after the steps that are under way.
     pub fn destination(&self, shard: ShardId) -> Option<NodeId> {
         let claim = self.status(self.local).shard(shard).claim;
-        match self.holder(shard) {
+        match self.owner(shard) {
             Some((_, Hold::Releasing(node)) | (node, _)) => Some(node),
             None => self.reports(shard).find_map(|(_, report)| match report.hold {
                 Hold::Offered(to) if report.epoch == claim.epoch && self.candidates(shard).contains(&to) => Some(to),

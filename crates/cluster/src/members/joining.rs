@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use storage::bucket::names::{self, Name};
 use storage::bucket::retry::{FOREVER, Retrier};
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId};
 
 /// A starting process has no own puts that would show a slow store, so the process waits this much longer than a peer.
 const MARGIN_US: u64 = PUT_US / 2;
@@ -135,11 +135,11 @@ impl Joining {
 }
 
 impl StoreClient for Joining {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(settled) = self.requests.handle_outcome(now_us, id, outcome) else { return };
         match (settled.tag, settled.outcome) {
             (Step::List, Ok(Answer::Listed(keys))) => {

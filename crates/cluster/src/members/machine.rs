@@ -9,10 +9,10 @@
 //! - Every change of the own status goes to all peers in the same step.
 
 use super::balance::{Balance, Move, Placer, PlannedMove, Reason};
-use super::cluster_view::Survey;
+use super::cluster_view::ClusterView;
 use super::config::{BEAT_US, Config, SECOND_US, TICK_US};
 use super::pulse::Pulse;
-use super::roster::{Roster, Verdict};
+use super::roster::{Liveness, Roster};
 use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::view::{self, View};
 use crate::layout::{self, Change, Edit};
@@ -24,12 +24,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use storage::bucket::names::{self, Name};
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId};
 
 /// A new node connects to its peers, so lists find only the nodes without a link. A list costs as much as a put.
 const LIST_US: u64 = 15 * SECOND_US;
 /// Connections from unknown nodes cause at most one read in this time, because anybody can connect.
-const STRANGER_US: u64 = SECOND_US / 10;
+const UNAUTHENTICATED_US: u64 = SECOND_US / 10;
 /// Beyond this many unanswered look-ups, the machine ignores unknown nodes.
 const LOOK_UPS_MAX: usize = 16;
 /// Beyond this many open requests, the machine forgets the oldest request.
@@ -102,7 +102,7 @@ pub struct Members {
     roster: Roster,
     pulse: Pulse,
     balance: Balance,
-    shards: Vec<ShardNotes>,
+    shards: Vec<LocalShardState>,
     layout: Arc<Layout>,
     layout_due_us: u64,
     settled_at_us: u64,
@@ -110,20 +110,20 @@ pub struct Members {
     tick_due_us: u64,
     beat_due_us: u64,
     list_due_us: u64,
-    stranger_due_us: u64,
+    unauthenticated_due_us: u64,
     /// An input has arrived since the last step.
     has_news: bool,
     has_ended: bool,
     request_count: u64,
     unsent: VecDeque<(Purpose, Request)>,
     /// The open requests with their start times.
-    sent: BTreeMap<RequestId, (Purpose, u64)>,
+    sent: BTreeMap<StoreRequestId, (Purpose, u64)>,
     actions: VecDeque<Action>,
 }
 
 /// The facts about a shard that peers need not know.
 #[derive(Clone, Copy, Default)]
-struct ShardNotes {
+struct LocalShardState {
     orphan_since_us: Option<u64>,
     retry_at_us: u64,
     failure_count: u32,
@@ -166,7 +166,7 @@ impl Members {
                 roster.admit(now_us, node, object);
             }
         }
-        let shards = vec![ShardNotes::default(); own.status.shards.len()];
+        let shards = vec![LocalShardState::default(); own.status.shards.len()];
         Members {
             id,
             config,
@@ -184,7 +184,7 @@ impl Members {
             beat_due_us: now_us,
             // This list follows the node's first put. If two nodes join at once, at least one node sees the other.
             list_due_us: now_us,
-            stranger_due_us: now_us,
+            unauthenticated_due_us: now_us,
             has_news: true,
             has_ended: false,
             request_count: 0,
@@ -209,20 +209,20 @@ impl Members {
     }
 
     /// Returns the machine for an edit. The driver checks the format gate, and gives the result to `handle_layout`.
-    pub fn change_layout(&self, nonce: u64, patience_us: u64, edit: Edit) -> Change {
-        Change::new(nonce, patience_us, self.layout.clone(), self.own.status.layout, edit)
+    pub fn change_layout(&self, nonce: u64, timeout_us: u64, edit: Edit) -> Change {
+        Change::new(nonce, timeout_us, self.layout.clone(), self.own.status.layout, edit)
     }
 
     /// Takes a layout that exists in the bucket. An older layout changes nothing.
     pub fn handle_layout(&mut self, layout: Arc<Layout>) {
         if layout.number > self.layout.number {
             let count = layout.shards.len().max(self.shards.len());
-            self.shards.resize(count, ShardNotes::default());
+            self.shards.resize(count, LocalShardState::default());
             self.own.status.shards.resize(count, Default::default());
             self.own.status.layout = self.own.status.layout.max(layout.number);
             // A stored pin follows an operator's move, and ends the balancer's rest.
-            self.shards.iter_mut().for_each(|notes| notes.pin = None);
-            self.roster.wishes = layout.clone();
+            self.shards.iter_mut().for_each(|local| local.pin = None);
+            self.roster.constraints = layout.clone();
             (self.layout, self.layout_due_us, self.has_news) = (layout, 0, true);
         }
     }
@@ -248,7 +248,7 @@ impl Members {
 
     /// The moves that will follow if nothing changes, at most 256.
     pub fn forecast(&self) -> Vec<PlannedMove> {
-        Placer::new(&self.survey(), &self.balance).forecast()
+        Placer::new(&self.cluster_view(), &self.balance).forecast()
     }
 
     /// The next finished move of any shard, as this node has seen it.
@@ -258,12 +258,14 @@ impl Members {
 
     /// The live nodes and the serving owners, for the heads.
     pub fn table(&self) -> NodeTable {
-        let survey = self.survey();
-        let shards = survey.shards().zip(&self.shards);
+        let cluster_view = self.cluster_view();
+        let shards = cluster_view.shards().zip(&self.shards);
         NodeTable {
             local: self.id,
-            nodes: survey.usable_nodes().map(|(id, object)| view::table_entry(id, object)).collect(),
-            shards: shards.map(|(id, notes)| ShardEntry { owner: survey.server(id), epoch: notes.served }).collect(),
+            nodes: cluster_view.usable_nodes().map(|(id, object)| view::table_entry(id, object)).collect(),
+            shards: shards
+                .map(|(id, local)| ShardEntry { owner: cluster_view.server(id), epoch: local.served })
+                .collect(),
         }
     }
 
@@ -294,10 +296,10 @@ impl Members {
     }
 
     /// A process with an unknown certificate has connected, and says that it is `node`.
-    pub fn handle_stranger(&mut self, now_us: u64, node: NodeId) {
+    pub fn handle_unauthenticated(&mut self, now_us: u64, node: NodeId) {
         let is_new = node != self.id && !self.roster.is_looking_up(node);
-        if is_new && now_us >= self.stranger_due_us && self.roster.look_up_count() < LOOK_UPS_MAX {
-            self.stranger_due_us = now_us + STRANGER_US;
+        if is_new && now_us >= self.unauthenticated_due_us && self.roster.look_up_count() < LOOK_UPS_MAX {
+            self.unauthenticated_due_us = now_us + UNAUTHENTICATED_US;
             self.roster.look_up(now_us, node);
             self.has_news = true;
         }
@@ -315,8 +317,8 @@ impl Members {
 
     /// A frame has become durable on this node. The next heartbeat records that frame.
     pub fn handle_durable(&mut self, shard: ShardId, through: Lsn) {
-        let notes = &mut self.shards[shard.0 as usize];
-        notes.durable = notes.durable.max(through);
+        let local = &mut self.shards[shard.0 as usize];
+        local.durable = local.durable.max(through);
     }
 
     /// The highest frame that any node, living or dead, has called durable. A shorter log has lost its end.
@@ -328,17 +330,17 @@ impl Members {
     pub fn handle_closed(&mut self, now_us: u64, shard: ShardId, closed: Closed) {
         self.has_news = true;
         let own = self.own.status.shard_mut(shard);
-        let notes = &mut self.shards[shard.0 as usize];
+        let local = &mut self.shards[shard.0 as usize];
         match (std::mem::take(&mut own.hold), closed) {
             (Hold::Releasing(to), Closed::Released) => own.hold = Hold::Offered(to),
             (_, Closed::Failed) => {
                 own.hold = Hold::Failed;
-                notes.retry_at_us = now_us + (FAILURE_WAIT_US << notes.failure_count);
-                notes.failure_count = (notes.failure_count + 1).min(FAILURE_DOUBLINGS_MAX);
-                self.settled_at_us = self.settled_at_us.max(notes.retry_at_us);
+                local.retry_at_us = now_us + (FAILURE_WAIT_US << local.failure_count);
+                local.failure_count = (local.failure_count + 1).min(FAILURE_DOUBLINGS_MAX);
+                self.settled_at_us = self.settled_at_us.max(local.retry_at_us);
             }
             (Hold::Serving, Closed::Lost | Closed::Overtaken { .. }) => self.begin_probation(now_us),
-            (_, Closed::Lost) => notes.retry_at_us = now_us + BEAT_US,
+            (_, Closed::Lost) => local.retry_at_us = now_us + BEAT_US,
             (_, Closed::Released | Closed::Overtaken { .. }) => {}
         }
         if let Closed::Overtaken { epoch, node } = closed {
@@ -349,7 +351,7 @@ impl Members {
     /// Orders any node to give up its shards until a resume or a restart. The order may get lost, and may be repeated.
     pub fn drain(&mut self, now_us: u64, node: NodeId) -> Result<(), OrderError> {
         self.check_reachable(node)?;
-        if !self.survey().nodes.iter().any(|(id, other)| *id != node && other.status.stage == Stage::Active) {
+        if !self.cluster_view().nodes.iter().any(|(id, other)| *id != node && other.status.stage == Stage::Active) {
             return Err(OrderError::LastNode(node));
         }
         self.order(now_us, node, Message::Drain);
@@ -377,13 +379,13 @@ impl Members {
 
     /// True if the node is stopping, and other nodes serve each of its shards that any other node could take.
     pub fn is_drained(&self) -> bool {
-        let survey = self.survey();
+        let cluster_view = self.cluster_view();
         let is_done = |shard| match self.own.status.shard(shard).hold {
             Hold::None | Hold::Failed => true,
             Hold::Releasing(_) => false,
-            Hold::Opening | Hold::Serving | Hold::Offered(_) => !survey.must_give(shard),
+            Hold::Opening | Hold::Serving | Hold::Offered(_) => !cluster_view.must_give(shard),
         };
-        self.own.status.stage >= Stage::Stopping && survey.shards().all(is_done)
+        self.own.status.stage >= Stage::Stopping && cluster_view.shards().all(is_done)
     }
 
     /// Says goodbye, so that neither the peers nor the next process with this id must wait for the death rules.
@@ -397,8 +399,8 @@ impl Members {
         self.has_ended
     }
 
-    fn survey(&self) -> Survey<'_> {
-        Survey::new(self.id, &self.own, &self.roster)
+    fn cluster_view(&self) -> ClusterView<'_> {
+        ClusterView::new(self.id, &self.own, &self.roster)
     }
 
     fn enter(&mut self, stage: Stage) {
@@ -411,7 +413,7 @@ impl Members {
     }
 
     fn check_reachable(&self, node: NodeId) -> Result<(), OrderError> {
-        match self.survey().are_linked(self.id, node) {
+        match self.cluster_view().are_linked(self.id, node) {
             true => Ok(()),
             false if self.roster.peers.contains_key(&node) => Err(OrderError::Unreachable(node)),
             false => Err(OrderError::NoNode(node)),
@@ -424,11 +426,11 @@ impl Members {
             return Err(OrderError::NoShard(shard));
         }
         self.check_reachable(to)?;
-        let survey = self.survey();
-        if !survey.candidates(shard).contains(&to) {
+        let cluster_view = self.cluster_view();
+        if !cluster_view.candidates(shard).contains(&to) {
             return Err(OrderError::Unfit(to));
         }
-        let owner = survey.server(shard).ok_or(OrderError::NotServed(shard))?;
+        let owner = cluster_view.server(shard).ok_or(OrderError::NotServed(shard))?;
         self.check_reachable(owner).map(|()| owner)
     }
 
@@ -445,7 +447,7 @@ impl Members {
         for shard in (0..self.shards.len() as u32).map(ShardId) {
             self.refresh_shard(now_us, shard);
         }
-        self.balance.follow(now_us, &Survey::new(self.id, &self.own, &self.roster));
+        self.balance.follow(now_us, &ClusterView::new(self.id, &self.own, &self.roster));
         self.place(now_us);
         self.own.status.balance = self.balance.report(&self.own.status);
         self.announce(now_us);
@@ -457,9 +459,9 @@ impl Members {
         self.own.count_shards();
         let layouts = self.roster.peers.values().map(|peer| peer.object.status.layout);
         self.own.status.layout = layouts.fold(self.own.status.layout, u64::max);
-        self.own.status.hears = self.roster.heard(now_us);
+        self.own.status.hears = self.roster.reachable(now_us);
         // Without the store, the picture of the peers is stale.
-        let is_outranked = !self.own.status.is_cut_off && self.survey().is_outranked();
+        let is_outranked = !self.own.status.is_cut_off && self.cluster_view().is_outranked();
         self.outranked_since_us = is_outranked.then(|| self.outranked_since_us.unwrap_or(now_us));
         self.own.status.is_isolated =
             self.outranked_since_us.is_some_and(|since_us| now_us >= since_us + ISOLATED_AFTER_US);
@@ -476,15 +478,15 @@ impl Members {
         self.learn(now_us, shard, claims.max_by_key(|claim| claim.epoch).unwrap_or_default());
         let statuses = self.roster.peers.values().map(|peer| &peer.object.status).chain([&self.own.status]);
         let serving = statuses.map(|status| status.shard(shard)).filter(|report| report.hold == Hold::Serving);
-        let notes = &mut self.shards[shard.0 as usize];
-        notes.served = serving.fold(notes.served, |epoch, report| epoch.max(report.epoch));
-        notes.pin.take_if(|(until_us, join_count)| now_us >= *until_us || *join_count != self.roster.join_count);
+        let local = &mut self.shards[shard.0 as usize];
+        local.served = serving.fold(local.served, |epoch, report| epoch.max(report.epoch));
+        local.pin.take_if(|(until_us, join_count)| now_us >= *until_us || *join_count != self.roster.join_count);
 
         let own = self.own.status.shard_mut(shard);
-        own.is_pinned = notes.pin.is_some();
+        own.is_pinned = local.pin.is_some();
         match own.hold {
-            Hold::Failed if now_us >= notes.retry_at_us => own.hold = Hold::None,
-            Hold::Offered(_) if notes.served > own.epoch => own.hold = Hold::None,
+            Hold::Failed if now_us >= local.retry_at_us => own.hold = Hold::None,
+            Hold::Offered(_) if local.served > own.epoch => own.hold = Hold::None,
             _ => {}
         }
     }
@@ -505,22 +507,22 @@ impl Members {
     }
 
     fn place(&mut self, now_us: u64) {
-        let survey = self.survey();
-        let plan = Placer::new(&survey, &self.balance).duties();
-        let is_busy = |node: &NodeId| survey.status(*node).opening_count() > OPENINGS_MAX / 2;
-        let busy: Vec<NodeId> = survey.nodes.keys().copied().filter(is_busy).collect();
+        let cluster_view = self.cluster_view();
+        let plan = Placer::new(&cluster_view, &self.balance).duties();
+        let is_busy = |node: &NodeId| cluster_view.status(*node).opening_count() > OPENINGS_MAX / 2;
+        let busy: Vec<NodeId> = cluster_view.nodes.keys().copied().filter(is_busy).collect();
         let mut opening_count = self.own.status.opening_count();
         for shard in (0..self.shards.len() as u32).map(ShardId) {
-            let notes = &mut self.shards[shard.0 as usize];
+            let local = &mut self.shards[shard.0 as usize];
             let Some(first) = plan.orphans.get(&shard) else {
-                notes.orphan_since_us = None;
+                local.orphan_since_us = None;
                 continue;
             };
             // A node with many openings is not late: it comes to this shard in turn.
-            notes.orphan_since_us.take_if(|_| busy.contains(first));
+            local.orphan_since_us.take_if(|_| busy.contains(first));
             // The first choice may have another picture, so the other candidates do not wait for ever.
-            let is_overdue = now_us >= *notes.orphan_since_us.get_or_insert(now_us) + self.config.dead_after_us;
-            let is_due = (*first == self.id || is_overdue) && now_us >= notes.retry_at_us;
+            let is_overdue = now_us >= *local.orphan_since_us.get_or_insert(now_us) + self.config.dead_after_us;
+            let is_due = (*first == self.id || is_overdue) && now_us >= local.retry_at_us;
             if is_due && opening_count < OPENINGS_MAX && self.may_take(shard) {
                 opening_count += 1;
                 let own = self.own.status.shard_mut(shard);
@@ -535,19 +537,20 @@ impl Members {
     }
 
     fn may_take(&self, shard: ShardId) -> bool {
-        let survey = self.survey();
+        let cluster_view = self.cluster_view();
         let own = self.own.status.shard(shard);
         // A status that lacks the claim may be older than the claim, so such a status does not give up the shard.
         let has_spoken = |claimant: &&NodeObject| claimant.status.shard(shard).claim.epoch >= own.claim.epoch;
         let is_free = own.claim.epoch == ShardEpoch(0)
-            || (!self.roster.is_looking_up(own.claim.node) && survey.nodes.get(&own.claim.node).is_none_or(has_spoken));
+            || (!self.roster.is_looking_up(own.claim.node)
+                && cluster_view.nodes.get(&own.claim.node).is_none_or(has_spoken));
         // A newer layout may give the shard to another pool.
         let is_current = self.unread_layout().is_none();
-        is_current && is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
+        is_current && is_free && !own.hold.is_held() && cluster_view.candidates(shard).contains(&self.id)
     }
 
     fn hand_over(&mut self, shard: ShardId, to: NodeId, reason: Reason) {
-        self.balance.note_hand_over(shard, reason);
+        self.balance.track_hand_over(shard, reason);
         self.own.status.shard_mut(shard).hold = Hold::Releasing(to);
         self.actions.push_back(Action::Release(shard));
     }
@@ -555,8 +558,8 @@ impl Members {
     /// Sends the own status to the peers and to the store. Each put comes with a beat of the same number.
     fn announce(&mut self, now_us: u64) {
         if self.own.status.shards != self.announced.shards {
-            let survey = self.survey();
-            if survey.nodes.keys().any(|peer| !survey.are_linked(self.id, *peer)) {
+            let cluster_view = self.cluster_view();
+            if cluster_view.nodes.keys().any(|peer| !cluster_view.are_linked(self.id, *peer)) {
                 self.pulse.hurry();
             }
         }
@@ -571,7 +574,7 @@ impl Members {
             self.beat_due_us = now_us + BEAT_US;
             self.own.status.seq += 1;
             self.announced = self.own.status.clone();
-            for (&to, _) in self.roster.peers.iter().filter(|(_, peer)| peer.verdict != Verdict::Gone) {
+            for (&to, _) in self.roster.peers.iter().filter(|(_, peer)| peer.verdict != Liveness::Gone) {
                 self.actions.push_back(Action::Send { to, message: Message::Beat(self.announced.clone()) });
             }
         }
@@ -627,7 +630,7 @@ impl Members {
 }
 
 impl StoreClient for Members {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         let is_tick = now_us >= self.poll_timeout()?;
         if is_tick {
             self.tick_due_us = now_us + TICK_US;
@@ -637,14 +640,14 @@ impl StoreClient for Members {
         }
         let (purpose, request) = self.unsent.pop_front()?;
         self.request_count += 1;
-        self.sent.insert(RequestId(self.request_count), (purpose, now_us));
+        self.sent.insert(StoreRequestId(self.request_count), (purpose, now_us));
         if self.sent.len() > REQUESTS_MAX {
             self.sent.pop_first();
         }
-        Some((RequestId(self.request_count), request))
+        Some((StoreRequestId(self.request_count), request))
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some((purpose, sent_us)) = self.sent.remove(&id).filter(|_| !self.has_ended) else { return };
         self.has_news = true;
         match (purpose, outcome) {

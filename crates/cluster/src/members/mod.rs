@@ -4,7 +4,7 @@
 //! A process runs [`Joining`] to get its id, and then runs [`Members`]. `docs/internals/cluster.md` has the rules.
 //!
 //! ```text
-//! beats, node objects -> roster (who lives) -> survey (who holds what) -> placement -> Take, Release
+//! beats, node objects -> roster (who lives) -> view (who holds what) -> placement -> Take, Release
 //!            own puts -> pulse (may this node judge?)
 //! ```
 //! Must not know: the contents of shards.

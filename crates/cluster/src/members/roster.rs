@@ -25,7 +25,7 @@ const DOUBLINGS_MAX: u32 = 3;
 const FORGIVEN_AFTER_US: u64 = 600 * SECOND_US;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Liveness {
     Alive,
     /// The peer runs but cannot reach the store, while this node can.
     CutOff,
@@ -35,9 +35,9 @@ pub(super) enum Verdict {
 
 pub(super) struct Peer {
     pub object: NodeObject,
-    pub verdict: Verdict,
+    pub verdict: Liveness,
     /// The arrival of the latest sign of life.
-    heard_us: u64,
+    last_seen_us: u64,
     /// The arrival and the number of the latest beat.
     beat: Option<(u64, u64)>,
     /// The node has already reacted to the current lack of beats.
@@ -64,7 +64,7 @@ struct Reads {
 pub(super) struct Roster {
     pub config: Config,
     /// The pools and pins that placement obeys.
-    pub wishes: Arc<Layout>,
+    pub constraints: Arc<Layout>,
     pub format: FormatGate,
     pub peers: BTreeMap<NodeId, Peer>,
     reads: BTreeMap<NodeId, Reads>,
@@ -76,8 +76,8 @@ impl Peer {
     fn new(now_us: u64, object: NodeObject) -> Peer {
         Peer {
             object,
-            verdict: Verdict::Alive,
-            heard_us: now_us,
+            verdict: Liveness::Alive,
+            last_seen_us: now_us,
             beat: None,
             is_silent: true,
             is_refusing: false,
@@ -90,18 +90,18 @@ impl Peer {
     fn hear(&mut self, now_us: u64, status: Status) {
         if status.seq > self.object.status.seq {
             let (count, returned_us) = self.false_verdicts;
-            if self.verdict == Verdict::Gone && status.stage != Stage::Left {
+            if self.verdict == Liveness::Gone && status.stage != Stage::Left {
                 self.false_verdicts = ((count + 1).min(DOUBLINGS_MAX), now_us);
             } else if now_us >= returned_us + FORGIVEN_AFTER_US {
                 self.false_verdicts.0 = 0;
             }
             self.cut_off_since_us = status.is_cut_off.then(|| self.cut_off_since_us.unwrap_or(now_us));
             if !status.is_cut_off {
-                self.verdict = Verdict::Alive;
-            } else if self.verdict == Verdict::Gone {
-                self.verdict = Verdict::CutOff;
+                self.verdict = Liveness::Alive;
+            } else if self.verdict == Liveness::Gone {
+                self.verdict = Liveness::CutOff;
             }
-            (self.object.status, self.heard_us, self.is_refusing) = (status, now_us, false);
+            (self.object.status, self.last_seen_us, self.is_refusing) = (status, now_us, false);
         }
     }
 
@@ -114,27 +114,27 @@ impl Peer {
     fn deadline_us(&self, config: &Config) -> u64 {
         // The refusal of an address that never worked, or that the peer has outlived, says nothing about the peer.
         let has_crashed = self.is_refusing && self.beat.is_some_and(|(_, seq)| seq == self.object.status.seq);
-        self.heard_us + if has_crashed { REFUSED_DEAD_AFTER_US } else { self.dead_after_us(config) }
+        self.last_seen_us + if has_crashed { REFUSED_DEAD_AFTER_US } else { self.dead_after_us(config) }
     }
 
     fn judge(&mut self, now_us: u64, config: &Config, pulse: &Pulse) {
         let deadline_us = self.deadline_us(config);
-        let control_us = deadline_us.saturating_sub(PUT_US).max(self.heard_us + SILENT_US);
+        let control_us = deadline_us.saturating_sub(PUT_US).max(self.last_seen_us + SILENT_US);
         let is_dead = self.unchanged_until_us >= deadline_us + pulse.latency_us()
             && pulse.vouches(control_us, self.unchanged_until_us);
         if is_dead || self.object.status.stage == Stage::Left {
-            self.verdict = Verdict::Gone;
-        } else if self.verdict == Verdict::Alive
+            self.verdict = Liveness::Gone;
+        } else if self.verdict == Liveness::Alive
             && self.cut_off_since_us.is_some_and(|since_us| pulse.vouches(since_us + BEAT_US, now_us))
         {
-            self.verdict = Verdict::CutOff;
+            self.verdict = Liveness::CutOff;
         }
     }
 
     /// The time between two reads of the peer's object. Beats make reads unnecessary.
     fn read_period_us(&self, now_us: u64, config: &Config) -> Option<u64> {
         match self.verdict {
-            Verdict::Gone => Some(DEAD_READ_US),
+            Liveness::Gone => Some(DEAD_READ_US),
             _ if !self.is_silent => None,
             _ if now_us >= self.deadline_us(config) => Some(BEAT_US / 2),
             _ => Some(BEAT_US),
@@ -146,7 +146,7 @@ impl Roster {
     pub fn new(config: Config) -> Roster {
         Roster {
             config,
-            wishes: Arc::default(),
+            constraints: Arc::default(),
             format: FormatGate::default(),
             peers: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -224,7 +224,7 @@ impl Roster {
         let incarnation = object.status.incarnation;
         match self.peers.get_mut(&id) {
             Some(peer) if peer.object.status.incarnation == incarnation => peer.hear(now_us, object.status),
-            Some(peer) if peer.object.status.incarnation > incarnation && peer.verdict != Verdict::Gone => {}
+            Some(peer) if peer.object.status.incarnation > incarnation && peer.verdict != Liveness::Gone => {}
             _ => {
                 self.join_count += 1;
                 self.reads.entry(id).or_default();
@@ -245,18 +245,18 @@ impl Roster {
     }
 
     /// The ids of the peers whose beats arrive.
-    pub fn heard(&self, now_us: u64) -> Vec<u32> {
-        let is_heard = |peer: &Peer| {
+    pub fn reachable(&self, now_us: u64) -> Vec<u32> {
+        let is_received = |peer: &Peer| {
             let is_recent = peer.beat.is_some_and(|(at_us, _)| now_us < at_us + self.config.dead_after_us);
-            is_recent && !peer.is_refusing && peer.verdict != Verdict::Gone
+            is_recent && !peer.is_refusing && peer.verdict != Liveness::Gone
         };
-        self.peers.iter().filter(|(_, peer)| is_heard(peer)).map(|(id, _)| id.0).collect()
+        self.peers.iter().filter(|(_, peer)| is_received(peer)).map(|(id, _)| id.0).collect()
     }
 
     /// Forgets one peer that has been gone for long. The caller deletes the peer's object.
     pub fn forget_one(&mut self) -> Option<NodeId> {
         let (&id, _) = self.peers.iter().find(|(_, peer)| {
-            peer.verdict == Verdict::Gone && peer.unchanged_until_us >= peer.heard_us + self.config.forget_after_us
+            peer.verdict == Liveness::Gone && peer.unchanged_until_us >= peer.last_seen_us + self.config.forget_after_us
         })?;
         self.peers.remove(&id);
         Some(id)

@@ -203,7 +203,7 @@ impl Status {
     }
 
     /// No login works without shard 0, so a full node still takes that shard.
-    pub(super) fn has_room_for(&self, shard: ShardId) -> bool {
+    pub(super) fn has_capacity_for(&self, shard: ShardId) -> bool {
         !self.is_full || shard == ShardId::META || self.shard(shard).hold.is_held()
     }
 

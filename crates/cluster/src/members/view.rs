@@ -4,8 +4,8 @@
 //! Must not know: how the view is shown.
 
 use super::balance::{Balance, Traffic};
-use super::cluster_view::Survey;
-use super::roster::{Roster, Verdict};
+use super::cluster_view::ClusterView;
+use super::roster::{Liveness, Roster};
 use super::status::{Hold, Listener, NodeObject, Profile, Stage};
 use model::nodes::{Advertised, NodeEntry};
 use model::{NodeId, ShardEpoch, ShardId};
@@ -61,7 +61,7 @@ pub enum ShardState {
     Serving,
     Releasing,
     Unowned,
-    /// The shard has no holder, and recently failed to open.
+    /// The shard has no owner, and recently failed to open.
     Failed,
 }
 
@@ -73,9 +73,9 @@ impl NodeState {
 
 impl View {
     pub(super) fn new(local: NodeId, own: &NodeObject, roster: &Roster, balance: &Balance) -> View {
-        let survey = Survey::new(local, own, roster);
+        let view = ClusterView::new(local, own, roster);
         let peers = roster.peers.iter().map(|(id, peer)| (*id, &peer.object, peer.verdict));
-        let nodes = peers.chain([(local, own, Verdict::Alive)]).map(|(id, object, verdict)| {
+        let nodes = peers.chain([(local, own, Liveness::Alive)]).map(|(id, object, verdict)| {
             let is_linked = own.status.hears.contains(&id.0) && object.status.hears.contains(&local.0);
             let state = node_state(object, verdict);
             let config = &roster.config;
@@ -90,21 +90,21 @@ impl View {
                 },
             )
         });
-        let shards = survey.shards().map(|shard| ShardView {
-            node: survey.holder(shard).map(|(node, _)| node),
+        let shards = view.shards().map(|shard| ShardView {
+            node: view.owner(shard).map(|(node, _)| node),
             epoch: own.status.shard(shard).claim.epoch,
-            state: shard_state(&survey, shard),
-            is_pinned: survey.is_pinned(shard),
+            state: shard_state(&view, shard),
+            is_pinned: view.is_pinned(shard),
             traffic: balance.traffic(shard),
         });
         View { nodes: nodes.collect(), shards: shards.collect() }
     }
 }
 
-fn node_state(NodeObject { status, .. }: &NodeObject, verdict: Verdict) -> NodeState {
+fn node_state(NodeObject { status, .. }: &NodeObject, verdict: Liveness) -> NodeState {
     match status.stage {
         Stage::Left => NodeState::Left,
-        _ if verdict == Verdict::Gone => NodeState::Dead,
+        _ if verdict == Liveness::Gone => NodeState::Dead,
         _ if status.is_cut_off => NodeState::CutOff,
         Stage::Active if status.is_isolated => NodeState::Isolated,
         Stage::Active => NodeState::Active,
@@ -113,12 +113,12 @@ fn node_state(NodeObject { status, .. }: &NodeObject, verdict: Verdict) -> NodeS
     }
 }
 
-fn shard_state(survey: &Survey<'_>, shard: ShardId) -> ShardState {
-    match survey.holder(shard) {
+fn shard_state(view: &ClusterView<'_>, shard: ShardId) -> ShardState {
+    match view.owner(shard) {
         Some((_, Hold::Opening)) => ShardState::Opening,
         Some((_, Hold::Serving)) => ShardState::Serving,
         Some(_) => ShardState::Releasing,
-        None if survey.reports(shard).any(|(_, report)| report.hold == Hold::Failed) => ShardState::Failed,
+        None if view.reports(shard).any(|(_, report)| report.hold == Hold::Failed) => ShardState::Failed,
         None => ShardState::Unowned,
     }
 }

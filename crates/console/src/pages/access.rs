@@ -105,14 +105,14 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
         @if user.keys.is_empty() { p.nothing { (view.t(("The user has no key and no token.", "该用户没有密钥或令牌。"))) } }
         @else { (keys) }
     };
-    let facts = vec![
+    let details = vec![
         (("Tags", "标签"), tags(&user)),
         (("Default namespace", "默认命名空间"), text::name(user.namespace.as_deref().unwrap_or("/"))),
         (LIMITS, limits(&user.limits)),
     ];
     let body = html! {
         div.columns {
-            (parts::facts(view, ("Account", "账户"), facts))
+            (parts::details(view, ("Account", "账户"), details))
             (parts::card(view.t(("Keys and tokens", "密钥和令牌")), issue, keys))
         }
         (rules(view, &own).card(

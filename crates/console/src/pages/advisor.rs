@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The advisor's findings: one card for each check, with the objects, the evidence and the commands.
 //!
-//! The English evidence and remedies come from `/v1`. The Chinese sentences are built here from the same figures.
+//! The English evidence and remedies come from `/v1`. The Chinese sentences are built here from the same stats.
 
 use crate::actions::button;
 use crate::parts::frame::Screen;
@@ -118,7 +118,7 @@ fn subject(view: &View, object: &Object) -> Markup {
 
 /// The form that does the same as the finding's command, if the console has one.
 fn action(view: &View, finding: &Finding) -> Markup {
-    let Finding { object, figures, .. } = finding;
+    let Finding { object, stats, .. } = finding;
     let this = ("name", object.name.as_str());
     let topic = ("name", object.topic.as_deref().unwrap_or(&object.name));
     match finding.code {
@@ -132,7 +132,7 @@ fn action(view: &View, finding: &Finding) -> Markup {
         Code::LagNearRetention => {
             let limit = [("retention_ms", "retention.ms"), ("retention_bytes", "retention.bytes")].into_iter();
             let doubled =
-                limit.filter_map(|(figure, name)| Some(format!("{name}={}", figures.get(figure)?.saturating_mul(2))));
+                limit.filter_map(|(stat, name)| Some(format!("{name}={}", stats.get(stat)?.saturating_mul(2))));
             button(view, "configure-topic", &[topic, ("settings", &doubled.collect::<String>())])
         }
         _ => html! {},
@@ -149,7 +149,7 @@ fn unchecked(view: &View, all: &[Unchecked]) -> Markup {
         };
         (why, html! { span.pairs { @for it in alike { (parts::badge(view.t(words(it.code).0))) } } })
     });
-    parts::facts(view, ("Not fully checked", "未完全检查"), gaps.collect())
+    parts::details(view, ("Not fully checked", "未完全检查"), gaps.collect())
 }
 
 /// The title of a check, and its remedy in Chinese.
@@ -164,7 +164,7 @@ fn words(code: Code) -> (Words, &'static str) {
             ("Public listener without TLS", "对外监听器未启用 TLS"),
             "在配置文件中为监听器配置证书，或将其绑定到 127.0.0.1，然后重启。",
         ),
-        Code::LinkTrouble => (("Link in trouble", "站点链接异常"), "查看链接的状态，其中给出了错误原因和处理办法。"),
+        Code::LinkProblem => (("Link in trouble", "站点链接异常"), "查看链接的状态，其中给出了错误原因和处理办法。"),
         Code::Orphans => (("Orphans", "存在孤儿消息"), "导出孤儿消息并在主站点重新发布，或将其丢弃。"),
         Code::PlaintextLink => {
             (("Link without TLS", "站点链接未启用 TLS"), "为对端的监听器配置证书，并让链接使用 TLS。")
@@ -219,13 +219,13 @@ fn words(code: Code) -> (Words, &'static str) {
 }
 
 fn chinese_evidence(view: &View, finding: &Finding) -> String {
-    let figure = |name: &str| finding.figures.get(name).copied().unwrap_or(0);
-    let n = |name: &str| text::grouped(figure(name));
-    let size = |name: &str| ops::text::bytes(figure(name));
-    let partition = figure("partition");
-    let time = |name: &str| text::duration(view, figure(name));
+    let stat = |name: &str| finding.stats.get(name).copied().unwrap_or(0);
+    let n = |name: &str| text::grouped(stat(name));
+    let size = |name: &str| ops::text::bytes(stat(name));
+    let partition = stat("partition");
+    let time = |name: &str| text::duration(view, stat(name));
     match finding.code {
-        Code::LagNearRetention if figure("old_records") > 0 => {
+        Code::LagNearRetention if stat("old_records") > 0 => {
             format!(
                 "分区 {partition} 有 {} 条未读消息已用掉保留期（{}）的 80%。",
                 n("old_records"),
@@ -236,15 +236,15 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
             format!("分区 {partition} 约有 {} 未读，而保留上限只有 {}。", size("unread_bytes"), size("retention_bytes"))
         }
         Code::PlaintextListener => "其他机器无需 TLS 即可连接，密码和消息以明文经过网络。".to_owned(),
-        Code::LinkTrouble if figure("homes") > 1 => "两个站点都认为自己是主站点，且都在接受写入。".to_owned(),
-        Code::LinkTrouble if figure("missed_records") > 0 => {
+        Code::LinkProblem if stat("homes") > 1 => "两个站点都认为自己是主站点，且都在接受写入。".to_owned(),
+        Code::LinkProblem if stat("missed_records") > 0 => {
             format!("{} 条消息在传输前已被删除。", n("missed_records"))
         }
-        Code::LinkTrouble if figure("broken_s") > 0 => format!("链接已中断 {} 秒。", n("broken_s")),
-        Code::LinkTrouble => format!("目标端落后源端 {} 秒。", n("lag_s")),
+        Code::LinkProblem if stat("broken_s") > 0 => format!("链接已中断 {} 秒。", n("broken_s")),
+        Code::LinkProblem => format!("目标端落后源端 {} 秒。", n("lag_s")),
         Code::Orphans => format!("最多 {} 条消息只保存在本站点。", n("records")),
         Code::PlaintextLink => "链接的密码和消息以明文经过网络。".to_owned(),
-        Code::WeakLog if figure("failing") == 0 => "最新的消息只在一个日志存储中保存了一份。".to_owned(),
+        Code::WeakLog if stat("failing") == 0 => "最新的消息只在一个日志存储中保存了一份。".to_owned(),
         Code::WeakLog => format!("{} 个日志存储中，本节点有 {} 个无法使用。", n("stores"), n("failing")),
         Code::GuestExists => "新服务器的默认用户仍然存在，本机的任何程序都能使用它。".to_owned(),
         Code::NoBackup => "消息、用户和位点只在这台机器上保存了一份。".to_owned(),

@@ -78,7 +78,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             ask.page().await.map(|list| firing(view, &list.rows).listing(&list, nothing))
         }
     };
-    let body = html! { @if allowed.len() > 1 { (tabs) } (trouble(view, tab).await) (parts::or_failure(view, content)) };
+    let body = html! { @if allowed.len() > 1 { (tabs) } (problem(view, tab).await) (parts::or_failure(view, content)) };
     Ok(Screen::new("alerts", view.t(("Alerts", "告警")), body).state(view.t(sentence)).buttons(create))
 }
 
@@ -90,7 +90,7 @@ pub fn summary(view: &View) -> Markup {
 }
 
 /// Warns above the firing alerts if nobody may hear of them.
-async fn trouble(view: &View<'_>, tab: &str) -> Markup {
+async fn problem(view: &View<'_>, tab: &str) -> Markup {
     if tab != "firing" || !view.backend.allows("alert_channels") {
         return html! {};
     }
@@ -113,7 +113,7 @@ fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
             AlertState::Firing | AlertState::Resolved => severity(view, it.severity),
         })
         .text(("Object", "对象"), |it| object(view, it))
-        .text(("Cause", "原因"), |it| fact(view, it))
+        .text(("Cause", "原因"), |it| detail(view, it))
         .text(RULE, |it| text::code(&it.rule))
         .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms));
     if !view.backend.allows("add_alert_silence") {
@@ -153,7 +153,7 @@ fn object(view: &View, alert: &Alert) -> Markup {
     }
 }
 
-fn fact(view: &View, alert: &Alert) -> String {
+fn detail(view: &View, alert: &Alert) -> String {
     let value = text::rounded(alert.value);
     let age = text::duration(view, (alert.value * 1e3) as u64);
     let node = alert.node.unwrap_or(0);
@@ -224,7 +224,7 @@ fn rules<'a>(view: &'a View, rules: &'a [AlertRule]) -> Table<'a, AlertRule> {
             ("threshold", &threshold),
             ("duration", &duration),
             ("growing", &growing),
-            ("severity", it.severity.word()),
+            ("severity", it.severity.as_str()),
         ];
         html! {
             @if !it.built_in { (button(view, "delete-alert-rule", &fields[..1])) }
@@ -236,7 +236,7 @@ fn rules<'a>(view: &'a View, rules: &'a [AlertRule]) -> Table<'a, AlertRule> {
         .text(NAME, |it| text::name(&it.name))
         .text(("Condition", "条件"), |it| {
             html! {
-                code { (it.series.word()) (if it.below { " < " } else { " > " }) (it.threshold) }
+                code { (it.series.as_str()) (if it.below { " < " } else { " > " }) (it.threshold) }
                 @if it.growing { " " (parts::badge(view.t(("growing", "且在增长")))) }
             }
         })
@@ -259,7 +259,7 @@ fn channels<'a>(view: &'a View, channels: &'a [AlertChannel]) -> Table<'a, Alert
     };
     Table::new(view, channels)
         .text(NAME, |it| text::name(&it.name))
-        .text(("Receiver", "接收方"), |it| html! { (parts::badge(it.kind.word())) " " (text::code(&it.host)) })
+        .text(("Receiver", "接收方"), |it| html! { (parts::badge(it.kind.as_str())) " " (text::code(&it.host)) })
         .text(("Lowest severity", "最低级别"), |it| {
             view.t(match it.severity_min {
                 AlertSeverity::Warning => ("Warning", "警告"),

@@ -11,19 +11,19 @@ use ops::api::shapes::NodeAnswer;
 pub fn card(view: &View, own: &NodeAnswer) -> Markup {
     let Some((backup, bucket)) = own.storage.backup.as_ref().zip(own.storage.bucket.as_ref()) else { return html! {} };
     let title = ("Backup", "备份");
-    let mut facts = Vec::new();
+    let mut details = Vec::new();
     if let Some(last) = &backup.last {
-        facts.push((("Last backup", "最近一次备份"), text::moment(view, last.taken_at_ms)));
-        facts.push((("Target", "备份目标"), text::code(&last.target)));
-        facts.push((("Instant", "时间点编号"), text::count(last.instant)));
-        facts.push((("Size", "大小"), text::bytes(last.bytes)));
+        details.push((("Last backup", "最近一次备份"), text::moment(view, last.taken_at_ms)));
+        details.push((("Target", "备份目标"), text::code(&last.target)));
+        details.push((("Instant", "时间点编号"), text::count(last.instant)));
+        details.push((("Size", "大小"), text::bytes(last.bytes)));
     }
     if let Some(running) = &backup.running {
-        facts.push((("Copying to", "正在复制到"), text::code(&running.target)));
-        facts.push((("Progress", "进度"), parts::bar(running.copied_bytes, running.total_bytes.max(1))));
+        details.push((("Copying to", "正在复制到"), text::code(&running.target)));
+        details.push((("Progress", "进度"), parts::bar(running.copied_bytes, running.total_bytes.max(1))));
     }
-    if !facts.is_empty() {
-        return parts::facts(view, title, facts);
+    if !details.is_empty() {
+        return parts::details(view, title, details);
     }
     let sentence = (
         "A backup brings back deleted topics, and outlives the bucket. The cluster keeps running meanwhile.",

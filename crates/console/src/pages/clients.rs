@@ -11,7 +11,7 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::connections::{Address, Connection, Habits};
+use ops::admin::connections::{Address, ClientStats, Connection};
 use ops::admin::messages::Payload;
 use serde::Deserialize;
 
@@ -89,7 +89,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 
 pub async fn connection(view: &View<'_>) -> Result<Screen> {
     let it: Connection = view.ask("connection").name(view.name()).get().await?;
-    let facts = vec![
+    let details = vec![
         (USER, text::maybe(it.user.as_deref(), text::name)),
         (("Software", "客户端软件"), text::name(&it.software)),
         (("Login mechanism", "认证方式"), text::name(&it.mechanism)),
@@ -119,8 +119,8 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
     ]);
     let body = html! {
         (tiles)
-        (parts::facts(view, ("Connection", "连接"), facts))
-        (habits(view, &it.habits))
+        (parts::details(view, ("Connection", "连接"), details))
+        (client_stats(view, &it.client_stats))
         @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
     };
     let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
@@ -139,7 +139,7 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
         tile(view, SUBSCRIPTIONS, text::count(it.subscriptions), &[]),
     ]);
     let moment = |at_ms| text::maybe(at_ms, |at_ms| text::moment(view, at_ms));
-    let facts = vec![
+    let details = vec![
         (USER, text::maybe(it.user.as_deref(), text::name)),
         (("Connected", "连接时间"), moment(it.connected_at_ms)),
         (("Disconnected", "断开时间"), moment(it.disconnected_at_ms)),
@@ -150,7 +150,7 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
         .text(("Filter", "过滤器"), |it| text::code(&it.filter))
         .number(("QoS", "QoS"), |it| it.qos)
         .card(SUBSCRIPTIONS, ("The session has no subscription.", "该会话没有订阅。"));
-    let body = html! { (tiles) div.columns { (parts::facts(view, ("Session", "会话"), facts)) (filters) } };
+    let body = html! { (tiles) div.columns { (parts::details(view, ("Session", "会话"), details)) (filters) } };
     let state = presence(view, &it);
     let end = button(view, "end-session", &[("name", view.name())]);
     Ok(Screen::new("clients", &it.client_id, body).state(html! { (parts::protocol("mqtt")) (state) }).buttons(end))
@@ -204,29 +204,32 @@ async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
 }
 
 /// Shows only the habits that the connection's protocol and role give a meaning.
-fn habits(view: &View, habits: &Habits) -> Markup {
-    let mut facts = Vec::new();
-    if habits.batches > 0 {
-        facts.extend([
-            (("Acknowledgements", "发送确认"), text::maybe(habits.acks, |acks| text::code(&format!("acks={acks}")))),
-            (("Compression", "压缩"), text::maybe(habits.compression.as_deref(), text::code)),
-            (("Batches", "批次数"), text::count(habits.batches)),
+fn client_stats(view: &View, client_stats: &ClientStats) -> Markup {
+    let mut details = Vec::new();
+    if client_stats.batches > 0 {
+        details.extend([
+            (
+                ("Acknowledgements", "发送确认"),
+                text::maybe(client_stats.acks, |acks| text::code(&format!("acks={acks}"))),
+            ),
+            (("Compression", "压缩"), text::maybe(client_stats.compression.as_deref(), text::code)),
+            (("Batches", "批次数"), text::count(client_stats.batches)),
             (
                 ("Records in a batch", "每批消息数"),
-                html! { (text::rounded(habits.records as f64 / habits.batches as f64)) },
+                html! { (text::rounded(client_stats.records as f64 / client_stats.batches as f64)) },
             ),
         ]);
     }
-    if habits.polls > 0 {
-        facts.push((("Requests for one message", "单条拉取次数"), text::count(habits.polls)));
+    if client_stats.polls > 0 {
+        details.push((("Requests for one message", "单条拉取次数"), text::count(client_stats.polls)));
     }
-    if habits.unlimited_consumers > 0 {
-        facts.push((
+    if client_stats.unlimited_consumers > 0 {
+        details.push((
             ("Consumers without a prefetch limit", "无预取上限的消费者"),
-            text::count(habits.unlimited_consumers),
+            text::count(client_stats.unlimited_consumers),
         ));
     }
-    html! { @if !facts.is_empty() { (parts::facts(view, ("Habits", "使用方式"), facts)) } }
+    html! { @if !details.is_empty() { (parts::details(view, ("Habits", "使用方式"), details)) } }
 }
 
 fn address(Address { host, port }: &Address) -> String {

@@ -121,7 +121,7 @@ pub async fn letters(view: &View<'_>) -> Result<Screen> {
 
 pub async fn job(view: &View<'_>) -> Result<Screen> {
     let job: Job = view.ask("job").name(view.name()).get().await?;
-    let of = |outcome: JobOutcome| job.outcomes.get(outcome.word()).copied().unwrap_or(0);
+    let of = |outcome: JobOutcome| job.outcomes.get(outcome.as_str()).copied().unwrap_or(0);
     let taken = of(JobOutcome::Sent) + of(JobOutcome::Discarded);
     let is_running = job.state == JobState::Running;
     let taken_label = if job.kind == JobKind::Discard { ("Discarded", "已丢弃") } else { ("Sent", "已发送") };
@@ -151,7 +151,7 @@ pub async fn job(view: &View<'_>) -> Result<Screen> {
         .number(("Messages", "消息数"), |it| text::count(it.count))
         .card(("Results", "结果"), ("No message has a result yet.", "还没有消息处理完成。"));
     let unlisted = job.finished_count - job.results.iter().map(|it| it.count).sum::<u64>();
-    let facts = vec![
+    let details = vec![
         (SOURCE, job_source(view, &job)),
         (("Owner", "发起人"), text::maybe(job.owner.as_deref(), text::name)),
         (("Started", "开始时间"), text::moment(view, job.started_at_ms)),
@@ -166,7 +166,7 @@ pub async fn job(view: &View<'_>) -> Result<Screen> {
         @if unlisted > 0 {
             p.muted.small { (say!(view, "Further results are only counted: {unlisted}.", "另有 {unlisted} 条结果只计入总数。")) }
         }
-        (parts::facts(view, ("Job", "任务"), facts))
+        (parts::details(view, ("Job", "任务"), details))
     };
     let id = job.id;
     let kind = view.t(kind_words(job.kind));
@@ -253,10 +253,10 @@ fn reasons(view: &View, source: &LetterSource) -> Markup {
 }
 
 /// The fields of an address that name one letter.
-type Place<'a> = &'a [(&'a str, &'a str)];
+type LetterAddress<'a> = &'a [(&'a str, &'a str)];
 
 fn letter_table(view: &View, kind: SourceKind, name: &str, letters: &[DeadLetter]) -> Markup {
-    let place = |letter: &DeadLetter, show: &dyn Fn(Place) -> Markup| {
+    let place = |letter: &DeadLetter, show: &dyn Fn(LetterAddress) -> Markup| {
         let partition = letter.partition.to_string();
         let offset = letter.offset.to_string();
         let place = [("offset", offset.as_str()), ("partition", partition.as_str())];

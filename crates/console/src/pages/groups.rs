@@ -205,7 +205,7 @@ fn no_leases(view: &View) -> Markup {
 fn leases(view: &View, unfinished: &Unfinished) -> Markup {
     let topic = &unfinished.dead_letter_topic;
     let dead = if topic.is_empty() { text::none() } else { parts::object(view, "topic", topic) };
-    let facts = vec![
+    let details = vec![
         (("Leased", "租约中"), text::count(unfinished.leased)),
         (("Failed, and waiting for a retry", "失败后等待重试"), text::count(unfinished.retrying)),
         (("Dead letters go to", "死信主题"), dead),
@@ -221,5 +221,5 @@ fn leases(view: &View, unfinished: &Unfinished) -> Markup {
         })
         .number(("Ends", "到期"), |it| text::moment(view, it.until_ms))
         .card(("Leases", "租约"), ("No consumer holds a message.", "没有消费者持有消息。"));
-    html! { (parts::facts(view, ("Unfinished messages", "未完成的消息"), facts)) (table) }
+    html! { (parts::details(view, ("Unfinished messages", "未完成的消息"), details)) (table) }
 }

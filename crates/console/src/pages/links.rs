@@ -44,13 +44,13 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         _ => html! {},
     };
     let line = match &site {
-        Ok(site) if site.term > 0 || site.role != SiteRole::Home => html! {
-            (view.t(THIS_SITE)) " " (standing(view, site.role, site.term))
+        Ok(site) if site.term > 0 || site.role != SiteRole::Primary => html! {
+            (view.t(THIS_SITE)) " " (site_status(view, site.role, site.term))
         },
         _ => html! { (view.t(("Mirrors, copies and imports.", "镜像、复制与导入。"))) },
     };
     let buttons = html! {
-        @if site.as_ref().is_ok_and(|site| site.role != SiteRole::Home) { (button(view, "promote-site", &[])) }
+        @if site.as_ref().is_ok_and(|site| site.role != SiteRole::Primary) { (button(view, "promote-site", &[])) }
         (button(view, "create-import", &[])) (button(view, "create-copy", &[])) (create)
     };
     let body = html! { (table) (orphans) (parts::or_failure(view, site.map(|site| kept(view, &site)))) };
@@ -60,7 +60,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let it: Link = view.ask("link").name(view.name()).get().await?;
     let this = [("name", it.name.as_str())];
-    let figures = tiles([
+    let stats = tiles([
         tile(view, LAG, lag(view, &it), &[]),
         tile(view, BEHIND, text::maybe(it.lag_records, text::count), &[]),
         tile(view, ("Records in", "接收消息数"), text::count(it.records_in), &[]),
@@ -75,9 +75,9 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         @else { (button(view, "pause-link", &this)) }
         @match (it.role, works) {
             (Some(SiteRole::Mirror), true) => (primary(view, "switch-link", &this)),
-            (Some(SiteRole::Home), true) => (primary(view, "switch-link-away", &this)),
+            (Some(SiteRole::Primary), true) => (primary(view, "switch-link-away", &this)),
             (Some(SiteRole::Mirror | SiteRole::Stopped), false) => (button(view, "promote-link", &this)),
-            (Some(SiteRole::Home), false) if it.state == LinkState::Split => (button(view, "promote-link", &this)),
+            (Some(SiteRole::Primary), false) if it.state == LinkState::Split => (button(view, "promote-link", &this)),
             (None, true) if is_import => (primary(view, "cut-over-link", &this)),
             (None, false) if is_import => (button(view, "promote-link", &this)),
             _ => {}
@@ -85,7 +85,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let behind: Vec<_> = it.parts.iter().filter(|part| part.lag_records > 0).collect();
     let body = html! {
-        (notices(view, &it)) (figures) (diagram(view, &it))
+        (notices(view, &it)) (stats) (diagram(view, &it))
         @if !behind.is_empty() {
             (Table::new(view, &behind)
                 .text(("Topic or queue", "主题或队列"), |part| text::name(&part.name))
@@ -130,13 +130,13 @@ fn kind(it: &Link) -> Words {
 
 fn role(role: SiteRole) -> (Tone, Words) {
     match role {
-        SiteRole::Home => (Tone::Good, ("Home", "主站点")),
+        SiteRole::Primary => (Tone::Good, ("Home", "主站点")),
         SiteRole::Stopped => (Tone::Warn, ("Stopped", "已停止服务")),
         SiteRole::Mirror => (Tone::Idle, ("Read-only mirror", "只读镜像")),
     }
 }
 
-fn standing(view: &View, of: SiteRole, term: u64) -> Markup {
+fn site_status(view: &View, of: SiteRole, term: u64) -> Markup {
     let (tone, word) = role(of);
     html! { (parts::state(tone, view.t(word))) " " (say!(view, "in term {term}", "第 {term} 任期")) }
 }
@@ -162,14 +162,14 @@ fn notices(view: &View, it: &Link) -> Markup {
         "Retention removed {missed} records before the link had carried them.",
         "有 {missed} 条消息在传输之前已被保留策略删除。"
     );
-    let trouble = match it.state {
+    let problem = match it.state {
         LinkState::Split => ("Both sites accept writes. Choose one home:", "两个站点都在接受写入，请选定一个主站点："),
         _ => ("The link does not work, and keeps trying:", "链接不可用，正在重试："),
     };
     let clear =
         ("The password and the records cross the network without TLS.", "密码和消息未经 TLS 加密即通过网络传输。");
     html! {
-        @if let Some(error) = &it.error { (notice(Tone::Bad, view.t(trouble), Some(error))) }
+        @if let Some(error) = &it.error { (notice(Tone::Bad, view.t(problem), Some(error))) }
         @if let Some(warning) = &it.warning { (notice(Tone::Warn, view.t(("Warning:", "警告：")), Some(warning))) }
         @if it.missed_records > 0 { (notice(Tone::Bad, &lost, None)) }
         @if it.is_exposed() { (notice(Tone::Warn, view.t(clear), None)) }
@@ -203,7 +203,7 @@ fn settings(view: &View, it: &Link) -> Markup {
     let names = |all: &Option<Vec<String>>| all.as_ref().map(text::names);
     let name = |one: &Option<String>| one.as_deref().map(text::name);
     let last_error = it.last_error.as_ref().zip(it.last_error_ms).filter(|_| it.error.is_none());
-    let facts = [
+    let details = [
         (OTHER_SIDE, Some(other_side(view, it))),
         (("TLS", "TLS"), given.tls.map(|has_tls| parts::yes_no(view, has_tls))),
         (("Version there", "对端版本"), it.other_site.as_ref().map(|other| text::name(&other.version))),
@@ -227,10 +227,10 @@ fn settings(view: &View, it: &Link) -> Markup {
             ),
         ),
     ];
-    parts::facts(
+    parts::details(
         view,
         ("Settings", "配置"),
-        facts.into_iter().filter_map(|(label, value)| Some((label, value?))).collect(),
+        details.into_iter().filter_map(|(label, value)| Some((label, value?))).collect(),
     )
 }
 
@@ -241,7 +241,7 @@ async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
         name => format!(" --vhost {}", quoted(name)),
     };
     let (advice, line) = match site.role {
-        SiteRole::Home => {
+        SiteRole::Primary => {
             (("Publish them again here:", "可在本站点重新发布："), format!("polylog link orphans republish{vhost}"))
         }
         SiteRole::Stopped | SiteRole::Mirror => (

@@ -9,7 +9,7 @@ use ops::admin::AdminError;
 use ops::text::query::encoded;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoginTrouble {
+pub enum LoginProblem {
     Wrong,
     /// The password is right, but the user has no administrative tag.
     NoTag,
@@ -18,13 +18,13 @@ pub enum LoginTrouble {
 }
 
 /// The login form. `given` holds the fields `user` and `next` of the previous attempt or of the address.
-pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option<LoginTrouble>) -> String {
+pub fn login_page(look: Look, given: &Fields, names_guest: bool, problem: Option<LoginProblem>) -> String {
     let title = look.t(("Log in", "登录"));
     let next = given.get("next");
-    let error = trouble.map(|trouble| match trouble {
-        LoginTrouble::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
-        LoginTrouble::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),
-        LoginTrouble::Spent => (
+    let error = problem.map(|problem| match problem {
+        LoginProblem::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
+        LoginProblem::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),
+        LoginProblem::Spent => (
             "This login address does not work. It works only once, within a minute.",
             "此登录地址无效。登录地址只能在一分钟内使用一次。",
         ),

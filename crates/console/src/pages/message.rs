@@ -144,31 +144,31 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
     let message = &answer.message;
     let (kind, name) = source(view);
     let long = |value: &str| html! { code { bdi { (text::long(value)) } } };
-    let mut facts =
+    let mut details =
         vec![(if kind == "queue" { ("Queue", "队列") } else { ("Topic", "主题") }, parts::object(view, kind, name))];
     if let Some(partition) = message.partition {
-        facts.push((("Partition", "分区"), text::offset(partition.into())));
+        details.push((("Partition", "分区"), text::offset(partition.into())));
     }
-    facts.extend([
+    details.extend([
         (("Offset", "位点"), text::offset(message.offset)),
         (("Time", "时间"), text::maybe(write_rfc3339(message.timestamp_ms), |time| text::code(&time))),
         (("Key", "键"), text::maybe(message.key.as_ref(), text::preview)),
         (("Message id", "消息 ID"), text::maybe(message.id.as_deref(), long)),
     ]);
-    if let Some(holder) = &answer.holder {
-        let address = view.link("connection", &[("name", &holder.id.to_string())]);
-        facts.push((
+    if let Some(lease_holder) = &answer.lease_holder {
+        let address = view.link("connection", &[("name", &lease_holder.id.to_string())]);
+        details.push((
             ("Held by", "持有者"),
-            html! { a href=(address) { (text::name(&holder.name)) } " " (text::names(&holder.user)) },
+            html! { a href=(address) { (text::name(&lease_holder.name)) } " " (text::names(&lease_holder.user)) },
         ));
     }
     if let Some(due_ms) = message.due_at_ms {
-        facts.push((("Ready again", "再次可消费"), text::moment(view, due_ms)));
+        details.push((("Ready again", "再次可消费"), text::moment(view, due_ms)));
     }
     if message.failures > 0 {
-        facts.push((("Failed deliveries", "失败的投递"), text::count(message.failures)));
+        details.push((("Failed deliveries", "失败的投递"), text::count(message.failures)));
     }
-    parts::facts(view, ("Position", "位置"), facts)
+    parts::details(view, ("Position", "位置"), details)
 }
 
 /// The attributes that tell an event from others come first.

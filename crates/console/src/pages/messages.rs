@@ -91,8 +91,8 @@ fn record(view: &View, topic: &str, partition: u64, record: &Record) -> Markup {
     let moment = text::maybe(u64::try_from(record.timestamp_ms).ok(), |at_ms| text::moment(view, at_ms));
     let key = text::maybe(record.key.as_ref(), text::preview);
     let at = [("topic", topic), ("partition", &partition.to_string()), ("offset", &record.offset.to_string())];
-    let facts = html! { (open(view, &at)) @if !record.headers.is_empty() { (headers) } };
-    row(view, [text::offset(record.offset), moment, key], facts, record.value.as_ref())
+    let metadata = html! { (open(view, &at)) @if !record.headers.is_empty() { (headers) } };
+    row(view, [text::offset(record.offset), moment, key], metadata, record.value.as_ref())
 }
 
 fn message(view: &View, queue: &str, position: usize, message: &Message) -> Markup {
@@ -102,21 +102,21 @@ fn message(view: &View, queue: &str, position: usize, message: &Message) -> Mark
     let route = [("exchange", &message.exchange), ("routing_key", &message.key)].map(|(name, it)| (name, it.clone()));
     let others = properties.iter().chain(&headers).map(|(name, value)| (name.as_str(), text::plain(value)));
     let at = [("queue", queue), ("offset", &message.offset.to_string())];
-    let facts = html! { (open(view, &at)) (parts::pairs(route.into_iter().chain(others))) };
-    row(view, [html! { code { "#" (position) } }, again, text::name(&message.key)], facts, Some(&message.payload))
+    let metadata = html! { (open(view, &at)) (parts::pairs(route.into_iter().chain(others))) };
+    row(view, [html! { code { "#" (position) } }, again, text::name(&message.key)], metadata, Some(&message.payload))
 }
 
 fn open(view: &View, place: &[(&str, &str)]) -> Markup {
     html! { div { a.button href=(view.link("message", place)) { (view.t(("Open the message", "打开消息"))) } } }
 }
 
-pub(super) fn row(view: &View, cells: [Markup; 3], facts: Markup, body: Option<&Payload>) -> Markup {
+pub(super) fn row(view: &View, cells: [Markup; 3], metadata: Markup, body: Option<&Payload>) -> Markup {
     html! { details.message {
         summary {
             (icon(lu::LuChevronRight))
             @for cell in cells { span { (cell) } }
             span { (body.map_or_else(|| parts::badge("null"), text::preview)) }
         }
-        div.inside { (facts) @if let Some(body) = body { (text::body(view, body)) } }
+        div.inside { (metadata) @if let Some(body) = body { (text::body(view, body)) } }
     } }
 }

@@ -10,7 +10,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use maud::{Markup, html};
-use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
 use ops::admin::history::History;
 use ops::admin::{AdminError, Result};
 use ops::api::shapes::{BucketShape, NodeAnswer, PhaseWord};
@@ -20,42 +20,42 @@ use ops::log_stores::LogStores;
 const DISK_FREE_PERCENT_MIN: u64 = 5;
 const ROWS_MAX: usize = 1_000;
 
-pub struct Facts {
+pub struct ClusterDetails {
     /// The nodes that answered.
-    figures: Vec<NodeAnswer>,
+    stats: Vec<NodeAnswer>,
     nodes: Vec<ClusterNode>,
     shards: Vec<ClusterShard>,
     log_stores: LogStores,
 }
 
-impl Facts {
-    pub async fn ask(view: &View<'_>) -> Result<Facts> {
-        let cluster: ClusterFigures = view.ask("cluster").get().await?;
+impl ClusterDetails {
+    pub async fn ask(view: &View<'_>) -> Result<ClusterDetails> {
+        let cluster: ClusterStats = view.ask("cluster").get().await?;
         // The most shards of a cluster fill two pages.
         let mut shards = view.ask("shards").with("limit", ROWS_MAX).list::<ClusterShard>().await?;
         if let Some(after) = shards.next_after {
             shards.rows.extend(view.ask("shards").with("after", after).rows::<ClusterShard>().await?);
         }
-        Ok(Facts {
+        Ok(ClusterDetails {
             log_stores: cluster.log_stores(),
-            figures: cluster.nodes,
+            stats: cluster.nodes,
             nodes: view.ask("nodes").with("limit", ROWS_MAX).rows().await?,
             shards: shards.rows,
         })
     }
 
-    fn figures_of(&self, id: u32) -> Option<&NodeAnswer> {
-        self.figures.iter().find(|node| node.node_id as u32 == id)
+    fn stats_of(&self, id: u32) -> Option<&NodeAnswer> {
+        self.stats.iter().find(|node| node.node_id as u32 == id)
     }
 
     /// Everything that is wrong, the worst first.
     pub fn findings(&self, view: &View) -> Vec<(Tone, String)> {
         let mut found = Vec::new();
-        for node in &self.figures {
+        for node in &self.stats {
             let id = node.node_id;
-            found.extend(troubles(view, node).into_iter().map(|(tone, trouble)| match self.nodes.len() {
-                1 => (tone, trouble),
-                _ => (tone, say!(view, "Node {id}: {trouble}", "节点 {id}：{trouble}")),
+            found.extend(troubles(view, node).into_iter().map(|(tone, problem)| match self.nodes.len() {
+                1 => (tone, problem),
+                _ => (tone, say!(view, "Node {id}: {problem}", "节点 {id}：{problem}")),
             }));
         }
         for (id, (tone, word)) in self.nodes.iter().map(|node| (node.id, node_state(node))) {
@@ -85,7 +85,7 @@ fn troubles(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
     if !matches!(node.phase, PhaseWord::Ready) {
         found.push((Tone::Bad, node.phase_text.clone()));
     }
-    if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_deref()).map(text::long) {
+    if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.problem.as_deref()).map(text::long) {
         found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
     }
     if storage.disk_full {
@@ -111,11 +111,11 @@ pub fn verdict(view: &View, findings: &[(Tone, String)]) -> Markup {
 }
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
-    let facts = Facts::ask(view).await?;
-    let local = facts.nodes.iter().find(|node| node.is_local).and_then(|node| facts.figures_of(node.id));
-    let chosen = view.query.get("node").parse().ok().and_then(|id| facts.figures_of(id));
+    let details = ClusterDetails::ask(view).await?;
+    let local = details.nodes.iter().find(|node| node.is_local).and_then(|node| details.stats_of(node.id));
+    let chosen = view.query.get("node").parse().ok().and_then(|id| details.stats_of(id));
     let own = chosen.or(local).ok_or_else(AdminError::wrong_reply)?;
-    let is_cluster = facts.nodes.len() > 1;
+    let is_cluster = details.nodes.len() > 1;
     let history: History = view.ask("history").with("node", own.node_id).get().await?;
     let balance = if is_cluster {
         parts::or_failure(view, super::placement::cards(view).await)
@@ -130,7 +130,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     ]);
     let badge = |(tone, word)| parts::state(tone, view.t(word));
     let action = |id, number: u32| html! { @if is_cluster { (button(view, id, &[("name", &number.to_string())])) } };
-    let nodes = Table::new(view, &facts.nodes)
+    let nodes = Table::new(view, &details.nodes)
         .text(
             ("Node", "节点"),
             |it| html! { b { (it.id) } @if it.is_local { " " (parts::badge(view.t(("this node", "本节点")))) } },
@@ -145,9 +145,10 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             NodeWord::Draining | NodeWord::Drained => action("resume", it.id),
             _ => html! {},
         });
-    let local = |id| facts.figures.iter().flat_map(|node| &node.storage.shards).find(|shard| shard.shard == id);
-    let has_pools = facts.nodes.iter().any(|it| it.pool.is_some()) || facts.shards.iter().any(|it| it.pool.is_some());
-    let shards = Table::new(view, &facts.shards)
+    let local = |id| details.stats.iter().flat_map(|node| &node.storage.shards).find(|shard| shard.shard == id);
+    let has_pools =
+        details.nodes.iter().any(|it| it.pool.is_some()) || details.shards.iter().any(|it| it.pool.is_some());
+    let shards = Table::new(view, &details.shards)
         .text(("Shard", "分片"), |it| html! { b { (it.id) } })
         .text(("State", "状态"), |it| badge(shard_state(it)))
         .text(("Node", "节点"), |it| {
@@ -170,7 +171,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Name", "名称"), |it| text::name(&it.name))
         .text(("Bound to", "绑定地址"), |it| text::code(&it.address))
         .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
-    let answering: Vec<u32> = facts.figures.iter().map(|node| node.node_id as u32).collect();
+    let answering: Vec<u32> = details.stats.iter().map(|node| node.node_id as u32).collect();
     let upgrade = super::upgrade::card(view).await?;
     let encryption = super::encryption::card(view).await?;
     let body = html! {
@@ -178,16 +179,16 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (upgrade)
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (balance)
-        (loads(view, &facts.figures))
+        (loads(view, &details.stats))
         (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
-        @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
+        @if own.storage.mode == "bucket" { (log_stores::card(view, &details.log_stores)) }
         (super::backup::card(view, own))
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
         (encryption)
     };
-    let state = verdict(view, &facts.findings(view));
+    let state = verdict(view, &details.findings(view));
     Ok(Screen::new("nodes", view.t(("Nodes", "节点")), body).state(state))
 }
 
@@ -217,7 +218,7 @@ pub fn choice(view: &View, ids: &[u32], chosen: Option<u32>) -> Markup {
 fn storage(view: &View, own: &NodeAnswer) -> Markup {
     let storage = &own.storage;
     let disk = storage.disk_bytes.zip(storage.disk_free_bytes);
-    let mut facts = vec![
+    let mut details = vec![
         (("Mode", "模式"), parts::badge(&storage.mode)),
         (("Directory", "数据目录"), text::maybe(storage.data_dir.as_deref(), text::code)),
         (("Disk", "磁盘容量"), text::maybe(storage.disk_bytes, text::bytes)),
@@ -226,22 +227,22 @@ fn storage(view: &View, own: &NodeAnswer) -> Markup {
     ];
     if let Some(BucketShape { url, failures, monthly_request_cents, monthly_storage_cents, .. }) = &storage.bucket {
         let dollars = format!("${:.2}", (monthly_request_cents + monthly_storage_cents) as f64 / 100.0);
-        facts.push((("Bucket", "对象存储"), text::code(url)));
-        facts.push((("Failed requests", "失败的请求"), text::count(*failures)));
-        facts.push((("Estimated cost a month", "预计每月费用"), html! { (dollars) }));
+        details.push((("Bucket", "对象存储"), text::code(url)));
+        details.push((("Failed requests", "失败的请求"), text::count(*failures)));
+        details.push((("Estimated cost a month", "预计每月费用"), html! { (dollars) }));
     }
-    parts::facts(view, ("Storage", "存储"), facts)
+    parts::details(view, ("Storage", "存储"), details)
 }
 
 fn memory(view: &View, NodeAnswer { memory, .. }: &NodeAnswer) -> Markup {
-    let facts = vec![
+    let details = vec![
         (("Recent records", "近期消息"), text::bytes(memory.tail_bytes)),
         (("Waiting for a shard", "等待分片处理"), text::bytes(memory.mailbox_bytes)),
         (("Incoming requests", "传入的请求"), text::bytes(memory.input_bytes)),
         (("Unsent answers", "未发送的响应"), text::bytes(memory.output_bytes)),
         (("Reads for consumers", "消费者的读取"), text::bytes(memory.fetch_bytes)),
     ];
-    parts::facts(view, ("Memory", "内存"), facts)
+    parts::details(view, ("Memory", "内存"), details)
 }
 
 fn node_state(node: &ClusterNode) -> (Tone, Words) {

@@ -24,7 +24,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let totals = view.ask("totals").get::<Totals>().await;
     let objects = totals.as_ref().ok().map(|totals| totals.topics + totals.queues);
     let sees_node = view.backend.allows("node");
-    let findings = if sees_node { nodes::Facts::ask(view).await?.findings(view) } else { Vec::new() };
+    let findings = if sees_node { nodes::ClusterDetails::ask(view).await?.findings(view) } else { Vec::new() };
     let notices = html! { @for (tone, finding) in &findings {
         @let (class, picture) = tone.parts();
         p class={ "notice " (class) } { (parts::icon(picture)) a href=(view.link("nodes", &[])) { (finding) } }
@@ -40,13 +40,13 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             ))
         }
     };
-    let is_away = is_away_from_home(view).await;
+    let is_away = is_not_primary(view).await;
     let lessons = match &totals {
         _ if is_away => mirror_notice(view),
         Ok(totals) if is_young(view, totals).await => start::lessons(view).await,
         _ => html! {},
     };
-    let figures = match (objects, sees_node) {
+    let stats = match (objects, sees_node) {
         (Some(0), _) => html! {},
         (_, true) => parts::or_failure(view, traffic(view).await),
         (_, false) => totals.as_ref().map_or_else(|_| html! {}, |totals| counts(view, totals)),
@@ -56,13 +56,13 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     } else {
         parts::or_failure(view, tops(view).await)
     };
-    let body = html! { (notices) (alerts::summary(view)) (lessons) (figures) (tops) };
+    let body = html! { (notices) (alerts::summary(view)) (lessons) (stats) (tops) };
     Ok(Screen::new("", view.t(("Overview", "概览")), body).state(state))
 }
 
 /// Only an administrator may see the namespace's role.
-async fn is_away_from_home(view: &View<'_>) -> bool {
-    view.backend.allows("site") && view.ask("site").get::<Site>().await.is_ok_and(|site| site.role != SiteRole::Home)
+async fn is_not_primary(view: &View<'_>) -> bool {
+    view.backend.allows("site") && view.ask("site").get::<Site>().await.is_ok_and(|site| site.role != SiteRole::Primary)
 }
 
 fn mirror_notice(view: &View) -> Markup {
@@ -85,7 +85,7 @@ async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
     records + totals.ready.max(totals.traffic.published) <= YOUNG_MESSAGES_MAX
 }
 
-/// The figures of all nodes, over all namespaces.
+/// The stats of all nodes, over all namespaces.
 async fn traffic(view: &View<'_>) -> Result<Markup> {
     let now: History = view.ask("history").get().await?;
     let past: History = chart::history(view).get().await?;
@@ -97,8 +97,8 @@ async fn traffic(view: &View<'_>) -> Result<Markup> {
     }
     let lines = protocols.iter().map(|(colour, title, it)| Line { title, colour, points: series(it, "in") });
     let lines: Vec<_> = lines.collect();
-    let tile = |page, order, label, name, figure: fn(&[Option<f64>]) -> Markup| {
-        tile_to(view, &view.link(page, &[("sort", order)]), label, figure(series(&now, name)), series(&past, name))
+    let tile = |page, order, label, name, stat: fn(&[Option<f64>]) -> Markup| {
+        tile_to(view, &view.link(page, &[("sort", order)]), label, stat(series(&now, name)), series(&past, name))
     };
     let rate = |points: &[Option<f64>]| text::maybe(recent(points), text::rate);
     let level = |points: &[Option<f64>]| text::maybe(points.iter().flatten().last(), |it| text::count(*it as u64));
@@ -114,7 +114,7 @@ async fn traffic(view: &View<'_>) -> Result<Markup> {
     } })
 }
 
-/// The figures for a viewer who may not see the node.
+/// The stats for a viewer who may not see the node.
 fn counts(view: &View, totals: &Totals) -> Markup {
     let tile = |page, label, count: u64| tile_to(view, &view.link(page, &[]), label, text::count(count), &[]);
     chart::tiles([

@@ -187,7 +187,7 @@ fn settings(view: &View, queue: &Queue) -> Markup {
     let pairs = |pairs: &[(&String, &Value)], prefix: &str| {
         parts::pairs(pairs.iter().map(|(name, value)| (&name[prefix.len()..], text::plain(value))))
     };
-    let mut facts = vec![
+    let mut details = vec![
         (("Type", "类型"), parts::badge(&queue.r#type)),
         (("Survives a restart", "持久化"), parts::yes_no(view, queue.durable)),
         (("Ends with its last consumer", "自动删除"), parts::yes_no(view, queue.auto_delete)),
@@ -195,23 +195,23 @@ fn settings(view: &View, queue: &Queue) -> Markup {
         (("Arguments", "参数"), pairs(&arguments, "")),
     ];
     if queue.order_by_key {
-        facts.push((("Order by key", "按键保序"), parts::yes_no(view, true)));
+        details.push((("Order by key", "按键保序"), parts::yes_no(view, true)));
     }
     if let Some(wait_ms) = queue.overload_wait_ms {
-        facts.push((("Longest wait under overload", "过载时最长等待"), html! { (wait_ms) " ms" }));
+        details.push((("Longest wait under overload", "过载时最长等待"), html! { (wait_ms) " ms" }));
     }
     if !attributes.is_empty() || !tags.is_empty() {
-        facts.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
-        facts.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));
+        details.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
+        details.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));
     }
     if let Some(target) = redrive_target(queue) {
         let link = html! { a href=(view.link("queue", &[("name", &target)])) { (text::name(&target)) } };
-        facts.push((("Dead-letter queue", "死信队列"), link));
+        details.push((("Dead-letter queue", "死信队列"), link));
     }
-    facts.extend([
+    details.extend([
         (("Policies", "策略"), text::names(policies.regular.iter().chain(&policies.operator))),
         (("Set by policies", "策略配置"), parts::arguments(&policies.definition)),
         (("Dropped since the start", "启动以来丢弃"), parts::pairs(dropped)),
     ]);
-    parts::facts(view, ("Settings", "配置"), facts)
+    parts::details(view, ("Settings", "配置"), details)
 }

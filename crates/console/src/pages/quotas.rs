@@ -71,28 +71,28 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 
 fn explain(view: &View, it: &QuotaUse) -> Markup {
     let show = |value| amount(&it.measure, value);
-    let fact = |label: &str, value: Markup| html! { div { dt { (label) } dd { (value) } } };
+    let detail = |label: &str, value: Markup| html! { div { dt { (label) } dd { (value) } } };
     let is_shared = it.nodes.len() > 1 || it.nodes.iter().any(|node| node.node != 0);
-    let facts = html! { dl {
-        (fact(view.t(USED), show(it.used)))
-        (fact(view.t(("Present limit", "当前限额")), html! { b { (show(it.limit)) } }))
-        (fact(view.t(("Why", "原因")), html! { (view.t(why(it.reason))) }))
+    let details = html! { dl {
+        (detail(view.t(USED), show(it.used)))
+        (detail(view.t(("Present limit", "当前限额")), html! { b { (show(it.limit)) } }))
+        (detail(view.t(("Why", "原因")), html! { (view.t(why(it.reason))) }))
         @if it.ceiling > it.guarantee {
-            (fact(view.t(("Guarantee", "保底速率")), show(it.guarantee)))
-            (fact(view.t(("Ceiling", "突发上限")), show(it.ceiling)))
+            (detail(view.t(("Guarantee", "保底速率")), show(it.guarantee)))
+            (detail(view.t(("Ceiling", "突发上限")), show(it.ceiling)))
         }
         @if let Some(ms) = it.throttled_for_ms {
-            (fact(view.t(("Throttled for", "已限流")), html! { (text::duration(view, ms)) }))
+            (detail(view.t(("Throttled for", "已限流")), html! { (text::duration(view, ms)) }))
         }
         @for node in it.nodes.iter().filter(|_| is_shared) {
             @let (id, percent) = (node.node, (100.0 * node.share).round());
-            (fact(&say!(view, "Node {id}, share {percent} %", "节点 {id}，份额 {percent}%"), html! {
+            (detail(&say!(view, "Node {id}, share {percent} %", "节点 {id}，份额 {percent}%"), html! {
                 (show(node.used)) span.muted { " ≤ " } (show(node.limit))
                 @if node.reason != it.reason { br; small { (view.t(why(node.reason))) } }
             }))
         }
     } };
-    parts::card(&text::short(&it.holder), text::code(&it.measure), facts)
+    parts::card(&text::short(&it.applies_to), text::code(&it.measure), details)
 }
 
 fn why(reason: LimitReason) -> Words {

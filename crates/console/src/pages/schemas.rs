@@ -93,7 +93,7 @@ pub async fn by_id(view: &View<'_>) -> Result<Screen> {
     let id = schema.id;
     let body = html! {
         (parts::card(view.t(("Text", "文本")), html! {}, source(&schema)))
-        (parts::facts(view, ("Details", "详情"), details(view, &schema)))
+        (parts::details(view, ("Details", "详情"), details(view, &schema)))
     };
     Ok(Screen::new("schemas", &say!(view, "Schema {id}", "Schema {id}"), body)
         .state(format(&schema.format))
@@ -169,9 +169,9 @@ fn link(view: &View, subject: &str, version: u32, words: Markup) -> Markup {
 }
 
 fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Markup)> {
-    let mut facts = vec![(("Id", "ID"), html! { (schema.id) }), (("Guid", "GUID"), text::code(&schema.guid))];
+    let mut summary = vec![(("Id", "ID"), html! { (schema.id) }), (("Guid", "GUID"), text::code(&schema.guid))];
     if !schema.references.is_empty() {
-        facts.push((
+        summary.push((
             ("Refers to", "引用"),
             html! { @for it in &schema.references {
                 div { (link(view, &it.subject, it.version.unwrap_or(1), text::name(&it.name))) }
@@ -179,24 +179,24 @@ fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Mark
         ));
     }
     for (title, fields) in [(("Metadata", "元数据"), &schema.metadata), (("Rules", "规则"), &schema.rule_set)] {
-        facts.extend(fields.as_ref().map(|fields| (title, parts::arguments(fields))));
+        summary.extend(fields.as_ref().map(|fields| (title, parts::arguments(fields))));
     }
-    facts
+    summary
 }
 
 fn version(view: &View, shown: &SchemaVersion) -> Markup {
     let number = shown.version.version;
-    let mut facts = details(view, &shown.schema);
-    facts.push((("Registered", "注册时间"), text::moment(view, shown.version.registered_at_ms)));
-    facts.push((("By", "注册者"), text::maybe(shown.version.registered_by.as_deref(), text::name)));
+    let mut summary = details(view, &shown.schema);
+    summary.push((("Registered", "注册时间"), text::moment(view, shown.version.registered_at_ms)));
+    summary.push((("By", "注册者"), text::maybe(shown.version.registered_by.as_deref(), text::name)));
     if !shown.referenced_by.is_empty() {
         let ids = html! { @for id in &shown.referenced_by { (parts::object(view, "schema", &id.to_string())) " " } };
-        facts.push((("Used by the schemas", "被以下 Schema 引用"), ids));
+        summary.push((("Used by the schemas", "被以下 Schema 引用"), ids));
     }
     let state = html! { @if shown.version.deleted { (deleted(view)) } };
     html! {
         (parts::card(&say!(view, "Version {number}", "版本 {number}"), state, source(&shown.schema)))
-        (parts::facts(view, ("Details", "详情"), facts))
+        (parts::details(view, ("Details", "详情"), summary))
     }
 }
 

@@ -43,11 +43,11 @@ async fn objects(view: &View<'_>) -> Result<Markup> {
         .text(("Name", "名称"), |it| parts::object(view, page(it), &it.name))
         .text(("Kind", "类型"), |it| parts::badge(view.t(kind(it))))
         .text(STATE, |it| state(view, it))
-        .number(LAG, |it| figure(it, |status| text::count(status.lag)))
+        .number(LAG, |it| stat(it, |status| text::count(status.lag)))
         .number(WATERMARK, |it| time(view, it, |status| status.watermark_ms))
-        .number(("Size", "大小"), |it| figure(it, |status| text::bytes(status.state_bytes)))
-        .number(LATE, |it| figure(it, |status| text::count(status.late_records)))
-        .number(BAD, |it| figure(it, |status| text::count(status.bad_records)))
+        .number(("Size", "大小"), |it| stat(it, |status| text::bytes(status.state_bytes)))
+        .number(LATE, |it| stat(it, |status| text::count(status.late_records)))
+        .number(BAD, |it| stat(it, |status| text::count(status.bad_records)))
         .text(WORKER, |it| text::maybe(it.worker.as_deref(), text::name))
         .listing(&list, parts::nothing(view, lu::LuWorkflow, ("No SQL jobs yet", "还没有 SQL 作业"), sentence, offer)))
 }
@@ -83,7 +83,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let statement = parts::card(view.t(("Statement", "语句")), html! {}, html! { div.inside { (lines) } });
     let is_job = job.state.is_some();
     let body = html! {
-        @if is_job { (notices(&job)) (figures(view, &job)) }
+        @if is_job { (notices(&job)) (stats(view, &job)) }
         (statement)
         @if is_job { (flow(view, &job)) }
         (details(view, &job))
@@ -148,13 +148,13 @@ fn notices(job: &Object) -> Markup {
     } }
 }
 
-fn figures(view: &View, job: &Object) -> Markup {
+fn stats(view: &View, job: &Object) -> Markup {
     let errors = view.link("topic", &[("name", &errors_topic(&job.name)), ("tab", "records")]);
     tiles([
-        tile(view, LAG, figure(job, |it| text::count(it.lag)), &[]),
+        tile(view, LAG, stat(job, |it| text::count(it.lag)), &[]),
         tile(view, WATERMARK, time(view, job, |it| it.watermark_ms), &[]),
-        tile_to(view, &errors, LATE, figure(job, |it| text::count(it.late_records)), &[]),
-        tile_to(view, &errors, BAD, figure(job, |it| text::count(it.bad_records)), &[]),
+        tile_to(view, &errors, LATE, stat(job, |it| text::count(it.late_records)), &[]),
+        tile_to(view, &errors, BAD, stat(job, |it| text::count(it.bad_records)), &[]),
     ])
 }
 
@@ -172,17 +172,17 @@ fn flow(view: &View, job: &Object) -> Markup {
 }
 
 fn details(view: &View, job: &Object) -> Markup {
-    let mut facts = match job.definition.kind {
+    let mut details = match job.definition.kind {
         Kind::Source => vec![(("Topic", "主题"), parts::object(view, "topic", &job.definition.topic))],
         Kind::Sink | Kind::View => vec![
-            (("Size of the state", "状态大小"), figure(job, |it| text::bytes(it.state_bytes))),
-            (("Records read", "已读消息"), figure(job, |it| text::count(it.records_in))),
+            (("Size of the state", "状态大小"), stat(job, |it| text::bytes(it.state_bytes))),
+            (("Records read", "已读消息"), stat(job, |it| text::count(it.records_in))),
         ],
         Kind::Table => vec![
             (STATE, state(view, job)),
-            (LAG, figure(job, |it| text::count(it.lag))),
-            (("Size of the files", "文件大小"), figure(job, |it| text::bytes(it.state_bytes))),
-            (BAD, figure(job, |it| text::count(it.bad_records))),
+            (LAG, stat(job, |it| text::count(it.lag))),
+            (("Size of the files", "文件大小"), stat(job, |it| text::bytes(it.state_bytes))),
+            (BAD, stat(job, |it| text::count(it.bad_records))),
         ],
     };
     if let Some(state) = job.state {
@@ -190,19 +190,19 @@ fn details(view: &View, job: &Object) -> Markup {
         let restarts = html! {
             (text::count(job.restarts)) @if let Some(cause) = cause { span.muted { " · " (text::long(cause)) } }
         };
-        facts.extend([
-            (("Rows written", "已写行数"), figure(job, |it| text::count(it.records_out))),
+        details.extend([
+            (("Rows written", "已写行数"), stat(job, |it| text::count(it.records_out))),
             (("Last commit", "最近提交"), time(view, job, |it| it.committed_at_ms)),
             (WORKER, text::maybe(job.worker.as_deref(), text::name)),
             (("Restarts", "重启次数"), restarts),
         ]);
     }
     if let Some(note) = job.status.as_ref().and_then(|status| status.note.as_deref()) {
-        facts.push((("Note", "备注"), html! { span lang="en" { (text::long(note)) } }));
+        details.push((("Note", "备注"), html! { span lang="en" { (text::long(note)) } }));
     }
-    facts.push((("Owner", "所有者"), text::name(&job.owner)));
-    facts.push((("Created", "创建时间"), text::moment(view, job.created_at_ms as u64)));
-    parts::facts(view, ("Details", "详情"), facts)
+    details.push((("Owner", "所有者"), text::name(&job.owner)));
+    details.push((("Created", "创建时间"), text::moment(view, job.created_at_ms as u64)));
+    parts::details(view, ("Details", "详情"), details)
 }
 
 fn kind(job: &Object) -> Words {
@@ -227,7 +227,7 @@ fn state(view: &View, job: &Object) -> Markup {
     })
 }
 
-fn figure(job: &Object, show: fn(&Status) -> Markup) -> Markup {
+fn stat(job: &Object, show: fn(&Status) -> Markup) -> Markup {
     text::maybe(job.status.as_ref(), show)
 }
 

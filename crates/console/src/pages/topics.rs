@@ -48,12 +48,12 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let topic: TopicAnswer = ask.get().await?;
     let summary = view.ask("topics").with("matches", exactly(name)).rows::<TopicSummary>().await?.pop();
     let history: History = chart::history(view).with("topic", name).get().await?;
-    let figure = |show: fn(&TopicSummary) -> Markup| text::maybe(summary.as_ref(), show);
+    let stat = |show: fn(&TopicSummary) -> Markup| text::maybe(summary.as_ref(), show);
     let tiles = chart::tiles([
-        tile(view, IN, figure(|it| text::rate(it.in_rate)), series(&history, "in")),
-        tile(view, OUT, figure(|it| text::rate(it.out_rate)), series(&history, "out")),
-        tile(view, ("Records", "消息数"), figure(|it| text::count(it.records)), &[]),
-        tile(view, ("Size", "大小"), figure(|it| text::bytes(it.stored_bytes)), &[]),
+        tile(view, IN, stat(|it| text::rate(it.in_rate)), series(&history, "in")),
+        tile(view, OUT, stat(|it| text::rate(it.out_rate)), series(&history, "out")),
+        tile(view, ("Records", "消息数"), stat(|it| text::count(it.records)), &[]),
+        tile(view, ("Size", "大小"), stat(|it| text::bytes(it.stored_bytes)), &[]),
     ]);
     let (tabs, tab) = parts::tabs(
         view,
@@ -216,7 +216,7 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
     let settings = &topic.settings;
     let unlimited = html! { (view.t(("No limit", "不限"))) };
     let age = settings.retention_ms.map_or(unlimited.clone(), |ms| html! { (text::duration(view, ms)) });
-    let facts = vec![
+    let details = vec![
         (("Retention by age", "保留时长"), age),
         (("Retention per partition", "每个分区的保留大小"), settings.retention_bytes.map_or(unlimited, text::bytes)),
         (("Largest batch", "批次大小上限"), text::bytes(settings.batch_bytes_max.into())),
@@ -224,7 +224,7 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
         (("Set explicitly", "显式配置"), parts::pairs(settings.set.clone())),
         (("Topic id", "主题 ID"), text::code(&topic.topic_id)),
     ];
-    html! { (parts::facts(view, ("Settings", "配置"), facts)) (acknowledgement(view, topic)) (validation(view, topic)) }
+    html! { (parts::details(view, ("Settings", "配置"), details)) (acknowledgement(view, topic)) (validation(view, topic)) }
 }
 
 fn acknowledgement(view: &View, topic: &TopicAnswer) -> Markup {

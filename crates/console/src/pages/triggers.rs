@@ -47,7 +47,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let this = [("name", it.name.as_str())];
     let dead_queue = Kind::Trigger.dead_queue(&it.name);
     let letters = [("name", dead_queue.as_str()), ("kind", "queue")];
-    let figures = tiles([
+    let stats = tiles([
         tile(view, BACKLOG, text::maybe(it.backlog, text::count), &[]),
         tile(view, MATCHED, text::count(it.matched), &[]),
         tile(view, ("Copies delivered", "已投递副本"), text::count(it.delivered), &[]),
@@ -59,7 +59,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         @else { pre { (text::visible(&pattern.to_string(), usize::MAX)) } }
     } };
     let body = html! {
-        (notices(view, &it)) (figures) (flow(view, &it))
+        (notices(view, &it)) (stats) (flow(view, &it))
         (parts::card(view.t(("Pattern", "模式")), html! {}, lines))
         (transforms(view, &it)) (details(view, &it))
     };
@@ -140,12 +140,12 @@ fn details(view: &View, it: &Trigger) -> Markup {
     let error = text::maybe(it.last_error.as_ref().zip(it.last_error_ms), |(error, at_ms)| {
         html! { span lang="en" { (text::long(error)) } span.muted { " · " (text::moment(view, at_ms)) } }
     });
-    let facts = vec![
+    let details = vec![
         (("Last match", "最近匹配"), text::maybe(it.matched_at_ms, |at_ms| text::moment(view, at_ms))),
         (("Last error", "最近错误"), error),
         (("Acts as", "执行身份"), deliveries::owner(view, it.owner.as_deref())),
         (("Created", "创建时间"), text::moment(view, it.created_at_ms)),
         (("Changed", "修改时间"), text::moment(view, it.changed_at_ms)),
     ];
-    parts::facts(view, ("Details", "详情"), facts)
+    parts::details(view, ("Details", "详情"), details)
 }

@@ -54,7 +54,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let this = [("name", it.name.as_str())];
     let letters = [("name", dead_queue.as_str()), ("kind", "queue")];
     let waiting = view.link("queue", &[("name", &queue), ("tab", "messages")]);
-    let figures = tiles([
+    let stats = tiles([
         tile_to(view, &waiting, BACKLOG, text::count(it.backlog), &[]),
         tile(view, DELIVERED, text::count(it.delivered), &[]),
         tile(view, FAILED, text::count(it.failed), &[]),
@@ -74,7 +74,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         } @else { (button(view, "pause-webhook", &this)) (primary(view, "test-webhook", &this)) }
     };
     let line = html! { (deliveries::badge(view, it.state)) " " (text::code(&it.url)) };
-    let body = html! { (notices(view, &it)) (figures) (tabs) (content) };
+    let body = html! { (notices(view, &it)) (stats) (tabs) (content) };
     Ok(Screen::new("webhooks", &it.name, body).state(line).buttons(buttons))
 }
 
@@ -150,7 +150,7 @@ async fn flow(view: &View<'_>, it: &Webhook) -> Result<Markup> {
 
 fn settings(view: &View, it: &Webhook) -> Markup {
     let unlimited = || html! { (view.t(("No limit", "不限"))) };
-    let mut facts = vec![
+    let mut details = vec![
         (ADDRESS, html! { code { (text::long(&it.url)) } }),
         (("Content mode", "内容模式"), parts::badge(mode(it))),
         (("Further headers", "附加请求头"), text::names(&it.headers)),
@@ -166,8 +166,8 @@ fn settings(view: &View, it: &Webhook) -> Markup {
         (("Acts as", "执行身份"), deliveries::owner(view, it.owner.as_deref())),
         (("Created", "创建时间"), text::moment(view, it.created_at_ms)),
     ];
-    facts.extend(
+    details.extend(
         it.previous_secret_until_ms.map(|at_ms| (("The old secret ends", "旧密钥失效"), text::moment(view, at_ms))),
     );
-    parts::facts(view, ("Settings", "配置"), facts)
+    parts::details(view, ("Settings", "配置"), details)
 }

@@ -55,13 +55,13 @@ pub fn tiles(tiles: impl IntoIterator<Item = Markup>) -> Markup {
 }
 
 /// A figure with the trend of `points`.
-pub fn tile(view: &View, label: Words, figure: impl Render, points: &[Option<f64>]) -> Markup {
-    html! { div.card.tile { (tile_body(view, label, figure, points)) } }
+pub fn tile(view: &View, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
+    html! { div.card.tile { (tile_body(view, label, stat, points)) } }
 }
 
 /// Like [`tile`], with a link to the figure's cause.
-pub fn tile_to(view: &View, address: &str, label: Words, figure: impl Render, points: &[Option<f64>]) -> Markup {
-    html! { a.card.tile href=(address) { (tile_body(view, label, figure, points)) } }
+pub fn tile_to(view: &View, address: &str, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
+    html! { a.card.tile href=(address) { (tile_body(view, label, stat, points)) } }
 }
 
 /// The chart of arriving and delivered messages.
@@ -115,11 +115,11 @@ fn range(view: &View) -> (&'static str, u64, Words) {
     RANGES.into_iter().find(|range| range.0 == view.query.get("range")).unwrap_or(RANGES[0])
 }
 
-fn tile_body(view: &View, label: Words, figure: impl Render, points: &[Option<f64>]) -> Markup {
+fn tile_body(view: &View, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
     let shown = thinned(points, points.iter().skip_while(|point| point.is_none()).count().max(2));
     html! {
         small { (view.t(label)) }
-        div.figure { (figure) }
+        div.figure { (stat) }
         @if points.iter().flatten().nth(1).is_some() {
             svg.spark.accent viewBox="0 0 1000 100" preserveAspectRatio="none" aria-hidden="true" {
                 (curve(&shown, ceiling(&shown), true))

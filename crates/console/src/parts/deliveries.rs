@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The pieces that triggers and webhooks share: their state, the reason of a pause, and the results of a test.
+//! The chunks that triggers and webhooks share: their state, the reason of a pause, and the results of a test.
 
 use super::{Tone, icon, state, text};
 use crate::view::View;

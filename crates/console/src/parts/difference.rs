@@ -7,7 +7,7 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::schemas::shapes::{LineChange, SchemaLine};
 
-/// Unchanged lines stay within this distance of a change, and a longer stretch folds into one line.
+/// Unchanged lines stay within this distance of a change, and a longer range folds into one line.
 const CONTEXT_LINES: usize = 8;
 
 pub fn lines(view: &View, lines: &[SchemaLine]) -> Markup {

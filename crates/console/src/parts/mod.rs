@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The pieces that pages share. This file holds the small pieces: cards, badges, tabs, diagrams and empty states.
+//! The chunks that pages share. This file holds the small chunks: cards, badges, tabs, diagrams and empty states.
 //!
-//! Invariant: no piece has a `style` attribute, because the content security policy forbids such attributes.
+//! Invariant: no chunk has a `style` attribute, because the content security policy forbids such attributes.
 
 pub mod assets;
 pub mod chart;
@@ -93,8 +93,8 @@ pub fn card(title: &str, aside: Markup, body: Markup) -> Markup {
 }
 
 /// Labelled values.
-pub fn facts(view: &View, title: Words, facts: Vec<(Words, Markup)>) -> Markup {
-    let list = html! { dl { @for (label, value) in facts { div { dt { (view.t(label)) } dd { (value) } } } } };
+pub fn details(view: &View, title: Words, details: Vec<(Words, Markup)>) -> Markup {
+    let list = html! { dl { @for (label, value) in details { div { dt { (view.t(label)) } dd { (value) } } } } };
     card(view.t(title), html! {}, list)
 }
 

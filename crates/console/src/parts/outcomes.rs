@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The words for the fate of a message in a job, which previews and results share.
+//! The words for the outcome of a message in a job, which previews and results share.
 
 use super::{Tone, state, text};
 use crate::view::View;

@@ -10,7 +10,7 @@ use super::TaskId;
 use crate::Submission;
 use kernel::api::lease::{Acquire, Receipt, Resolution, Resolve};
 use kernel::{Command, Ctx, Reply};
-use model::{ShardId, Ticket};
+use model::{RequestId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ struct Taken {
 #[derive(Default)]
 pub(super) struct Leases {
     /// The polls whose reply is still to come, even if their task has gone.
-    polls: BTreeMap<Ticket, Taken>,
+    polls: BTreeMap<RequestId, Taken>,
     by_task: BTreeMap<TaskId, Unsent>,
     pub releases: VecDeque<Submission>,
 }
@@ -48,17 +48,17 @@ impl Unsent {
 
 impl Leases {
     /// The poll leaves for its shard.
-    pub fn note_poll(&mut self, ticket: Ticket, shard: ShardId, ctx: &Arc<Ctx>, acquire: &Acquire) {
+    pub fn track_poll(&mut self, request_id: RequestId, shard: ShardId, ctx: &Arc<Ctx>, acquire: &Acquire) {
         let ctx = ctx.clone();
         let group = acquire.group.clone();
         let has_attempt = acquire.attempt.is_some();
-        self.polls.insert(ticket, Taken { shard, ctx, group, has_attempt, receipts: Vec::new() });
+        self.polls.insert(request_id, Taken { shard, ctx, group, has_attempt, receipts: Vec::new() });
     }
 
     /// `task` is `None` if no task waits for the reply any more.
-    pub fn note_reply(&mut self, ticket: Ticket, task: Option<TaskId>, reply: &Reply) {
+    pub fn track_reply(&mut self, request_id: RequestId, task: Option<TaskId>, reply: &Reply) {
         let Reply::Acquired(acquired) = reply else { return };
-        let (Some(poll), Ok(acquired)) = (self.polls.remove(&ticket), acquired) else { return };
+        let (Some(poll), Ok(acquired)) = (self.polls.remove(&request_id), acquired) else { return };
         let taken = Taken { receipts: acquired.records.iter().map(|leased| leased.receipt).collect(), ..poll };
         match task {
             _ if taken.receipts.is_empty() => {}
@@ -74,10 +74,10 @@ impl Leases {
     pub fn give_back(&mut self, unsent: Unsent) {
         for Taken { shard, ctx, group, receipts, .. } in unsent.0.into_iter().filter(|taken| !taken.has_attempt) {
             let resolve = Resolve::each(group, receipts, Resolution::Release { delay_ms: 0, counts: false });
-            // No task has this ticket, so the runner discards the reply.
-            let ticket = Ticket(super::TICKET_MIN);
+            // No task has this request id, so the runner discards the reply.
+            let request_id = RequestId(super::REQUEST_ID_MIN);
             let command = Command::Resolve(Box::new(resolve));
-            self.releases.push_back(Submission { shard, ctx, ticket, command });
+            self.releases.push_back(Submission { shard, ctx, request_id, command });
         }
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs the multi-step requests of a session or a service, each written as one `async fn`.
 //!
-//! Owns: the tickets, timers and watches of tasks. Must not know: what a task does, or any protocol.
+//! Owns: the request ids, timers and watches of tasks. Must not know: what a task does, or any protocol.
 //!
 //! No runtime is involved. The compiler turns each function into a state machine, and the owner's events drive those
 //! machines. Tasks run in the order of their ids, so the same events always yield the same commands. A task may await
@@ -15,20 +15,21 @@ mod poll;
 
 pub use leases::Unsent;
 
-use crate::login::{self, Question, Verdict};
+use crate::login::{self, DriverReply, DriverRequest};
 use crate::{Limits, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
 use leases::Leases;
 use model::random::Random;
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// Tasks use the tickets from this number on. The owner must keep the tickets of its own commands below this number.
-pub const TICKET_MIN: u64 = 1 << 62;
+/// Tasks use the request ids from this number on.
+/// The owner must keep the request ids of its own commands below this number.
+pub const REQUEST_ID_MIN: u64 = 1 << 62;
 /// Shards fire the watches below this number, such as partition ids. Only the owner and its tasks fire the others.
 pub const OWN_WATCH_MIN: u64 = 1 << 63;
 /// Reads leave in waves of this size, and a wave waits until tasks have taken the last wave's records.
@@ -67,7 +68,7 @@ pub struct Task {
 
 /// The reply to a command that is on its way. Dropping this future discards the reply.
 pub struct Asked {
-    ticket: Ticket,
+    request_id: RequestId,
     state: Shared<State>,
 }
 
@@ -93,21 +94,21 @@ struct State {
     catalog: Arc<Catalog>,
     random: Random,
     limits: Limits,
-    /// Numbers tasks, tickets and timers.
+    /// Numbers tasks, request ids and timers.
     last_number: u64,
     ready: BTreeSet<TaskId>,
     commands: VecDeque<Submission>,
     waiting_reads: VecDeque<Submission>,
-    wave: BTreeSet<Ticket>,
-    asks: BTreeMap<Ticket, (TaskId, Option<Reply>)>,
+    wave: BTreeSet<RequestId>,
+    asks: BTreeMap<RequestId, (TaskId, Option<Reply>)>,
     /// Record bytes in the replies of `asks`.
     held_bytes: usize,
     /// [`Running::taken_bytes`] of the task that runs.
     taken_bytes: usize,
     watches: BTreeSet<(u64, TaskId)>,
     timers: BTreeMap<(u64, u64), TaskId>,
-    questions: VecDeque<(TaskId, Question)>,
-    verdicts: BTreeMap<TaskId, Verdict>,
+    driver_requests: VecDeque<(TaskId, DriverRequest)>,
+    verdicts: BTreeMap<TaskId, DriverReply>,
 }
 
 impl<T> Tasks<T> {
@@ -128,7 +129,7 @@ impl<T> Tasks<T> {
             taken_bytes: 0,
             watches: BTreeSet::new(),
             timers: BTreeMap::new(),
-            questions: VecDeque::new(),
+            driver_requests: VecDeque::new(),
             verdicts: BTreeMap::new(),
         };
         let (running, leases) = Default::default();
@@ -150,8 +151,8 @@ impl<T> Tasks<T> {
     /// Submits a command outside any task, behind the commands of tasks. The runner discards the reply.
     pub fn tell(&mut self, shard: ShardId, ctx: Arc<Ctx>, command: Command) {
         let mut state = self.state.lock();
-        let ticket = state.next_ticket();
-        state.commands.push_back(Submission { shard, ctx, ticket, command });
+        let request_id = state.next_request_id();
+        state.commands.push_back(Submission { shard, ctx, request_id, command });
     }
 
     /// Drops a task where the task waits. The task's commands still take effect, but its leases return.
@@ -191,11 +192,11 @@ impl<T> Tasks<T> {
         }
     }
 
-    /// Passes a reply to its task. Ignores a ticket that no task waits for.
-    pub fn handle_reply(&mut self, ticket: Ticket, reply: Reply) {
+    /// Passes a reply to its task. Ignores a request id that no task waits for.
+    pub fn handle_reply(&mut self, request_id: RequestId, reply: Reply) {
         let state = &mut *self.state.lock();
-        let ask = state.asks.get_mut(&ticket);
-        self.leases.note_reply(ticket, ask.as_ref().map(|(task, _)| *task), &reply);
+        let ask = state.asks.get_mut(&request_id);
+        self.leases.track_reply(request_id, ask.as_ref().map(|(task, _)| *task), &reply);
         if let Some((task, place)) = ask {
             state.held_bytes += record_bytes(&reply);
             *place = Some(reply);
@@ -233,8 +234,8 @@ impl<T> Tasks<T> {
         self.state.lock().catalog.nodes().is_cluster()
     }
 
-    /// Answers a question from [`Tasks::poll_question`].
-    pub fn handle_verdict(&mut self, task: TaskId, verdict: Verdict) {
+    /// Answers a request from [`Tasks::poll_driver_request`].
+    pub fn handle_verdict(&mut self, task: TaskId, verdict: DriverReply) {
         if self.running.contains_key(&task) {
             let mut state = self.state.lock();
             state.verdicts.insert(task, verdict);
@@ -273,11 +274,11 @@ impl<T> Tasks<T> {
             while state.wave.len() < WAVE_READS_MAX
                 && let Some(read) = state.waiting_reads.pop_front()
             {
-                if state.asks.contains_key(&read.ticket) {
+                if state.asks.contains_key(&read.request_id) {
                     if let Command::Acquire(acquire) = &read.command {
-                        self.leases.note_poll(read.ticket, read.shard, &read.ctx, acquire);
+                        self.leases.track_poll(read.request_id, read.shard, &read.ctx, acquire);
                     }
-                    state.wave.insert(read.ticket);
+                    state.wave.insert(read.request_id);
                     state.commands.push_back(read);
                 }
             }
@@ -285,9 +286,9 @@ impl<T> Tasks<T> {
         state.commands.pop_front()
     }
 
-    /// Returns the next question for the driver, and the task that waits for the verdict.
-    pub fn poll_question(&mut self) -> Option<(TaskId, Question)> {
-        self.state.lock().questions.pop_front()
+    /// Returns the next request for the driver, and the task that waits for the verdict.
+    pub fn poll_driver_request(&mut self) -> Option<(TaskId, DriverRequest)> {
+        self.state.lock().driver_requests.pop_front()
     }
 
     /// The monotonic instant of the earliest timer, in microseconds.
@@ -309,7 +310,7 @@ impl<T> Tasks<T> {
         let state = &mut *self.state.lock();
         state.commands.shrink_to_fit();
         state.waiting_reads.shrink_to_fit();
-        state.questions.shrink_to_fit();
+        state.driver_requests.shrink_to_fit();
         if state.verdicts.is_empty() {
             state.verdicts = BTreeMap::new();
         }
@@ -330,8 +331,8 @@ impl Task {
     }
 
     /// The shard with the namespace's topic names and coordinators.
-    pub fn cell(&self) -> ShardId {
-        self.state.lock().catalog.cell(self.ctx.namespace)
+    pub fn home_shard(&self) -> ShardId {
+        self.state.lock().catalog.home_shard(self.ctx.namespace)
     }
 
     /// The same task under another identity.
@@ -353,12 +354,12 @@ impl Task {
     /// Submits a command at once, so a task can have several commands in flight.
     pub fn ask(&self, shard: ShardId, command: Command) -> Asked {
         let mut state = self.state.lock();
-        let ticket = state.next_ticket();
-        state.asks.insert(ticket, (self.id, None));
+        let request_id = state.next_request_id();
+        state.asks.insert(request_id, (self.id, None));
         let is_read = command.fetch_bytes_max().is_some() || matches!(command, Command::Find(_));
         let line = if is_read { &mut state.waiting_reads } else { &mut state.commands };
-        line.push_back(Submission { shard, ctx: self.ctx.clone(), ticket, command });
-        Asked { ticket, state: self.state.clone() }
+        line.push_back(Submission { shard, ctx: self.ctx.clone(), request_id, command });
+        Asked { request_id, state: self.state.clone() }
     }
 
     /// Submits a command and discards any reply.
@@ -400,9 +401,9 @@ impl Task {
         unless(self.sleep_until(due_us), pin!(future)).await
     }
 
-    /// Asks the driver. A task has at most one question open.
-    pub async fn question(&self, question: Question) -> Verdict {
-        self.state.lock().questions.push_back((self.id, question));
+    /// Asks the driver. A task has at most one request open.
+    pub async fn ask_driver(&self, driver_request: DriverRequest) -> DriverReply {
+        self.state.lock().driver_requests.push_back((self.id, driver_request));
         poll_fn(|_| self.state.lock().verdicts.remove(&self.id).map_or(Poll::Pending, Poll::Ready)).await
     }
 }
@@ -439,8 +440,8 @@ impl State {
         self.last_number
     }
 
-    fn next_ticket(&mut self) -> Ticket {
-        Ticket(TICKET_MIN + self.next_number())
+    fn next_request_id(&mut self) -> RequestId {
+        RequestId(REQUEST_ID_MIN + self.next_number())
     }
 
     fn wake(&mut self, number: u64) {
@@ -448,9 +449,9 @@ impl State {
         self.ready.extend(fired.map(|(_, task)| task));
     }
 
-    fn end_ask(&mut self, ticket: Ticket) -> Option<Reply> {
-        self.wave.remove(&ticket);
-        self.asks.remove(&ticket)?.1.inspect(|reply| self.held_bytes -= record_bytes(reply))
+    fn end_ask(&mut self, request_id: RequestId) -> Option<Reply> {
+        self.wave.remove(&request_id);
+        self.asks.remove(&request_id)?.1.inspect(|reply| self.held_bytes -= record_bytes(reply))
     }
 }
 
@@ -468,8 +469,8 @@ impl Future for Asked {
 
     fn poll(self: Pin<&mut Asked>, _: &mut Context<'_>) -> Poll<Reply> {
         let mut state = self.state.lock();
-        let has_arrived = matches!(state.asks.get(&self.ticket), Some((_, Some(_))));
-        let Some(reply) = has_arrived.then(|| state.end_ask(self.ticket)).flatten() else { return Poll::Pending };
+        let has_arrived = matches!(state.asks.get(&self.request_id), Some((_, Some(_))));
+        let Some(reply) = has_arrived.then(|| state.end_ask(self.request_id)).flatten() else { return Poll::Pending };
         match reply {
             Reply::Found(_) => state.taken_bytes += record_bytes(&reply),
             Reply::Read(_) | Reply::Acquired(_) => state.taken_bytes = record_bytes(&reply),
@@ -481,7 +482,7 @@ impl Future for Asked {
 
 impl Drop for Asked {
     fn drop(&mut self) {
-        self.state.lock().end_ask(self.ticket);
+        self.state.lock().end_ask(self.request_id);
     }
 }
 

@@ -7,7 +7,7 @@ use kernel::api::command::{Isolation, Read};
 use kernel::api::queue::QueueError;
 use kernel::api::reply::ReadReply;
 use kernel::auth::Principal;
-use model::{HolderId, NamespaceId, Offset, PartitionId};
+use model::{ConnectionId, NamespaceId, Offset, PartitionId};
 use std::iter::from_fn;
 
 const SHARD: ShardId = ShardId(0);
@@ -17,7 +17,7 @@ fn at(mono_us: u64) -> Now {
 }
 
 fn ctx() -> Arc<Ctx> {
-    Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) })
+    Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) })
 }
 
 /// A command that a test can recognize by `number`.
@@ -36,7 +36,7 @@ fn records(bytes: usize) -> Reply {
     let start = Offset(0);
     let stable = Offset(0);
     let high = Offset(0);
-    Reply::Read(Ok(ReadReply { pieces: Vec::new(), bytes, next: start, start, stable, high, aborted: Vec::new() }))
+    Reply::Read(Ok(ReadReply { chunks: Vec::new(), bytes, next: start, start, stable, high, aborted: Vec::new() }))
 }
 
 fn outcomes<T>(tasks: &mut Tasks<T>) -> Vec<T> {
@@ -62,8 +62,8 @@ fn a_task_sends_its_next_command_after_the_reply_to_its_last() {
     for (number, reply) in (1..).zip(&replies) {
         let sent = submissions(&mut tasks);
         assert_eq!(commands(&sent), [numbered(number)]);
-        assert!(sent[0].ticket.0 >= TICKET_MIN);
-        tasks.handle_reply(sent[0].ticket, reply.clone());
+        assert!(sent[0].request_id.0 >= REQUEST_ID_MIN);
+        tasks.handle_reply(sent[0].request_id, reply.clone());
     }
     assert_eq!(tasks.poll_done(), Some((id, replies)));
     assert_eq!(tasks.count(), 0);
@@ -82,7 +82,7 @@ fn tasks_run_in_the_order_of_their_ids_whatever_the_order_of_replies() {
     tasks.tell(SHARD, ctx(), numbered(4));
     let sent = submissions(&mut tasks);
     assert_eq!(commands(&sent), [1, 2, 3, 4].map(numbered));
-    sent.iter().rev().for_each(|one| tasks.handle_reply(one.ticket, Reply::Done(Ok(0))));
+    sent.iter().rev().for_each(|one| tasks.handle_reply(one.request_id, Reply::Done(Ok(0))));
     assert_eq!(outcomes(&mut tasks), [1, 2, 3]);
 }
 
@@ -94,7 +94,7 @@ fn a_wave_of_reads_waits_until_tasks_have_taken_the_last_wave() {
     }
     let wave = submissions(&mut tasks);
     assert_eq!(wave.len(), WAVE_READS_MAX);
-    wave.iter().for_each(|one| tasks.handle_reply(one.ticket, records(10)));
+    wave.iter().for_each(|one| tasks.handle_reply(one.request_id, records(10)));
     assert_eq!(tasks.held_bytes(), 10 * WAVE_READS_MAX);
     assert!(tasks.poll_command().is_none());
     assert_eq!(outcomes(&mut tasks).len(), WAVE_READS_MAX);
@@ -131,11 +131,11 @@ fn a_lost_shard_wakes_readers_but_not_the_watches_of_the_owner() {
 #[test]
 fn a_verdict_reaches_the_task_that_asked() {
     let mut tasks = Tasks::new(1, at(0));
-    let id = tasks.spawn(ctx(), async |task| task.question(Question::Login(Proof::Absent)).await);
+    let id = tasks.spawn(ctx(), async |task| task.ask_driver(DriverRequest::Login(Proof::Absent)).await);
     assert_eq!(tasks.poll_done(), None);
-    assert_eq!(tasks.poll_question(), Some((id, Question::Login(Proof::Absent))));
-    tasks.handle_verdict(id, Verdict::Granted(ctx()));
-    assert_eq!(tasks.poll_done(), Some((id, Verdict::Granted(ctx()))));
+    assert_eq!(tasks.poll_driver_request(), Some((id, DriverRequest::Login(Proof::Absent))));
+    tasks.handle_verdict(id, DriverReply::Granted(ctx()));
+    assert_eq!(tasks.poll_done(), Some((id, DriverReply::Granted(ctx()))));
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn a_cancelled_task_leaves_only_its_commands_behind() {
     let mut tasks = Tasks::new(1, at(0));
     let id = tasks.spawn(ctx(), async |task| {
         let _pending = (task.ask(SHARD, read()), task.watch(1), task.sleep_until(100));
-        task.question(Question::Visit).await
+        task.ask_driver(DriverRequest::Visit).await
     });
     let sent = submissions(&mut tasks);
-    tasks.handle_reply(sent[0].ticket, records(10));
-    tasks.handle_verdict(id, Verdict::Challenge(Secret::default()));
+    tasks.handle_reply(sent[0].request_id, records(10));
+    tasks.handle_verdict(id, DriverReply::Challenge(Secret::default()));
     tasks.cancel(id);
     assert_eq!((tasks.poll_done(), tasks.poll_timeout(), tasks.held_bytes(), tasks.count()), (None, None, 0, 0));
     let state = tasks.state.lock();
@@ -156,7 +156,7 @@ fn a_cancelled_task_leaves_only_its_commands_behind() {
 
     let id = tasks.spawn(ctx(), async |task| {
         task.ask(SHARD, numbered(1)).await;
-        task.question(Question::Visit).await
+        task.ask_driver(DriverRequest::Visit).await
     });
     assert_eq!(tasks.poll_done(), None);
     tasks.cancel(id);

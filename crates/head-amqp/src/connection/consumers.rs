@@ -11,14 +11,14 @@ use kernel::ledger::queue::ConsumerId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The smallest credit that a consumer gets.
-const ROOM_BYTES_MIN: u64 = 16 * 1024;
+const CAPACITY_BYTES_MIN: u64 = 16 * 1024;
 
 #[derive(Debug)]
 struct Consumer {
     channel: ChannelKey,
     number: u64,
     queue: ShortString,
-    room_bytes: u64,
+    available_bytes: u64,
     /// Credit spent and not yet returned.
     used_bytes: u64,
 }
@@ -31,23 +31,23 @@ pub struct Consumers {
     last: u64,
     output_bytes_max: u64,
     /// Consumers that have spent at least half their credit.
-    owed: BTreeSet<ConsumerId>,
+    pending: BTreeSet<ConsumerId>,
 }
 
 impl Consumers {
     pub fn new(output_bytes_max: u64) -> Consumers {
-        Consumers { by_id: BTreeMap::new(), ids: BTreeMap::new(), last: 0, output_bytes_max, owed: BTreeSet::new() }
+        Consumers { by_id: BTreeMap::new(), ids: BTreeMap::new(), last: 0, output_bytes_max, pending: BTreeSet::new() }
     }
 
     /// The credit for the next new consumer.
-    pub fn room_bytes(&self) -> u64 {
-        (self.output_bytes_max / (4 + self.by_id.len() as u64)).max(ROOM_BYTES_MIN)
+    pub fn available_bytes(&self) -> u64 {
+        (self.output_bytes_max / (4 + self.by_id.len() as u64)).max(CAPACITY_BYTES_MIN)
     }
 
-    pub fn add(&mut self, channel: ChannelKey, number: u64, room_bytes: u64) -> ConsumerId {
+    pub fn add(&mut self, channel: ChannelKey, number: u64, available_bytes: u64) -> ConsumerId {
         self.last += 1;
         let id = ConsumerId(self.last);
-        self.by_id.insert(id, Consumer { channel, number, queue: ShortString::EMPTY, room_bytes, used_bytes: 0 });
+        self.by_id.insert(id, Consumer { channel, number, queue: ShortString::EMPTY, available_bytes, used_bytes: 0 });
         self.ids.insert((channel, number), id);
         id
     }
@@ -59,8 +59,8 @@ impl Consumers {
     }
 
     /// The credit that a consumer has got at its start.
-    pub fn room_bytes_of(&self, id: ConsumerId) -> u64 {
-        self.by_id.get(&id).map_or(0, |consumer| consumer.room_bytes)
+    pub fn available_bytes_of(&self, id: ConsumerId) -> u64 {
+        self.by_id.get(&id).map_or(0, |consumer| consumer.available_bytes)
     }
 
     pub fn queue(&self, id: ConsumerId) -> Option<ShortString> {
@@ -79,7 +79,7 @@ impl Consumers {
     pub fn remove(&mut self, id: ConsumerId) -> Option<(ChannelKey, u64)> {
         let Consumer { channel, number, .. } = self.by_id.remove(&id)?;
         self.ids.remove(&(channel, number));
-        self.owed.remove(&id);
+        self.pending.remove(&id);
         Some((channel, number))
     }
 
@@ -95,26 +95,26 @@ impl Consumers {
     /// Removes and returns the consumers of all channels.
     pub fn remove_everyone(&mut self) -> Vec<ConsumerId> {
         self.ids.clear();
-        self.owed.clear();
+        self.pending.clear();
         std::mem::take(&mut self.by_id).into_keys().collect()
     }
 
     /// Charges a delivery to a consumer's credit. `None` if the consumer is gone.
-    pub fn take_room(&mut self, id: ConsumerId, bytes: u32) -> Option<(ChannelKey, u64)> {
+    pub fn take_capacity(&mut self, id: ConsumerId, bytes: u32) -> Option<(ChannelKey, u64)> {
         let consumer = self.by_id.get_mut(&id)?;
         consumer.used_bytes += u64::from(bytes);
-        if consumer.used_bytes >= consumer.room_bytes / 2 {
-            self.owed.insert(id);
+        if consumer.used_bytes >= consumer.available_bytes / 2 {
+            self.pending.insert(id);
         }
         Some((consumer.channel, consumer.number))
     }
 
     /// Returns spent credit for each consumer whose channel can take more output.
-    pub fn give_back(&mut self, has_room: impl Fn(ChannelKey) -> bool, mut give: impl FnMut(ConsumerId, u64)) {
+    pub fn give_back(&mut self, has_capacity: impl Fn(ChannelKey) -> bool, mut give: impl FnMut(ConsumerId, u64)) {
         let by_id = &mut self.by_id;
-        self.owed.retain(|id| {
+        self.pending.retain(|id| {
             let Some(consumer) = by_id.get_mut(id) else { return false };
-            if !has_room(consumer.channel) {
+            if !has_capacity(consumer.channel) {
                 return true;
             }
             give(*id, std::mem::take(&mut consumer.used_bytes));
@@ -128,26 +128,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credit_returns_when_half_is_spent_and_the_channel_has_room() {
+    fn credit_returns_when_half_is_spent_and_the_channel_has_capacity() {
         let mut consumers = Consumers::new(400_000);
         let channel = ChannelKey { number: 1, life: 1 };
-        assert_eq!(consumers.room_bytes(), 100_000);
+        assert_eq!(consumers.available_bytes(), 100_000);
         let one = consumers.add(channel, 1, 100_000);
         let two = consumers.add(channel, 2, 100_000);
-        let given = |consumers: &mut Consumers, has_room: bool| {
+        let given = |consumers: &mut Consumers, has_capacity: bool| {
             let mut given = Vec::new();
-            consumers.give_back(|_| has_room, |id, bytes| given.push((id, bytes)));
+            consumers.give_back(|_| has_capacity, |id, bytes| given.push((id, bytes)));
             given
         };
-        assert_eq!(consumers.take_room(one, 49_999), Some((channel, 1)));
+        assert_eq!(consumers.take_capacity(one, 49_999), Some((channel, 1)));
         assert_eq!(given(&mut consumers, true), []);
-        consumers.take_room(one, 1_000_000);
-        consumers.take_room(two, 50_000);
+        consumers.take_capacity(one, 1_000_000);
+        consumers.take_capacity(two, 50_000);
         assert_eq!(given(&mut consumers, false), []);
         consumers.remove(two);
         assert_eq!(given(&mut consumers, true), [(one, 1_049_999)]);
         assert_eq!(given(&mut consumers, true), []);
-        assert_eq!(consumers.take_room(two, 1), None);
+        assert_eq!(consumers.take_capacity(two, 1), None);
         assert_eq!(consumers.remove_all(channel), [one]);
     }
 }

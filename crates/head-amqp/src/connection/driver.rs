@@ -11,13 +11,13 @@ use crate::verbs::basic_consume::{concerns_reply_queue, is_reply_queue};
 use crate::wire::methods::BasicConsume;
 use crate::wire::{MethodId, ShortString};
 use bytes::{Bytes, BytesMut};
-use contract::login::{self, Question, Revocation, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Revocation};
 use contract::view::{ClientView, ConsumerView};
 use contract::{Activity, Close, Event, Limits, Served, Stream, Submission};
 use kernel::api::queue::{Denied, Notice, QueueError, SettleAction};
 use kernel::auth::{Action, Principal, Resource};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{Now, PartitionId, Ticket};
+use model::{Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -51,13 +51,13 @@ impl contract::Session for Connection {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Reply(ticket, reply) => {
+            Event::Reply(request_id, reply) => {
                 if let Some(reason) = contract::site_refusal(catalog, self.ctx.namespace, &reply) {
                     self.session.handle_forced_close(now, reason);
                 } else if contract::is_outage(catalog, &reply) {
                     self.session.handle_forced_close(now, MOVING);
                 }
-                return self.handle_reply(now, catalog, ticket, reply);
+                return self.handle_reply(now, catalog, request_id, reply);
             }
             Event::Wake(watch) => self.log_grew(PartitionId(watch)),
             Event::Records(deliveries) => {
@@ -83,8 +83,8 @@ impl contract::Session for Connection {
                 self.session.handle_forced_close(now, "access to the vhost was withdrawn");
             }
             Event::Disconnect(reason) => self.session.handle_forced_close(now, &reason),
-            // Outside its cell, a connection holds only the watches of its stream consumers.
-            Event::ShardLost(shard) if shard != self.cell => self.renew_watches(),
+            // Outside its home shard, a connection holds only the watches of its stream consumers.
+            Event::ShardLost(shard) if shard != self.home_shard => self.renew_watches(),
             Event::ShardLost(_) => self.session.handle_forced_close(now, MOVING),
             // Deliveries never wait for more records.
             Event::MemoryPressure => {}
@@ -115,8 +115,8 @@ impl contract::Session for Connection {
         &self.session.name
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.questions.pop_front()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.driver_requests.pop_front()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -126,10 +126,10 @@ impl contract::Session for Connection {
         if self.commands.is_empty() {
             self.return_credit();
         }
-        let (shard, ticket, command) = self.commands.pop_front()?;
+        let (shard, request_id, command) = self.commands.pop_front()?;
         // Unchecked: direct reply-to needs no permission in RabbitMQ, and the queue is exclusive to its connection.
         let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.unchecked()) } else { self.ctx.clone() };
-        Some(Submission { shard, ctx, ticket, command })
+        Some(Submission { shard, ctx, request_id, command })
     }
 
     fn poll_served(&mut self) -> Option<Served> {
@@ -163,7 +163,7 @@ impl contract::Session for Connection {
             Some(ConsumerView { id, channel: channel.number, tag, arguments, reader: self.reader_view(id) })
         });
         let mut view = ClientView { consumers: consumers.collect(), ..self.session.view() };
-        view.habits.polls = self.poll_count;
+        view.client_stats.polls = self.poll_count;
         view
     }
 
@@ -190,8 +190,8 @@ impl contract::Session for Connection {
 }
 
 impl Connection {
-    fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        let Some((asked, began_us)) = self.asked.take(ticket) else { return };
+    fn handle_reply(&mut self, now: Now, catalog: &Catalog, request_id: RequestId, reply: Reply) {
+        let Some((asked, began_us)) = self.asked.take(request_id) else { return };
         self.began_us = began_us;
         self.open_publishes -= usize::from(asked.is_publish());
         self.answer(now, catalog, asked, reply);
@@ -219,28 +219,28 @@ impl Connection {
         }
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
         let opened = match verdict {
-            Verdict::LoggedIn { .. } => return self.session.handle_login(now, true),
+            DriverReply::LoggedIn { .. } => return self.session.handle_login(now, true),
             // This head edits no users.
-            Verdict::Edited(_) | Verdict::Redriven(_) => return,
+            DriverReply::Edited(_) | DriverReply::Redriven(_) => return,
             // No mechanism that this head announces has a challenge.
-            Verdict::Challenge(_) | Verdict::Refused(login::Refusal::Credentials) => {
+            DriverReply::Challenge(_) | DriverReply::Refused(login::Refusal::Credentials) => {
                 return self.session.handle_login(now, false);
             }
-            Verdict::Granted(ctx) => {
+            DriverReply::Granted(ctx) => {
                 self.has_entered = true;
-                self.cell = catalog.cell(ctx.namespace);
+                self.home_shard = catalog.home_shard(ctx.namespace);
                 self.adopt(catalog, ctx);
                 let commands: Vec<Command> = map::predeclare(&mut self.random, &self.policies).collect();
                 commands.into_iter().for_each(|command| self.ask(command, PendingReply::Nothing));
                 Opened::Yes
             }
-            Verdict::Refused(login::Refusal::NoSuchNamespace) => Opened::NoSuchVhost,
-            Verdict::Refused(login::Refusal::NoAccess) => Opened::NoAccess,
-            Verdict::Refused(login::Refusal::NamespaceFull { limit }) => Opened::VhostFull { limit },
-            Verdict::Refused(login::Refusal::UserFull { limit }) => Opened::UserFull { limit },
-            Verdict::Refused(login::Refusal::NodeFull) => Opened::NodeFull,
+            DriverReply::Refused(login::Refusal::NoSuchNamespace) => Opened::NoSuchVhost,
+            DriverReply::Refused(login::Refusal::NoAccess) => Opened::NoAccess,
+            DriverReply::Refused(login::Refusal::NamespaceFull { limit }) => Opened::VhostFull { limit },
+            DriverReply::Refused(login::Refusal::UserFull { limit }) => Opened::UserFull { limit },
+            DriverReply::Refused(login::Refusal::NodeFull) => Opened::NodeFull,
         };
         self.session.handle_open(now, opened);
     }

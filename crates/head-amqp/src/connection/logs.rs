@@ -275,8 +275,8 @@ impl Connection {
     /// Delivers buffered records within the limits, and reads more once the buffer is empty.
     fn pump_stream(&mut self, consumer: ConsumerId) {
         while let Some(reader) = self.logs.readers.get_mut(&consumer) {
-            let has_room = reader.out < reader.prefetch && self.session.has_room(reader.channel);
-            let Some(buffered) = (if has_room { reader.waiting.pop_front() } else { None }) else { break };
+            let has_capacity = reader.out < reader.prefetch && self.session.has_capacity(reader.channel);
+            let Some(buffered) = (if has_capacity { reader.waiting.pop_front() } else { None }) else { break };
             reader.out += 1;
             reader.waiting_bytes -= buffered.fields.len();
             let channel = reader.channel;
@@ -290,7 +290,7 @@ impl Connection {
                 failures: 0,
                 timestamp_ms,
                 record: fields,
-                room_bytes: 0,
+                available_bytes: 0,
                 origin,
                 topic: None,
                 deaths: None,
@@ -374,10 +374,10 @@ fn place(now: Now, argument: Option<Value>) -> Result<StartPosition, BadArgument
 /// Buffers the records of `read` from the partition's next offset on. Returns the bytes buffered.
 fn take(place: &mut PartitionCursor, read: ReadReply, waiting: &mut VecDeque<BufferedRecord>) -> usize {
     let mut bytes = 0;
-    for mut piece in read.pieces {
-        while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
-            let whole = piece.slice(..header.bytes);
-            piece.advance(header.bytes);
+    for mut chunk in read.chunks {
+        while let Some(header) = Header::read(&chunk).filter(|header| header.bytes <= chunk.len()) {
+            let whole = chunk.slice(..header.bytes);
+            chunk.advance(header.bytes);
             if let Ok(records) = batch::inflate(&whole, &header) {
                 let origin = Origin::of_stored(&header);
                 for record in Records::of(&records, &header).map_while(Result::ok) {

@@ -7,11 +7,11 @@
 //!
 //! ```text
 //! bytes -> Session -> Request -> verbs/, map.rs -> Command
-//!                  -> a question for the driver (login, vhost)
+//!                  -> a request for the driver (login, vhost)
 //! Reply, Delivery, Notice -> Connection -> Session -> bytes
 //! ```
-//! Commands go to the vhost's cell in the client's order. Commands for partitioned topics (`connection/logs.rs`) go to
-//! the partitions' shards.
+//! Commands go to the vhost's home shard in the client's order. Commands for partitioned topics (`connection/logs.rs`)
+//! go to the partitions' shards.
 
 mod consumers;
 mod driver;
@@ -25,7 +25,7 @@ use crate::map::policy::Policies;
 use crate::map::record::Writer;
 use crate::session::confirms::Outcome;
 use crate::session::login::Credentials;
-use crate::session::{ChannelKey, Content, Delivery, Publish, PublishTicket, Request, Session};
+use crate::session::{ChannelKey, Content, Delivery, Publish, PublishRequestId, Request, Session};
 use crate::stored_policies::PolicyCache;
 use crate::verbs::basic_consume::{self, Limits};
 use crate::verbs::{self, Cx, Finished, Names, Running, Started};
@@ -35,9 +35,9 @@ use crate::wire::methods::{
 use crate::wire::{Method, MethodId, ShortString};
 use bytes::BytesMut;
 use consumers::Consumers;
-use contract::login::{Proof, Question};
+use contract::login::{DriverRequest, Proof};
 use contract::memory::ClientMemory;
-use contract::{Activity, Served, Tickets};
+use contract::{Activity, RequestIds, Served};
 use driver::NACKED;
 use kernel::api::check::{Check, Rejection};
 use kernel::api::command::{self};
@@ -51,7 +51,7 @@ use logs::Logs;
 use model::batch::Batch;
 use model::format::{Format, FormatGate};
 use model::random::Random;
-use model::{HolderId, Now, ShardId, Ticket};
+use model::{ConnectionId, Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ enum PendingReply {
     /// A trace message of this many bytes.
     Trace(usize),
     Publish {
-        ticket: PublishTicket,
+        request_id: PublishRequestId,
         exchange: Arc<str>,
         /// The message to trace, or to return if a `mandatory` publish is unroutable.
         returned: Option<Box<(BasicPublish, Content)>>,
@@ -86,7 +86,7 @@ enum PendingReply {
         log: Option<Box<(Arc<Topic>, Batch)>>,
     },
     /// A publish to a partition of the named topic.
-    Log(PublishTicket, Arc<str>),
+    Log(PublishRequestId, Arc<str>),
     /// The lookup of a stream consumer's start offset in one partition.
     Located {
         consumer: ConsumerId,
@@ -118,7 +118,7 @@ pub struct Connection {
     ctx: Arc<Ctx>,
     /// True once the client has opened its vhost.
     has_entered: bool,
-    cell: ShardId,
+    home_shard: ShardId,
     random: Random,
     /// Known once the client has opened its vhost.
     format: Option<FormatGate>,
@@ -128,7 +128,7 @@ pub struct Connection {
     consumers: Consumers,
     logs: Logs,
     /// Commands in flight, each with the `began_us` of its method.
-    asked: Tickets<(PendingReply, u64)>,
+    asked: RequestIds<(PendingReply, u64)>,
     /// The arrival time of the method that is being handled.
     began_us: u64,
     served: VecDeque<Served>,
@@ -139,36 +139,43 @@ pub struct Connection {
     publishers: BTreeSet<ChannelKey>,
     tracer: trace::Tracer,
     writer: Writer,
-    /// The publishes that `writer` has batched so far.
-    open: Option<PublishTicket>,
+    /// The publishes that `transaction` has batched so far.
+    open: Option<PublishRequestId>,
     /// The topic whose name equals the routing key of the open batch.
     open_topic: Option<Arc<Topic>>,
-    /// Publishes in flight. Closing waits for them, because a busy shard may refuse the records of a departed holder.
+    /// Publishes in flight. Closing waits for them, because a busy shard may refuse the records of a
+    /// departed connection.
     open_publishes: usize,
     is_leaving: bool,
     /// Scratch buffer for the properties of deliveries.
     properties: BytesMut,
-    questions: VecDeque<Question>,
-    commands: VecDeque<(ShardId, Ticket, Command)>,
+    driver_requests: VecDeque<DriverRequest>,
+    commands: VecDeque<(ShardId, RequestId, Command)>,
 }
 
 impl Connection {
     /// `seed` determines all generated names and ids, so the driver controls randomness.
-    pub fn new(settings: Arc<Settings>, holder: HolderId, memory: &ClientMemory, seed: u64, now: Now) -> Connection {
+    pub fn new(
+        settings: Arc<Settings>,
+        connection: ConnectionId,
+        memory: &ClientMemory,
+        seed: u64,
+        now: Now,
+    ) -> Connection {
         let mut random = Random::new(seed);
         Connection {
             consumers: Consumers::new(settings.output_bytes_max as u64),
             tracer: trace::Tracer::new(&settings),
             policy_cache: settings.policy_cache.clone(),
             session: Session::new(settings, memory, random.u64(), now),
-            ctx: Arc::new(contract::login::nobody(holder)),
+            ctx: Arc::new(contract::login::nobody(connection)),
             has_entered: false,
-            cell: ShardId::META,
+            home_shard: ShardId::META,
             random,
             format: None,
             policies: Arc::default(),
             names: BTreeMap::new(),
-            asked: Tickets::default(),
+            asked: RequestIds::default(),
             began_us: now.mono_us,
             served: VecDeque::new(),
             activity: Activity::default(),
@@ -181,7 +188,7 @@ impl Connection {
             is_leaving: false,
             logs: Logs::default(),
             properties: BytesMut::new(),
-            questions: VecDeque::new(),
+            driver_requests: VecDeque::new(),
             commands: VecDeque::new(),
         }
     }
@@ -211,17 +218,18 @@ impl Connection {
             Request::Login(Credentials { user, password }) => {
                 let proof = password
                     .map_or(Proof::Absent, |password| Proof::Password { user: user.to_string().into(), password });
-                self.questions.push_back(Question::Login(proof));
+                self.driver_requests.push_back(DriverRequest::Login(proof));
             }
             Request::Open { virtual_host } => {
-                self.questions.push_back(Question::Enter { namespace: Some(virtual_host.to_string().into()) });
+                self.driver_requests
+                    .push_back(DriverRequest::Enter { namespace: Some(virtual_host.to_string().into()) });
             }
             Request::Method { channel, method } => self.start(now, channel, method),
             Request::Consume { channel, consumer, method, prefetch, shared } => {
                 let limits = Limits {
                     prefetch,
                     shared: shared.map(|shared| (channel.life, shared)),
-                    room_bytes: self.consumers.room_bytes(),
+                    available_bytes: self.consumers.available_bytes(),
                 };
                 self.consume(now, channel, consumer, method, &limits);
             }
@@ -288,20 +296,20 @@ impl Connection {
 
     /// Sends a command that expects a reply.
     fn ask(&mut self, command: Command, asked: PendingReply) {
-        self.ask_of(self.cell, command, asked);
+        self.ask_of(self.home_shard, command, asked);
     }
 
     fn ask_of(&mut self, shard: ShardId, command: Command, asked: PendingReply) {
         self.send_publishes();
         self.open_publishes += usize::from(asked.is_publish());
-        let ticket = self.asked.put((asked, self.began_us));
-        self.commands.push_back((shard, ticket, command));
+        let request_id = self.asked.put((asked, self.began_us));
+        self.commands.push_back((shard, request_id, command));
     }
 
     /// Sends a command that has no reply.
     fn tell(&mut self, command: Command) {
         self.send_publishes();
-        self.commands.push_back((self.cell, Tickets::<PendingReply>::NONE, command));
+        self.commands.push_back((self.home_shard, RequestIds::<PendingReply>::NONE, command));
     }
 
     fn cx<'a>(
@@ -355,7 +363,7 @@ impl Connection {
     }
 
     fn consume(&mut self, now: Now, channel: ChannelKey, number: u64, mut method: BasicConsume, limits: &Limits) {
-        let consumer = self.consumers.add(channel, number, limits.room_bytes);
+        let consumer = self.consumers.add(channel, number, limits.available_bytes);
         let names = self.names.entry(channel).or_default();
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         let started = basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits);
@@ -392,22 +400,22 @@ impl Connection {
 
     /// Adds a publish to the open batch if both have the same route; otherwise starts a new batch.
     fn publish(&mut self, now: Now, catalog: Option<&Catalog>, publish: Publish) {
-        let ticket = publish.ticket;
+        let request_id = publish.request_id;
         // A mandatory or traced publish gets its own batch, so the reply identifies the message.
         let is_alone = publish.method.mandatory || self.tracer.is_on;
-        self.activity.confirms_requested += u64::from(ticket.confirm.is_some());
-        let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == ticket.channel);
+        self.activity.confirms_requested += u64::from(request_id.confirm.is_some());
+        let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == request_id.channel);
         if !goes_along {
             self.send_publishes();
         }
         if let Err(refusal) = self.write(now, &publish) {
-            return self.refuse_publish(now, ticket, refusal);
+            return self.refuse_publish(now, request_id, refusal);
         }
         match &mut self.open {
-            Some(open) => open.join(ticket),
+            Some(open) => open.join(request_id),
             None => {
-                self.open = Some(ticket);
-                self.publishers.insert(ticket.channel);
+                self.open = Some(request_id);
+                self.publishers.insert(request_id.channel);
                 // Most AMQP deployments have no topics, and one lookup per batch is cheap.
                 let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
                 self.open_topic = catalog
@@ -430,7 +438,7 @@ impl Connection {
     fn write(&mut self, now: Now, publish: &Publish) -> Result<(), Refusal> {
         let reply_to = match &publish.properties.reply_to {
             Some(reply_to) if *reply_to == map::queue::REPLY_TO => {
-                let names = self.names.get(&publish.ticket.channel);
+                let names = self.names.get(&publish.request_id.channel);
                 let own = names.and_then(|names| names.reply_to.as_ref()).ok_or(Refusal::NoReplyConsumer)?;
                 Some(own.0.clone())
             }
@@ -451,20 +459,20 @@ impl Connection {
     }
 
     fn send_route(&mut self, returned: Option<Box<(BasicPublish, Content)>>) {
-        let (Some(ticket), Some(mut route)) = (self.open.take(), self.writer.finish()) else { return };
-        if ticket.confirm.is_some() {
+        let (Some(request_id), Some(mut route)) = (self.open.take(), self.writer.finish()) else { return };
+        if request_id.confirm.is_some() {
             route.promise = Promise::Answer;
         }
         let log = self.open_topic.take().map(|topic| Box::new((topic, route.batch.clone())));
-        let asked = PendingReply::Publish { ticket, exchange: route.topic.clone(), returned, log };
+        let asked = PendingReply::Publish { request_id, exchange: route.topic.clone(), returned, log };
         self.ask(Command::Route(Box::new(route)), asked);
     }
 
     /// Publishes to a topic because no queue has the name. A connection always uses the same partition.
-    fn publish_to_log(&mut self, now: Now, ticket: PublishTicket, topic: &Topic, batch: Batch) {
-        let at = self.ctx.holder.0 as usize % topic.partitions.len().max(1);
+    fn publish_to_log(&mut self, now: Now, request_id: PublishRequestId, topic: &Topic, batch: Batch) {
+        let at = self.ctx.connection.0 as usize % topic.partitions.len().max(1);
         let Some(placement) = topic.partitions.get(at) else {
-            return self.published(now, ticket, Outcome::Accepted);
+            return self.published(now, request_id, Outcome::Accepted);
         };
         // Every record has a key: the topic's name or the `x-key` header.
         let partition = placement.partition;
@@ -478,24 +486,24 @@ impl Connection {
             origin,
             feeds_queues: false,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        let wait_ms = ticket.confirm.and_then(|_| overload::wait_ms(&topic.settings.stored));
+        let wait_ms = request_id.confirm.and_then(|_| overload::wait_ms(&topic.settings.stored));
         let command = overload::publish_within(publish, wait_ms);
-        self.ask_of(placement.shard, command, PendingReply::Log(ticket, topic.name.clone()));
+        self.ask_of(placement.shard, command, PendingReply::Log(request_id, topic.name.clone()));
     }
 
-    fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
-        self.count(now, BasicPublish::ID, ticket.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
-        if outcome == Outcome::Accepted && ticket.confirm.is_some() {
-            self.activity.confirmed += u64::from(ticket.count);
+    fn published(&mut self, now: Now, request_id: PublishRequestId, outcome: Outcome) {
+        self.count(now, BasicPublish::ID, request_id.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
+        if outcome == Outcome::Accepted && request_id.confirm.is_some() {
+            self.activity.confirmed += u64::from(request_id.count);
         }
-        self.session.handle_published(now, ticket, outcome);
+        self.session.handle_published(now, request_id, outcome);
     }
 
-    fn refuse_publish(&mut self, now: Now, ticket: PublishTicket, refusal: Refusal) {
-        self.refuse(now, ticket.channel, BasicPublish::ID, refusal);
-        self.session.handle_published(now, ticket, Outcome::Rejected);
+    fn refuse_publish(&mut self, now: Now, request_id: PublishRequestId, refusal: Refusal) {
+        self.refuse(now, request_id.channel, BasicPublish::ID, refusal);
+        self.session.handle_published(now, request_id, Outcome::Rejected);
     }
 
     fn settle(&mut self, mut leases: Vec<Lease>, how: SettleAction) {
@@ -561,8 +569,8 @@ impl Connection {
                 let consumed = match (reply, log) {
                     (Reply::Done(Ok(_)), _) => {
                         if let Some(batching) = batching {
-                            let room_bytes = self.consumers.room_bytes_of(consumer);
-                            self.tell(Command::Credit(Credit::Batches { consumer, batching, room_bytes }));
+                            let available_bytes = self.consumers.available_bytes_of(consumer);
+                            self.tell(Command::Credit(Credit::Batches { consumer, batching, available_bytes }));
                         }
                         let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
                         self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
@@ -590,42 +598,44 @@ impl Connection {
             }
             PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
             PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
-            PendingReply::Log(ticket, topic) => match reply {
+            PendingReply::Log(request_id, topic) => match reply {
                 // A topic deleted in the meantime drops the message, as a deleted queue does.
                 Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
-                    self.published(now, ticket, Outcome::Accepted);
+                    self.published(now, request_id, Outcome::Accepted);
                 }
                 Reply::Published(Err(error)) => match of_publish(error, topic) {
-                    Some(error) => self.publish_failed(now, ticket, "", error),
-                    None => {
-                        self.refuse_publish(now, ticket, Refusal::Internal { what: "the topic refused the message" })
-                    }
+                    Some(error) => self.publish_failed(now, request_id, "", error),
+                    None => self.refuse_publish(
+                        now,
+                        request_id,
+                        Refusal::Internal { what: "the topic refused the message" },
+                    ),
                 },
-                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
+                _ => self.refuse_publish(now, request_id, verbs::UNEXPECTED_REPLY),
             },
-            PendingReply::Publish { ticket, exchange, returned, log } => match reply {
+            PendingReply::Publish { request_id, exchange, returned, log } => match reply {
                 Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) if log.is_some() => {
                     if let Some(log) = log {
-                        self.publish_to_log(now, ticket, &log.0, log.1);
+                        self.publish_to_log(now, request_id, &log.0, log.1);
                     }
                 }
                 Reply::Routed(Ok(routed)) => {
                     let is_mandatory = returned.as_ref().is_some_and(|publish| publish.0.mandatory);
                     if routed.queues == 0 && routed.refused == 0 && !is_mandatory {
-                        self.activity.dropped += u64::from(ticket.count);
+                        self.activity.dropped += u64::from(request_id.count);
                     }
-                    self.trace_or_return(now, ticket.channel, routed, returned.as_deref());
-                    let (taken, refused) = ticket.part(ticket.count.saturating_sub(routed.refused));
+                    self.trace_or_return(now, request_id.channel, routed, returned.as_deref());
+                    let (taken, refused) = request_id.part(request_id.count.saturating_sub(routed.refused));
                     self.published(now, taken, Outcome::Accepted);
                     if refused.count > 0 {
                         self.published(now, refused, Outcome::Rejected);
                     }
                 }
-                Reply::Routed(Err(QueueError::Invalid(rejection))) if ticket.confirm.is_some() => {
-                    self.confirm_each(now, ticket, &rejection);
+                Reply::Routed(Err(QueueError::Invalid(rejection))) if request_id.confirm.is_some() => {
+                    self.confirm_each(now, request_id, &rejection);
                 }
-                Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
-                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
+                Reply::Routed(Err(error)) => self.publish_failed(now, request_id, &exchange, error),
+                _ => self.refuse_publish(now, request_id, verbs::UNEXPECTED_REPLY),
             },
             PendingReply::Commit { channel, publishes, leases } => match reply {
                 Reply::Committed(Ok(routed)) => {
@@ -676,26 +686,27 @@ impl Connection {
     }
 
     /// Nacks the invalid messages of a batch, and the last messages that a full queue has refused.
-    fn confirm_each(&mut self, now: Now, mut ticket: PublishTicket, rejection: &Rejection) {
-        let mut taken_left = ticket.count.saturating_sub(rejection.flaws.len() as u32 + rejection.rest_refused);
-        for index in 0..ticket.count {
+    fn confirm_each(&mut self, now: Now, mut request_id: PublishRequestId, rejection: &Rejection) {
+        let mut taken_left =
+            request_id.count.saturating_sub(rejection.violations.len() as u32 + rejection.rest_refused);
+        for index in 0..request_id.count {
             let is_taken = taken_left > 0 && rejection.reason_of(index).is_none();
             taken_left -= u32::from(is_taken);
-            let (one, rest) = ticket.part(1);
+            let (one, rest) = request_id.part(1);
             self.published(now, one, if is_taken { Outcome::Accepted } else { Outcome::Rejected });
-            ticket = rest;
+            request_id = rest;
         }
     }
 
     /// Nacks a transient failure or an invalid message in confirm mode. Any other failure closes the channel or
     /// connection, so no loss is silent.
-    fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
+    fn publish_failed(&mut self, now: Now, request_id: PublishRequestId, exchange: &str, error: QueueError) {
         let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull | QueueError::Full(_));
-        if (may_pass || matches!(error, QueueError::Invalid(_))) && ticket.confirm.is_some() {
-            return self.published(now, ticket, Outcome::Rejected);
+        if (may_pass || matches!(error, QueueError::Invalid(_))) && request_id.confirm.is_some() {
+            return self.published(now, request_id, Outcome::Rejected);
         }
         let refusal = of_kernel(error, &ErrorContext { exchange: exchange.into(), ..self.about() });
-        self.refuse_publish(now, ticket, refusal);
+        self.refuse_publish(now, request_id, refusal);
     }
 
     fn got(&mut self, now: Now, channel: ChannelKey, queue: &ShortString, taken: Option<Box<queue::TakenRecord>>) {
@@ -724,7 +735,8 @@ impl Connection {
     /// Sends a record to its consumer. Returns the lease to release if the consumer is gone.
     fn deliver(&mut self, now: Now, delivery: queue::Delivery) -> Option<Lease> {
         let lease = delivery.lease;
-        let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
+        let to =
+            delivery.consumer.and_then(|consumer| self.consumers.take_capacity(consumer, delivery.available_bytes));
         let Some((channel, consumer)) = to else { return Some(lease) };
         let Some(message) = self.message(&delivery) else {
             self.settle(vec![lease], SettleAction::Drop(DropReason::Unreadable));
@@ -749,12 +761,12 @@ impl Connection {
     /// Returns byte credit to the kernel as output drains.
     fn return_credit(&mut self) {
         self.pump_streams();
-        let Connection { consumers, session, commands, cell, .. } = self;
+        let Connection { consumers, session, commands, home_shard, .. } = self;
         consumers.give_back(
-            |channel| session.has_room(channel),
+            |channel| session.has_capacity(channel),
             |consumer, bytes| {
-                let credit = Command::Credit(Credit::Room { consumer, bytes });
-                commands.push_back((*cell, Tickets::<PendingReply>::NONE, credit));
+                let credit = Command::Credit(Credit::Capacity { consumer, bytes });
+                commands.push_back((*home_shard, RequestIds::<PendingReply>::NONE, credit));
             },
         );
     }

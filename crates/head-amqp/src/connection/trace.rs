@@ -13,7 +13,7 @@
 use super::{Connection, PendingReply};
 use crate::Settings;
 use crate::map::record::Writer;
-use crate::session::{ChannelKey, Content, Delivery, Publish, PublishTicket};
+use crate::session::{ChannelKey, Content, Delivery, Publish, PublishRequestId};
 use crate::traces::EXCHANGE;
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Properties, ShortString, Table, TableWriter, Value, frame};
@@ -77,16 +77,16 @@ impl Connection {
             ..BasicPublish::default()
         };
         let bytes = content.bytes();
-        let ticket = PublishTicket { channel, confirm: None, count: 1, bytes };
+        let request_id = PublishRequestId { channel, confirm: None, count: 1, bytes };
         let mut writer = Writer::default();
-        let is_written = writer.put(now, &Publish { ticket, method, properties, content }, None).is_ok();
+        let is_written = writer.put(now, &Publish { request_id, method, properties, content }, None).is_ok();
         let Some(route) = writer.finish().filter(|_| is_written) else { return };
         self.tracer.bytes += bytes;
         self.tracer.ready.push_back(Submission {
-            shard: self.cell,
+            shard: self.home_shard,
             // Unchecked: no client may write the trace exchange, and `traces.rs` guards its readers.
             ctx: Arc::new(Ctx { principal: Principal::System, ..*self.ctx }),
-            ticket: self.asked.put((PendingReply::Trace(bytes), now.mono_us)),
+            request_id: self.asked.put((PendingReply::Trace(bytes), now.mono_us)),
             command: Command::Route(Box::new(route)),
         });
     }

@@ -95,7 +95,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         | PublishError::KeyMissing { .. }
         | PublishError::Malformed
         | PublishError::NotStored
-        | PublishError::UnknownWriter
+        | PublishError::UnknownTransactionalId
         | PublishError::NotInTransaction => return None,
     })
 }

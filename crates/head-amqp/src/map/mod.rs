@@ -22,7 +22,7 @@ use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::Command;
 use kernel::api::origin::Origin;
-use kernel::api::queue::{DeclareRoutedTopic, Lifetime, RoutedTopicSettings, SettleAction};
+use kernel::api::queue::{DeclareExchange, ExchangeSettings, Lifetime, SettleAction};
 use kernel::routing::{self, HashOf, HeaderConditions, Kind, Matching};
 use model::TopicId;
 use model::random::Random;
@@ -82,7 +82,7 @@ fn hash_of(arguments: &Table) -> Result<HashOf, Refusal> {
 ///
 /// # Errors
 /// As [`exchange_kind`], or the alternate exchange's name is not UTF-8.
-pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<RoutedTopicSettings, Refusal> {
+pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<ExchangeSettings, Refusal> {
     let (kind, delays) = exchange_kind(&declare.kind, &declare.arguments)?;
     let arguments = policies.of_exchange(declare.exchange.as_bytes()).arguments(&declare.arguments);
     let alternate = alternate(&arguments)?;
@@ -90,7 +90,7 @@ pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Resu
         .field("type", &Value::String(Bytes::copy_from_slice(declare.kind.as_bytes())))
         .field("arguments", &Value::Table(declare.arguments.clone()))
         .table();
-    Ok(RoutedTopicSettings {
+    Ok(ExchangeSettings {
         kind,
         life: if declare.durable { Lifetime::Durable } else { Lifetime::Volatile },
         auto_delete: declare.auto_delete,
@@ -115,7 +115,7 @@ fn alternate(arguments: &Table) -> Result<Option<Arc<str>>, Refusal> {
 
 /// The type and arguments that an exchange was declared with. An exchange from another head gets its kind's standard
 /// type.
-pub fn exchange_stored(settings: &RoutedTopicSettings) -> (ShortString, Table) {
+pub fn exchange_stored(settings: &ExchangeSettings) -> (ShortString, Table) {
     let stored = Table::new(settings.stored.clone()).unwrap_or_default();
     let arguments = match stored.get("arguments") {
         Some(Value::Table(arguments)) => arguments,
@@ -158,7 +158,7 @@ pub fn predeclare(random: &mut Random, policies: &Policies) -> impl Iterator<Ite
         let settings = exchange_settings(&declare, policies).ok().map(Arc::new);
         let id = topic_id(random);
         let name = Arc::from(*name);
-        Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: true, is_given: true })
+        Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: true, is_given: true })
     })
 }
 

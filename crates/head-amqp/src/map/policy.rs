@@ -15,7 +15,7 @@ use super::queue::{self, REPLY_TO};
 use crate::errors::{BadArgument, QueueType};
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::api::command::TopicSettings;
-use kernel::api::queue::{QueueSettings, RoutedTopicSettings};
+use kernel::api::queue::{ExchangeSettings, QueueSettings};
 use kernel::auth::Pattern;
 use std::sync::Arc;
 
@@ -257,12 +257,12 @@ impl Policies {
     }
 
     /// An exchange's settings under the current policies. `None` if unchanged.
-    pub fn renewed_exchange(&self, name: &str, settings: &RoutedTopicSettings) -> Option<RoutedTopicSettings> {
+    pub fn renewed_exchange(&self, name: &str, settings: &ExchangeSettings) -> Option<ExchangeSettings> {
         let (_, declared) = super::exchange_stored(settings);
         let arguments = self.of_exchange(name.as_bytes()).arguments(&declared);
         let alternate = super::alternate(&arguments).ok()?;
         let checks = checks::of(&arguments).ok()?;
-        Some(RoutedTopicSettings { alternate, checks, ..settings.clone() }).filter(|renewed| renewed != settings)
+        Some(ExchangeSettings { alternate, checks, ..settings.clone() }).filter(|renewed| renewed != settings)
     }
 }
 
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
     use crate::errors::{Kind, Object};
     use crate::wire::methods::QueueDeclare;
-    use model::HolderId;
+    use model::ConnectionId;
 
     fn table(fields: &[(&str, i64)]) -> Table {
         fields.iter().fold(TableWriter::new(), |writer, (name, value)| writer.field(name, &Value::I64(*value))).table()
@@ -322,7 +322,7 @@ mod tests {
             ..QueueDeclare::default()
         };
         let object = Object { kind: Kind::Queue, name: "events".into(), vhost: "/".into() };
-        let made = |policies: &Policies| match queue::settings(&declare("2h"), &object, HolderId(1), policies) {
+        let made = |policies: &Policies| match queue::settings(&declare("2h"), &object, ConnectionId(1), policies) {
             Ok(queue::DeclaredSettings::Log(settings)) => settings,
             other => panic!("{other:?}"),
         };
@@ -355,7 +355,7 @@ mod tests {
             let own = table(Vec::from_iter(own_ms.map(|ms| ("x-overload-wait-ms", ms))).as_slice());
             let arguments = TableWriter::new().string("x-queue-type", "stream").fields(own.as_bytes()).table();
             let declare = QueueDeclare { queue: "events".into(), durable: true, arguments, ..QueueDeclare::default() };
-            let made = |policies: &Policies| match queue::settings(&declare, &object, HolderId(1), policies) {
+            let made = |policies: &Policies| match queue::settings(&declare, &object, ConnectionId(1), policies) {
                 Ok(queue::DeclaredSettings::Log(settings)) => settings,
                 other => panic!("{other:?}"),
             };

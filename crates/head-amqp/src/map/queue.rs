@@ -14,7 +14,7 @@ use kernel::api::command::TopicSettings;
 use kernel::api::queue::{DeadLetter, Lifetime, QueueSettings};
 use kernel::ledger::queue::{self, Overflow};
 use kernel::limits::overload;
-use model::HolderId;
+use model::ConnectionId;
 use model::base64;
 use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -235,7 +235,7 @@ pub enum DeclaredSettings {
 pub fn settings(
     declare: &QueueDeclare,
     queue: &Object,
-    holder: HolderId,
+    connection: ConnectionId,
     policies: &Policies,
 ) -> Result<DeclaredSettings, Refusal> {
     let arguments = &declare.arguments;
@@ -279,7 +279,7 @@ pub fn settings(
     }
     let life = match (is_durable, declare.exclusive) {
         (true, _) => Lifetime::Durable,
-        (false, true) => Lifetime::Holder(holder),
+        (false, true) => Lifetime::Connection(connection),
         (false, false) => Lifetime::Volatile,
     };
     let declared = super::guests::without_forged(with_type(arguments, queue_type));
@@ -531,14 +531,14 @@ pub fn compare(
     settings: &QueueSettings,
     declare: &QueueDeclare,
     queue: &Object,
-    holder: HolderId,
+    connection: ConnectionId,
 ) -> Result<(), Refusal> {
     let object = || Box::new(queue.clone());
     let owner = match settings.life {
-        Lifetime::Holder(owner) => Some(owner),
+        Lifetime::Connection(owner) => Some(owner),
         Lifetime::Durable | Lifetime::Volatile => None,
     };
-    if owner != declare.exclusive.then_some(holder) {
+    if owner != declare.exclusive.then_some(connection) {
         return Err(Refusal::Locked { queue: object() });
     }
     let is_durable = settings.life == Lifetime::Durable;

@@ -167,7 +167,7 @@ impl Writer {
             keys.push(method.routing_key.bytes());
             keys.append(&mut found.more_keys);
             let routing = Routing { topic, keys, attributes, priority, ttl_ms, delay_ms };
-            self.open = Some(OpenRoute { routing, records: Builder::with_room(self.batch_bytes) });
+            self.open = Some(OpenRoute { routing, records: Builder::with_spare_capacity(self.batch_bytes) });
         }
         self.record(now, publish, &found, reply_to);
         Ok(true)

@@ -18,7 +18,7 @@
 use super::Request;
 use super::confirms::{Confirms, Outcome};
 use super::content::Assembly;
-use super::messages::{ChannelKey, Content, Delivery, Publish, PublishTicket, Settlement};
+use super::messages::{ChannelKey, Content, Delivery, Publish, PublishRequestId, Settlement};
 use super::output::Output;
 use super::prefetch::{Prefetch, QosEffect, Shared};
 use super::publish_checks;
@@ -257,7 +257,7 @@ impl Channel {
             self.held.push_back(work);
             return Ok(());
         }
-        self.act(cx, work)
+        self.perform(cx, work)
     }
 
     /// Executes queued work until another synchronous method is pending.
@@ -271,7 +271,7 @@ impl Channel {
             }
             let Some(work) = self.held.pop_front() else { break };
             self.held_bytes -= work.bytes();
-            self.act(cx, work)?;
+            self.perform(cx, work)?;
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl Channel {
         could_overtake && self.publish_count > 0
     }
 
-    fn act(&mut self, cx: &mut Cx<'_>, work: Work) -> Result<(), Failure> {
+    fn perform(&mut self, cx: &mut Cx<'_>, work: Work) -> Result<(), Failure> {
         let method = match &work {
             Work::Method(method) => method.id(),
             Work::Publish(..) => BasicPublish::ID,
@@ -392,13 +392,14 @@ impl Channel {
             Mode::Confirm(confirms) => Some(confirms.publish()),
             Mode::Plain | Mode::Transaction(_) => None,
         };
-        let ticket = PublishTicket { channel: self.key, confirm, count: 1, bytes: PUBLISH_BYTES + content.bytes() };
-        let publish = Publish { ticket, method, properties, content };
+        let request_id =
+            PublishRequestId { channel: self.key, confirm, count: 1, bytes: PUBLISH_BYTES + content.bytes() };
+        let publish = Publish { request_id, method, properties, content };
         if let Mode::Transaction(transaction) = &mut self.mode {
             transaction.publish(publish, cx.transaction_bytes);
             return bounded(*cx.transaction_bytes, cx.settings);
         }
-        *cx.inflight_bytes += ticket.bytes;
+        *cx.inflight_bytes += request_id.bytes;
         self.publish_count += 1;
         cx.requests.push_back(Request::Publish(Box::new(publish)));
         Ok(())
@@ -546,11 +547,11 @@ impl Channel {
     }
 
     /// Records the outcome of publishes. Returns whether confirms are due.
-    pub fn published(&mut self, ticket: PublishTicket, outcome: Outcome) -> bool {
-        self.publish_count = self.publish_count.saturating_sub(ticket.count);
-        match (&mut self.mode, ticket.confirm) {
+    pub fn published(&mut self, request_id: PublishRequestId, outcome: Outcome) -> bool {
+        self.publish_count = self.publish_count.saturating_sub(request_id.count);
+        match (&mut self.mode, request_id.confirm) {
             (Mode::Confirm(confirms), Some(first)) => {
-                (first..first + u64::from(ticket.count)).for_each(|number| confirms.decide(number, outcome));
+                (first..first + u64::from(request_id.count)).for_each(|number| confirms.decide(number, outcome));
                 confirms.has_due()
             }
             _ => false,

@@ -31,7 +31,7 @@ impl Content {
 
 /// Identifies one publish, or a run of consecutive publishes on a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PublishTicket {
+pub struct PublishRequestId {
     pub channel: ChannelKey,
     /// The sequence number of the first publish, in confirm mode.
     pub confirm: Option<u64>,
@@ -39,24 +39,24 @@ pub struct PublishTicket {
     pub bytes: usize,
 }
 
-impl PublishTicket {
+impl PublishRequestId {
     /// Extends the run with the channel's next publish.
-    pub fn join(&mut self, next: PublishTicket) {
+    pub fn join(&mut self, next: PublishRequestId) {
         self.count += next.count;
         self.bytes += next.bytes;
     }
 
     /// Splits the run after `count` publishes.
-    pub fn part(self, count: u32) -> (PublishTicket, PublishTicket) {
+    pub fn part(self, count: u32) -> (PublishRequestId, PublishRequestId) {
         let confirm = self.confirm.map(|first| first + u64::from(count));
-        (PublishTicket { count, ..self }, PublishTicket { confirm, count: self.count - count, bytes: 0, ..self })
+        (PublishRequestId { count, ..self }, PublishRequestId { confirm, count: self.count - count, bytes: 0, ..self })
     }
 }
 
 /// A message to be routed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publish {
-    pub ticket: PublishTicket,
+    pub request_id: PublishRequestId,
     pub method: BasicPublish,
     pub properties: Properties,
     pub content: Content,

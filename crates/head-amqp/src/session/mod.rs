@@ -31,7 +31,7 @@ pub mod publish_checks;
 pub mod transaction;
 pub mod unacked;
 
-pub use messages::{ChannelKey, Content, Delivery, Publish, PublishTicket, Settlement};
+pub use messages::{ChannelKey, Content, Delivery, Publish, PublishRequestId, Settlement};
 
 use crate::Settings;
 use crate::errors::{Refusal, Snippet};
@@ -46,7 +46,7 @@ use channel::{Channel, Cx, Failure, Work};
 use confirms::Outcome;
 use content::Assembled;
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
-use contract::view::{self, ClientView, Habits};
+use contract::view::{self, ClientStats, ClientView};
 use heartbeat::Heartbeat;
 use kernel::api::queue::Lease;
 use kernel::auth::quotas::Measure;
@@ -312,9 +312,9 @@ impl Session {
         ClientView {
             name: self.name.clone(),
             software: view::software(text("product"), text("version")),
-            habits: Habits {
+            client_stats: ClientStats {
                 unlimited_consumers: self.channels.values().map(Channel::unlimited_consumers).sum::<usize>() as u64,
-                ..Habits::default()
+                ..ClientStats::default()
             },
             mechanism: self.mechanism.to_string(),
             is_blocked: self.is_blocked,
@@ -423,11 +423,11 @@ impl Session {
             self.with_channel(number, |channel, cx| channel.send_confirms(cx));
             self.check_confirm_window(number);
         }
-        let piece = self.output.take()?;
+        let chunk = self.output.take()?;
         if let Some(heartbeat) = &mut self.heartbeat {
             heartbeat.sent(now);
         }
-        Some(piece)
+        Some(chunk)
     }
 
     /// The next deadline for `handle_timeout`, in monotonic microseconds.
@@ -544,18 +544,18 @@ impl Session {
     }
 
     /// Reports the outcome of a publish. Call for failed publishes too, after `handle_refusal`.
-    pub fn handle_published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
-        self.inflight_bytes = self.inflight_bytes.saturating_sub(ticket.bytes);
-        if self.with_key(ticket.channel, |channel, _| channel.published(ticket, outcome)) == Some(true) {
-            self.confirms_due.insert(ticket.channel.number);
+    pub fn handle_published(&mut self, now: Now, request_id: PublishRequestId, outcome: Outcome) {
+        self.inflight_bytes = self.inflight_bytes.saturating_sub(request_id.bytes);
+        if self.with_key(request_id.channel, |channel, _| channel.published(request_id, outcome)) == Some(true) {
+            self.confirms_due.insert(request_id.channel.number);
         }
         if self.held_bytes > 0 {
-            self.advance(now, ticket.channel);
+            self.advance(now, request_id.channel);
         }
     }
 
     /// Whether a channel can take more deliveries.
-    pub fn has_room(&self, channel: ChannelKey) -> bool {
+    pub fn has_capacity(&self, channel: ChannelKey) -> bool {
         let found = self.channels.get(&channel.number).filter(|found| found.key() == channel);
         self.output.bytes() < self.settings.output_bytes_max / 2
             && found.is_some_and(|channel| channel.unacked_count() < self.settings.unacked_max)
@@ -904,12 +904,12 @@ impl Session {
         }
     }
 
-    fn with_key<T>(&mut self, key: ChannelKey, act: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
+    fn with_key<T>(&mut self, key: ChannelKey, perform: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
         let is_it = self.channels.get(&key.number).is_some_and(|channel| channel.key() == key);
-        if is_it && !matches!(self.state, State::Releasing(_)) { self.with_channel(key.number, act) } else { None }
+        if is_it && !matches!(self.state, State::Releasing(_)) { self.with_channel(key.number, perform) } else { None }
     }
 
-    fn with_channel<T>(&mut self, number: u16, act: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
+    fn with_channel<T>(&mut self, number: u16, perform: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
         let channel = self.channels.get_mut(&number)?;
         let held_before = channel.held_bytes();
         let silent_before = channel.nowait_count();
@@ -926,7 +926,7 @@ impl Session {
             inflight_bytes: &mut self.inflight_bytes,
             transaction_bytes: &mut self.transaction_bytes,
         };
-        let done = act(channel, &mut cx);
+        let done = perform(channel, &mut cx);
         self.held_bytes = self.held_bytes + channel.held_bytes() - held_before;
         self.gathered_bytes = self.gathered_bytes + channel.assembly.gathered_bytes() - gathered_before;
         self.nowait_count = self.nowait_count + channel.nowait_count() - silent_before;

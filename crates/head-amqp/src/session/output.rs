@@ -8,28 +8,28 @@ use crate::wire::{ContentHeader, Method, frame};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// Smallest body sent as its own slice. Copying a smaller body is cheaper than sending another piece.
+/// Smallest body sent as its own slice. Copying a smaller body is cheaper than sending another chunk.
 const SLICE_BYTES_MIN: usize = 4096;
 
 /// Encoded frames waiting to be sent.
 #[derive(Debug, Default)]
 pub struct Output {
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     tail: BytesMut,
-    pieces_bytes: usize,
+    chunks_bytes: usize,
 }
 
 impl Output {
     /// Bytes not yet taken.
     pub fn bytes(&self) -> usize {
-        self.pieces_bytes + self.tail.len()
+        self.chunks_bytes + self.tail.len()
     }
 
-    /// Removes the next piece to send.
+    /// Removes the next chunk to send.
     pub fn take(&mut self) -> Option<Bytes> {
-        if let Some(piece) = self.pieces.pop_front() {
-            self.pieces_bytes -= piece.len();
-            return Some(piece);
+        if let Some(chunk) = self.chunks.pop_front() {
+            self.chunks_bytes -= chunk.len();
+            return Some(chunk);
         }
         (!self.tail.is_empty()).then(|| self.tail.split().freeze())
     }
@@ -57,14 +57,14 @@ impl Output {
         let payload_bytes_max = (limit as usize).saturating_sub(frame::OVERHEAD_BYTES).max(1);
         let mut rest = content.body.clone();
         while !rest.is_empty() {
-            let piece = rest.split_to(rest.len().min(payload_bytes_max));
-            frame::put_body_head(&mut self.tail, channel, piece.len() as u32);
-            if piece.len() < SLICE_BYTES_MIN {
-                self.tail.extend_from_slice(&piece);
+            let chunk = rest.split_to(rest.len().min(payload_bytes_max));
+            frame::put_body_head(&mut self.tail, channel, chunk.len() as u32);
+            if chunk.len() < SLICE_BYTES_MIN {
+                self.tail.extend_from_slice(&chunk);
             } else {
                 let before = self.tail.split().freeze();
-                self.pieces_bytes += before.len() + piece.len();
-                self.pieces.extend([before, piece]);
+                self.chunks_bytes += before.len() + chunk.len();
+                self.chunks.extend([before, chunk]);
             }
             self.tail.extend_from_slice(&[frame::END]);
         }

@@ -99,8 +99,8 @@ proptest! {
         let mut input = BytesMut::new();
         let mut again = Vec::new();
         let mut ended = None;
-        for piece in [first, second] {
-            input.extend_from_slice(piece);
+        for chunk in [first, second] {
+            input.extend_from_slice(chunk);
             while ended.is_none() {
                 match frame::next(&mut input, 64) {
                     Ok(Some(came)) => again.push(came),

@@ -20,12 +20,12 @@ use crate::connection::Connection;
 use crate::wire::methods::{ChannelOpen, ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use crate::wire::{Method, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
-use contract::login::{self, Proof, Question, Refusal, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Proof, Refusal};
 use contract::{Event, Session, Stream, Submission};
 use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 use model::nodes::{NodeEntry, NodeTable};
-use model::{HolderId, Now, ShardId, Ticket};
+use model::{ConnectionId, Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -62,14 +62,15 @@ impl Broker {
         }
     }
 
-    fn holder(name: &str) -> HolderId {
-        HolderId(u64::from(name.as_bytes()[0]))
+    fn connection(name: &str) -> ConnectionId {
+        ConnectionId(u64::from(name.as_bytes()[0]))
     }
 
     /// Performs a handshake and returns any close that the client receives.
     pub fn connect(&mut self, name: &str) -> Vec<String> {
-        let holder = Broker::holder(name);
-        let connection = Connection::new(self.settings.clone(), holder, &Default::default(), holder.0, self.now);
+        let connection_id = Broker::connection(name);
+        let connection =
+            Connection::new(self.settings.clone(), connection_id, &Default::default(), connection_id.0, self.now);
         let mut input = BytesMut::from(&frame::PROTOCOL_HEADER[..]);
         let capabilities = ["authentication_failure_close", "consumer_cancel_notify", "connection.blocked"];
         let table = capabilities.iter().fold(TableWriter::new(), |writer, name| writer.field(name, &Value::Bool(true)));
@@ -117,36 +118,39 @@ impl Broker {
                     connection.handle_input(now, &catalog, input);
                     is_any |= input.len() != before;
                 }
-                while let Some(question) = connection.poll_question() {
+                while let Some(driver_request) = connection.poll_driver_request() {
                     is_any = true;
-                    let verdict = match &question {
-                        Question::Login(Proof::Password { password, .. }) if password.0 != "guest" => {
-                            Verdict::Refused(Refusal::Credentials)
+                    let verdict = match &driver_request {
+                        DriverRequest::Login(Proof::Password { password, .. }) if password.0 != "guest" => {
+                            DriverReply::Refused(Refusal::Credentials)
                         }
-                        question => login::trust(question, connection.ctx(), &catalog),
+                        driver_request => login::trust(driver_request, connection.ctx(), &catalog),
                     };
                     connection.handle_event(now, &catalog, Event::Verdict(verdict));
                 }
-                while let Some(Submission { ctx, ticket, command, .. }) = connection.poll_command() {
+                while let Some(Submission { ctx, request_id, command, .. }) = connection.poll_command() {
                     is_any = true;
                     match Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
-                        Some(reply) => self.kernel.out.push_back((connection.ctx().holder, Out::Reply(ticket, reply))),
-                        None => self.kernel.handle(now, &ctx, ticket, command),
+                        Some(reply) => {
+                            self.kernel.out.push_back((connection.ctx().connection, Out::Reply(request_id, reply)))
+                        }
+                        None => self.kernel.handle(now, &ctx, request_id, command),
                     }
                 }
-                while let Some(piece) = connection.poll_output(now) {
+                while let Some(chunk) = connection.poll_output(now) {
                     is_any = true;
-                    output.extend_from_slice(&piece);
+                    output.extend_from_slice(&chunk);
                 }
             }
-            while let Some((holder, out)) = self.kernel.out.pop_front() {
+            while let Some((connection_id, out)) = self.kernel.out.pop_front() {
                 is_any = true;
-                let Some(client) = self.clients.values_mut().find(|client| client.connection.ctx().holder == holder)
+                let Some(client) =
+                    self.clients.values_mut().find(|client| client.connection.ctx().connection == connection_id)
                 else {
                     continue;
                 };
                 let event = match out {
-                    Out::Reply(ticket, reply) => Event::Reply(ticket, reply),
+                    Out::Reply(request_id, reply) => Event::Reply(request_id, reply),
                     Out::Wake(watch) => Event::Wake(watch),
                     Out::Deliver(deliveries) => Event::Records(deliveries),
                     Out::Notice(notice) => Event::Notice(notice),
@@ -166,7 +170,7 @@ impl Broker {
 
     fn leave(&mut self, name: &str) {
         let client = self.clients.remove(name).expect("a client");
-        self.kernel.handle(self.now, client.connection.ctx(), Ticket(0), Command::Gone);
+        self.kernel.handle(self.now, client.connection.ctx(), RequestId(0), Command::Gone);
     }
 
     fn wait(&mut self, ms: u64) {
@@ -404,14 +408,14 @@ fn closing_waits_for_publishes_to_topics() {
     connection.handle_input(broker.now, &catalog, input);
     // The publish goes to the queues, then to the topic. `Gone` follows only after both.
     for _ in 0..2 {
-        let Submission { ctx, ticket, command, .. } = connection.poll_command().expect("the message on its way");
+        let Submission { ctx, request_id, command, .. } = connection.poll_command().expect("the message on its way");
         assert!(!matches!(command, Command::Gone));
         assert!(connection.poll_command().is_none());
         assert!(connection.poll_output(broker.now).is_none());
-        broker.kernel.handle(broker.now, &ctx, ticket, command);
+        broker.kernel.handle(broker.now, &ctx, request_id, command);
         while let Some((_, out)) = broker.kernel.out.pop_front() {
-            if let Out::Reply(ticket, reply) = out {
-                connection.handle_event(broker.now, &catalog, Event::Reply(ticket, reply));
+            if let Out::Reply(request_id, reply) = out {
+                connection.handle_event(broker.now, &catalog, Event::Reply(request_id, reply));
             }
         }
     }
@@ -432,7 +436,7 @@ fn partitions_of_a_topic_take_turns() {
         settings: kernel::api::command::TopicSettings::default(),
         validate_only: false,
     };
-    broker.kernel.handle(broker.now, &ctx, Ticket(u64::MAX), Command::DeclareTopic(declare));
+    broker.kernel.handle(broker.now, &ctx, RequestId(u64::MAX), Command::DeclareTopic(declare));
     (0..100).for_each(|_| broker.kernel.produce("t:wide key value"));
     let catalog = broker.kernel.catalog.clone();
     let Client { connection, input, .. } = broker.clients.get_mut("a").expect("a client");
@@ -449,12 +453,12 @@ fn partitions_of_a_topic_take_turns() {
         if commands.is_empty() {
             break;
         }
-        for Submission { ctx, ticket, command, .. } in commands {
-            broker.kernel.handle(broker.now, &ctx, ticket, command);
+        for Submission { ctx, request_id, command, .. } in commands {
+            broker.kernel.handle(broker.now, &ctx, request_id, command);
         }
         while let Some((_, out)) = broker.kernel.out.pop_front() {
-            if let Out::Reply(ticket, reply) = out {
-                connection.handle_event(broker.now, &catalog, Event::Reply(ticket, reply));
+            if let Out::Reply(request_id, reply) = out {
+                connection.handle_event(broker.now, &catalog, Event::Reply(request_id, reply));
             }
         }
     }
@@ -552,7 +556,7 @@ fn no_answer_overtakes_the_refusal_of_an_earlier_publish() {
 }
 
 #[test]
-fn a_lost_cell_closes_the_connection_once_with_320_even_if_a_request_was_in_doubt() {
+fn a_lost_home_shard_closes_the_connection_once_with_320_even_if_a_request_was_in_doubt() {
     let mut broker = Broker::new();
     let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };
     let now = broker.now;
@@ -565,8 +569,8 @@ fn a_lost_cell_closes_the_connection_once_with_320_even_if_a_request_was_in_doub
         if let Some(request) = request {
             lines::write(input, request);
             connection.handle_input(now, &catalog, input);
-            let ticket = connection.poll_command().expect("a command").ticket;
-            connection.handle_event(now, &catalog, Event::Reply(ticket, Reply::Done(Err(QueueError::LogFailed))));
+            let request_id = connection.poll_command().expect("a command").request_id;
+            connection.handle_event(now, &catalog, Event::Reply(request_id, Reply::Done(Err(QueueError::LogFailed))));
         }
         connection.handle_event(now, &catalog, Event::ShardLost(ShardId::META));
         let heard = broker.run();

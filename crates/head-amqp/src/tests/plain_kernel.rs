@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use kernel::api::command::{DeclareTopic, LocateBy, TopicSettings};
 use kernel::api::queue::{
-    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, DeadLetterRoute, Death, Deaths, DeclareQueue,
-    DeclareRoutedTopic, Declared, Delivery, Lease, Lifetime, Notice, Queue, QueueError, Route, Routed, RoutedTopic,
-    Settle, SettleAction, TakenRecord,
+    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, DeadLetterRoute, Death, Deaths, DeclareExchange,
+    DeclareQueue, Declared, Delivery, Exchange, Lease, Lifetime, Notice, Queue, QueueError, Route, Routed, Settle,
+    SettleAction, TakenRecord,
 };
 use kernel::api::reply::{self as command_reply, Located, Published, ReadReply};
 use kernel::auth::Principal;
@@ -16,7 +16,7 @@ use kernel::ledger::queue::{ConsumerId, Handle, Overflow, SettleReason};
 use kernel::routing::{BindError, Binding, Destination, Message, Router, Value};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header, NewRecord, Numbering, Record, Records};
-use model::{HolderId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, RequestId, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -34,25 +34,25 @@ struct StoredMessage {
 
 #[derive(Debug)]
 struct Consumer {
-    holder: HolderId,
+    connection: ConnectionId,
     consume: Consume,
     /// Byte credit. The last delivery may overdraw it.
-    room: i64,
+    capacity: i64,
 }
 
 #[derive(Debug)]
 struct QueueState {
     queue: Arc<Queue>,
     ready: BTreeMap<(u8, u64), StoredMessage>,
-    leased: BTreeMap<(u8, u64), (HolderId, Option<ConsumerId>, StoredMessage)>,
+    leased: BTreeMap<(u8, u64), (ConnectionId, Option<ConsumerId>, StoredMessage)>,
     consumers: VecDeque<Consumer>,
     was_consumed: bool,
 }
 
-/// A message for a holder.
+/// A message for a connection.
 #[derive(Debug)]
 pub enum Out {
-    Reply(Ticket, Reply),
+    Reply(RequestId, Reply),
     Wake(u64),
     Deliver(Vec<Delivery>),
     Notice(Notice),
@@ -61,27 +61,27 @@ pub enum Out {
 /// The model kernel.
 #[derive(Default)]
 pub struct PlainKernel {
-    pub out: VecDeque<(HolderId, Out)>,
+    pub out: VecDeque<(ConnectionId, Out)>,
     pub route_count: usize,
     pub catalog: Catalog,
     /// Each partition's batches, with offsets assigned.
     logs: BTreeMap<PartitionId, Vec<Bytes>>,
-    watches: BTreeSet<(PartitionId, HolderId)>,
+    watches: BTreeSet<(PartitionId, ConnectionId)>,
     now_ms: u64,
     router: Router,
-    exchanges: BTreeMap<Arc<str>, Arc<RoutedTopic>>,
+    exchanges: BTreeMap<Arc<str>, Arc<Exchange>>,
     lines: BTreeMap<Arc<str>, QueueState>,
-    pools: BTreeMap<(HolderId, u64), u32>,
+    pools: BTreeMap<(ConnectionId, u64), u32>,
     last: u64,
 }
 
 impl PlainKernel {
-    pub fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    pub fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         self.now_ms = now.wall_ms;
-        let me = ctx.holder;
+        let me = ctx.connection;
         let reply = match command {
-            Command::DeclareRoutedTopic(declare) => Reply::RoutedTopic(self.declare_exchange(ctx, declare)),
-            Command::DeleteRoutedTopic { name, if_unused } => Reply::Done(self.delete_exchange(&name, if_unused)),
+            Command::DeclareExchange(declare) => Reply::Exchange(self.declare_exchange(ctx, declare)),
+            Command::DeleteExchange { name, if_unused } => Reply::Done(self.delete_exchange(&name, if_unused)),
             Command::DeclareQueue(declare) => Reply::Queue(self.declare_queue(me, declare)),
             Command::DeleteQueue { name, if_unused, if_empty } => {
                 Reply::Done(self.delete_queue(me, &name, if_unused, if_empty))
@@ -97,7 +97,7 @@ impl PlainKernel {
             Command::Atomic(atomic) => Reply::Committed(self.atomic(me, *atomic)),
             Command::Consume(consume) => Reply::Done(self.consume(me, consume)),
             Command::Cancel { consumer, .. } => {
-                self.remove_consumers(|known| known.holder == me && known.consume.consumer == consumer);
+                self.remove_consumers(|known| known.connection == me && known.consume.consumer == consumer);
                 Reply::Done(Ok(0))
             }
             Command::Take { queue, no_ack } => Reply::Taken(self.take(me, &queue, no_ack)),
@@ -139,14 +139,14 @@ impl PlainKernel {
                 let high = self.end_of(read.partition);
                 let batches = self.logs.get(&read.partition).into_iter().flatten();
                 let next = |batch: &&Bytes| Header::read(batch).expect("a header").next_offset() > read.from;
-                let pieces: Vec<Bytes> = batches.filter(next).cloned().collect();
-                if pieces.is_empty() {
+                let chunks: Vec<Bytes> = batches.filter(next).cloned().collect();
+                if chunks.is_empty() {
                     self.watches.insert((read.partition, me));
                 }
-                let bytes = pieces.iter().map(Bytes::len).sum();
+                let bytes = chunks.iter().map(Bytes::len).sum();
                 let start = Offset(0);
                 Reply::Read(Ok(ReadReply {
-                    pieces,
+                    chunks,
                     bytes,
                     next: high.max(read.from),
                     start,
@@ -157,7 +157,7 @@ impl PlainKernel {
             }
             other => panic!("{other:?}"),
         };
-        self.out.push_back((me, Out::Reply(ticket, reply)));
+        self.out.push_back((me, Out::Reply(request_id, reply)));
         self.deliver();
     }
 
@@ -191,8 +191,8 @@ impl PlainKernel {
         self.logs.entry(partition).or_default().push(bytes.into());
         let (woken, others) = std::mem::take(&mut self.watches).into_iter().partition(|(of, _)| *of == partition);
         self.watches = others;
-        let woken: BTreeSet<(PartitionId, HolderId)> = woken;
-        self.out.extend(woken.into_iter().map(|(partition, holder)| (holder, Out::Wake(partition.0))));
+        let woken: BTreeSet<(PartitionId, ConnectionId)> = woken;
+        self.out.extend(woken.into_iter().map(|(partition, connection)| (connection, Out::Wake(partition.0))));
         base_offset
     }
 
@@ -272,14 +272,10 @@ impl PlainKernel {
 
     /// The context of the Kafka client.
     fn ctx(&self) -> Ctx {
-        Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(0) }
+        Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(0) }
     }
 
-    fn declare_exchange(
-        &mut self,
-        ctx: &Ctx,
-        declare: DeclareRoutedTopic,
-    ) -> Result<Declared<RoutedTopic>, QueueError> {
+    fn declare_exchange(&mut self, ctx: &Ctx, declare: DeclareExchange) -> Result<Declared<Exchange>, QueueError> {
         let existed = self.exchanges.contains_key(&declare.name);
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoTopic)?;
@@ -287,7 +283,7 @@ impl PlainKernel {
             let name = declare.name.clone();
             let kind = settings.kind.clone();
             self.router.put_topic(declare.id, ctx.namespace, &name, kind, settings.alternate.clone());
-            self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings, owner: None }));
+            self.exchanges.insert(name.clone(), Arc::new(Exchange { id: declare.id, name, settings, owner: None }));
         }
         let object = self.exchanges[&declare.name].clone();
         Ok(Declared { object, existed, ready: 0, consumers: 0 })
@@ -303,16 +299,16 @@ impl PlainKernel {
         Ok(0)
     }
 
-    /// A queue that this holder may use.
-    fn line(&mut self, me: HolderId, name: &str) -> Result<&mut QueueState, QueueError> {
+    /// A queue that this connection may use.
+    fn line(&mut self, me: ConnectionId, name: &str) -> Result<&mut QueueState, QueueError> {
         let line = self.lines.get_mut(name).ok_or(QueueError::NoQueue)?;
         match line.queue.settings.life {
-            Lifetime::Holder(owner) if owner != me => Err(QueueError::Locked),
+            Lifetime::Connection(owner) if owner != me => Err(QueueError::Locked),
             _ => Ok(line),
         }
     }
 
-    fn declare_queue(&mut self, me: HolderId, declare: DeclareQueue) -> Result<Declared<Queue>, QueueError> {
+    fn declare_queue(&mut self, me: ConnectionId, declare: DeclareQueue) -> Result<Declared<Queue>, QueueError> {
         let existed = self.lines.contains_key(&declare.name);
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoQueue)?;
@@ -334,7 +330,7 @@ impl PlainKernel {
 
     fn delete_queue(
         &mut self,
-        me: HolderId,
+        me: ConnectionId,
         name: &Arc<str>,
         if_unused: bool,
         if_empty: bool,
@@ -354,7 +350,7 @@ impl PlainKernel {
         self.router.remove_destination(Destination::Queue(line.queue.id));
         for consumer in &line.consumers {
             let notice = Notice::ConsumerGone(consumer.consume.consumer);
-            self.out.push_back((consumer.holder, Out::Notice(notice)));
+            self.out.push_back((consumer.connection, Out::Notice(notice)));
         }
         line.ready.len() as u64
     }
@@ -364,7 +360,7 @@ impl PlainKernel {
         let destination = match &bind.destination {
             BindTo::Queue(name) => Destination::Queue(match self.catalog.by_name(ctx, name) {
                 Some(topic) if !self.lines.contains_key(name) => topic.partitions[0].partition,
-                _ => self.line(ctx.holder, name)?.queue.id,
+                _ => self.line(ctx.connection, name)?.queue.id,
             }),
             BindTo::Topic(name) => {
                 let exchange = self.exchanges.get(name).ok_or(QueueError::Bind(BindError::NoDestination))?;
@@ -502,14 +498,14 @@ impl PlainKernel {
         }
     }
 
-    fn atomic(&mut self, me: HolderId, atomic: Atomic) -> Result<Vec<Routed>, QueueError> {
+    fn atomic(&mut self, me: ConnectionId, atomic: Atomic) -> Result<Vec<Routed>, QueueError> {
         atomic.routes.iter().try_for_each(|route| self.check(route))?;
         let routed = atomic.routes.iter().map(|route| self.route(route)).collect();
         atomic.settles.iter().for_each(|settle| self.settle(me, settle));
         Ok(routed)
     }
 
-    fn consume(&mut self, me: HolderId, consume: Consume) -> Result<u64, QueueError> {
+    fn consume(&mut self, me: ConnectionId, consume: Consume) -> Result<u64, QueueError> {
         if let Some(pool) = consume.pool {
             self.pools.insert((me, pool.id), pool.records_max);
         }
@@ -519,8 +515,8 @@ impl PlainKernel {
             return Err(QueueError::ConsumerExclusive);
         }
         let at = line.consumers.iter().position(|known| known.consume.priority < consume.priority);
-        let room = consume.room_bytes as i64;
-        line.consumers.insert(at.unwrap_or(line.consumers.len()), Consumer { holder: me, consume, room });
+        let capacity = consume.available_bytes as i64;
+        line.consumers.insert(at.unwrap_or(line.consumers.len()), Consumer { connection: me, consume, capacity });
         line.was_consumed = true;
         Ok(0)
     }
@@ -538,7 +534,7 @@ impl PlainKernel {
         }
     }
 
-    fn take(&mut self, me: HolderId, name: &str, no_ack: bool) -> Result<Option<Box<TakenRecord>>, QueueError> {
+    fn take(&mut self, me: ConnectionId, name: &str, no_ack: bool) -> Result<Option<Box<TakenRecord>>, QueueError> {
         let line = self.line(me, name)?;
         if line.queue.settings.consumers_only {
             return Err(QueueError::Unsupported);
@@ -551,12 +547,12 @@ impl PlainKernel {
         Ok(Some(Box::new(TakenRecord { delivery, ready: line.ready.len() as u64 })))
     }
 
-    fn settle(&mut self, me: HolderId, settle: &Settle) {
+    fn settle(&mut self, me: ConnectionId, settle: &Settle) {
         for lease in &settle.leases {
             let Lease { queue, handle: Handle { lane, key, .. } } = *lease;
             let Some(line) = self.lines.values_mut().find(|line| line.queue.id == queue) else { continue };
-            let Some((holder, _, mut kept)) = line.leased.remove(&(lane, key)) else { continue };
-            assert_eq!(holder, me, "somebody else's");
+            let Some((connection, _, mut kept)) = line.leased.remove(&(lane, key)) else { continue };
+            assert_eq!(connection, me, "somebody else's");
             let name = line.queue.name.clone();
             match settle.how {
                 SettleAction::Ack | SettleAction::Drop(_) => {}
@@ -575,14 +571,15 @@ impl PlainKernel {
         }
     }
 
-    fn credit(&mut self, me: HolderId, credit: Credit) {
-        let find = |lines: &mut BTreeMap<Arc<str>, QueueState>, id: ConsumerId, act: &mut dyn FnMut(&mut Consumer)| {
-            let all = lines.values_mut().flat_map(|line| &mut line.consumers);
-            all.filter(|known| known.holder == me && known.consume.consumer == id).for_each(act);
-        };
+    fn credit(&mut self, me: ConnectionId, credit: Credit) {
+        let find =
+            |lines: &mut BTreeMap<Arc<str>, QueueState>, id: ConsumerId, perform: &mut dyn FnMut(&mut Consumer)| {
+                let all = lines.values_mut().flat_map(|line| &mut line.consumers);
+                all.filter(|known| known.connection == me && known.consume.consumer == id).for_each(perform);
+            };
         match credit {
-            Credit::Room { consumer, bytes } => {
-                find(&mut self.lines, consumer, &mut |known| known.room += bytes as i64);
+            Credit::Capacity { consumer, bytes } => {
+                find(&mut self.lines, consumer, &mut |known| known.capacity += bytes as i64);
             }
             Credit::Records { consumer, records_max } => {
                 find(&mut self.lines, consumer, &mut |known| known.consume.records_max = records_max);
@@ -595,15 +592,15 @@ impl PlainKernel {
         }
     }
 
-    fn gone(&mut self, me: HolderId) {
+    fn gone(&mut self, me: ConnectionId) {
         let leases = self.lines.values().flat_map(|line| {
-            let own = line.leased.iter().filter(|(_, (holder, ..))| *holder == me);
+            let own = line.leased.iter().filter(|(_, (connection, ..))| *connection == me);
             own.map(|((lane, key), _)| lease(line.queue.id, *lane, *key))
         });
         let leases = leases.collect();
-        self.remove_consumers(|known| known.holder == me);
+        self.remove_consumers(|known| known.connection == me);
         self.settle(me, &Settle { leases, how: SettleAction::Release });
-        let own = self.lines.values().filter(|line| line.queue.settings.life == Lifetime::Holder(me));
+        let own = self.lines.values().filter(|line| line.queue.settings.life == Lifetime::Connection(me));
         let own: Vec<Arc<str>> = own.map(|line| line.queue.name.clone()).collect();
         for name in &own {
             self.drop_queue(name);
@@ -618,18 +615,20 @@ impl PlainKernel {
                 let Some((key, head)) = line.ready.first_key_value() else { break };
                 let key = *key;
                 let is_old = head.dies_ms.is_some_and(|dies_ms| dies_ms <= self.now_ms);
-                let leased = |holder: HolderId, is_its: &dyn Fn(ConsumerId) -> bool| {
-                    let all = line.leased.values().filter(|(known, id, _)| *known == holder && id.is_some_and(is_its));
+                let leased = |connection: ConnectionId, is_its: &dyn Fn(ConsumerId) -> bool| {
+                    let all =
+                        line.leased.values().filter(|(known, id, _)| *known == connection && id.is_some_and(is_its));
                     all.count() as u32
                 };
                 let is_single = line.queue.settings.ledger.single_active;
                 let can_take = |consumer: &Consumer| {
-                    let Consumer { holder, consume, room } = consumer;
-                    let has_pool =
-                        consume.pool.is_none_or(|pool| leased(*holder, &|_| true) < self.pools[&(*holder, pool.id)]);
+                    let Consumer { connection, consume, capacity } = consumer;
+                    let has_pool = consume
+                        .pool
+                        .is_none_or(|pool| leased(*connection, &|_| true) < self.pools[&(*connection, pool.id)]);
                     let has_own =
-                        consume.records_max.is_none_or(|max| leased(*holder, &|id| id == consume.consumer) < max);
-                    *room > 0 && has_pool && has_own
+                        consume.records_max.is_none_or(|max| leased(*connection, &|id| id == consume.consumer) < max);
+                    *capacity > 0 && has_pool && has_own
                 };
                 let in_turn = if is_single { 1 } else { usize::MAX };
                 let Some(at) = line.consumers.iter().take(in_turn).position(can_take) else {
@@ -642,12 +641,12 @@ impl PlainKernel {
                 };
                 let kept = line.ready.remove(&key).expect("the head");
                 let consumer = &mut line.consumers[at];
-                let holder = consumer.holder;
+                let connection = consumer.connection;
                 let id = consumer.consume.consumer;
                 let delivery = delivery(line.queue.id, Some(id), key, &kept);
-                consumer.room -= i64::from(delivery.room_bytes);
+                consumer.capacity -= i64::from(delivery.available_bytes);
                 if !consumer.consume.no_ack {
-                    line.leased.insert(key, (holder, Some(id), kept));
+                    line.leased.insert(key, (connection, Some(id), kept));
                 }
                 // Consumers of equal priority take turns.
                 let same = line
@@ -657,7 +656,7 @@ impl PlainKernel {
                 if !is_single && let Some(consumer) = line.consumers.remove(at) {
                     line.consumers.insert(same.unwrap_or(at), consumer);
                 }
-                self.out.push_back((holder, Out::Deliver(vec![delivery])));
+                self.out.push_back((connection, Out::Deliver(vec![delivery])));
             }
         }
     }
@@ -685,7 +684,7 @@ fn delivery(
         failures: kept.failures,
         timestamp_ms: kept.timestamp_ms,
         record: kept.record.clone(),
-        room_bytes: kept.record.len() as u32,
+        available_bytes: kept.record.len() as u32,
         origin: kept.origin,
         topic: None,
         deaths: kept.deaths.clone(),

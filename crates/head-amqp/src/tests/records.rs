@@ -2,7 +2,7 @@
 //! Messages round-trip through records byte for byte, and every record converts to a valid message.
 
 use crate::map::record::{Writer, message};
-use crate::session::{ChannelKey, Content, Publish, PublishTicket};
+use crate::session::{ChannelKey, Content, Publish, PublishRequestId};
 use crate::wire::methods::BasicPublish;
 use crate::wire::sample::{Sample, Sampler};
 use crate::wire::{Properties, RawField, ShortString, TableWriter, Value, frame};
@@ -24,8 +24,8 @@ fn publish(seed: Vec<u8>, body: &[u8]) -> Publish {
         ..BasicPublish::default()
     };
     let content = Content { properties: frame::properties_bytes(&properties), body: Bytes::copy_from_slice(body) };
-    let ticket = PublishTicket { channel: ChannelKey { number: 1, life: 1 }, confirm: None, count: 1, bytes: 0 };
-    Publish { ticket, method, properties, content }
+    let request_id = PublishRequestId { channel: ChannelKey { number: 1, life: 1 }, confirm: None, count: 1, bytes: 0 };
+    Publish { request_id, method, properties, content }
 }
 
 fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
@@ -35,7 +35,7 @@ fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
         redelivered: false,
         failures: 0,
         timestamp_ms,
-        room_bytes: record.len() as u32,
+        available_bytes: record.len() as u32,
         record,
         origin,
         topic: None,

@@ -81,9 +81,9 @@ proptest! {
             frame::put_method(&mut stream, channel, &method.into());
             let header = ContentHeader { class_id: 60, body_bytes: 6, properties: Bytes::from_static(&[0, 0]) };
             frame::put_header(&mut stream, channel, &header);
-            for piece in [b"abc", b"def"] {
+            for chunk in [b"abc", b"def"] {
                 frame::put_body_head(&mut stream, channel, 3);
-                stream.extend_from_slice(piece);
+                stream.extend_from_slice(chunk);
                 stream.extend_from_slice(&[frame::END]);
             }
         }
@@ -95,8 +95,8 @@ proptest! {
         let mut cut = connected();
         let mut came = String::new();
         for length in cuts {
-            let piece = stream.split_to(length.min(stream.len()));
-            cut.input.extend_from_slice(&piece);
+            let chunk = stream.split_to(length.min(stream.len()));
+            cut.input.extend_from_slice(&chunk);
             cut.session.handle_input(cut.now, &mut cut.input);
             came.push_str(&cut.drain());
         }

@@ -107,8 +107,8 @@ impl Script {
         while let Some(request) = self.session.poll_request() {
             writeln!(shown, "? {}", self.show_request(request)).expect("a string");
         }
-        while let Some(piece) = self.session.poll_output(self.now) {
-            self.output.extend_from_slice(&piece);
+        while let Some(chunk) = self.session.poll_output(self.now) {
+            self.output.extend_from_slice(&chunk);
         }
         let is_read = self.session.wants_input() || self.session.poll_close().is_some();
         if is_read != self.was_read {
@@ -141,7 +141,7 @@ impl Script {
         let show_publish = |publish: &Publish| {
             let method = Method::from(publish.method.clone()).show();
             let properties = publish.properties.show();
-            let confirm = publish.ticket.confirm.map_or(String::new(), |number| format!(" confirm {number}"));
+            let confirm = publish.request_id.confirm.map_or(String::new(), |number| format!(" confirm {number}"));
             format!("{method} {properties} body {}{confirm}", shorten(&publish.content.body))
         };
         match request {
@@ -167,8 +167,8 @@ impl Script {
                 format!("{}{}{joining}", channel.number, show_shared(&shared))
             }
             Request::Publish(publish) => {
-                self.channels.insert(publish.ticket.channel.number, publish.ticket.channel);
-                let shown = format!("{} {}", publish.ticket.channel.number, show_publish(&publish));
+                self.channels.insert(publish.request_id.channel.number, publish.request_id.channel);
+                let shown = format!("{} {}", publish.request_id.channel.number, show_publish(&publish));
                 self.publishes.push(*publish);
                 shown
             }
@@ -251,12 +251,12 @@ impl Script {
             }
             "published" => {
                 let outcome = if words[3] == "ok" { Outcome::Accepted } else { Outcome::Rejected };
-                let ticket = publish(words[2]).ticket;
-                self.session.handle_published(now, ticket, outcome);
+                let request_id = publish(words[2]).request_id;
+                self.session.handle_published(now, request_id, outcome);
             }
             "returned" => {
                 let publish = publish(words[2]);
-                self.session.handle_returned(publish.ticket.channel, &publish.method, &publish.content);
+                self.session.handle_returned(publish.request_id.channel, &publish.method, &publish.content);
             }
             "deliver" => {
                 let delivery = delivery(words[3], words[4], words.get(5) == Some(&"redelivered"));

@@ -29,7 +29,7 @@ pub struct Limits {
     pub prefetch: Option<NonZeroU16>,
     /// The id and limit of the channel's pool.
     pub shared: Option<(u64, Shared)>,
-    pub room_bytes: u64,
+    pub available_bytes: u64,
 }
 
 /// Builds the consume command, preceded by a declaration for direct reply-to. Writes the resolved queue name into
@@ -80,7 +80,7 @@ pub fn start(
         // A worker that waits for a reply often holds the last place of its channel.
         pool: limits.shared.filter(|_| declare.is_none()).map(|(id, shared)| pool(id, shared)),
         // The credit follows with the size of the batches, so no single delivery can come first.
-        room_bytes: if has_batches { 0 } else { limits.room_bytes },
+        available_bytes: if has_batches { 0 } else { limits.available_bytes },
     });
     Ok((declare, command))
 }
@@ -128,7 +128,8 @@ pub fn concerns_reply_queue(command: &Command) -> bool {
 /// Declares an exclusive reply queue.
 fn own_queue(cx: &Cx<'_>, queue: &ShortString) -> Result<Command, Refusal> {
     let declare = QueueDeclare { queue: queue.clone(), exclusive: true, ..QueueDeclare::default() };
-    let settings = match map::queue::settings(&declare, &cx.about_queue(queue).queue(), cx.who.holder, cx.policies)? {
+    let settings = match map::queue::settings(&declare, &cx.about_queue(queue).queue(), cx.who.connection, cx.policies)?
+    {
         map::queue::DeclaredSettings::Queue(settings) => Some(Arc::new(settings)),
         map::queue::DeclaredSettings::Log(_) => None,
     };

@@ -9,7 +9,7 @@ use crate::errors::{Compared, ErrorContext, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};
 use crate::wire::{ShortString, Value};
-use kernel::api::queue::{DeclareRoutedTopic, Lifetime, QueueError, RoutedTopicSettings};
+use kernel::api::queue::{DeclareExchange, ExchangeSettings, Lifetime, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
@@ -42,13 +42,13 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
     }
     let id = map::topic_id(cx.random);
     let by_policy = declare.arguments.get("alternate-exchange").is_none();
-    let command = Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy, is_given: false });
+    let command = Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy, is_given: false });
     Ok(Started::Asked(command, Box::new(Declaring { declare, about, missing })))
 }
 
 /// # Errors
 /// The error to send if the exchange does not exist.
-fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<RoutedTopicSettings, Refusal> {
+fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<ExchangeSettings, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.exchange() });
     }
@@ -66,7 +66,7 @@ fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &ErrorContext) -> Res
 
 impl Running for Declaring {
     fn finish(self: Box<Self>, _: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal> {
-        let Reply::RoutedTopic(declared) = reply else { return Err(UNEXPECTED_REPLY) };
+        let Reply::Exchange(declared) = reply else { return Err(UNEXPECTED_REPLY) };
         let declared = match declared {
             Ok(declared) => declared,
             Err(QueueError::NoTopic) => return Err(self.missing),
@@ -80,7 +80,7 @@ impl Running for Declaring {
 }
 
 /// Checks that an existing exchange is equivalent to the declaration, in RabbitMQ's order.
-fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<(), Refusal> {
+fn compare(settings: &ExchangeSettings, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<(), Refusal> {
     let (kind, arguments) = map::exchange_stored(settings);
     let differs = |argument, received, current| {
         Err(Refusal::Inequivalent { argument, object: about.exchange(), received, current })

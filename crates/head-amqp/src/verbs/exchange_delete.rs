@@ -23,7 +23,7 @@ pub fn start(cx: &mut Cx<'_>, delete: ExchangeDelete) -> Result<Started, Refusal
     if is_reserved(&delete.exchange) {
         return Err(Refusal::SystemExchange { exchange: about.exchange() });
     }
-    let command = Command::DeleteRoutedTopic { name: map::name(&delete.exchange)?, if_unused: delete.if_unused };
+    let command = Command::DeleteExchange { name: map::name(&delete.exchange)?, if_unused: delete.if_unused };
     Ok(Started::Asked(command, Box::new(Deleting(about))))
 }
 

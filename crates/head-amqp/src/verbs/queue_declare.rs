@@ -91,7 +91,7 @@ fn settings(
     if is_reserved(&declare.queue) && !is_server_named {
         return Err(Refusal::ReservedName { kind: Kind::Queue, name: declare.queue.clone() });
     }
-    map::queue::settings(declare, &about.queue(), cx.who.holder, cx.policies)
+    map::queue::settings(declare, &about.queue(), cx.who.connection, cx.policies)
 }
 
 impl Running for Declaring {
@@ -125,10 +125,10 @@ impl Running for Declaring {
         };
         let settings = &declared.object.settings;
         if declared.existed && !declare.passive {
-            map::queue::compare(settings, &declare, &about.queue(), cx.who.holder)?;
+            map::queue::compare(settings, &declare, &about.queue(), cx.who.connection)?;
         }
-        if let Lifetime::Holder(owner) = settings.life
-            && owner != cx.who.holder
+        if let Lifetime::Connection(owner) = settings.life
+            && owner != cx.who.connection
             && !is_reply_to
         {
             return Err(Refusal::Locked { queue: about.queue() });

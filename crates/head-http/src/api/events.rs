@@ -5,7 +5,7 @@
 //! - An event's id is the position behind that event, so `Last-Event-ID` resumes without loss and without repetition.
 //! - The stream sends an id before any record, so a client that has seen no event loses nothing either.
 //! - Records that the stream cannot deliver any more become an event `gap`.
-//! - The stream holds one read and one piece of output. A slow client slows only its own stream.
+//! - The stream holds one read and one chunk of output. A slow client slows only its own stream.
 //!
 //! Source: the HTML standard, section 9.2.
 
@@ -41,7 +41,7 @@ use std::task::Poll;
 const POLYFILL_ID: &str = "lastEventId";
 const READ_BYTES_MAX: u32 = 256 * 1024;
 /// The stream sends its text at this size, and waits until the driver has taken the text.
-const PIECE_BYTES: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 /// After inflating this much, the stream drops the rest of a read, so that other connections get their turn.
 const INFLATED_BYTES_MAX: usize = 1024 * 1024;
 /// The pause before a browser reconnects, and before the stream asks a shard again that has no owner.
@@ -135,13 +135,13 @@ impl EventStream {
         let mut heartbeat = call.sleep_until(0);
         loop {
             match self.next_turn(&mut access, &mut heartbeat).await {
-                Turn::Partition(index) => self.read(call, index).await?,
-                Turn::Access => {
+                StreamStep::Partition(index) => self.read(call, index).await?,
+                StreamStep::Access => {
                     drop(access);
                     access = call.watch(ACCESS_WATCH);
                     self.renew(call).await?;
                 }
-                Turn::Heartbeat => {
+                StreamStep::Heartbeat => {
                     heartbeat = call.sleep_until(call.now().mono_us_after_ms(call.settings.heartbeat_ms));
                     self.renew(call).await?;
                     // An event without data only moves the client's last id, past the records that the filter skips.
@@ -152,18 +152,18 @@ impl EventStream {
         }
     }
 
-    async fn next_turn(&mut self, access: &mut Watch, heartbeat: &mut Sleep) -> Turn {
+    async fn next_turn(&mut self, access: &mut Watch, heartbeat: &mut Sleep) -> StreamStep {
         poll_fn(|context| {
             if Pin::new(&mut *access).poll(context).is_ready() {
-                return Poll::Ready(Turn::Access);
+                return Poll::Ready(StreamStep::Access);
             }
             if Pin::new(&mut *heartbeat).poll(context).is_ready() {
-                return Poll::Ready(Turn::Heartbeat);
+                return Poll::Ready(StreamStep::Heartbeat);
             }
             self.caught_up.retain(|_, watch| Pin::new(watch).poll(context).is_pending());
             let due = self.position.offsets.keys().filter(|index| !self.caught_up.contains_key(index));
             let next = due.min_by_key(|index| index.wrapping_sub(self.last_index).wrapping_sub(1));
-            next.map_or(Poll::Pending, |index| Poll::Ready(Turn::Partition(*index)))
+            next.map_or(Poll::Pending, |index| Poll::Ready(StreamStep::Partition(*index)))
         })
         .await
     }
@@ -201,7 +201,7 @@ impl EventStream {
         };
         match read {
             // Only an empty read ends a round, so a waiting stream holds no records.
-            Ok(read) if read.pieces.is_empty() && read.next <= from => _ = self.caught_up.insert(index, watch),
+            Ok(read) if read.chunks.is_empty() && read.next <= from => _ = self.caught_up.insert(index, watch),
             Ok(read) => self.deliver(call, index, read).await?,
             Err(ReadError::OutOfRange { start, .. }) if from < start => {
                 self.skip(index, start, "the topic no longer has these records");
@@ -219,13 +219,13 @@ impl EventStream {
 
     async fn deliver(&mut self, call: &Call, index: u32, read: ReadReply) -> Result<(), Refusal> {
         let mut inflated_bytes = 0;
-        for mut piece in read.pieces {
-            while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
+        for mut chunk in read.chunks {
+            while let Some(header) = Header::read(&chunk).filter(|header| header.bytes <= chunk.len()) {
                 if inflated_bytes >= INFLATED_BYTES_MAX {
                     return Ok(());
                 }
                 let to = header.next_offset().max(self.position.offsets[&index]);
-                let records = batch::inflate(&piece.split_to(header.bytes), &header).ok();
+                let records = batch::inflate(&chunk.split_to(header.bytes), &header).ok();
                 inflated_bytes += records.as_ref().map_or(INFLATED_BYTES_MAX, Bytes::len);
                 match records {
                     Some(records) if self.deliver_batch(call, index, &header, &records).await? => {
@@ -263,7 +263,7 @@ impl EventStream {
             let partition = Some(index);
             let offset = Some(offset.0);
             self.put("", &Delivery { partition, offset, ..Delivery::of(&record, Origin::of_stored(header)) });
-            if self.text.len() >= PIECE_BYTES {
+            if self.text.len() >= CHUNK_BYTES {
                 self.flush(call).await;
             }
         }
@@ -289,7 +289,7 @@ impl EventStream {
 }
 
 /// The next work of a stream.
-enum Turn {
+enum StreamStep {
     /// The partition with this index may have records.
     Partition(u32),
     Access,

@@ -38,7 +38,7 @@ const BYTES_MAX: u32 = 1024 * 1024;
 const RECEIPTS_BYTES_MAX: usize = 64 * COUNT_MAX;
 
 /// The part of a path that says where the leases are.
-pub(super) enum Place {
+pub(super) enum LeasePath {
     Queue(Arc<str>),
     Group { topic: Arc<str>, group: Arc<str> },
 }
@@ -50,7 +50,7 @@ pub(super) enum Verb {
     Release,
 }
 
-/// A [`Place`] that exists.
+/// A [`LeasePath`] that exists.
 enum Found {
     Queue(Box<Queue>),
     Topic(Arc<Topic>),
@@ -76,14 +76,14 @@ impl Verb {
     }
 }
 
-impl Place {
+impl LeasePath {
     fn check_rights(&self, ctx: &Ctx) -> Result<(), Refusal> {
         let (kind, name) = match self {
-            Place::Queue(name) if !ctx.may(Resource::Queue { namespace: ctx.namespace, name }, Action::Read) => {
+            LeasePath::Queue(name) if !ctx.may(Resource::Queue { namespace: ctx.namespace, name }, Action::Read) => {
                 ("queue", name)
             }
-            Place::Group { group, .. } if !ctx.may_group(group, Action::Read) => ("group", group),
-            Place::Group { topic, .. } if !ctx.may_topic(topic, Action::Read) => ("topic", topic),
+            LeasePath::Group { group, .. } if !ctx.may_group(group, Action::Read) => ("group", group),
+            LeasePath::Group { topic, .. } if !ctx.may_topic(topic, Action::Read) => ("topic", topic),
             _ => return Ok(()),
         };
         Err(Refusal::lacks("read", format_args!("{kind} {name}")))
@@ -92,8 +92,8 @@ impl Place {
     async fn find(&self, call: &Call) -> Result<Found, Refusal> {
         self.check_rights(&call.ctx)?;
         let name = match self {
-            Place::Queue(name) => name,
-            Place::Group { topic, .. } => return find_topic(call, topic, Action::Read).map(Found::Topic),
+            LeasePath::Queue(name) => name,
+            LeasePath::Group { topic, .. } => return find_topic(call, topic, Action::Read).map(Found::Topic),
         };
         match Queue::find(call, name).await {
             Err(QueueError::NoQueue) => Err(Refusal::missing(format_args!("queue {name}"))),
@@ -103,15 +103,15 @@ impl Place {
 
     fn group(&self) -> Arc<str> {
         match self {
-            Place::Queue(_) => lease::QUEUE_GROUP.into(),
-            Place::Group { group, .. } => lease::scoped(group, SCOPE),
+            LeasePath::Queue(_) => lease::QUEUE_GROUP.into(),
+            LeasePath::Group { group, .. } => lease::scoped(group, SCOPE),
         }
     }
 }
 
-pub(super) async fn receive(call: &Call, place: &Place, request: &Request) -> Result<Response, Refusal> {
+pub(super) async fn receive(call: &Call, place: &LeasePath, request: &Request) -> Result<Response, Refusal> {
     let known = ["count", "wait_s", "invisible_s", "from"];
-    let query = Query::of(request, if matches!(place, Place::Queue(_)) { &known[..3] } else { &known })?;
+    let query = Query::of(request, if matches!(place, LeasePath::Queue(_)) { &known[..3] } else { &known })?;
     let start = match query.text("from") {
         None | Some("start") => Start::First,
         Some("end") => Start::End,
@@ -141,7 +141,8 @@ pub(super) async fn receive(call: &Call, place: &Place, request: &Request) -> Re
 async fn poll(call: &Call, topic: Option<&Topic>, acquire: Acquire) -> Result<Acquired, Refusal> {
     let acquired = match topic {
         None => {
-            let Reply::Acquired(acquired) = call.ask(call.cell(), Command::Acquire(Box::new(acquire))).await else {
+            let Reply::Acquired(acquired) = call.ask(call.home_shard(), Command::Acquire(Box::new(acquire))).await
+            else {
                 return Err(Refusal::unexpected());
             };
             acquired
@@ -172,7 +173,12 @@ fn to_json(leased: &Leased, is_topic: bool) -> Option<String> {
 }
 
 /// Answers with one word for each receipt, in order.
-pub(super) async fn resolve(call: &Call, place: &Place, verb: Verb, request: &Request) -> Result<Response, Refusal> {
+pub(super) async fn resolve(
+    call: &Call,
+    place: &LeasePath,
+    verb: Verb,
+    request: &Request,
+) -> Result<Response, Refusal> {
     let known: &[&str] = match verb {
         Verb::Ack => &["receipt"],
         Verb::Extend => &["receipt", "invisible_s"],
@@ -188,7 +194,7 @@ pub(super) async fn resolve(call: &Call, place: &Place, verb: Verb, request: &Re
     };
     let receipts = receipts(request, &query)?;
     let shards: BTreeMap<_, _> = match place.find(call).await? {
-        Found::Queue(queue) => [(queue.figures.queue.id, call.cell())].into(),
+        Found::Queue(queue) => [(queue.stats.queue.id, call.home_shard())].into(),
         Found::Topic(topic) => topic.partitions.iter().map(|at| (at.partition, at.shard)).collect(),
     };
     let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Receipt>)> = BTreeMap::new();

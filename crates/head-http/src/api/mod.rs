@@ -21,7 +21,7 @@ pub use leases::SCOPE;
 use crate::errors::{Kind, Refusal};
 use crate::login::Credentials;
 use crate::{Call, Request, Response};
-use leases::{Place, Verb};
+use leases::{LeasePath, Verb};
 use names::decoded;
 use publish::Destination;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ pub(crate) enum Answer {
 
 enum Operation {
     Publish(Destination, Arc<str>),
-    Receive(Place),
-    Resolve(Place, Verb),
+    Receive(LeasePath),
+    Resolve(LeasePath, Verb),
     Events(Arc<str>),
 }
 
@@ -58,9 +58,9 @@ impl Operation {
             ["queues", queue] => Operation::Publish(Destination::Queue, decoded(queue)?),
             ["exchanges", exchange] => Operation::Publish(Destination::Exchange, decoded(exchange)?),
             ["topics", topic, "events"] => Operation::Events(decoded(topic)?),
-            ["queues", queue, verb] => lease(Place::Queue(decoded(queue)?), verb)?,
+            ["queues", queue, verb] => lease(LeasePath::Queue(decoded(queue)?), verb)?,
             ["topics", topic, "groups", group, verb] => {
-                lease(Place::Group { topic: decoded(topic)?, group: decoded(group)? }, verb)?
+                lease(LeasePath::Group { topic: decoded(topic)?, group: decoded(group)? }, verb)?
             }
             _ => return Err(unknown()),
         };

@@ -170,7 +170,7 @@ async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>
         origin: ORIGIN,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, &topic.settings)).await else {
         return Err(Refusal::unexpected());
@@ -193,7 +193,7 @@ async fn submit(task: &Task, routes: Vec<Route>) -> Result<Result<Vec<Routed>, Q
         Err(routes) if routes.is_empty() => return Ok(Ok(Vec::new())),
         Err(routes) => Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })),
     };
-    match task.ask(task.cell(), command).await {
+    match task.ask(task.home_shard(), command).await {
         Reply::Routed(routed) => Ok(routed.map(|routed| vec![routed])),
         Reply::Committed(routed) => Ok(routed),
         _ => Err(Refusal::unexpected()),

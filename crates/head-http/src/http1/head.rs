@@ -14,7 +14,7 @@ const SINGLE_HEADERS: [&str; 5] = ["host", "content-length", "transfer-encoding"
 
 /// The facts of a request that shape its response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Manner {
+pub struct ResponseMode {
     /// The method is HEAD.
     pub omits_body: bool,
     /// The connection takes another request afterwards.
@@ -33,7 +33,7 @@ pub(super) fn malformed(why: &str) -> Refusal {
 }
 
 /// Returns the request without its body, and the size of the head. `None` means that the head is incomplete.
-pub(super) fn parse(input: &[u8]) -> Result<Option<(Request, Manner, usize)>, Refusal> {
+pub(super) fn parse(input: &[u8]) -> Result<Option<(Request, ResponseMode, usize)>, Refusal> {
     let too_large =
         || Kind::HeadTooLarge.because(format!("a head has at most {HEAD_BYTES_MAX} bytes and {HEADERS_MAX} headers"));
     let mut places = [httparse::EMPTY_HEADER; HEADERS_MAX];
@@ -63,8 +63,8 @@ pub(super) fn parse(input: &[u8]) -> Result<Option<(Request, Manner, usize)>, Re
         words.any(|said| said.trim().eq_ignore_ascii_case(word))
     };
     let keeps_alive = !says("close") && (!is_http_1_0 || says("keep-alive"));
-    let manner = Manner { omits_body: request.method == "HEAD", keeps_alive, is_http_1_0 };
-    Ok(Some((request, manner, head_bytes)))
+    let mode = ResponseMode { omits_body: request.method == "HEAD", keeps_alive, is_http_1_0 };
+    Ok(Some((request, mode, head_bytes)))
 }
 
 /// Strips the scheme and the authority that a client of a proxy sends.
@@ -81,11 +81,11 @@ fn origin_form<'a>(target: &'a str, host: Option<&str>) -> Result<&'a str, Refus
     }
 }
 
-pub(super) fn framing(request: &Request, manner: Manner) -> Result<Framing, Refusal> {
+pub(super) fn framing(request: &Request, mode: ResponseMode) -> Result<Framing, Refusal> {
     if let Some(name) = SINGLE_HEADERS.iter().find(|name| request.header_values(name).nth(1).is_some()) {
         return Err(malformed(&format!("the header {name} may appear only once")));
     }
-    if request.header("host").is_none() && !manner.is_http_1_0 {
+    if request.header("host").is_none() && !mode.is_http_1_0 {
         return Err(malformed("the header host is missing"));
     }
     if request.header("host").is_some_and(|host| host.len() > HOST_BYTES_MAX) {
@@ -94,7 +94,7 @@ pub(super) fn framing(request: &Request, manner: Manner) -> Result<Framing, Refu
     match (request.header("transfer-encoding"), request.header("content-length")) {
         (None, None) => Ok(Framing::Length(0)),
         (Some(_), Some(_)) => Err(malformed("a request cannot have both content-length and transfer-encoding")),
-        (Some(_), None) if manner.is_http_1_0 => Err(malformed("HTTP/1.0 has no transfer-encoding")),
+        (Some(_), None) if mode.is_http_1_0 => Err(malformed("HTTP/1.0 has no transfer-encoding")),
         (Some(coding), None) if coding.eq_ignore_ascii_case("chunked") => Ok(Framing::Chunked),
         (Some(_), None) => Err(Kind::Unsupported.because("the only transfer-encoding is chunked")),
         (None, Some(length)) if !length.is_empty() && length.bytes().all(|byte| byte.is_ascii_digit()) => {

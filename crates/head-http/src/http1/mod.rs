@@ -9,7 +9,7 @@ mod head;
 mod reader;
 mod writer;
 
-pub use head::{HEAD_BYTES_MAX, Manner};
+pub use head::{HEAD_BYTES_MAX, ResponseMode};
 pub use reader::{Fault, Reader, Step};
 pub use writer::{CONTINUE, Coding, write_response, write_stream_head};
 

@@ -4,7 +4,7 @@
 //! Invariant: memory follows the bytes that have arrived. An announced length only decides about the status 413.
 
 use super::chunks::{Chunks, too_large};
-use super::head::{self, Framing, Manner};
+use super::head::{self, Framing, ResponseMode};
 use crate::errors::Refusal;
 use crate::message::Request;
 use bytes::{Buf, Bytes, BytesMut};
@@ -24,7 +24,7 @@ pub enum Step {
     Incomplete,
     /// The client waits for [`super::CONTINUE`] before it sends the body. Read again afterwards.
     Continue,
-    Whole(Request, Manner),
+    Whole(Request, ResponseMode),
 }
 
 /// The end of a connection: nobody can tell where the next request would begin.
@@ -39,7 +39,7 @@ pub struct Fault {
 #[derive(Debug)]
 struct Begun {
     request: Request,
-    manner: Manner,
+    mode: ResponseMode,
     head_bytes: usize,
     framing: Framing,
     chunks: Chunks,
@@ -63,10 +63,10 @@ impl Reader {
             },
         };
         match begun.read_body(input, self.body_bytes_max) {
-            Ok(Some(body)) => Ok(Step::Whole(Request { body, ..begun.request }, begun.manner)),
+            Ok(Some(body)) => Ok(Step::Whole(Request { body, ..begun.request }, begun.mode)),
             Ok(None) => {
                 let expects = begun.request.header("expect").is_some_and(|it| it.eq_ignore_ascii_case("100-continue"));
-                let waits = is_new && expects && !begun.manner.is_http_1_0;
+                let waits = is_new && expects && !begun.mode.is_http_1_0;
                 self.begun = Some(Box::new(begun));
                 Ok(if waits { Step::Continue } else { Step::Incomplete })
             }
@@ -90,13 +90,13 @@ impl Reader {
     }
 
     fn begin(&mut self, input: &mut BytesMut) -> Result<Option<Begun>, Fault> {
-        let Some((request, manner, wire_bytes)) = head::parse(input).map_err(|refusal| self.fail(refusal))? else {
+        let Some((request, mode, wire_bytes)) = head::parse(input).map_err(|refusal| self.fail(refusal))? else {
             return Ok(None);
         };
         input.advance(wire_bytes);
         let head_bytes = wire_bytes.max(request.head_bytes());
-        match head::framing(&request, manner) {
-            Ok(framing) => Ok(Some(Begun { request, manner, head_bytes, framing, chunks: Chunks::default() })),
+        match head::framing(&request, mode) {
+            Ok(framing) => Ok(Some(Begun { request, mode, head_bytes, framing, chunks: Chunks::default() })),
             Err(refusal) => Err(Fault { refusal, request: Box::new(request) }),
         }
     }

@@ -9,18 +9,18 @@ use proptest::prelude::*;
 const BODY_BYTES_MAX: usize = 100_000;
 const POST: &str = "POST / HTTP/1.1\r\nHost: h\r\n";
 
-/// Feeds the bytes in pieces. Returns the requests, or the status of the first fault.
-fn read(bytes: &[u8], piece_bytes: usize) -> Result<Vec<(Request, Manner)>, u16> {
+/// Feeds the bytes in chunks. Returns the requests, or the status of the first fault.
+fn read(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<(Request, ResponseMode)>, u16> {
     let mut reader = Reader::new(BODY_BYTES_MAX);
     let mut input = BytesMut::new();
     let mut requests = Vec::new();
-    for piece in bytes.chunks(piece_bytes) {
-        input.extend_from_slice(piece);
+    for chunk in bytes.chunks(chunk_bytes) {
+        input.extend_from_slice(chunk);
         loop {
             match reader.read(&mut input).map_err(|fault| fault.refusal.kind.status_and_code().0)? {
                 Step::Incomplete => break,
                 Step::Continue => {}
-                Step::Whole(request, manner) => requests.push((request, manner)),
+                Step::Whole(request, mode) => requests.push((request, mode)),
             }
         }
     }
@@ -66,8 +66,8 @@ fn a_request_that_two_parsers_could_frame_differently_is_refused() {
         (format!("{POST}{}", "X: x\r\n".repeat(200)), 431),
         ("\r\n".repeat(HEAD_BYTES_MAX), 431),
     ] {
-        for piece_bytes in [997, usize::MAX] {
-            assert_eq!(read(request.as_bytes(), piece_bytes), Err(status), "{request:.200?}");
+        for chunk_bytes in [997, usize::MAX] {
+            assert_eq!(read(request.as_bytes(), chunk_bytes), Err(status), "{request:.200?}");
         }
     }
 }
@@ -80,8 +80,8 @@ fn the_version_and_the_header_connection_decide_whether_the_connection_stays() {
         ("GET /a?b HTTP/1.0", false),
         ("\r\nGET /a?b HTTP/1.0\r\nConnection: Keep-Alive", true),
     ] {
-        let (request, manner) = read(format!("{head}\r\n\r\n").as_bytes(), 1).unwrap().remove(0);
-        assert_eq!((&*request.path, &*request.query, manner.keeps_alive), ("/a", "b", keeps_alive), "{head}");
+        let (request, mode) = read(format!("{head}\r\n\r\n").as_bytes(), 1).unwrap().remove(0);
+        assert_eq!((&*request.path, &*request.query, mode.keeps_alive), ("/a", "b", keeps_alive), "{head}");
     }
 }
 
@@ -95,9 +95,9 @@ fn a_client_that_expects_continue_gets_it_once() {
 #[test]
 fn a_response_to_head_has_a_length_but_no_body_and_no_value_ends_its_line() {
     let response = Response::new(200, "a\r\nb: c", "body");
-    let manner = Manner { omits_body: true, keeps_alive: true, is_http_1_0: false };
+    let mode = ResponseMode { omits_body: true, keeps_alive: true, is_http_1_0: false };
     let mut written = Vec::new();
-    write_response(response, manner, 784_111_777_000, |piece| written.extend(piece));
+    write_response(response, mode, 784_111_777_000, |chunk| written.extend(chunk));
     let expected = "HTTP/1.1 200 OK\r\ndate: Sun, 06 Nov 1994 08:49:37 GMT\r\ncontent-type: a  b: c\r\n\
                     x-content-type-options: nosniff\r\ncontent-length: 4\r\n\r\n";
     assert_eq!(String::from_utf8(written).unwrap(), expected);
@@ -109,7 +109,7 @@ fn a_stream_has_chunks_unless_its_client_speaks_http_1_0() {
         (false, "close\r\ntransfer-encoding: chunked\r\n\r\na\r\ndata: 12\n\n\r\n0\r\n\r\n"),
         (true, "close\r\n\r\ndata: 12\n\n"),
     ] {
-        let coding = Coding::of(Manner { is_http_1_0, ..Manner::default() });
+        let coding = Coding::of(ResponseMode { is_http_1_0, ..ResponseMode::default() });
         let head = write_stream_head(&Response::empty(200), coding, 0);
         let written = [head, coding.frame("data: 12\n\n".into()), coding.frame("".into())].concat();
         assert!(written.ends_with(end.as_bytes()), "{written:?}");
@@ -122,7 +122,7 @@ proptest! {
     #[test]
     fn pipelined_bodies_arrive_unchanged_however_the_bytes_are_split(
         bodies in prop::collection::vec((prop::collection::vec(any::<u8>(), 0..200), 0..40usize), 1..5),
-        piece_bytes in 1..300usize,
+        part_bytes in 1..300usize,
     ) {
         let mut bytes = Vec::new();
         for (body, chunk_bytes) in &bodies {
@@ -136,7 +136,7 @@ proptest! {
             }
             bytes.extend(b"0\r\nAuthorization: dropped\r\n\r\n");
         }
-        let requests = read(&bytes, piece_bytes).unwrap();
+        let requests = read(&bytes, part_bytes).unwrap();
         prop_assert!(requests.iter().map(|(request, _)| &request.body[..]).eq(bodies.iter().map(|(body, _)| body)));
         prop_assert!(requests.iter().all(|(request, _)| request.header("authorization").is_none()));
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Writes responses. Invariant: no value of a header can end its line.
 
-use super::head::Manner;
+use super::head::ResponseMode;
 use crate::message::Response;
 use bytes::Bytes;
 use chrono::DateTime;
@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 /// The interim response for a client that sent `Expect: 100-continue`.
 pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
-/// A body up to this size joins its head in one piece.
+/// A body up to this size joins its head in one chunk.
 const COPIED_BYTES_MAX: usize = 2048;
 
 /// The framing of a streamed body. Without chunks, Python's `requests` holds an event back until its buffer is full.
@@ -22,28 +22,28 @@ pub enum Coding {
 }
 
 impl Coding {
-    pub fn of(manner: Manner) -> Coding {
-        if manner.is_http_1_0 { Coding::Plain } else { Coding::Chunked }
+    pub fn of(mode: ResponseMode) -> Coding {
+        if mode.is_http_1_0 { Coding::Plain } else { Coding::Chunked }
     }
 
-    /// Frames one piece of the body. An empty piece ends the body.
-    pub fn frame(self, piece: Bytes) -> Bytes {
+    /// Frames one chunk of the body. An empty chunk ends the body.
+    pub fn frame(self, chunk: Bytes) -> Bytes {
         match self {
-            Coding::Plain => piece,
-            Coding::Chunked => [format!("{:x}\r\n", piece.len()).as_bytes(), &piece[..], b"\r\n"].concat().into(),
+            Coding::Plain => chunk,
+            Coding::Chunked => [format!("{:x}\r\n", chunk.len()).as_bytes(), &chunk[..], b"\r\n"].concat().into(),
         }
     }
 }
 
-/// Passes the response to `put` in one or two pieces.
-pub fn write_response(response: Response, manner: Manner, now_ms: u64, mut put: impl FnMut(Bytes)) {
-    let mut head = head(&response, manner, now_ms);
+/// Passes the response to `put` in one or two chunks.
+pub fn write_response(response: Response, mode: ResponseMode, now_ms: u64, mut put: impl FnMut(Bytes)) {
+    let mut head = head(&response, mode, now_ms);
     if response.status != 204 {
         // Writing to a string cannot fail.
         let _ = write!(head, "content-length: {}\r\n", response.body.len());
     }
     let mut head = (head + "\r\n").into_bytes();
-    let body = if manner.omits_body { Bytes::new() } else { response.body };
+    let body = if mode.omits_body { Bytes::new() } else { response.body };
     if body.len() <= COPIED_BYTES_MAX {
         head.extend_from_slice(&body);
         return put(head.into());
@@ -58,10 +58,10 @@ pub fn write_stream_head(response: &Response, coding: Coding, now_ms: u64) -> By
         Coding::Plain => "\r\n",
         Coding::Chunked => "transfer-encoding: chunked\r\n\r\n",
     };
-    (head(response, Manner::default(), now_ms) + end).into()
+    (head(response, ResponseMode::default(), now_ms) + end).into()
 }
 
-fn head(response: &Response, manner: Manner, now_ms: u64) -> String {
+fn head(response: &Response, mode: ResponseMode, now_ms: u64) -> String {
     let status = response.status;
     let date = DateTime::from_timestamp_millis(now_ms as i64).unwrap_or_default();
     let mut head = String::with_capacity(256);
@@ -74,7 +74,7 @@ fn head(response: &Response, manner: Manner, now_ms: u64) -> String {
     }
     // A browser must never run a message as a page or a script.
     head += "x-content-type-options: nosniff\r\n";
-    match (manner.keeps_alive, manner.is_http_1_0) {
+    match (mode.keeps_alive, mode.is_http_1_0) {
         (false, _) => head + "connection: close\r\n",
         (true, true) => head + "connection: keep-alive\r\n",
         (true, false) => head,

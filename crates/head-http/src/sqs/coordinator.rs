@@ -5,27 +5,29 @@
 //! key:    0 | the first sequence number u64, big-endian
 //! value:  expiry ms u64 | for each message { fingerprint, 16 bytes | message id, 16 bytes }
 //! ```
-//! One note holds the messages of one request, which have consecutive numbers.
+//! One key-value pair holds the messages of one request, which have consecutive numbers.
 //!
 //! Invariants:
-//! - One frame holds the messages and their note, and a refused message gets no note.
-//! - Sequence numbers ascend. A number starts from the clock, so the notes of five minutes suffice to continue.
+//! - One frame holds the messages and their pair, and a refused message gets no pair.
+//! - Sequence numbers ascend. A number starts from the clock, so the pairs of five minutes suffice to continue.
 //!
-//! Bound: the sender pays for a note. Without room the send is refused, and no note is dropped early.
+//! Bound: the sender pays for a pair. Without room the send is refused, and no pair is dropped early.
 //! Notes expire by themselves, so deleting a queue, a user or a namespace needs no purge.
 
 use super::record::{Envelope, Outgoing};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use kernel::api::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note};
+use kernel::api::coordinator::{
+    Coordinator, Decision, InlineCommand, InlineResult, Intent, KvPair, LogCapacity, Mirroring,
+};
 use kernel::api::error::Full;
-use kernel::api::live_state::Parting;
+use kernel::api::live_state::HandoverState;
 use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::{Action, Resource};
-use kernel::limits::capacity::Room;
+use kernel::limits::capacity::Capacity;
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, Now, PartitionId, Ticket};
+use model::{ConnectionId, Now, PartitionId, RequestId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -36,13 +38,13 @@ const SEQUENCE_SHIFT: u32 = 20;
 const SENT: u8 = 0;
 const EXPIRY_BYTES: usize = 8;
 const ROW_BYTES: usize = 32;
-/// A note's entry in a map and its allocation, and the shard's entry for the note's payer.
-const NOTE_BYTES: usize = 256;
+/// A key-value pair's entry in a map and its allocation, and the shard's entry for the pair's account.
+const PAIR_BYTES: usize = 256;
 /// A fingerprint and a number in a map whose nodes are half full.
 const INDEX_BYTES: usize = 48;
-/// One sweep deletes at most this many notes, which keeps the shard's turn short.
+/// One sweep deletes at most this many key-value pairs, which keeps the shard's turn short.
 const SWEPT_MAX: usize = 2_048;
-/// Sweeps wait this long, so that many notes share a frame.
+/// Sweeps wait this long, so that many key-value pairs share a frame.
 const SWEEP_PAUSE_MS: u64 = 1_000;
 /// The pause after a sweep that has reached [`SWEPT_MAX`].
 const BUSY_PAUSE_MS: u64 = 10;
@@ -70,7 +72,7 @@ pub struct Accepted {
 /// The reason why a message was not stored.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum NotStored {
-    /// The sender has no room for the note.
+    /// The sender has no room for the key-value pair.
     NoMemory(Full),
     /// The queue has reached a length limit.
     QueueFull,
@@ -82,17 +84,17 @@ pub type Answer = Vec<Result<Accepted, NotStored>>;
 
 #[derive(Debug, Default)]
 pub struct Deduplicator {
-    /// The values of the notes, by their first sequence number.
-    notes: BTreeMap<u64, Box<[u8]>>,
+    /// The values of the key-value pairs, by their first sequence number.
+    pairs: BTreeMap<u64, Box<[u8]>>,
     /// The latest sequence number of each fingerprint.
     index: BTreeMap<Fingerprint, u64>,
     sequence_next: u64,
     bytes: u64,
-    room: Room,
-    log_room: LogRoom,
+    capacity: Capacity,
+    log_capacity: LogCapacity,
     sweep_due_us: u64,
-    /// The request between its act and the act's result.
-    acting: Option<(HolderId, Ticket, Plan)>,
+    /// The request between its inline command and the inline command's result.
+    acting: Option<(ConnectionId, RequestId, Plan)>,
 }
 
 /// The outcome of a request if the queue takes every new message.
@@ -133,7 +135,7 @@ impl Plan {
 impl Deduplicator {
     fn earlier(&self, now: Now, fingerprint: &Fingerprint) -> Option<Accepted> {
         let sequence = *self.index.get(fingerprint)?;
-        let (first, value) = self.notes.range(..=sequence).next_back()?;
+        let (first, value) = self.pairs.range(..=sequence).next_back()?;
         let (_, id) = rows(value).nth((sequence - first) as usize)?;
         (now.wall_ms < expiry_ms(value)).then_some(Accepted { id, sequence })
     }
@@ -164,11 +166,11 @@ impl Coordinator for Deduplicator {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// A duplicate causes no act, and must not reach a caller who may not send.
+    /// A duplicate causes no inline command, and must not reach a caller who may not send.
     fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
         let may_send =
             |it: Envelope| ctx.may(Resource::QueueByKey { namespace: ctx.namespace, name: &it.queue }, Action::Write);
@@ -181,25 +183,28 @@ impl Coordinator for Deduplicator {
         Some(Intent { route: request.envelope.route(now.wall_ms, plan.new_messages(&request)), may_be_refused: true })
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let reply = |answer| Decision { replies: vec![(ctx.holder, ticket, answer)], ..Decision::default() };
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let reply = |answer| Decision { replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() };
         let Ok(request) = borsh::from_slice::<Request>(input) else { return reply(encode(&Answer::new())) };
         let plan = self.plan(now, ctx, &request);
         if plan.new.is_empty() {
             return reply(encode(&plan.accepted.into_iter().map(Ok).collect()));
         }
         let object = format_args!("the deduplication ids of queue {}", request.envelope.queue);
-        if let Err(full) = self.room.check(object, price(plan.new.len())) {
+        if let Err(full) = self.capacity.check(object, memory_bytes(plan.new.len())) {
             return reply(plan.answer(0, &NotStored::NoMemory(full)));
         }
         let command = Command::Route(Box::new(request.envelope.route(now.wall_ms, plan.new_messages(&request))));
-        self.acting = Some((ctx.holder, ticket, plan));
-        Decision { acts: vec![Act { ctx: ctx.clone(), ticket, command }], ..Decision::default() }
+        self.acting = Some((ctx.connection, request_id, plan));
+        Decision {
+            inline_commands: vec![InlineCommand { ctx: ctx.clone(), request_id, command }],
+            ..Decision::default()
+        }
     }
 
-    fn acted(&mut self, now: Now, mut results: Vec<Acted>) -> Decision {
-        let Some((holder, ticket, plan)) = self.acting.take() else { return Decision::default() };
-        let (stored_count, why) = match results.pop().map(|acted| acted.reply) {
+    fn handle_inline_results(&mut self, now: Now, mut results: Vec<InlineResult>) -> Decision {
+        let Some((connection, request_id, plan)) = self.acting.take() else { return Decision::default() };
+        let (stored_count, why) = match results.pop().map(|result| result.reply) {
             Some(Reply::Routed(Ok(Routed { queues: 0, refused: 0 }))) => (0, NotStored::Refused(QueueError::NoQueue)),
             Some(Reply::Routed(Ok(routed))) => {
                 (plan.new.len().saturating_sub(routed.refused as usize), NotStored::QueueFull)
@@ -207,42 +212,44 @@ impl Coordinator for Deduplicator {
             Some(Reply::Routed(Err(error))) => (0, NotStored::Refused(error)),
             _ => (0, NotStored::Refused(QueueError::Unsupported)),
         };
-        let mut decision =
-            Decision { replies: vec![(holder, ticket, plan.answer(stored_count, &why))], ..Decision::default() };
+        let mut decision = Decision {
+            replies: vec![(connection, request_id, plan.answer(stored_count, &why))],
+            ..Decision::default()
+        };
         if stored_count > 0 {
             let mut value = (now.wall_ms + WINDOW_MS).to_le_bytes().to_vec();
             for (at, fingerprint) in &plan.new[..stored_count] {
                 value.extend(fingerprint.iter().chain(&plan.accepted[*at].id));
             }
-            decision.notes.push(Note { key: key_of(plan.first), value: Some(value.into()) });
+            decision.pairs.push(KvPair { key: key_of(plan.first), value: Some(value.into()) });
         }
         decision
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        (!self.notes.is_empty() && self.log_room != LogRoom::ForConsumers).then_some(self.sweep_due_us)
+        (!self.pairs.is_empty() && self.log_capacity != LogCapacity::ForConsumers).then_some(self.sweep_due_us)
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
-        // A note from a clock that ran far ahead would otherwise keep all later notes.
+        // A key-value pair from a clock that ran far ahead would otherwise keep all later pairs.
         let is_over = |value: &[u8]| !(now.wall_ms + 1..=now.wall_ms + 2 * WINDOW_MS).contains(&expiry_ms(value));
-        let over = self.notes.iter().take_while(|(_, value)| is_over(value)).take(SWEPT_MAX);
-        let notes: Vec<Note> = over.map(|(first, _)| Note { key: key_of(*first), value: None }).collect();
-        let pause_ms = match self.notes.values().nth(notes.len()) {
+        let over = self.pairs.iter().take_while(|(_, value)| is_over(value)).take(SWEPT_MAX);
+        let pairs: Vec<KvPair> = over.map(|(first, _)| KvPair { key: key_of(*first), value: None }).collect();
+        let pause_ms = match self.pairs.values().nth(pairs.len()) {
             Some(next) if is_over(next) => BUSY_PAUSE_MS,
             Some(next) => SWEEP_PAUSE_MS.max(expiry_ms(next) - now.wall_ms),
             None => SWEEP_PAUSE_MS,
         };
         self.sweep_due_us = now.mono_us_after_ms(pause_ms);
-        Decision { notes, ..Decision::default() }
+        Decision { pairs, ..Decision::default() }
     }
 
-    fn set_log_room(&mut self, room: LogRoom) {
-        self.log_room = room;
+    fn set_log_capacity(&mut self, capacity: LogCapacity) {
+        self.log_capacity = capacity;
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.for_messages();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.for_messages();
         true
     }
 
@@ -250,48 +257,48 @@ impl Coordinator for Deduplicator {
         self.bytes
     }
 
-    fn note_bytes(&self, _key: &[u8], value: &[u8]) -> u64 {
-        price(value.len() / ROW_BYTES)
+    fn pair_bytes(&self, _key: &[u8], value: &[u8]) -> u64 {
+        memory_bytes(value.len() / ROW_BYTES)
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
         first_of(key).is_some()
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some(first) = first_of(&note.key) else { return };
-        if let Some(before) = self.notes.remove(&first) {
-            self.bytes -= self.note_bytes(&note.key, &before);
+    fn apply(&mut self, pair: &KvPair) {
+        let Some(first) = first_of(&pair.key) else { return };
+        if let Some(before) = self.pairs.remove(&first) {
+            self.bytes -= self.pair_bytes(&pair.key, &before);
             for ((fingerprint, _), sequence) in rows(&before).zip(first..) {
                 if self.index.get(&fingerprint) == Some(&sequence) {
                     self.index.remove(&fingerprint);
                 }
             }
         }
-        let Some(value) = &note.value else { return };
-        self.bytes += self.note_bytes(&note.key, value);
+        let Some(value) = &pair.value else { return };
+        self.bytes += self.pair_bytes(&pair.key, value);
         for ((fingerprint, _), sequence) in rows(value).zip(first..) {
             let latest = self.index.entry(fingerprint).or_default();
             *latest = sequence.max(*latest);
             self.sequence_next = self.sequence_next.max(sequence + 1);
         }
-        self.notes.insert(first, value[..].into());
+        self.pairs.insert(first, value[..].into());
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (first, value) in &self.notes {
-            emit(Note { key: key_of(*first), value: Some(Bytes::copy_from_slice(value)) });
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (first, value) in &self.pairs {
+            emit(KvPair { key: key_of(*first), value: Some(Bytes::copy_from_slice(value)) });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.get(&first_of(key)?).map(|value| Bytes::copy_from_slice(value))
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.get(&first_of(key)?).map(|value| Bytes::copy_from_slice(value))
     }
 }
 
-/// The memory of a note with this many messages.
-fn price(count: usize) -> u64 {
-    (NOTE_BYTES + count * (ROW_BYTES + INDEX_BYTES)) as u64
+/// The memory of a key-value pair with this many messages.
+fn memory_bytes(count: usize) -> u64 {
+    (PAIR_BYTES + count * (ROW_BYTES + INDEX_BYTES)) as u64
 }
 
 fn key_of(first: u64) -> Bytes {
@@ -306,7 +313,7 @@ fn expiry_ms(value: &[u8]) -> u64 {
     value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// The fingerprint and the id of each message in a note.
+/// The fingerprint and the id of each message in a key-value pair.
 fn rows(value: &[u8]) -> impl Iterator<Item = (Fingerprint, [u8; 16])> {
     let (halves, _) = value.get(EXPIRY_BYTES..).unwrap_or_default().as_chunks::<16>();
     halves.as_chunks::<2>().0.iter().map(|[fingerprint, id]| (*fingerprint, *id))
@@ -339,21 +346,24 @@ mod tests {
         let envelope = Envelope { queue: "q.fifo".into(), sender: "ann".into(), delay_ms: 0, client: None };
         let messages = ids.chars().map(message).collect();
         let request = Request { envelope, queue_id: PartitionId(1), deduplicates_by_group: false, messages };
-        let ctx = nobody(HolderId(1));
-        let ticket = Ticket(1);
+        let ctx = nobody(ConnectionId(1));
+        let request_id = RequestId(1);
         let mut count = 0;
-        let mut decision = machine.handle(now, &ctx, ticket, &borsh::to_vec(&request).unwrap().into());
-        if let Some(Act { command: Command::Route(route), .. }) = decision.acts.pop() {
+        let mut decision = machine.handle(now, &ctx, request_id, &borsh::to_vec(&request).unwrap().into());
+        if let Some(InlineCommand { command: Command::Route(route), .. }) = decision.inline_commands.pop() {
             count = route.batch.header().record_count;
             let reply = Reply::Routed(Ok(Routed { queues: 1, refused }));
-            decision = machine.acted(now, vec![Acted { holder: ctx.holder, ticket, reply, is_logged: true }]);
+            decision = machine.handle_inline_results(
+                now,
+                vec![InlineResult { connection: ctx.connection, request_id, reply, is_logged: true }],
+            );
         }
-        decision.notes.iter().for_each(|note| machine.apply(note));
+        decision.pairs.iter().for_each(|pair| machine.apply(pair));
         (borsh::from_slice(&decision.replies[0].2).unwrap(), count)
     }
 
     fn sweep(machine: &mut Deduplicator, now: Now) {
-        machine.handle_timeout(now).notes.iter().for_each(|note| machine.apply(note));
+        machine.handle_timeout(now).pairs.iter().for_each(|pair| machine.apply(pair));
     }
 
     #[test]
@@ -362,7 +372,7 @@ mod tests {
         let mut restarted = Deduplicator::default();
         let (first, count) = send(&mut machine, at(1), "aba", 0);
         assert_eq!((count, &first[2]), (2, &first[0]));
-        machine.snapshot(&mut |note| restarted.apply(&note));
+        machine.snapshot(&mut |pair| restarted.apply(&pair));
         sweep(&mut restarted, at(WINDOW_MS));
         assert_eq!(send(&mut restarted, at(WINDOW_MS), "aba", 0), (first.clone(), 0));
 
@@ -386,7 +396,7 @@ mod tests {
     fn without_memory_a_new_message_is_refused_and_a_duplicate_passes() {
         let mut machine = Deduplicator::default();
         let (first, _) = send(&mut machine, at(1), "a", 0);
-        machine.set_room(&Room::default().within(Bound { setting: "", bytes_max: 1, used_bytes: 0 }));
+        machine.set_capacity(&Capacity::default().within(Bound { setting: "", bytes_max: 1, used_bytes: 0 }));
         let expected = vec![first[0].clone(), Err(NotStored::NoMemory(Full::Limit))];
         assert_eq!(send(&mut machine, at(2), "ab", 0), (expected, 0));
     }

@@ -43,7 +43,7 @@ pub fn of_coordinator(error: CoordinatorError) -> SqsError {
         CoordinatorError::NotOwner => of(QueueError::NotOwner),
         CoordinatorError::Invalid(rejection) => of(QueueError::Invalid(rejection)),
         // Every shard has the coordinator, and a send is small and outside any transaction.
-        CoordinatorError::NotFound | CoordinatorError::Writer(_) | CoordinatorError::TooLarge => wrong_reply(),
+        CoordinatorError::NotFound | CoordinatorError::TransactionalId(_) | CoordinatorError::TooLarge => wrong_reply(),
     }
 }
 

@@ -2,7 +2,8 @@
 //! A queue as one request finds it, and the rules by which every receiver over HTTP leases the queue's messages.
 //!
 //! Owns: the right that each use of a queue needs. Must not know: a request's form.
-//! Invariant: a request checks its right before the lookup, so a stranger never learns whether a queue exists.
+//! Invariant: a request checks its right before the lookup, so an unauthenticated client never learns
+//! whether a queue exists.
 //!
 //! No node caches attributes. A lookup waits for no write, and a changed attribute applies to the next request.
 
@@ -10,14 +11,14 @@ use super::attributes::{Attributes, PREFIX, RedrivePolicy, VISIBILITY_S};
 use crate::Call;
 use contract::tasks::Task;
 use kernel::api::lease::{Acquire, DeadLetters, Order, QUEUE_GROUP, Source};
-use kernel::api::query::{QueueFigures, Survey};
+use kernel::api::query::{QueueQuery, QueueStats};
 use kernel::api::queue::QueueError;
 use kernel::auth::{Action, Resource};
 use kernel::{Command, Ctx, Reply};
 use std::sync::Arc;
 
 pub struct Queue {
-    pub figures: QueueFigures,
+    pub stats: QueueStats,
     pub attributes: Attributes,
 }
 
@@ -66,21 +67,24 @@ impl Queue {
     /// Finds a queue without any check. The caller has asked [`Use::is_granted`].
     ///
     /// # Errors
-    /// The queue does not exist, or its cell cannot answer.
+    /// The queue does not exist, or its home shard cannot answer.
     pub async fn find(call: &Call, name: &str) -> Result<Queue, QueueError> {
         // Unchecked: a sender may have no right on the queue's own name.
-        let reply = call.as_system().ask(call.cell(), Command::Survey(Survey::Queue { name: name.into() })).await;
-        let Reply::Surveyed(surveyed) = reply else { return Err(QueueError::Unsupported) };
-        Ok(Queue::of(call, surveyed?.queues.pop().ok_or(QueueError::NoQueue)?))
+        let reply = call
+            .as_system()
+            .ask(call.home_shard(), Command::DescribeQueues(QueueQuery::Queue { name: name.into() }))
+            .await;
+        let Reply::QueuesDescribed(report) = reply else { return Err(QueueError::Unsupported) };
+        Ok(Queue::of(call, report?.queues.pop().ok_or(QueueError::NoQueue)?))
     }
 
-    pub fn of(call: &Call, figures: QueueFigures) -> Queue {
-        let own = call.node.queue_arguments.as_ref().map(|arguments| arguments.read(PREFIX, &figures.queue.settings));
-        Queue { figures, attributes: Attributes(own.unwrap_or_default()) }
+    pub fn of(call: &Call, stats: QueueStats) -> Queue {
+        let own = call.node.queue_arguments.as_ref().map(|arguments| arguments.read(PREFIX, &stats.queue.settings));
+        Queue { stats, attributes: Attributes(own.unwrap_or_default()) }
     }
 
     pub fn name(&self) -> &Arc<str> {
-        &self.figures.queue.name
+        &self.stats.queue.name
     }
 
     /// A poll in the queue's order, with the queue's visibility timeout, and under the queue's redrive policy.
@@ -104,7 +108,7 @@ impl Queue {
     fn dead_letters(&self, receiver: &Task, policy: RedrivePolicy) -> Option<DeadLetters> {
         let ctx = &*receiver.ctx;
         let target = policy.target.as_str();
-        let writer = match (policy.author, &self.figures.queue.owner) {
+        let writer = match (policy.author, &self.stats.queue.owner) {
             (Some(author), _) if self.would_leak_to(receiver, &author, target) => return None,
             (Some(_), _) if may_address(ctx, target) || ctx.allows_topic(target, Action::Write) => None,
             (Some(author), _) => Some(author.into()),

@@ -88,9 +88,9 @@ pub fn reset_duration_ms(value: &str) -> Option<u64> {
     let (days, time) = duration.split_once('T').unwrap_or((duration, ""));
     let amount = |text: &str| text.parse::<f64>().ok().filter(|amount| *amount >= 0.0 && amount.is_finite());
     let mut seconds = if days.is_empty() { 0.0 } else { amount(days.strip_suffix('D')?)? * 86_400.0 };
-    for piece in time.split_inclusive(['H', 'M', 'S']) {
+    for part in time.split_inclusive(['H', 'M', 'S']) {
         let units = [('H', 3_600.0), ('M', 60.0), ('S', 1.0)];
-        seconds += units.into_iter().find_map(|(unit, size)| Some(amount(piece.strip_suffix(unit)?)? * size))?;
+        seconds += units.into_iter().find_map(|(unit, size)| Some(amount(part.strip_suffix(unit)?)? * size))?;
     }
     Some((seconds * 1_000.0) as u64)
 }

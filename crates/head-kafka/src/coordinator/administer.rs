@@ -129,7 +129,7 @@ fn state_of(group: &Group) -> &'static str {
 
 fn member_count(group: &Group) -> usize {
     let classic_count = group.live.as_ref().map_or(0, |live| live.member_count());
-    classic_count + group.consumer_notes.len() + group.share_members.by_id.len()
+    classic_count + group.consumer_pairs.len() + group.share_members.by_id.len()
 }
 
 fn generation_of(group: &Group) -> i32 {

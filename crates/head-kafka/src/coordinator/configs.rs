@@ -4,7 +4,7 @@
 //! Owns: the values, verbatim, and the atomicity of a resource's changes.
 //! Must not know: topic configs (the catalog holds them), or the effect of a value.
 //!
-//! The group coordinator follows these notes, and keeps the groups' values in [`GroupConfigs`].
+//! The group coordinator follows these key-value pairs, and keeps the groups' values in [`GroupConfigs`].
 //!
 //! Invariants: every stored value passed the tables in `config/`; a resource without values is removed.
 //! Bounds: `RESOURCES_MAX` resources, `RESOURCE_BYTES_MAX` each, `BYTES_MAX` in total. A change beyond a limit fails
@@ -21,12 +21,12 @@ use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::auth::{self, Action};
-use kernel::limits::capacity::{self, Room};
+use kernel::limits::capacity::{self, Capacity};
 use kernel::telemetry::refusal::Values;
-use model::{NamespaceId, Now, Ticket};
+use model::{NamespaceId, Now, RequestId};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ const RESOURCE_BYTES_MAX: usize = 64 * 1024;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Short names and values take about this many times their length in maps, in the follower's copy and in checkpoints.
 const SPREAD: u64 = 6;
-/// The price of a resource's map entry. An owner's bytes thus bound the number of its resources.
+/// The memory charge of a resource's map entry. An owner's bytes thus bound the number of its resources.
 const RESOURCE_BYTES_MIN: u64 = 128;
 
 /// The resource type of a broker, named by id. The empty name is the cluster default.
@@ -132,8 +132,8 @@ pub struct Configs {
     given: BTreeMap<Key, Overrides>,
     /// Counted against `BYTES_MAX`.
     bytes: usize,
-    /// The room of the latest request.
-    room: Room,
+    /// The capacity of the latest request.
+    capacity: Capacity,
 }
 
 impl Configs {
@@ -146,7 +146,7 @@ impl Configs {
         stored(self.given.get(&key))
     }
 
-    fn alter(&self, ctx: &Ctx, alter: &Alter) -> Result<Vec<Note>, ConfigError> {
+    fn alter(&self, ctx: &Ctx, alter: &Alter) -> Result<Vec<KvPair>, ConfigError> {
         let kind = alter.resource.resource_type;
         let name = alter.resource.resource_name.as_str();
         let find = |setting: &str| -> Result<Option<&'static Definition>, ConfigError> {
@@ -178,7 +178,7 @@ impl Configs {
         let fits = |setting, (max, used): (usize, usize), unit_bytes: u64, more_bytes| {
             let bound =
                 capacity::Bound { setting, bytes_max: max as u64 * unit_bytes, used_bytes: used as u64 * unit_bytes };
-            self.room.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
+            self.capacity.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
         };
         let is_new = known.is_none() && !after.is_empty();
         if (bytes > RESOURCE_BYTES_MAX && bytes > before)
@@ -204,7 +204,7 @@ impl Configs {
         let object = format!("{} {name}", if kind == GROUP { "group" } else { "broker" });
         let values = Values::between(shown(known.unwrap_or(&none)), shown(&after));
         ctx.audit_values(object.trim_end(), "changed the settings", &values);
-        Ok(vec![note(&key, &after)])
+        Ok(vec![pair(&key, &after)])
     }
 
     fn list(&self, namespace: NamespaceId, resource_type: i8) -> Listed {
@@ -220,10 +220,10 @@ impl Configs {
 pub struct GroupConfigs(Configs);
 
 impl GroupConfigs {
-    /// Folds a note of [`Configs`].
-    pub fn apply(&mut self, note: &Note) {
-        if read_key(&note.key).is_some_and(|(_, kind, _)| kind == GROUP) {
-            self.0.apply(note);
+    /// Folds a key-value pair of [`Configs`].
+    pub fn apply(&mut self, pair: &KvPair) {
+        if read_key(&pair.key).is_some_and(|(_, kind, _)| kind == GROUP) {
+            self.0.apply(pair);
         }
     }
 
@@ -249,7 +249,7 @@ fn stored(given: Option<&Overrides>) -> Stored {
     Stored { settings: given.into_iter().flatten().map(setting).collect() }
 }
 
-fn note((namespace, kind, name): &Key, given: &Overrides) -> Note {
+fn pair((namespace, kind, name): &Key, given: &Overrides) -> KvPair {
     let mut key = BytesMut::with_capacity(9 + name.len());
     key.put_u64(namespace.0);
     key.put_i8(*kind);
@@ -259,7 +259,7 @@ fn note((namespace, kind, name): &Key, given: &Overrides) -> Note {
         stored(Some(given)).write(&mut writer, FORMAT);
         writer.into_bytes()
     });
-    Note { key: key.freeze(), value }
+    KvPair { key: key.freeze(), value }
 }
 
 fn read_key(key: &[u8]) -> Option<Key> {
@@ -278,8 +278,8 @@ impl Coordinator for Configs {
         Mirroring::Namespace { at: 0 }
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
     fn follower(&self) -> Option<u8> {
@@ -290,17 +290,17 @@ impl Coordinator for Configs {
         self.bytes as u64 * SPREAD
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         RESOURCE_BYTES_MIN + (key.len() + value.len()) as u64 * SPREAD
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let mut notes = Vec::new();
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let mut pairs = Vec::new();
         let namespace = ctx.namespace;
         let answer = match Ask::decode(input.clone()) {
             Ok(Ask::Get(get)) => {
@@ -310,7 +310,7 @@ impl Coordinator for Configs {
             Ok(Ask::Alter(alter)) => {
                 let (code, message) = match self.alter(ctx, &alter) {
                     Ok(decided) => {
-                        notes = decided;
+                        pairs = decided;
                         (ErrorCode::None, None)
                     }
                     Err((code, message)) => (code, Some(Text::from(message))),
@@ -319,17 +319,19 @@ impl Coordinator for Configs {
             }
             Ok(Ask::List(list)) => Answer::Listed(self.list(namespace, list.resource_type)),
             // Only a bug in a verb gets here. The verb detects the empty answer.
-            Err(_) => return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() },
+            Err(_) => {
+                return Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() };
+            }
         };
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer.encode())], ..Decision::default() }
+        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.encode())], ..Decision::default() }
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some(key) = read_key(&note.key) else { return };
+    fn apply(&mut self, pair: &KvPair) {
+        let Some(key) = read_key(&pair.key) else { return };
         if let Some(before) = self.given.remove(&key) {
             self.bytes -= bytes_of(&key, &before);
         }
-        let settings = note.value.clone().and_then(|value| Stored::read(&mut Reader::new(value), FORMAT).ok());
+        let settings = pair.value.clone().and_then(|value| Stored::read(&mut Reader::new(value), FORMAT).ok());
         if let Some(Stored { settings }) = settings.filter(|stored| !stored.settings.is_empty()) {
             let setting = |setting: Setting| (Arc::from(setting.name.as_str()), Arc::from(setting.value.as_str()));
             let given: Overrides = settings.into_iter().map(setting).collect();
@@ -360,13 +362,13 @@ impl Coordinator for Configs {
         self.only_reads(input)
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         let key = read_key(key)?;
-        note(&key, self.given.get(&key)?).value
+        pair(&key, self.given.get(&key)?).value
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.given.iter().for_each(|(key, given)| emit(note(key, given)));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.given.iter().for_each(|(key, given)| emit(pair(key, given)));
     }
 }
 
@@ -374,13 +376,14 @@ impl Coordinator for Configs {
 mod tests {
     use super::*;
     use kernel::auth::Principal;
-    use model::HolderId;
+    use model::ConnectionId;
 
     fn ask(configs: &mut Configs, namespace: u64, ask: &Ask) -> (Answer, usize) {
-        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId(namespace), holder: HolderId(1) };
-        let decision = configs.handle(Now { mono_us: 0, wall_ms: 0 }, &ctx, Ticket(1), &ask.encode());
-        decision.notes.iter().for_each(|note| configs.apply(note));
-        (Answer::decode(decision.replies[0].2.clone()).unwrap(), decision.notes.len())
+        let ctx =
+            Ctx { principal: Principal::Anonymous, namespace: NamespaceId(namespace), connection: ConnectionId(1) };
+        let decision = configs.handle(Now { mono_us: 0, wall_ms: 0 }, &ctx, RequestId(1), &ask.encode());
+        decision.pairs.iter().for_each(|pair| configs.apply(pair));
+        (Answer::decode(decision.replies[0].2.clone()).unwrap(), decision.pairs.len())
     }
 
     type Operation<'a> = (&'a str, i8, Option<&'a str>);
@@ -408,12 +411,12 @@ mod tests {
     }
 
     fn code(answer: (Answer, usize)) -> (i16, usize) {
-        let (Answer::Altered(altered), notes) = answer else { panic!("another answer") };
-        (altered.error_code, notes)
+        let (Answer::Altered(altered), pairs) = answer else { panic!("another answer") };
+        (altered.error_code, pairs)
     }
 
     #[test]
-    fn overrides_are_restored_from_notes() {
+    fn overrides_are_restored_from_pairs() {
         let mut configs = Configs::new();
         let threads = [("background.threads", 0, Some("4")), ("log.cleanup.policy", 2, Some("compact"))];
         assert_eq!(code(ask(&mut configs, 0, &alter(BROKER, "", &threads, false))), (0, 1));
@@ -426,9 +429,9 @@ mod tests {
         assert_eq!(get(&mut configs, 0, BROKER, ""), expected.map(|(a, b)| (a.to_owned(), b.to_owned())));
         assert_eq!(get(&mut configs, 1, BROKER, ""), [], "another namespace");
         let mut copy = Configs::new();
-        configs.snapshot(&mut |note| {
-            assert_eq!(configs.note(&note.key), note.value);
-            copy.apply(&note);
+        configs.snapshot(&mut |pair| {
+            assert_eq!(configs.pair(&pair.key), pair.value);
+            copy.apply(&pair);
         });
         assert_eq!(copy.given, configs.given);
         let (Answer::Listed(listed), 0) = ask(&mut copy, 0, &Ask::List(List { resource_type: GROUP })) else {

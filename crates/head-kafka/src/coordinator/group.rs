@@ -2,7 +2,7 @@
 //! The in-memory state of an active classic group: its phase, its members and their pending requests.
 //!
 //! Owns: the bookkeeping within one group.
-//! Must not know: the timer queue, answers, notes, or when transitions happen (`rebalance.rs`).
+//! Must not know: the timer queue, answers, key-value pairs, or when transitions happen (`rebalance.rs`).
 //!
 //! ```text
 //!           join                      all joined, or timeout               the leader's assignment
@@ -17,12 +17,12 @@
 //! 4. An instance id belongs to one member.
 //! 5. An Empty group has no members.
 
-use super::pairs::{GroupNote, MemberNote};
+use super::pairs::{GroupValue, MemberValue};
 use super::subscription;
 use super::timers::Alarm;
 use crate::wire::Text;
 use bytes::Bytes;
-use model::{HolderId, Ticket};
+use model::{ConnectionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Fixed overhead charged per member and per protocol, so that empty entries are bounded too.
@@ -56,8 +56,8 @@ impl State {
 /// until its session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requester {
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
 }
 
 /// Distinct protocol names with their metadata, in the member's order of preference.
@@ -97,7 +97,7 @@ pub fn protocol_bytes<'a>(protocols: impl Iterator<Item = (&'a Text, &'a Bytes)>
     protocols.map(|(name, metadata)| PROTOCOL_BYTES + name.as_str().len() + metadata.len()).sum()
 }
 
-/// The volatile half of a group, rebuilt from the group's note after a restart.
+/// The volatile half of a group, rebuilt from the group's key-value pair after a restart.
 #[derive(Debug)]
 pub struct ActiveGroup {
     pub state: State,
@@ -149,22 +149,22 @@ impl ActiveGroup {
     }
 
     /// Restores the last stable generation. The caller starts the session timers.
-    pub fn restore(note: GroupNote) -> ActiveGroup {
-        let mut live = ActiveGroup::new(u64::try_from(note.since_ms).unwrap_or(0));
-        live.generation = note.generation;
-        live.protocol_type = (note.protocol_type != Text::EMPTY).then_some(note.protocol_type);
-        live.protocol_name = note.protocol_name;
-        if !note.members.is_empty() {
+    pub fn restore(stored: GroupValue) -> ActiveGroup {
+        let mut live = ActiveGroup::new(u64::try_from(stored.since_ms).unwrap_or(0));
+        live.generation = stored.generation;
+        live.protocol_type = (stored.protocol_type != Text::EMPTY).then_some(stored.protocol_type);
+        live.protocol_name = stored.protocol_name;
+        if !stored.members.is_empty() {
             live.state = State::Stable;
         }
-        for member in note.members {
+        for member in stored.members {
             let is_twice = live.members.contains_key(&member.member_id)
                 || member
                     .group_instance_id
                     .as_ref()
                     .is_some_and(|instance_id| live.by_instance.contains_key(instance_id));
             if is_twice {
-                // This code never writes duplicates. Keep the first entry and leave the note unchanged.
+                // This code never writes duplicates. Keep the first entry and leave the key-value pair unchanged.
                 continue;
             }
             let protocols = live.protocol_name.clone().map(|name| (name, member.metadata));
@@ -185,16 +185,16 @@ impl ActiveGroup {
                 },
             );
         }
-        if note.leader.as_ref().is_some_and(|leader| live.members.contains_key(leader)) {
-            live.leader = note.leader;
+        if stored.leader.as_ref().is_some_and(|leader| live.members.contains_key(leader)) {
+            live.leader = stored.leader;
         }
         live.subscribed = live.subscriptions();
         live
     }
 
     /// The state to persist.
-    pub fn note(&self) -> GroupNote {
-        let member = |(id, member): (&Text, &Member)| MemberNote {
+    pub fn pair(&self) -> GroupValue {
+        let member = |(id, member): (&Text, &Member)| MemberValue {
             member_id: id.clone(),
             group_instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -204,7 +204,7 @@ impl ActiveGroup {
             metadata: member.metadata(self.protocol_name.as_ref()),
             assignment: member.assignment.clone(),
         };
-        GroupNote {
+        GroupValue {
             generation: self.generation,
             since_ms: i64::try_from(self.since_ms).unwrap_or(i64::MAX),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
@@ -254,7 +254,7 @@ impl ActiveGroup {
         }
     }
 
-    pub fn holder_of(&self, instance_id: &Text) -> Option<&Text> {
+    pub fn connection_of(&self, instance_id: &Text) -> Option<&Text> {
         self.by_instance.get(instance_id)
     }
 

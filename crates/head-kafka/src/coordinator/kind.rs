@@ -4,12 +4,12 @@
 //! Owns: which kind a group has, and when a group may change its kind.
 //! Must not know: the members of any kind.
 //!
-//! A group without a kind note is classic. The note of another kind replaces the classic group's note.
+//! A group without a kind note is classic. The key-value pair of another kind replaces the classic group's pair.
 
-use super::pairs::{self, GroupName, Key, KindNote};
+use super::pairs::{self, GroupName, Key, KindValue};
 use crate::wire::Malformed;
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 
 /// The protocol of a group. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Head {
     pub kind: Kind,
     /// The group epoch.
     pub epoch: i32,
-    /// The wall-clock time of the note. An empty group has been empty since then.
+    /// The wall-clock time of the key-value pair. An empty group has been empty since then.
     pub since_ms: u64,
 }
 
@@ -53,15 +53,15 @@ impl Head {
     /// # Errors
     /// The value is malformed, or names an unknown kind.
     pub fn read(value: &Bytes) -> Result<Head, Malformed> {
-        let note: KindNote = pairs::decode(value.clone())?;
-        let kind = [Kind::Consumer, Kind::Share].into_iter().find(|kind| *kind as i8 == note.kind);
-        let since_ms = u64::try_from(note.since_ms).map_err(|_| Malformed::Length)?;
-        Ok(Head { kind: kind.ok_or(Malformed::Length)?, epoch: note.epoch, since_ms })
+        let stored: KindValue = pairs::decode(value.clone())?;
+        let kind = [Kind::Consumer, Kind::Share].into_iter().find(|kind| *kind as i8 == stored.kind);
+        let since_ms = u64::try_from(stored.since_ms).map_err(|_| Malformed::Length)?;
+        Ok(Head { kind: kind.ok_or(Malformed::Length)?, epoch: stored.epoch, since_ms })
     }
 
-    pub fn note(&self, name: &GroupName) -> Note {
+    pub fn pair(&self, name: &GroupName) -> KvPair {
         let since_ms = i64::try_from(self.since_ms).unwrap_or(i64::MAX);
-        let value = pairs::encode(&KindNote { kind: self.kind as i8, epoch: self.epoch, since_ms });
-        Note { key: Key::Kind(name.clone()).encode(), value: Some(value) }
+        let value = pairs::encode(&KindValue { kind: self.kind as i8, epoch: self.epoch, since_ms });
+        KvPair { key: Key::Kind(name.clone()).encode(), value: Some(value) }
     }
 }

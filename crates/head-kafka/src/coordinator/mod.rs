@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The group coordinator, hosted by the shard of the namespace's cell. `configs.rs` is a separate, small coordinator
-//! for dynamic configs.
+//! The group coordinator, hosted by the shard of the namespace's home shard. `configs.rs` is a separate, small
+//! coordinator for dynamic configs.
 //!
 //! Owns: dispatching requests and timers to groups.
 //! Must not know: connections, wire versions, the WAL.
 //!
 //! ```text
 //! messages  requests and answers                 settings      limits and timeouts
-//! stored    persistent state, folded from notes  notes         the encoding of notes
+//! stored    persistent state, folded from key-value pairs  pairs         the encoding of pairs
 //! group     the state of an active group         rebalance     join, sync, heartbeat, leave
 //! offsets   commit, fetch, expiry                administer    describe, list, delete
 //! timers    the deadline queue                   subscription  a member's topics
-//! kind      classic, consumer or share           topics        the cell's catalog
+//! kind      classic, consumer or share           topics        the home shard's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
 //! share     the members of share groups          staged        the offsets of open transactions
-//! resting   the groups of a mirror
+//! suspended   the groups of a mirror
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
 //! therefore survive a restart; their sessions restart at the first call that supplies the time.
 //!
 //! Invariants:
-//! 1. A Stable or Empty group matches its note. The decision that enters either state carries the note.
-//! 2. A decision's notes fit one frame. Limits reject client data early (`settings.rs`, `offsets.rs`), so the kernel
+//! 1. A Stable or Empty group matches its pair. The decision that enters either state carries the pair.
+//! 2. A decision's pairs fit one frame. Limits reject client data early (`settings.rs`, `offsets.rs`), so the kernel
 //!    never rejects a decision for its size.
 //! 3. A closed connection changes nothing: its members stay until their sessions expire.
 
@@ -63,17 +63,17 @@ use configs::GroupConfigs;
 use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
-use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::Marker;
-use kernel::limits::capacity::{Bound, Room};
+use kernel::limits::capacity::{Bound, Capacity};
 use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
     Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left,
     LeftMember, Sync,
 };
-use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, Offset, ProducerId, RequestId, TopicId};
 use pairs::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use staged::Staged;
@@ -85,21 +85,21 @@ use topics::Topics;
 /// The group coordinator's number within a shard. Part of the on-disk format.
 pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
-/// A checkpoint or a start holds a second copy of every note.
+/// A checkpoint or a start holds a second copy of every key-value pair.
 const COPIES: u64 = 2;
-/// A payer is charged at least this much for a group: for one member, one offset or the group's note.
+/// An account is charged at least this much for a group: for one member, one offset or the group's key-value pair.
 const GROUP_BYTES_MIN: u64 = COPIES * stored::OFFSET_BYTES as u64;
 
 /// Work limits of one timer call: deadlines handled, and groups scanned for expired offsets. The next call follows
 /// immediately.
 const DEADLINES_PER_SLICE: usize = 1_000;
 const GROUPS_PER_SLICE: usize = 1_000;
-/// A slice of deadlines ends once its notes exceed this size. The last deadline may convert a whole group.
-const SLICE_NOTES_BYTES_MAX: usize = 256 * 1024;
+/// A slice of deadlines ends once its key-value pairs exceed this size. The last deadline may convert a whole group.
+const SLICE_PAIRS_BYTES_MAX: usize = 256 * 1024;
 /// An expiry slice ends once its tombstones exceed this size. The last group may add up to one group's limit.
-const CHECK_NOTES_BYTES_MAX: usize = 1024 * 1024;
+const CHECK_PAIRS_BYTES_MAX: usize = 1024 * 1024;
 
-const _: () = assert!(CHECK_NOTES_BYTES_MAX + offsets::NOTES_BYTES_MAX < DECISION_BYTES_MAX);
+const _: () = assert!(CHECK_PAIRS_BYTES_MAX + offsets::PAIRS_BYTES_MAX < DECISION_BYTES_MAX);
 
 /// The coordinator for all consumer groups on a shard.
 pub struct Groups {
@@ -116,9 +116,9 @@ pub struct Groups {
     asleep: BTreeSet<u64>,
     is_awake: bool,
     /// The namespaces whose home is another site.
-    resting: BTreeSet<NamespaceId>,
-    /// The room of the latest request.
-    room: Room,
+    suspended: BTreeSet<NamespaceId>,
+    /// The capacity of the latest request.
+    capacity: Capacity,
 }
 
 impl Groups {
@@ -134,8 +134,8 @@ impl Groups {
             check_from: 0,
             asleep: BTreeSet::new(),
             is_awake: false,
-            resting: BTreeSet::new(),
-            room: Room::default(),
+            suspended: BTreeSet::new(),
+            capacity: Capacity::default(),
         }
     }
 
@@ -145,7 +145,7 @@ impl Groups {
             self.set_check(now, self.settings.offsets_check_ms);
         }
         while let Some(number) = self.asleep.pop_first() {
-            if self.is_resting(number) {
+            if self.is_suspended(number) {
                 continue;
             }
             self.wake_share_members(now, number);
@@ -158,9 +158,9 @@ impl Groups {
     /// Builds a restored consumer group, and starts its members' timers.
     fn wake_consumers(&mut self, now: Now, number: u64) {
         if let Some(group) = self.stored.get_mut(number)
-            && let Some(head) = group.head.filter(|_| group.consumers.is_none() && !group.consumer_notes.is_empty())
+            && let Some(head) = group.head.filter(|_| group.consumers.is_none() && !group.consumer_pairs.is_empty())
         {
-            group.consumers = Some(Box::new(ConsumerGroup::restore(&group.name, head.epoch, &group.consumer_notes)));
+            group.consumers = Some(Box::new(ConsumerGroup::restore(&group.name, head.epoch, &group.consumer_pairs)));
             self.turn(now, number, &mut Decision::default(), |turn| turn.wake_consumers());
         }
     }
@@ -183,19 +183,19 @@ impl Groups {
         });
     }
 
-    /// The caller's room within the memory of all groups.
-    fn room_for_groups(&self) -> Room {
+    /// The caller's capacity within the memory of all groups.
+    fn capacity_for_groups(&self) -> Capacity {
         let bytes_max = self.settings.memory_bytes_max as u64 * COPIES;
-        self.room.within(Bound { setting: "memory of groups", bytes_max, used_bytes: self.held_bytes() })
+        self.capacity.within(Bound { setting: "memory of groups", bytes_max, used_bytes: self.held_bytes() })
     }
 
-    /// Runs `act` on an active group.
-    fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
-        let room = self.room_for_groups();
+    /// Runs `action` on an active group.
+    fn turn(&mut self, now: Now, number: u64, out: &mut Decision, action: impl FnOnce(&mut GroupContext<'_>)) {
+        let capacity = self.capacity_for_groups();
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
             && let Some(live) = &mut group.live
         {
-            act(&mut GroupContext {
+            action(&mut GroupContext {
                 settings: &self.settings,
                 now,
                 timers: &mut self.timers,
@@ -211,7 +211,7 @@ impl Groups {
                 offset_bytes: group.offset_bytes,
                 staged_count: self.staged.count_of(&group.name),
                 topic_names,
-                room,
+                capacity,
             });
         }
     }
@@ -226,13 +226,13 @@ impl Groups {
         self.stored.settle(number);
     }
 
-    /// Activates a group, runs `act`, and updates the memory accounting.
-    fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
-        if self.is_resting(number) {
-            return self.visit_resting(now, number, out, act);
+    /// Activates a group, runs `action`, and updates the memory accounting.
+    fn visit(&mut self, now: Now, number: u64, out: &mut Decision, action: impl FnOnce(&mut GroupContext<'_>)) {
+        if self.is_suspended(number) {
+            return self.visit_suspended(now, number, out, action);
         }
         self.wake(now, number);
-        self.turn(now, number, out, act);
+        self.turn(now, number, out, action);
         if let Some(group) = self.stored.get_mut(number) {
             let bytes = group.live_bytes();
             if std::mem::replace(&mut group.charged_live_bytes, bytes) != bytes {
@@ -316,8 +316,8 @@ impl Groups {
         let bytes_max = u64::from(self.settings.groups_max);
         let used_bytes = self.stored.len() as u64;
         let [bytes_max, used_bytes] = [bytes_max, used_bytes].map(|count| count * GROUP_BYTES_MIN);
-        let room = self.room.within(Bound { setting: "kafka.groups_max", bytes_max, used_bytes });
-        if room.check(format_args!("group {}", name.group.as_str()), 1).is_err() {
+        let capacity = self.capacity.within(Bound { setting: "kafka.groups_max", bytes_max, used_bytes });
+        if capacity.check(format_args!("group {}", name.group.as_str()), 1).is_err() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         Ok(self.stored.make(name))
@@ -489,18 +489,18 @@ impl Groups {
         let numbers: Vec<u64> =
             self.stored.from(self.check_from).take(GROUPS_PER_SLICE).map(|(number, _)| number).collect();
         let mut looked_at = 0;
-        let mut note_bytes = 0;
+        let mut pair_bytes = 0;
         for number in &numbers {
-            if note_bytes > CHECK_NOTES_BYTES_MAX {
+            if pair_bytes > CHECK_PAIRS_BYTES_MAX {
                 break;
             }
             looked_at += 1;
-            if self.is_resting(*number) {
+            if self.is_suspended(*number) {
                 continue;
             }
-            let before = out.notes.len();
+            let before = out.pairs.len();
             self.visit(now, *number, out, |turn| turn.expire_offsets());
-            note_bytes += out.notes[before..].iter().map(pairs::removal_bytes).sum::<usize>();
+            pair_bytes += out.pairs[before..].iter().map(pairs::removal_bytes).sum::<usize>();
         }
         if looked_at == GROUPS_PER_SLICE || looked_at < numbers.len() {
             self.check_from = numbers.get(looked_at - 1).map_or(0, |number| number + 1);
@@ -512,9 +512,9 @@ impl Groups {
     }
 }
 
-/// Describes a note for checkpoint inspection. `None` if the note is not the group coordinator's, or has a later
-/// version.
-pub fn note_text(which: u8, key: &[u8], value: &[u8]) -> Option<String> {
+/// Describes a key-value pair for checkpoint inspection. `None` if the pair is not the group coordinator's, or has a
+/// later version.
+pub fn pair_text(which: u8, key: &[u8], value: &[u8]) -> Option<String> {
     match which {
         GROUPS => pairs::text(key, value),
         _ => None,
@@ -536,43 +536,44 @@ impl Coordinator for Groups {
         if staged::is_staged(key) { Mirroring::Stays } else { pairs::mirroring(key) }
     }
 
-    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        self.change_rest(namespace, is_resting)
+    fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        self.change_rest(namespace, is_suspended)
     }
 
-    /// The notes hold the members. A member that waits in a rebalance looks for its coordinator, and joins again.
-    fn hand_over(&self) -> Parting {
+    /// The key-value pairs hold the members. A member that waits in a rebalance looks for its
+    /// coordinator, and joins again.
+    fn hand_over(&self) -> HandoverState {
         let mut out = Decision::default();
         self.stored.from(0).for_each(|(_, group)| suspension::turn_away(group, &mut out));
-        Parting { state: Vec::new(), replies: out.replies }
+        HandoverState { state: Vec::new(), replies: out.replies }
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         self.wake_up(now);
         let mut out = Decision::default();
         match Ask::decode(input.clone()) {
-            Ok(ask) => self.decide(now, ctx, Requester { holder: ctx.holder, ticket }, ask, &mut out),
+            Ok(ask) => self.decide(now, ctx, Requester { connection: ctx.connection, request_id }, ask, &mut out),
             // The request is malformed. The sender detects the empty answer.
-            Err(_) => out.replies.push((ctx.holder, ticket, Bytes::new())),
+            Err(_) => out.replies.push((ctx.connection, request_id, Bytes::new())),
         }
         self.staged.supersede(&mut out);
         out
     }
 
-    fn stage(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, producer: ProducerId, input: &Bytes) -> Decision {
+    fn stage(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, producer: ProducerId, input: &Bytes) -> Decision {
         self.wake_up(now);
         let mut out = Decision::default();
-        let requester = Requester { holder: ctx.holder, ticket };
+        let requester = Requester { connection: ctx.connection, request_id };
         let Ok(Ask::Commit(commit)) = Ask::decode(input.clone()) else {
-            return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..out };
+            return Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..out };
         };
         let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
         self.commit(now, &name, (ctx, requester), &commit, &mut out);
-        let more_bytes = self.staged.stage(producer, &mut out.notes);
+        let more_bytes = self.staged.stage(producer, &mut out.pairs);
         let object = format_args!("group {}", commit.group.as_str());
-        if more_bytes.is_none_or(|bytes| self.room.check(object, bytes as u64 * COPIES).is_err()) {
-            out.notes.retain(|note| !staged::is_staged(&note.key));
-            out.replies.retain(|(holder, of, _)| (*holder, *of) != (ctx.holder, ticket));
+        if more_bytes.is_none_or(|bytes| self.capacity.check(object, bytes as u64 * COPIES).is_err()) {
+            out.pairs.retain(|pair| !staged::is_staged(&pair.key));
+            out.replies.retain(|(connection, of, _)| (*connection, *of) != (ctx.connection, request_id));
             answer(&mut out, requester, &offsets::commit_codes(&commit, |_, _| ErrorCode::InvalidCommitOffsetSize));
         }
         out
@@ -586,21 +587,21 @@ impl Coordinator for Groups {
         self.wake_up(now);
         let mut out = Decision::default();
         let mut counted = 0;
-        let mut note_bytes = 0;
+        let mut pair_bytes = 0;
         for _ in 0..DEADLINES_PER_SLICE {
-            let size = |note: &Note| pairs::removal_bytes(note) + note.value.as_ref().map_or(0, Bytes::len);
-            note_bytes += out.notes[counted..].iter().map(size).sum::<usize>();
-            counted = out.notes.len();
-            if note_bytes > SLICE_NOTES_BYTES_MAX {
+            let size = |pair: &KvPair| pairs::removal_bytes(pair) + pair.value.as_ref().map_or(0, Bytes::len);
+            pair_bytes += out.pairs[counted..].iter().map(size).sum::<usize>();
+            counted = out.pairs.len();
+            if pair_bytes > SLICE_PAIRS_BYTES_MAX {
                 break;
             }
             match self.timers.take(now.mono_us) {
                 None => break,
-                Some(timer) if timer.group().is_some_and(|group| self.is_resting(group)) => {}
+                Some(timer) if timer.group().is_some_and(|group| self.is_suspended(group)) => {}
                 Some(Timer::Check) => {
                     if self.timers.is_due(&mut self.check, Timer::Check, now.mono_us) {
                         // The scan needs its own decision: removing one large group can nearly fill a decision.
-                        if out.notes.is_empty() {
+                        if out.pairs.is_empty() {
                             self.check_slice(now, &mut out);
                         } else {
                             self.set_check(now, 0);
@@ -645,7 +646,7 @@ impl Coordinator for Groups {
     }
 
     /// Does nothing: a disconnected member reconnects or its session expires. Its pending answers are dropped.
-    fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
+    fn handle_gone(&mut self, _now: Now, _connection: ConnectionId) -> Decision {
         Decision::default()
     }
 
@@ -653,13 +654,13 @@ impl Coordinator for Groups {
         (self.stored.bytes + self.staged.bytes) as u64 * COPIES
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         let staged_bytes = if staged::is_staged(key) { stored::OFFSET_BYTES + key.len() } else { 0 };
         (stored::OFFSET_BYTES + staged_bytes + value.len()) as u64 * COPIES
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -667,17 +668,17 @@ impl Coordinator for Groups {
         pairs::is_known(key, value) || staged::is_known(key, value)
     }
 
-    fn apply(&mut self, note: &Note) {
-        if staged::is_staged(&note.key) && self.staged.apply(note) {
+    fn apply(&mut self, pair: &KvPair) {
+        if staged::is_staged(&pair.key) && self.staged.apply(pair) {
             // An unreadable note of this key ends here.
-            self.stored.apply(&Note { key: note.key.clone(), value: None });
+            self.stored.apply(&KvPair { key: pair.key.clone(), value: None });
             return;
         }
-        self.asleep.extend(self.stored.apply(note));
+        self.asleep.extend(self.stored.apply(pair));
     }
 
-    fn follow(&mut self, note: &Note) {
-        self.configs.apply(note);
+    fn follow(&mut self, pair: &KvPair) {
+        self.configs.apply(pair);
     }
 
     fn topics_changed(&mut self, catalog: &Catalog) -> bool {
@@ -693,12 +694,12 @@ impl Coordinator for Groups {
         [self.stored.forget_topic(topic), self.staged.forget_topic(topic)].concat()
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         self.stored.snapshot(emit);
         self.staged.snapshot(emit);
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.staged.note(key).or_else(|| self.stored.note(key))
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.staged.pair(key).or_else(|| self.stored.pair(key))
     }
 }

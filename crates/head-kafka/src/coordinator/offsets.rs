@@ -2,11 +2,11 @@
 //! Committed offsets: OffsetCommit, OffsetFetch, OffsetDelete and expiry.
 //!
 //! Owns: the fencing of commits and the retention of offsets.
-//! Must not know: how notes are folded (`stored.rs`).
+//! Must not know: how key-value pairs are folded (`stored.rs`).
 //!
 //! Invariants:
 //! 1. A commit from a stale generation or an unknown member changes nothing.
-//! 2. A commit is atomic: all its notes are in one frame.
+//! 2. A commit is atomic: all its pairs are in one frame.
 //! 3. One decision can always delete a group, because the tombstones of all its offsets fit one frame.
 
 use super::consumer::present::check_fetch;
@@ -19,10 +19,10 @@ use super::messages::{
 use super::pairs::{self, Key};
 use super::rebalance::GroupContext;
 use super::staged;
-use super::stored::{Committed, Group, offset_note, topic_note};
+use super::stored::{Committed, Group, offset_pair, topic_pair};
 use crate::wire::{ErrorCode, Text};
 use kernel::Ctx;
-use kernel::api::coordinator::{DECISION_BYTES_MAX, Note};
+use kernel::api::coordinator::{DECISION_BYTES_MAX, KvPair};
 use kernel::telemetry::refusal::Values;
 use model::TopicId;
 use model::planted::{Bug, planted};
@@ -31,8 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A request may name a partition again, at 4 bytes for up to 4 KiB of metadata. More repetition fails the request.
 const REPEATED_BYTES_MAX: usize = 256 * 1024;
 
-/// Limit on the notes of one commit or group deletion. Leaves room for the decision's other notes.
-pub const NOTES_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
+/// Limit on the key-value pairs of one commit or group deletion. Leaves room for the decision's other pairs.
+pub const PAIRS_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
 
 impl GroupContext<'_> {
     /// OffsetCommit.
@@ -81,7 +81,7 @@ impl GroupContext<'_> {
     fn put_offsets(&mut self, who: &Ctx, commit: &Commit) -> Answer {
         let metadata_bytes_max = self.settings.offset_metadata_bytes_max as usize;
         let is_too_long = |metadata: &Text| metadata.as_str().len() > metadata_bytes_max;
-        let mut notes = Vec::new();
+        let mut pairs = Vec::new();
         let mut frame_bytes = 0;
         // The new size of each offset. The last entry wins if a partition appears twice.
         let mut put: BTreeMap<(TopicId, i32), usize> = BTreeMap::new();
@@ -90,7 +90,7 @@ impl GroupContext<'_> {
             let id = TopicId(topic.topic_id);
             for partition in topic.partitions.iter().filter(|partition| !is_too_long(&partition.metadata)) {
                 if self.topic_names.get(&id) != Some(&topic.name) && named.insert(id) {
-                    notes.push(topic_note(id, &topic.name));
+                    pairs.push(topic_pair(id, &topic.name));
                 }
                 let committed = Committed {
                     offset: partition.offset,
@@ -99,14 +99,14 @@ impl GroupContext<'_> {
                     metadata: partition.metadata.clone(),
                 };
                 put.insert((id, partition.partition), committed.bytes());
-                notes.push(offset_note(self.name, id, partition.partition, &committed));
+                pairs.push(offset_pair(self.name, id, partition.partition, &committed));
             }
-            let of_this = notes.iter().filter_map(|note| Some(pairs::frame_bytes(&note.key, note.value.as_ref()?)));
+            let of_this = pairs.iter().filter_map(|pair| Some(pairs::frame_bytes(&pair.key, pair.value.as_ref()?)));
             frame_bytes += of_this.sum::<usize>();
-            if frame_bytes > NOTES_BYTES_MAX {
+            if frame_bytes > PAIRS_BYTES_MAX {
                 break;
             }
-            self.out.notes.append(&mut notes);
+            self.out.pairs.append(&mut pairs);
         }
         // Only growth is rejected, so a group at its limit can still update its offsets.
         let known: Vec<&Committed> = put.keys().filter_map(|key| self.offsets.get(key)).collect();
@@ -114,16 +114,16 @@ impl GroupContext<'_> {
         let before: usize = known.into_iter().map(Committed::bytes).sum();
         let more_bytes = put.values().sum::<usize>().saturating_sub(before);
         let offset_count = self.offsets.len() + self.staged_count + new_count;
-        let are_too_many = offset_count * pairs::tombstone_bytes(&self.name.group) > NOTES_BYTES_MAX
+        let are_too_many = offset_count * pairs::tombstone_bytes(&self.name.group) > PAIRS_BYTES_MAX
             || offset_count > self.settings.offsets_max as usize;
         // The shard keeps the key of each offset, which contains the group id.
         let key_bytes = new_count * pairs::tombstone_bytes(&self.name.group);
         let is_too_large = self.offset_bytes + more_bytes > self.settings.offsets_bytes_max as usize
             || !self.may_grow(more_bytes + key_bytes);
         let is_too_much =
-            frame_bytes > NOTES_BYTES_MAX || (new_count > 0 && are_too_many) || (more_bytes > 0 && is_too_large);
+            frame_bytes > PAIRS_BYTES_MAX || (new_count > 0 && are_too_many) || (more_bytes > 0 && is_too_large);
         if is_too_much {
-            self.out.notes.clear();
+            self.out.pairs.clear();
         } else if commit.generation_id < 0 && !commit.is_staged {
             self.audit_rewinds(who, commit);
         }
@@ -188,7 +188,7 @@ impl GroupContext<'_> {
 
     pub fn remove_offset(&mut self, topic: TopicId, partition: i32) {
         let key = Key::Offset { name: self.name.clone(), topic, partition }.encode();
-        self.out.notes.push(Note { key, value: None });
+        self.out.pairs.push(KvPair { key, value: None });
     }
 
     /// Removes offsets past their retention, and an empty group along with its last offset.
@@ -225,7 +225,7 @@ impl GroupContext<'_> {
 
     pub fn forget_group(&mut self) {
         let key = if self.head.is_some() { Key::Kind(self.name.clone()) } else { Key::Group(self.name.clone()) };
-        self.out.notes.push(Note { key: key.encode(), value: None });
+        self.out.pairs.push(KvPair { key: key.encode(), value: None });
     }
 }
 

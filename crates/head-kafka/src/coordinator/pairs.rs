@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The encoding of the group coordinator's persistent notes.
+//! The encoding of the group coordinator's persistent key-value pairs.
 //!
 //! Owns: the on-disk layout of keys and values.
 //! Must not know: group behaviour.
@@ -28,12 +28,12 @@
 //! `since` and `committed` are wall-clock milliseconds. For a group without members, `since` is when it became empty. A
 //! member's metadata belongs to the chosen protocol.
 //!
-//! A start refuses the notes of a later version, and `stored.rs` preserves other unreadable notes.
+//! A start refuses the pairs of a later version, and `stored.rs` preserves other unreadable pairs.
 
-use super::consumer::values::ConsumerNote;
+use super::consumer::values::ConsumerValue;
 use crate::wire::{Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
-use kernel::api::coordinator::{Mirroring, Note};
+use kernel::api::coordinator::{KvPair, Mirroring};
 use model::{NamespaceId, TopicId};
 
 const GROUP: u8 = 1;
@@ -45,7 +45,7 @@ const SHARE_MEMBER: u8 = 10;
 
 const VERSION: i16 = 0;
 
-/// Upper bound on a note's overhead in a frame: the kernel's entry header and padding.
+/// Upper bound on a key-value pair's overhead in a frame: the kernel's entry header and padding.
 const ENTRY_BYTES: usize = 32;
 
 /// A group id, qualified by its namespace.
@@ -55,7 +55,7 @@ pub struct GroupName {
     pub group: Text,
 }
 
-/// The decoded key of a note.
+/// The decoded key of a key-value pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
     Group(GroupName),
@@ -67,16 +67,16 @@ pub enum Key {
 }
 
 crate::wire::field::messages! {
-    GroupNote {
+    GroupValue {
         generation: i32,
         since_ms: i64,
         protocol_type: Text,
         protocol_name: Option<Text>,
         leader: Option<Text>,
-        members: Vec<MemberNote>,
+        members: Vec<MemberValue>,
     }
 
-    MemberNote {
+    MemberValue {
         member_id: Text,
         group_instance_id: Option<Text>,
         client_id: Text,
@@ -87,18 +87,18 @@ crate::wire::field::messages! {
         assignment: Bytes,
     }
 
-    OffsetNote {
+    OffsetValue {
         offset: i64,
         leader_epoch: i32,
         committed_ms: i64,
         metadata: Text,
     }
 
-    TopicNote {
+    TopicValue {
         name: Text,
     }
 
-    KindNote {
+    KindValue {
         kind: i8,
         epoch: i32,
         since_ms: i64,
@@ -210,8 +210,8 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
     if version != VERSION {
         return Err(Malformed::Length);
     }
-    let note = T::read(reader, format(version))?;
-    if encode(&note) == value { Ok(note) } else { Err(Malformed::Length) }
+    let pair = T::read(reader, format(version))?;
+    if encode(&pair) == value { Ok(pair) } else { Err(Malformed::Length) }
 }
 
 /// False if the key's kind or the value's version comes from a later version.
@@ -224,34 +224,34 @@ pub fn mirroring(key: &[u8]) -> Mirroring {
     if key.first() == Some(&TOPIC) { Mirroring::topic_after_kind(key) } else { Mirroring::AFTER_KIND }
 }
 
-/// Describes a note for humans.
+/// Describes a key-value pair for humans.
 pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
     let value = Bytes::copy_from_slice(value);
     match Key::decode(key).ok()? {
         Key::Group(name) => {
-            let note: GroupNote = decode(value).ok()?;
-            let protocol = note.protocol_name.unwrap_or_default();
-            let generation = note.generation;
-            let members = note.members.len();
+            let stored: GroupValue = decode(value).ok()?;
+            let protocol = stored.protocol_name.unwrap_or_default();
+            let generation = stored.generation;
+            let members = stored.members.len();
             Some(format!("group {:?}: generation {generation}, protocol {protocol:?}, members: {members}", name.group))
         }
         Key::Offset { name, topic, partition } => {
-            let note: OffsetNote = decode(value).ok()?;
-            Some(format!("group {:?}: topic {topic} partition {partition} committed {}", name.group, note.offset))
+            let stored: OffsetValue = decode(value).ok()?;
+            Some(format!("group {:?}: topic {topic} partition {partition} committed {}", name.group, stored.offset))
         }
         Key::Consumer { name, member } => {
-            let note: ConsumerNote = decode(value).ok()?;
-            let count: usize = note.assigned.iter().map(|topic| topic.partitions.len()).sum();
-            Some(format!("group {:?}: member {member:?}, epoch {}, partitions: {count}", name.group, note.epoch))
+            let stored: ConsumerValue = decode(value).ok()?;
+            let count: usize = stored.assigned.iter().map(|topic| topic.partitions.len()).sum();
+            Some(format!("group {:?}: member {member:?}, epoch {}, partitions: {count}", name.group, stored.epoch))
         }
         Key::ShareMember { name, member } => Some(format!("share group {:?}: member {member:?}", name.group)),
         Key::Kind(name) => {
-            let note: KindNote = decode(value).ok()?;
-            Some(format!("group {:?}: kind {}, epoch {}", name.group, note.kind, note.epoch))
+            let stored: KindValue = decode(value).ok()?;
+            Some(format!("group {:?}: kind {}, epoch {}", name.group, stored.kind, stored.epoch))
         }
         Key::Topic(topic) => {
-            let note: TopicNote = decode(value).ok()?;
-            Some(format!("topic {topic} of committed offsets: {:?}", note.name))
+            let stored: TopicValue = decode(value).ok()?;
+            Some(format!("topic {topic} of committed offsets: {:?}", stored.name))
         }
     }
 }
@@ -262,11 +262,11 @@ pub fn tombstone_bytes(group: &Text) -> usize {
 }
 
 /// Upper bound on the frame space for a tombstone.
-pub fn removal_bytes(note: &Note) -> usize {
-    ENTRY_BYTES + note.key.len()
+pub fn removal_bytes(pair: &KvPair) -> usize {
+    ENTRY_BYTES + pair.key.len()
 }
 
-/// Upper bound on the frame space for a note.
+/// Upper bound on the frame space for a key-value pair.
 pub fn frame_bytes(key: &Bytes, value: &Bytes) -> usize {
     ENTRY_BYTES + key.len() + value.len()
 }
@@ -286,15 +286,15 @@ mod tests {
         let offset = Key::Offset { name: name(), topic, partition: 3 };
         assert_eq!(offset.encode()[..], [&b"\x02\0\0\0\0\0\0\0\x07"[..], &[5; 16], b"\0\0\0\x03g"].concat());
         assert_eq!(Key::Topic(topic).encode()[..], [&b"\x03"[..], &[5; 16]].concat());
-        let value = OffsetNote { offset: 9, leader_epoch: -1, committed_ms: 256, metadata: Text::from("m") };
+        let value = OffsetValue { offset: 9, leader_epoch: -1, committed_ms: 256, metadata: Text::from("m") };
         assert_eq!(encode(&value)[..], *b"\0\0\0\0\0\0\0\0\0\x09\xff\xff\xff\xff\0\0\0\0\0\0\x01\0\x02m\0");
-        let value = GroupNote {
+        let value = GroupValue {
             generation: 2,
             since_ms: 3,
             protocol_type: Text::from("consumer"),
             protocol_name: Some(Text::from("range")),
             leader: None,
-            members: vec![MemberNote {
+            members: vec![MemberValue {
                 member_id: Text::from("a"),
                 group_instance_id: None,
                 client_id: Text::from("c"),
@@ -312,10 +312,10 @@ mod tests {
     }
 
     #[test]
-    fn known_notes_have_a_description() {
+    fn known_pairs_have_a_description() {
         let topic = TopicId([5; 16]);
         let key = Key::Offset { name: name(), topic, partition: 3 }.encode();
-        let value = encode(&OffsetNote { offset: 9, leader_epoch: -1, committed_ms: 256, metadata: Text::EMPTY });
+        let value = encode(&OffsetValue { offset: 9, leader_epoch: -1, committed_ms: 256, metadata: Text::EMPTY });
         assert_eq!(text(&key, &value).unwrap(), format!("group \"g\": topic {topic} partition 3 committed 9"));
         assert_eq!(text(&key, &value[1..]), None);
         assert_eq!(text(b"\x09", &value), None);
@@ -334,16 +334,16 @@ mod tests {
 
     #[test]
     fn a_value_of_a_later_version_is_not_read() {
-        let mut value = encode(&TopicNote { name: Text::from("t") }).to_vec();
-        assert_eq!(decode(value.clone().into()), Ok(TopicNote { name: Text::from("t") }));
+        let mut value = encode(&TopicValue { name: Text::from("t") }).to_vec();
+        assert_eq!(decode(value.clone().into()), Ok(TopicValue { name: Text::from("t") }));
         value.push(0);
-        assert_eq!(decode::<TopicNote>(value.clone().into()), Err(Malformed::Length));
+        assert_eq!(decode::<TopicValue>(value.clone().into()), Err(Malformed::Length));
         value[1] = 1;
-        assert_eq!(decode::<TopicNote>(value.into()), Err(Malformed::Length));
+        assert_eq!(decode::<TopicValue>(value.into()), Err(Malformed::Length));
     }
 
     #[test]
-    fn a_note_in_a_frame_takes_no_more_than_is_counted() {
+    fn a_pair_in_a_frame_takes_no_more_than_is_counted() {
         let key = Key::Offset { name: name(), topic: TopicId([5; 16]), partition: 3 }.encode();
         assert_eq!(frame_bytes(&key, &Bytes::new()), tombstone_bytes(&name().group));
     }

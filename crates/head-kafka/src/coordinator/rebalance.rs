@@ -5,8 +5,8 @@
 //! Must not know: a group's bookkeeping (`group.rs`), or offsets.
 //!
 //! Invariants:
-//! 1. Sync answers leave only when the generation's note is durable, so a restart never forgets an assignment that a
-//!    member received.
+//! 1. Sync answers leave only when the generation's key-value pair is durable, so a restart never forgets an assignment
+//!    that a member received.
 //! 2. Every request gets an answer. A join or sync superseded by the same member is told to rejoin.
 //! 3. A rejected request changes nothing, except that a full group evicts the rejected member, as in Kafka.
 
@@ -26,8 +26,8 @@ use super::topics::Topics;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Decision, Note};
-use kernel::limits::capacity::Room;
+use kernel::api::coordinator::{Decision, KvPair};
+use kernel::limits::capacity::Capacity;
 use model::planted::{Bug, planted};
 use model::{Now, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,15 +57,15 @@ pub struct GroupContext<'a> {
     pub staged_count: usize,
     /// The names of all topics with committed offsets.
     pub topic_names: &'a BTreeMap<TopicId, Text>,
-    /// The caller's room.
-    pub room: Room,
+    /// The caller's capacity.
+    pub capacity: Capacity,
 }
 
 /// The member id and error code for a rejected join.
 type JoinError = (Text, ErrorCode);
 
 pub fn answer(out: &mut Decision, requester: Requester, answer: &Answer) {
-    out.replies.push((requester.holder, requester.ticket, answer.encode()));
+    out.replies.push((requester.connection, requester.request_id, answer.encode()));
 }
 
 pub fn refused_join(member_id: Text, code: ErrorCode) -> Answer {
@@ -104,12 +104,12 @@ impl GroupContext<'_> {
         }
         // An empty consumer group becomes classic, unless the join fails.
         let converted = self.head.map(|head| self.empty_classic_group(head.epoch));
-        if let Some(note) = &converted {
-            *self.live = ActiveGroup::restore(note.clone());
+        if let Some(pair) = &converted {
+            *self.live = ActiveGroup::restore(pair.clone());
         }
         match (self.try_join(requester, join), converted) {
             (Err((member_id, code)), _) => self.answer(requester, &refused_join(member_id, code)),
-            (Ok(()), Some(note)) => self.adopt_classic_group(&note),
+            (Ok(()), Some(pair)) => self.adopt_classic_group(&pair),
             (Ok(()), None) => {}
         }
     }
@@ -137,7 +137,7 @@ impl GroupContext<'_> {
 
     fn try_join(&mut self, requester: Requester, join: &Join) -> Result<(), JoinError> {
         self.check_size(join).map_err(|code| (join.member_id.clone(), code))?;
-        if !self.has_room_for(self.existing_member_id(join)) {
+        if !self.has_capacity_for(self.existing_member_id(join)) {
             self.forget_member(&join.member_id);
             self.complete_join_if_all_joined();
             return Err((Text::EMPTY, ErrorCode::GroupMaxSizeReached));
@@ -155,7 +155,7 @@ impl GroupContext<'_> {
 
     /// True if the caller has room for `bytes` more in this group.
     pub fn may_grow(&self, bytes: usize) -> bool {
-        self.room.check(format_args!("group {}", self.name.group.as_str()), bytes as u64 * super::COPIES).is_ok()
+        self.capacity.check(format_args!("group {}", self.name.group.as_str()), bytes as u64 * super::COPIES).is_ok()
     }
 
     /// Checks the size limits before anything is copied.
@@ -181,13 +181,13 @@ impl GroupContext<'_> {
     /// The joiner's existing member id, found by member id or instance id.
     fn existing_member_id<'b>(&'b self, join: &'b Join) -> Option<&'b Text> {
         match &join.group_instance_id {
-            Some(instance_id) if join.member_id == Text::EMPTY => self.live.holder_of(instance_id),
+            Some(instance_id) if join.member_id == Text::EMPTY => self.live.connection_of(instance_id),
             _ => self.live.member(&join.member_id).map(|_| &join.member_id),
         }
     }
 
     /// While a rebalance gathers members, only rejoined members count, so latecomers are excluded.
-    fn has_room_for(&self, place: Option<&Text>) -> bool {
+    fn has_capacity_for(&self, place: Option<&Text>) -> bool {
         let member = place.and_then(|id| self.live.member(id));
         let members_max = self.settings.members_max as usize;
         match self.live.state {
@@ -205,8 +205,8 @@ impl GroupContext<'_> {
             // The random id collided. The client's retry gets a new id.
             return Err((Text::EMPTY, ErrorCode::CoordinatorNotAvailable));
         }
-        let holder = join.group_instance_id.as_ref().and_then(|instance_id| self.live.holder_of(instance_id));
-        match (holder.cloned(), &join.group_instance_id) {
+        let connection = join.group_instance_id.as_ref().and_then(|instance_id| self.live.connection_of(instance_id));
+        match (connection.cloned(), &join.group_instance_id) {
             (Some(old), _) => self.replace_static(requester, join, &old, id, protocols),
             (None, None) if join.must_know_member_id => {
                 if self.live.pending.len() >= self.settings.pending_members_max as usize {
@@ -245,10 +245,10 @@ impl GroupContext<'_> {
 
     pub fn check_member(&self, id: &Text, instance_id: Option<&Text>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
-            match self.live.holder_of(instance_id) {
+            match self.live.connection_of(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
                 Some(_) if planted(Bug::ReplacedMemberHeard) => return Ok(()),
-                Some(holder) if holder != id => return Err(ErrorCode::FencedInstanceId),
+                Some(connection) if connection != id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
@@ -420,11 +420,11 @@ impl GroupContext<'_> {
         })
     }
 
-    /// Adds a note with the group's current state to the decision.
+    /// Adds a key-value pair with the group's current state to the decision.
     fn persist(&mut self) {
         let key = Key::Group(self.name.clone()).encode();
-        let value = pairs::encode(&self.live.note());
-        self.out.notes.push(Note { key, value: Some(value) });
+        let value = pairs::encode(&self.live.pair());
+        self.out.pairs.push(KvPair { key, value: Some(value) });
     }
 
     /// SyncGroup.
@@ -578,8 +578,8 @@ impl GroupContext<'_> {
         let instance_id = leaving.group_instance_id.as_ref();
         let id = if leaving.member_id == Text::EMPTY {
             // An admin client removes a static member by instance id.
-            let holder = instance_id.and_then(|instance_id| self.live.holder_of(instance_id));
-            holder.cloned().ok_or(ErrorCode::UnknownMemberId)?
+            let connection = instance_id.and_then(|instance_id| self.live.connection_of(instance_id));
+            connection.cloned().ok_or(ErrorCode::UnknownMemberId)?
         } else {
             leaving.member_id.clone()
         };

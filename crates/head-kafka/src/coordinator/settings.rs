@@ -37,8 +37,8 @@ pub struct GroupSettings {
     pub pending_members_max: u32,
     /// Size of one member's ids, protocol names and metadata (10).
     pub member_bytes_max: u32,
-    /// Size of a group's members and assignments (join 81, sync 10). A stable generation is one note, so keep this well
-    /// below `kernel::api::coordinator::DECISION_BYTES_MAX`.
+    /// Size of a group's members and assignments (join 81, sync 10). A stable generation is one key-value pair, so keep
+    /// this well below `kernel::api::coordinator::DECISION_BYTES_MAX`.
     pub group_bytes_max: u32,
     /// Size of the members and offsets of all groups (join 15, commit 28).
     pub memory_bytes_max: usize,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The offsets that open transactions have staged. An offset takes effect in the frame of its transaction's commit.
 //!
-//! Owns: the notes of staged offsets, and their order against other commits. Must not know: writers, or members.
+//! Owns: the key-value pairs of staged offsets, and their order against other commits. Must not know:
+//! writers, or members.
 //! Source: KIP-447.
 //!
 //! ```text
@@ -14,7 +15,7 @@ use super::messages::{Answer, Commit, OffsetOfPartition};
 use super::pairs::{self, GroupName, Key};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
-use kernel::api::coordinator::{Decision, Note, PaidBy};
+use kernel::api::coordinator::{Decision, KvPair, PaidBy};
 use kernel::api::transaction::{Marker, STAGED_BYTES_MAX};
 use model::planted::{Bug, planted};
 use model::{ProducerId, TopicId};
@@ -25,7 +26,7 @@ const STAGED: u8 = 16;
 const ROW_BYTES: usize = 192;
 
 crate::wire::field::messages! {
-    StagedNote {
+    StagedValue {
         /// Greater than the numbers of the offsets that were staged for the partition at that time.
         number: i64,
         /// The other transactions that had staged the partition at that time. A commit removes their offsets too.
@@ -34,11 +35,11 @@ crate::wire::field::messages! {
     }
 }
 
-type Place = (TopicId, i32);
+type PartitionKey = (TopicId, i32);
 
 #[derive(Debug, Default)]
 pub struct Staged {
-    by_group: BTreeMap<GroupName, BTreeMap<(Place, ProducerId), StagedNote>>,
+    by_group: BTreeMap<GroupName, BTreeMap<(PartitionKey, ProducerId), StagedValue>>,
     by_producer: BTreeMap<ProducerId, OfProducer>,
     pub bytes: usize,
 }
@@ -49,12 +50,12 @@ struct OfProducer {
     frame_bytes: usize,
 }
 
-impl StagedNote {
+impl StagedValue {
     fn bytes(&self, key: &Bytes) -> usize {
         pairs::frame_bytes(key, &pairs::encode(self))
     }
 
-    /// The frame bytes of the note, and of the removals that its commit can cause.
+    /// The frame bytes of the key-value pair, and of the removals that its commit can cause.
     fn frame_bytes(&self, key: &Bytes) -> usize {
         self.bytes(key) + self.rival_count.unsigned_abs() as usize * pairs::frame_bytes(key, &Bytes::new())
     }
@@ -64,12 +65,12 @@ fn key_of(producer: ProducerId, offset_key: &[u8]) -> Bytes {
     [&[STAGED][..], &producer.0.to_be_bytes(), offset_key].concat().into()
 }
 
-fn offset_of(offset_key: &[u8]) -> Option<(GroupName, Place)> {
+fn offset_of(offset_key: &[u8]) -> Option<(GroupName, PartitionKey)> {
     let Ok(Key::Offset { name, topic, partition }) = Key::decode(offset_key) else { return None };
     Some((name, (topic, partition)))
 }
 
-fn decode_key(key: &[u8]) -> Option<(ProducerId, GroupName, Place)> {
+fn decode_key(key: &[u8]) -> Option<(ProducerId, GroupName, PartitionKey)> {
     let (producer, offset_key) = key.strip_prefix(&[STAGED])?.split_first_chunk()?;
     offset_of(offset_key).map(|(name, place)| (ProducerId(i64::from_be_bytes(*producer)), name, place))
 }
@@ -79,7 +80,7 @@ pub fn is_staged(key: &[u8]) -> bool {
 }
 
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
-    let is_readable = |value| pairs::decode::<StagedNote>(Bytes::copy_from_slice(value)).is_ok();
+    let is_readable = |value| pairs::decode::<StagedValue>(Bytes::copy_from_slice(value)).is_ok();
     decode_key(key).is_some() && value.is_none_or(is_readable)
 }
 
@@ -100,21 +101,21 @@ impl Staged {
         self.by_group.get(name).map_or(0, BTreeMap::len)
     }
 
-    fn at(&self, name: &GroupName, place: Place) -> impl Iterator<Item = (ProducerId, &StagedNote)> {
+    fn at(&self, name: &GroupName, place: PartitionKey) -> impl Iterator<Item = (ProducerId, &StagedValue)> {
         let range = move || (place, ProducerId(i64::MIN))..=(place, ProducerId(i64::MAX));
         let staged = self.by_group.get(name).into_iter().flat_map(move |group| group.range(range()));
         staged.map(|((_, producer), staged)| (*producer, staged))
     }
 
-    /// Turns the offsets among a commit's notes into staged offsets. Returns the bytes by which the notes grow, or
-    /// `None` if the transaction's end would not fit one frame.
-    pub fn stage(&self, producer: ProducerId, notes: &mut [Note]) -> Option<usize> {
+    /// Turns the offsets among a commit's key-value pairs into staged offsets. Returns the bytes by which the pairs
+    /// grow, or `None` if the transaction's end would not fit one frame.
+    pub fn stage(&self, producer: ProducerId, pairs: &mut [KvPair]) -> Option<usize> {
         let mut more_bytes = 0;
         let mut frame_bytes = self.by_producer.get(&producer).map_or(0, |own| own.frame_bytes);
-        for note in notes {
-            let Some(((name, place), offset)) = offset_of(&note.key).zip(note.value.clone()) else { continue };
-            let key = key_of(producer, &note.key);
-            let mut staged = StagedNote { number: 0, rival_count: 0, offset };
+        for pair in pairs {
+            let Some(((name, place), offset)) = offset_of(&pair.key).zip(pair.value.clone()) else { continue };
+            let key = key_of(producer, &pair.key);
+            let mut staged = StagedValue { number: 0, rival_count: 0, offset };
             let mut before = None;
             for (of, earlier) in self.at(&name, place) {
                 staged.number = staged.number.max(earlier.number + 1);
@@ -123,7 +124,7 @@ impl Staged {
             }
             more_bytes += staged.bytes(&key).saturating_sub(before.map_or(0, |before| before.bytes(&key)));
             frame_bytes += staged.frame_bytes(&key).saturating_sub(before.map_or(0, |before| before.frame_bytes(&key)));
-            *note = Note { key, value: Some(pairs::encode(&staged)) };
+            *pair = KvPair { key, value: Some(pairs::encode(&staged)) };
         }
         (frame_bytes <= STAGED_BYTES_MAX).then_some(more_bytes)
     }
@@ -134,11 +135,11 @@ impl Staged {
             return;
         }
         let mut removals = Vec::new();
-        for note in &out.notes {
-            let Some((name, place)) = offset_of(&note.key) else { continue };
-            removals.extend(self.at(&name, place).map(|(producer, _)| key_of(producer, &note.key)));
+        for pair in &out.pairs {
+            let Some((name, place)) = offset_of(&pair.key) else { continue };
+            removals.extend(self.at(&name, place).map(|(producer, _)| key_of(producer, &pair.key)));
         }
-        out.notes.extend(removals.into_iter().map(|key| Note { key, value: None }));
+        out.pairs.extend(removals.into_iter().map(|key| KvPair { key, value: None }));
     }
 
     /// Removes a transaction's offsets. A commit also gives them their effect, which supersedes earlier staged offsets.
@@ -151,11 +152,11 @@ impl Staged {
                 && let Some((_, own)) = self.at(&name, place).find(|(of, _)| *of == producer)
             {
                 let earlier = self.at(&name, place).filter(|(_, other)| other.number < own.number);
-                out.notes.extend(earlier.map(|(of, _)| Note { key: key_of(of, &offset_key), value: None }));
-                out.payers.insert(offset_key.clone(), PaidBy::PayerOf(key.clone()));
-                out.notes.push(Note { key: offset_key, value: Some(own.offset.clone()) });
+                out.pairs.extend(earlier.map(|(of, _)| KvPair { key: key_of(of, &offset_key), value: None }));
+                out.accounts.insert(offset_key.clone(), PaidBy::AccountOf(key.clone()));
+                out.pairs.push(KvPair { key: offset_key, value: Some(own.offset.clone()) });
             }
-            out.notes.push(Note { key: key.clone(), value: None });
+            out.pairs.push(KvPair { key: key.clone(), value: None });
         }
         out
     }
@@ -183,14 +184,14 @@ impl Staged {
         }
     }
 
-    /// Returns false if the note is unreadable. Such a note still ends the earlier note of its key.
-    pub fn apply(&mut self, note: &Note) -> bool {
-        let Some((producer, name, place)) = decode_key(&note.key) else { return false };
+    /// Returns false if the key-value pair is unreadable. Such a pair still ends the earlier pair of its key.
+    pub fn apply(&mut self, pair: &KvPair) -> bool {
+        let Some((producer, name, place)) = decode_key(&pair.key) else { return false };
         // Copy both: a slice could pin a frame of megabytes.
-        let key = Bytes::copy_from_slice(&note.key);
-        let staged: Option<StagedNote> =
-            note.value.as_ref().and_then(|value| pairs::decode(Bytes::copy_from_slice(value)).ok());
-        let is_readable = staged.is_some() == note.value.is_some();
+        let key = Bytes::copy_from_slice(&pair.key);
+        let staged: Option<StagedValue> =
+            pair.value.as_ref().and_then(|value| pairs::decode(Bytes::copy_from_slice(value)).ok());
+        let is_readable = staged.is_some() == pair.value.is_some();
         let group = self.by_group.entry(name.clone()).or_default();
         let of_producer = self.by_producer.entry(producer).or_default();
         if let Some(before) = group.remove(&(place, producer)) {
@@ -222,18 +223,18 @@ impl Staged {
         let of_topic = |key: &&Bytes| decode_key(key).is_some_and(|(.., (of, _))| of == topic);
         let keys: Vec<Bytes> = self.keys().filter(of_topic).cloned().collect();
         for key in &keys {
-            self.apply(&Note { key: key.clone(), value: None });
+            self.apply(&KvPair { key: key.clone(), value: None });
         }
         keys
     }
 
-    pub fn note(&self, key: &[u8]) -> Option<Bytes> {
+    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
         let (producer, name, place) = decode_key(key)?;
         self.by_group.get(&name)?.get(&(place, producer)).map(pairs::encode)
     }
 
-    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.keys().for_each(|key| emit(Note { key: key.clone(), value: self.note(key) }));
+    pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.keys().for_each(|key| emit(KvPair { key: key.clone(), value: self.pair(key) }));
     }
 }
 
@@ -248,10 +249,10 @@ mod tests {
         let key = |partition| Key::Offset { name: name.clone(), topic: TopicId([1; 16]), partition }.encode();
         let mut staged = Staged::default();
         let refused = (0..20).map(ProducerId).find(|producer| {
-            let mut notes: Vec<_> = (0..200).map(|at| Note { key: key(at), value: Some(Bytes::new()) }).collect();
-            let fits = staged.stage(*producer, &mut notes).is_some();
-            notes.iter().filter(|_| fits).for_each(|note| assert!(staged.apply(note)));
-            let end_bytes: usize = staged.end(*producer, Marker::Commit).notes.iter().map(pairs::removal_bytes).sum();
+            let mut pairs: Vec<_> = (0..200).map(|at| KvPair { key: key(at), value: Some(Bytes::new()) }).collect();
+            let fits = staged.stage(*producer, &mut pairs).is_some();
+            pairs.iter().filter(|_| fits).for_each(|pair| assert!(staged.apply(pair)));
+            let end_bytes: usize = staged.end(*producer, Marker::Commit).pairs.iter().map(pairs::removal_bytes).sum();
             assert!(end_bytes <= 2 * STAGED_BYTES_MAX, "{end_bytes}");
             !fits
         });

@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The persistent state: each group's last stable generation, committed offsets, and their topics' names.
 //!
-//! Owns: folding notes into state, and turning state back into notes.
-//! Must not know: why a note was written; time.
+//! Owns: folding key-value pairs into state, and turning state back into pairs.
+//! Must not know: why a pair was written; time.
 //!
 //! Invariants:
-//! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable notes from a later version.
+//! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable pairs from a later version.
 //! 2. Deleting a topic deletes its offsets and its name.
 
 use super::consumer::state::ConsumerGroup;
-use super::consumer::values::ConsumerNote;
+use super::consumer::values::ConsumerValue;
 use super::group::ActiveGroup;
 use super::kind::{Head, Kind};
-use super::pairs::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
+use super::pairs::{self, GroupName, GroupValue, Key, OffsetValue, TopicValue};
 use super::share;
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use model::planted::{Bug, planted};
 use model::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,10 +54,10 @@ impl StoredGroup {
     fn read(value: &Bytes) -> Result<StoredGroup, Malformed> {
         // Copy the value: a slice could pin a frame of megabytes.
         let value = Bytes::copy_from_slice(value);
-        let note: GroupNote = pairs::decode(value.clone())?;
-        let has_members = !note.members.is_empty();
-        let generation = note.generation;
-        Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members, generation })
+        let stored: GroupValue = pairs::decode(value.clone())?;
+        let has_members = !stored.members.is_empty();
+        let generation = stored.generation;
+        Ok(StoredGroup { value, protocol_type: stored.protocol_type, has_members, generation })
     }
 
     pub fn restore(&self) -> Option<ActiveGroup> {
@@ -72,9 +72,9 @@ pub struct Group {
     pub stored: Option<StoredGroup>,
     /// `None` for a classic group.
     pub head: Option<Head>,
-    /// The notes of a consumer group's members, and their memory.
-    pub consumer_notes: BTreeMap<Text, Bytes>,
-    consumer_note_bytes: usize,
+    /// The key-value pairs of a consumer group's members, and their memory.
+    pub consumer_pairs: BTreeMap<Text, Bytes>,
+    consumer_pair_bytes: usize,
     /// `None` unless this is a consumer group with members.
     pub consumers: Option<Box<ConsumerGroup>>,
     pub share_members: share::Members,
@@ -98,7 +98,7 @@ impl Group {
     fn has_no_state(&self) -> bool {
         self.stored.is_none()
             && self.head.is_none()
-            && self.consumer_notes.is_empty()
+            && self.consumer_pairs.is_empty()
             && self.consumers.is_none()
             && self.share_members.by_id.is_empty()
             && self.offsets.is_empty()
@@ -108,7 +108,7 @@ impl Group {
 
     fn bytes(&self) -> usize {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.value.len());
-        stored + self.share_members.bytes + self.offset_bytes + self.consumer_note_bytes + self.live_bytes()
+        stored + self.share_members.bytes + self.offset_bytes + self.consumer_pair_bytes + self.live_bytes()
     }
 
     /// The memory of the volatile half.
@@ -117,13 +117,13 @@ impl Group {
     }
 
     fn put_consumer(&mut self, member: Text, value: Option<&Bytes>) {
-        self.consumer_note_bytes += value.map_or(0, Bytes::len);
+        self.consumer_pair_bytes += value.map_or(0, Bytes::len);
         let before = match value {
             // Copy the value: a slice could pin a frame of megabytes.
-            Some(value) => self.consumer_notes.insert(member, Bytes::copy_from_slice(value)),
-            None => self.consumer_notes.remove(&member),
+            Some(value) => self.consumer_pairs.insert(member, Bytes::copy_from_slice(value)),
+            None => self.consumer_pairs.remove(&member),
         };
-        self.consumer_note_bytes -= before.as_ref().map_or(0, Bytes::len);
+        self.consumer_pair_bytes -= before.as_ref().map_or(0, Bytes::len);
     }
 
     fn put_offset(&mut self, topic: TopicId, partition: i32, committed: Option<Committed>) {
@@ -145,7 +145,7 @@ pub struct Stored {
     number_next: u64,
     /// The names of topics with committed offsets.
     topic_names: BTreeMap<TopicId, Text>,
-    /// Unreadable notes, preserved verbatim.
+    /// Unreadable key-value pairs, preserved verbatim.
     foreign: BTreeMap<Bytes, Bytes>,
     /// Memory use of all groups.
     pub bytes: usize,
@@ -206,8 +206,8 @@ impl Stored {
             name,
             stored: None,
             head: None,
-            consumer_notes: BTreeMap::new(),
-            consumer_note_bytes: 0,
+            consumer_pairs: BTreeMap::new(),
+            consumer_pair_bytes: 0,
             consumers: None,
             share_members: share::Members::default(),
             offsets: BTreeMap::new(),
@@ -234,13 +234,13 @@ impl Stored {
         }
     }
 
-    /// Folds one note. Returns the number of a restored group whose session timers must start.
-    pub fn apply(&mut self, note: &Note) -> Option<u64> {
-        self.foreign.remove(&note.key);
-        match (self.put(note), &note.value) {
+    /// Folds one key-value pair. Returns the number of a restored group whose session timers must start.
+    pub fn apply(&mut self, pair: &KvPair) -> Option<u64> {
+        self.foreign.remove(&pair.key);
+        match (self.put(pair), &pair.value) {
             (Ok(asleep), _) => asleep,
             (Err(_), Some(value)) => {
-                self.foreign.insert(Bytes::copy_from_slice(&note.key), Bytes::copy_from_slice(value));
+                self.foreign.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value));
                 None
             }
             (Err(_), None) => None,
@@ -248,10 +248,10 @@ impl Stored {
     }
 
     /// An unreadable value still replaces the previous value.
-    fn put(&mut self, note: &Note) -> Result<Option<u64>, Malformed> {
-        match Key::decode(&note.key)? {
+    fn put(&mut self, pair: &KvPair) -> Result<Option<u64>, Malformed> {
+        match Key::decode(&pair.key)? {
             Key::Group(name) => {
-                let stored = note.value.as_ref().map(StoredGroup::read).transpose();
+                let stored = pair.value.as_ref().map(StoredGroup::read).transpose();
                 let has_members = matches!(&stored, Ok(Some(stored)) if stored.has_members);
                 let number = self.make(&name);
                 let mut asleep = None;
@@ -264,7 +264,7 @@ impl Stored {
                 stored.map(|_| asleep)
             }
             Key::Offset { name, topic, partition } => {
-                let committed = note.value.as_ref().map(read_offset).transpose();
+                let committed = pair.value.as_ref().map(read_offset).transpose();
                 let number = self.make(&name);
                 if let Some(group) = self.groups.get_mut(&number) {
                     group.put_offset(topic, partition, committed.as_ref().ok().cloned().flatten());
@@ -273,12 +273,12 @@ impl Stored {
                 committed.map(|_| None)
             }
             Key::Consumer { name, member } => {
-                let read = note.value.clone().map(pairs::decode::<ConsumerNote>).transpose();
+                let read = pair.value.clone().map(pairs::decode::<ConsumerValue>).transpose();
                 let number = self.make(&name);
                 let mut asleep = None;
                 if let Some(group) = self.groups.get_mut(&number) {
-                    group.put_consumer(member, note.value.as_ref().filter(|_| read.is_ok()));
-                    asleep = (note.value.is_some() && group.consumers.is_none()).then_some(number);
+                    group.put_consumer(member, pair.value.as_ref().filter(|_| read.is_ok()));
+                    asleep = (pair.value.is_some() && group.consumers.is_none()).then_some(number);
                 }
                 self.settle(number);
                 read.map(|_| asleep)
@@ -286,12 +286,12 @@ impl Stored {
             Key::ShareMember { name, member } => {
                 let number = self.make(&name);
                 let put =
-                    self.groups.get_mut(&number).map(|group| group.share_members.put(member, note.value.as_ref()));
+                    self.groups.get_mut(&number).map(|group| group.share_members.put(member, pair.value.as_ref()));
                 self.settle(number);
                 Ok(put.transpose()?.and_then(|is_asleep| is_asleep.then_some(number)))
             }
             Key::Kind(name) => {
-                let head = note.value.as_ref().map(Head::read).transpose();
+                let head = pair.value.as_ref().map(Head::read).transpose();
                 let number = self.make(&name);
                 if let Some(group) = self.groups.get_mut(&number) {
                     group.head = head.ok().flatten();
@@ -301,7 +301,7 @@ impl Stored {
                 head.map(|_| None)
             }
             Key::Topic(topic) => {
-                let name = note.value.as_ref().map(read_topic).transpose();
+                let name = pair.value.as_ref().map(read_topic).transpose();
                 match name.as_ref() {
                     Ok(Some(name)) => self.topic_names.insert(topic, name.clone()),
                     Ok(None) | Err(_) => self.topic_names.remove(&topic),
@@ -311,7 +311,7 @@ impl Stored {
         }
     }
 
-    /// Removes a deleted topic's notes and returns their keys.
+    /// Removes a deleted topic's key-value pairs and returns their keys.
     pub fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let mut keys = Vec::new();
         let numbers: Vec<u64> = self.groups.keys().copied().collect();
@@ -346,7 +346,7 @@ impl Stored {
     }
 
     /// The value that `snapshot` emits for this key.
-    pub fn note(&self, key: &Bytes) -> Option<Bytes> {
+    pub fn pair(&self, key: &Bytes) -> Option<Bytes> {
         let Ok(decoded) = Key::decode(key) else { return self.foreign.get(key).cloned() };
         let known = match decoded {
             Key::Group(name) => {
@@ -355,11 +355,11 @@ impl Stored {
             }
             Key::Kind(name) => {
                 let group = self.number(&name).and_then(|number| self.get(number));
-                group.and_then(|group| group.head?.note(&name).value)
+                group.and_then(|group| group.head?.pair(&name).value)
             }
             Key::Consumer { name, member } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
-                group.and_then(|group| group.consumer_notes.get(&member).cloned())
+                group.and_then(|group| group.consumer_pairs.get(&member).cloned())
             }
             Key::ShareMember { name, member } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
@@ -369,72 +369,72 @@ impl Stored {
             Key::Offset { name, topic, partition } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
                 let committed = group.and_then(|group| group.offsets.get(&(topic, partition)));
-                committed.and_then(|committed| offset_note(&name, topic, partition, committed).value)
+                committed.and_then(|committed| offset_pair(&name, topic, partition, committed).value)
             }
-            Key::Topic(topic) => self.topic_names.get(&topic).and_then(|name| topic_note(topic, name).value),
+            Key::Topic(topic) => self.topic_names.get(&topic).and_then(|name| topic_pair(topic, name).value),
         };
         known.or_else(|| self.foreign.get(key).cloned())
     }
 
-    /// Emits the whole state as notes.
-    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    /// Emits the whole state as key-value pairs.
+    pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         for group in self.groups.values() {
             if let Some(stored) = &group.stored {
-                emit(Note { key: Key::Group(group.name.clone()).encode(), value: Some(stored.value.clone()) });
+                emit(KvPair { key: Key::Group(group.name.clone()).encode(), value: Some(stored.value.clone()) });
             }
             if let Some(head) = &group.head {
-                emit(head.note(&group.name));
+                emit(head.pair(&group.name));
             }
-            for (member, value) in &group.consumer_notes {
+            for (member, value) in &group.consumer_pairs {
                 let key = Key::Consumer { name: group.name.clone(), member: member.clone() }.encode();
-                emit(Note { key, value: Some(value.clone()) });
+                emit(KvPair { key, value: Some(value.clone()) });
             }
             for (id, member) in &group.share_members.by_id {
                 let key = Key::ShareMember { name: group.name.clone(), member: id.clone() }.encode();
-                emit(Note { key, value: Some(member.value.clone()) });
+                emit(KvPair { key, value: Some(member.value.clone()) });
             }
             if planted(Bug::OffsetsLeftOutOfCheckpoint) {
                 continue;
             }
             for ((topic, partition), committed) in &group.offsets {
-                emit(offset_note(&group.name, *topic, *partition, committed));
+                emit(offset_pair(&group.name, *topic, *partition, committed));
             }
         }
         for (topic, name) in &self.topic_names {
-            emit(topic_note(*topic, name));
+            emit(topic_pair(*topic, name));
         }
         for (key, value) in &self.foreign {
-            emit(Note { key: key.clone(), value: Some(value.clone()) });
+            emit(KvPair { key: key.clone(), value: Some(value.clone()) });
         }
     }
 }
 
 fn read_offset(value: &Bytes) -> Result<Committed, Malformed> {
-    let note: OffsetNote = pairs::decode(value.clone())?;
+    let stored: OffsetValue = pairs::decode(value.clone())?;
     Ok(Committed {
-        offset: note.offset,
-        leader_epoch: note.leader_epoch,
-        committed_ms: u64::try_from(note.committed_ms).map_err(|_| Malformed::Length)?,
-        metadata: Text::from(note.metadata.as_str()),
+        offset: stored.offset,
+        leader_epoch: stored.leader_epoch,
+        committed_ms: u64::try_from(stored.committed_ms).map_err(|_| Malformed::Length)?,
+        metadata: Text::from(stored.metadata.as_str()),
     })
 }
 
 fn read_topic(value: &Bytes) -> Result<Text, Malformed> {
-    let note: TopicNote = pairs::decode(value.clone())?;
-    Ok(Text::from(note.name.as_str()))
+    let stored: TopicValue = pairs::decode(value.clone())?;
+    Ok(Text::from(stored.name.as_str()))
 }
 
-pub fn offset_note(name: &GroupName, topic: TopicId, partition: i32, committed: &Committed) -> Note {
+pub fn offset_pair(name: &GroupName, topic: TopicId, partition: i32, committed: &Committed) -> KvPair {
     let key = Key::Offset { name: name.clone(), topic, partition }.encode();
-    let value = pairs::encode(&OffsetNote {
+    let value = pairs::encode(&OffsetValue {
         offset: committed.offset,
         leader_epoch: committed.leader_epoch,
         committed_ms: i64::try_from(committed.committed_ms).unwrap_or(i64::MAX),
         metadata: committed.metadata.clone(),
     });
-    Note { key, value: Some(value) }
+    KvPair { key, value: Some(value) }
 }
 
-pub fn topic_note(topic: TopicId, name: &Text) -> Note {
-    Note { key: Key::Topic(topic).encode(), value: Some(pairs::encode(&TopicNote { name: name.clone() })) }
+pub fn topic_pair(topic: TopicId, name: &Text) -> KvPair {
+    KvPair { key: Key::Topic(topic).encode(), value: Some(pairs::encode(&TopicValue { name: name.clone() })) }
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The groups of a namespace whose home is another site.
+//! The groups of a namespace whose primary is another site.
 //!
 //! Invariant: between two calls such a group has no volatile half, so its members never time out and its offsets never
-//! expire. A promotion wakes the group from its notes, and the members continue without a rebalance.
+//! expire. A promotion wakes the group from its key-value pairs, and the members continue without a rebalance.
 
 use super::Groups;
 use super::pairs::Key;
@@ -22,27 +22,27 @@ pub(super) fn turn_away(group: &Group, out: &mut Decision) {
 }
 
 impl Groups {
-    pub(super) fn is_resting(&self, number: u64) -> bool {
-        !self.resting.is_empty()
-            && self.stored.get(number).is_some_and(|group| self.resting.contains(&group.name.namespace))
+    pub(super) fn is_suspended(&self, number: u64) -> bool {
+        !self.suspended.is_empty()
+            && self.stored.get(number).is_some_and(|group| self.suspended.contains(&group.name.namespace))
     }
 
-    pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_resting: bool) -> Decision {
+    pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_suspended: bool) -> Decision {
         let groups = self.stored.from(0).filter(|(_, group)| group.name.namespace == namespace);
         let numbers = groups.map(|(number, _)| number).collect::<Vec<_>>();
         let mut out = Decision::default();
-        if is_resting {
-            self.resting.insert(namespace);
+        if is_suspended {
+            self.suspended.insert(namespace);
             numbers.into_iter().for_each(|number| self.put_to_sleep(number, &mut out));
         } else {
-            self.resting.remove(&namespace);
+            self.suspended.remove(&namespace);
             self.asleep.extend(numbers);
         }
         out
     }
 
     /// Builds the volatile half for one request, such as an operator's description.
-    pub(super) fn visit_resting(
+    pub(super) fn visit_suspended(
         &mut self,
         now: Now,
         number: u64,

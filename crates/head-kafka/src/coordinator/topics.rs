@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The coordinator's view of its cell's topics.
+//! The coordinator's view of its home shard's topics.
 //!
 //! Owns: lookups on behalf of a whole group. Must not know: groups.
 
@@ -7,10 +7,10 @@ use crate::map;
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
 use kernel::{Catalog, Ctx};
-use model::{HolderId, NamespaceId, TopicId};
+use model::{ConnectionId, NamespaceId, TopicId};
 use std::sync::Arc;
 
-/// The latest catalog of the cell. Compare [`Catalog::edition`] to notice a change.
+/// The latest catalog of the home shard. Compare [`Catalog::edition`] to notice a change.
 #[derive(Debug, Default)]
 pub struct Topics {
     pub catalog: Catalog,
@@ -28,5 +28,5 @@ impl Topics {
 
 fn group(namespace: NamespaceId) -> Ctx {
     // Unchecked: a member's request is checked when the member subscribes, and again by each fetch.
-    Ctx { principal: Principal::System, namespace, holder: HolderId(0) }
+    Ctx { principal: Principal::System, namespace, connection: ConnectionId(0) }
 }

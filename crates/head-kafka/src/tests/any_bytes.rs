@@ -77,8 +77,8 @@ proptest! {
         let mut cut = build();
         let mut all = cut.input.split();
         for length in cuts {
-            let piece = all.split_to(length.min(all.len()));
-            cut.input.extend_from_slice(&piece);
+            let chunk = all.split_to(length.min(all.len()));
+            cut.input.extend_from_slice(&chunk);
             cut.run();
         }
         cut.input.extend_from_slice(&all);

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, NewRecord, Numbering};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::sync::Arc;
 
 /// The tests' wall-clock time. Record timestamps lie near it.
@@ -24,7 +24,7 @@ pub const CLIENT_HOST: &str = "/127.0.0.1";
 /// The backend of a test session: the model kernel or real shards.
 pub trait Kernel {
     fn catalog(&self) -> Catalog;
-    fn submit(&mut self, now: Now, shard: ShardId, ticket: Ticket, command: Command);
+    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command);
     fn next_event(&mut self, now: Now) -> Option<Event>;
     /// The client's identity.
     fn who(&self) -> Ctx {
@@ -33,7 +33,7 @@ pub trait Kernel {
 }
 
 pub enum Event {
-    Reply(Ticket, Reply),
+    Reply(RequestId, Reply),
     Wake(u64),
 }
 
@@ -43,8 +43,8 @@ pub struct Client<K = PlainKernel> {
     pub now: Now,
     pub input: BytesMut,
     pub output: BytesMut,
-    /// The output, piece by piece.
-    pub pieces: Vec<Bytes>,
+    /// The output, chunk by chunk.
+    pub chunks: Vec<Bytes>,
     pub closed: Option<String>,
     correlation_id: i32,
 }
@@ -81,7 +81,7 @@ impl<K: Kernel> Client<K> {
             now,
             input: BytesMut::new(),
             output: BytesMut::new(),
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             closed: None,
             correlation_id: 0,
         }
@@ -151,21 +151,21 @@ impl<K: Kernel> Client<K> {
                 self.closed = Some(reason);
             }
             let mut moved = self.input.len() != before;
-            while let Some(Submission { shard, ticket, command, .. }) = self.session.poll_command() {
-                self.kernel.submit(self.now, shard, ticket, command);
+            while let Some(Submission { shard, request_id, command, .. }) = self.session.poll_command() {
+                self.kernel.submit(self.now, shard, request_id, command);
                 moved = true;
             }
             if let Some(event) = self.kernel.next_event(self.now) {
                 let catalog = self.kernel.catalog();
                 match event {
-                    Event::Reply(ticket, reply) => self.session.handle_reply(self.now, &catalog, ticket, reply),
+                    Event::Reply(request_id, reply) => self.session.handle_reply(self.now, &catalog, request_id, reply),
                     Event::Wake(watch) => self.session.handle_wake(self.now, &catalog, watch),
                 }
                 moved = true;
             }
-            while let Some(piece) = self.session.poll_output(self.now) {
-                self.output.extend_from_slice(&piece);
-                self.pieces.push(piece);
+            while let Some(chunk) = self.session.poll_output(self.now) {
+                self.output.extend_from_slice(&chunk);
+                self.chunks.push(chunk);
                 moved = true;
             }
             if !moved {

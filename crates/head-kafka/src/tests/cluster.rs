@@ -71,7 +71,7 @@ fn only_the_second_reader_of_another_zone_is_led_to_its_zone_and_gets_its_record
         client.produce("t", 0, &["a"]);
         let request = fetch(&[(0, 0)]).with_rack_id(text(rack));
         assert_eq!(rows(&client.call(12, &request)), [row(0, &["a"])]);
-        let second = kernel::Ctx { holder: model::HolderId(2), ..super::plain_kernel::who() };
+        let second = kernel::Ctx { connection: model::ConnectionId(2), ..super::plain_kernel::who() };
         let memory = contract::memory::ClientMemory::default();
         client.session = crate::session::Session::new(Arc::new(settings), second, "/h".into(), &memory, 1, client.now);
         assert_eq!(client.call(12, &request).responses[0].partitions[0].preferred_read_replica.0, wanted);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The requests of KIP-848 and the features, against real shards: the cell's catalog, configs, restarts, bad input.
+//! The requests of KIP-848 and the features, against real shards:
+//! the home shard's catalog, configs, restarts, bad input.
 
 use super::client::{Client, text};
 use super::shards::{Shards, clients};

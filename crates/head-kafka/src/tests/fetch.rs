@@ -107,9 +107,9 @@ fn records_are_read_in_every_version() {
 fn fetched_records_are_not_copied() {
     let mut client = Client::with_topic("t", 1);
     client.produce("t", 0, &["x".repeat(5000).as_str()]);
-    client.pieces.clear();
+    client.chunks.clear();
     client.call(7, &fetch(&[(0, 0)]));
-    let batch = client.pieces.iter().find(|piece| piece.len() > 5000).expect("one piece is the batch");
+    let batch = client.chunks.iter().find(|chunk| chunk.len() > 5000).expect("one piece is the batch");
     assert!(Header::read(batch).is_some_and(|header| header.bytes == batch.len()), "all of it and no more");
 }
 
@@ -123,7 +123,7 @@ fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
     assert_eq!(rows(&answer), [row(0, &["a", "b"])]);
     assert_eq!(answer.responses[0].partitions[0].aborted_transactions, Some(vec![]));
     let reply = ReadReply {
-        pieces: vec![],
+        chunks: vec![],
         bytes: 0,
         next: Offset(3),
         start: Offset(0),
@@ -133,7 +133,7 @@ fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
     };
     let mut batch = batch_of(&["a", "b", "c"]).to_vec();
     model::batch::patch(&mut batch, Offset(0), model::LeaderEpoch(EPOCH));
-    let reply = ReadReply { bytes: batch.len(), pieces: vec![batch.into()], ..reply };
+    let reply = ReadReply { bytes: batch.len(), chunks: vec![batch.into()], ..reply };
     client.kernel.instead.push_back(Reply::Read(Ok(reply)));
     let answer = client.call(7, &committed);
     let aborted = answer.responses[0].partitions[0].aborted_transactions.clone().unwrap();
@@ -151,7 +151,7 @@ fn a_fetch_in_a_gap_gets_the_records_behind_it() {
         let next = Offset(2);
         let high = Offset(3);
         let reply =
-            ReadReply { bytes: gap.len(), pieces: vec![gap.into()], next, start, stable: high, high, aborted: vec![] };
+            ReadReply { bytes: gap.len(), chunks: vec![gap.into()], next, start, stable: high, high, aborted: vec![] };
         client.kernel.instead.push_back(Reply::Read(Ok(reply)));
         assert_eq!(rows(&client.call(version, &fetch(&[(0, 0)]))), [row(0, &["c"])]);
         assert_eq!(reads(&client), 2);
@@ -246,9 +246,9 @@ fn append(client: &mut Client, index: usize, value: &str) {
         origin: kernel::api::command::Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
-    client.kernel.take(model::Ticket(u64::MAX), Command::Publish(publish));
+    client.kernel.take(model::RequestId(u64::MAX), Command::Publish(publish));
     client.run();
 }
 
@@ -368,7 +368,7 @@ fn the_first_batch_is_whole_whatever_the_limits() {
 }
 
 #[test]
-fn a_partition_that_had_no_room_comes_first_next_time() {
+fn a_partition_that_had_no_capacity_comes_first_next_time() {
     let mut client = Client::with_topic("t", 3);
     let large = "x".repeat(3000);
     for index in 0..3 {
@@ -541,7 +541,7 @@ fn a_topic_deleted_under_a_waiting_fetch_ends_the_wait() {
     let mut client = Client::with_topic("t", 1);
     client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(10_000));
     let id = client.kernel.topic("t").unwrap().id;
-    client.kernel.take(model::Ticket(u64::MAX), Command::DeleteTopic { topic: id });
+    client.kernel.take(model::RequestId(u64::MAX), Command::DeleteTopic { topic: id });
     client.run();
     assert_eq!(rows(&client.receive::<FetchRequest>(7).unwrap().1), [(0, 3, vec![])]);
 }
@@ -592,7 +592,7 @@ fn a_deleted_topic_is_reported_by_name_or_id_as_requested() {
     client.kernel.instead.push_back(gone());
     assert_eq!(rows(&client.call(12, &fetch(&[(0, 0)]))), [(0, 3, vec![])]);
     client.send(18, &by_id);
-    client.kernel.take(model::Ticket(u64::MAX), Command::DeleteTopic { topic: topic_id });
+    client.kernel.take(model::RequestId(u64::MAX), Command::DeleteTopic { topic: topic_id });
     client.run();
     assert_eq!(rows(&client.receive::<FetchRequest>(18).unwrap().1), [(0, 100, vec![])], "while it waited");
 }

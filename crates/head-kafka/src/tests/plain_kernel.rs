@@ -15,8 +15,8 @@ use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header};
 use model::{
-    HolderId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId,
-    Ticket, TopicId,
+    ConnectionId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardEpoch,
+    ShardId, TopicId,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub struct PlainKernel {
 }
 
 pub fn who() -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) }
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) }
 }
 
 impl Kernel for PlainKernel {
@@ -65,19 +65,19 @@ impl Kernel for PlainKernel {
         self.catalog.clone()
     }
 
-    fn submit(&mut self, now: Now, _shard: ShardId, ticket: Ticket, command: Command) {
+    fn submit(&mut self, now: Now, _shard: ShardId, request_id: RequestId, command: Command) {
         match command {
             Command::Coordinator { which: GROUPS, input } if self.instead.is_empty() => {
-                let decision = self.groups.handle(now, &who(), ticket, &input);
+                let decision = self.groups.handle(now, &who(), request_id, &input);
                 self.decided(decision);
             }
             // The broker has no dynamic configs.
             Command::Coordinator { which: CONFIGS, input } => {
-                for (_, ticket, answer) in Configs::new().handle(now, &who(), ticket, &input).replies {
-                    self.reply(ticket, Reply::Coordinated(Ok(answer)));
+                for (_, request_id, answer) in Configs::new().handle(now, &who(), request_id, &input).replies {
+                    self.reply(request_id, Reply::Coordinated(Ok(answer)));
                 }
             }
-            command => self.take(ticket, command),
+            command => self.take(request_id, command),
         }
     }
 
@@ -123,24 +123,24 @@ impl PlainKernel {
         self.events.append(&mut self.held);
     }
 
-    fn reply(&mut self, ticket: Ticket, reply: Reply) {
+    fn reply(&mut self, request_id: RequestId, reply: Reply) {
         let queue = if self.holding { &mut self.held } else { &mut self.events };
-        queue.push_back(Event::Reply(ticket, reply));
+        queue.push_back(Event::Reply(request_id, reply));
     }
 
     /// Applies a coordinator's decision as if instantly durable.
     fn decided(&mut self, decision: Decision) {
-        decision.notes.iter().for_each(|note| self.groups.apply(note));
-        for (_, ticket, answer) in decision.replies {
-            self.reply(ticket, Reply::Coordinated(Ok(answer)));
+        decision.pairs.iter().for_each(|pair| self.groups.apply(pair));
+        for (_, request_id, answer) in decision.replies {
+            self.reply(request_id, Reply::Coordinated(Ok(answer)));
         }
     }
 
     /// Executes a command from the session or directly from a test.
-    pub fn take(&mut self, ticket: Ticket, command: Command) {
+    pub fn take(&mut self, request_id: RequestId, command: Command) {
         self.asked.push(command.clone());
         if let Some(reply) = self.instead.pop_front() {
-            return self.reply(ticket, reply);
+            return self.reply(request_id, reply);
         }
         let reply = match command {
             Command::Publish(publish) => Reply::Published(self.publish(publish)),
@@ -158,7 +158,7 @@ impl PlainKernel {
             }
             other => panic!("this head does not ask {other:?}"),
         };
-        self.reply(ticket, reply);
+        self.reply(request_id, reply);
     }
 
     fn publish(&mut self, publish: kernel::api::command::Publish) -> Result<Published, PublishError> {
@@ -191,7 +191,7 @@ impl PlainKernel {
         }
         let stable = Offset(partition.stable.unwrap_or(high.0));
         let end = if read.isolation == Isolation::Stable { stable } else { high };
-        let mut pieces: Vec<Bytes> = Vec::new();
+        let mut chunks: Vec<Bytes> = Vec::new();
         let mut bytes = 0;
         let mut reached = read.from;
         for (next, batch) in &partition.batches {
@@ -202,7 +202,7 @@ impl PlainKernel {
                 break;
             }
             bytes += batch.len();
-            pieces.push(batch.clone());
+            chunks.push(batch.clone());
             reached = Offset(*next);
         }
         if reached >= end
@@ -210,7 +210,7 @@ impl PlainKernel {
         {
             self.watches.insert((read.partition, watch));
         }
-        Ok(ReadReply { pieces, bytes, next: reached, start, stable, high, aborted: Vec::new() })
+        Ok(ReadReply { chunks, bytes, next: reached, start, stable, high, aborted: Vec::new() })
     }
 
     fn locate(&mut self, locate: &kernel::api::command::Locate) -> Result<Located, LocateError> {

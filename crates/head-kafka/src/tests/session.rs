@@ -282,9 +282,9 @@ fn replies_and_wakes_that_nobody_waits_for_change_nothing() {
     use kernel::api::error::PublishError;
     let mut client = Client::with_topic("t", 1);
     let catalog = client.kernel.catalog.clone();
-    for ticket in [0, 1, 1 << 32, u64::MAX] {
+    for request_id in [0, 1, 1 << 32, u64::MAX] {
         let reply = Reply::Published(Err(PublishError::NotFound));
-        client.session.handle_reply(client.now, &catalog, model::Ticket(ticket), reply);
+        client.session.handle_reply(client.now, &catalog, model::RequestId(request_id), reply);
     }
     client.session.handle_wake(client.now, &catalog, 12345);
     client.produce("t", 0, &["a"]);

@@ -99,8 +99,8 @@ fn page() -> String {
             Mode::PerBroker => "one",
             Mode::ClusterWide => "one, all",
         };
-        let acts = if Defaults::are_changed_by(definition.name) { "Acts." } else { "" };
-        writeln!(page, "{} | {who} | {acts} |", row(definition)).unwrap();
+        let inline_commands = if Defaults::are_changed_by(definition.name) { "Acts." } else { "" };
+        writeln!(page, "{} | {who} | {inline_commands} |", row(definition)).unwrap();
     }
     page += BROKER_FIXED;
     let fixed = broker::TABLE.iter().filter(|(_, mode)| *mode == Mode::ReadOnly);

@@ -21,7 +21,7 @@ use kernel::{Catalog, Command, Ctx, Effect, Shard};
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, Now, ProducerEpoch, ProducerId, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, Lsn, Now, ProducerEpoch, ProducerId, RequestId, ShardEpoch, ShardId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -49,12 +49,12 @@ impl Blobs for MapBlobs {
                 self.files.insert(name, parts.concat().into());
                 BlobDone::Put(Ok(()))
             }
-            BlobOp::PutPiece { name, at, parts, is_last: _ } => {
+            BlobOp::PutChunk { name, at, parts, is_last: _ } => {
                 let mut file = self.files.remove(&name).unwrap_or_default().to_vec();
                 file.truncate(at as usize);
                 file.extend_from_slice(&parts.concat());
                 self.files.insert(name, file.into());
-                BlobDone::PutPiece(Ok(()))
+                BlobDone::PutChunk(Ok(()))
             }
             BlobOp::Get { name, at, len } => {
                 let file = self.files.get(&name);
@@ -91,7 +91,7 @@ impl Blobs for MapBlobs {
 pub struct Shards {
     members: Vec<Member>,
     catalog: Catalog,
-    events: VecDeque<(HolderId, Event)>,
+    events: VecDeque<(ConnectionId, Event)>,
     messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
 }
 
@@ -178,8 +178,10 @@ impl Shards {
     fn take(&mut self, now: Now, at: usize, effect: Effect) {
         let member = &mut self.members[at];
         match effect {
-            Effect::Reply { holder, ticket, reply } => self.events.push_back((holder, Event::Reply(ticket, reply))),
-            Effect::Wake { holder, watch } => self.events.push_back((holder, Event::Wake(watch))),
+            Effect::Reply { connection, request_id, reply } => {
+                self.events.push_back((connection, Event::Reply(request_id, reply)))
+            }
+            Effect::Wake { connection, watch } => self.events.push_back((connection, Event::Wake(watch))),
             Effect::Deliver { .. } | Effect::Notice { .. } => panic!("nobody consumes from a queue"),
             Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
             Effect::Wal(WalOp::Append { lsn, body }) => {
@@ -218,8 +220,8 @@ impl Kernel for Shards {
         self.catalog.clone()
     }
 
-    fn submit(&mut self, now: Now, shard: ShardId, ticket: Ticket, command: Command) {
-        self.members[shard.0 as usize].shard.submit(now, &who(), ticket, command);
+    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command) {
+        self.members[shard.0 as usize].shard.submit(now, &who(), request_id, command);
     }
 
     fn next_event(&mut self, now: Now) -> Option<Event> {
@@ -232,15 +234,15 @@ impl Kernel for Shards {
 #[derive(Clone)]
 pub struct SharedShards {
     shards: Rc<RefCell<Shards>>,
-    holder: HolderId,
+    connection: ConnectionId,
 }
 
 impl SharedShards {
     /// Connects `clients` clients to a new set of shards.
     pub fn clients(shard_count: u32, clients: u64) -> Vec<Client<SharedShards>> {
         let shards = Rc::new(RefCell::new(Shards::new(shard_count)));
-        let seat = |holder| SharedShards { shards: shards.clone(), holder: HolderId(holder) };
-        (1..=clients).map(|holder| Client::of(Settings::default(), seat(holder))).collect()
+        let seat = |connection| SharedShards { shards: shards.clone(), connection: ConnectionId(connection) };
+        (1..=clients).map(|connection| Client::of(Settings::default(), seat(connection))).collect()
     }
 
     /// Reopens all shards from their storage. Every client must reconnect.
@@ -253,7 +255,7 @@ impl SharedShards {
     pub fn leave(&self, now: Now) {
         let mut shards = self.shards.borrow_mut();
         for member in &mut shards.members {
-            member.shard.submit(now, &self.who(), Ticket(0), Command::Gone);
+            member.shard.submit(now, &self.who(), RequestId(0), Command::Gone);
         }
     }
 }
@@ -263,20 +265,20 @@ impl Kernel for SharedShards {
         self.shards.borrow().catalog.clone()
     }
 
-    fn submit(&mut self, now: Now, shard: ShardId, ticket: Ticket, command: Command) {
+    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command) {
         let mut shards = self.shards.borrow_mut();
-        shards.members[shard.0 as usize].shard.submit(now, &self.who(), ticket, command);
+        shards.members[shard.0 as usize].shard.submit(now, &self.who(), request_id, command);
     }
 
     fn next_event(&mut self, now: Now) -> Option<Event> {
         let mut shards = self.shards.borrow_mut();
         shards.pump(now);
-        let at = shards.events.iter().position(|(holder, _)| *holder == self.holder)?;
+        let at = shards.events.iter().position(|(connection, _)| *connection == self.connection)?;
         shards.events.remove(at).map(|(_, event)| event)
     }
 
     fn who(&self) -> Ctx {
-        Ctx { holder: self.holder, ..who() }
+        Ctx { connection: self.connection, ..who() }
     }
 }
 
@@ -391,9 +393,9 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
                 origin: kernel::api::command::Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
-                writer: None,
+                transaction: None,
             };
-            client.kernel.submit(client.now, place.shard, Ticket(u64::MAX), Command::Publish(publish));
+            client.kernel.submit(client.now, place.shard, RequestId(u64::MAX), Command::Publish(publish));
             client.run();
             let (_, answer) = client.receive::<FetchRequest>(7).unwrap();
             assert_eq!(rows(&answer), [(2, 0, 1, i64::from(epoch))]);
@@ -531,7 +533,7 @@ fn spilled_and_unspilled_records_read_the_same() {
             client.produce("t", 0, &[large.as_str()]);
             client.produce("t", 1, &[large.as_str()]);
         }
-        let spilled: u64 = client.kernel.members.iter().map(|member| member.shard.figures().spills).sum();
+        let spilled: u64 = client.kernel.members.iter().map(|member| member.shard.stats().spills).sum();
         assert!(spilled > 0, "12 MB through tails of 8 MiB");
         for index in 0..2 {
             let mut at = 0;
@@ -559,7 +561,7 @@ fn on_a_full_disk_a_consumer_fetches_commits_and_joins() {
     let mut client = Client::of(Settings::default(), Shards::new(1));
     client.make_topic("t", 1);
     client.produce("t", 0, &["a"]);
-    client.kernel.members[0].shard.handle_wal(client.now, WalDone::Room { is_there: false, left_bytes: 1 << 20 });
+    client.kernel.members[0].shard.handle_wal(client.now, WalDone::Capacity { is_there: false, left_bytes: 1 << 20 });
     assert_eq!(rows(&client.call(7, &fetch("t", &[(0, 0)]))), [(0, 0, 1, 1)]);
     assert_eq!(commit(&mut client, 1), 0);
     let join = JoinGroupRequest::default()
@@ -579,5 +581,5 @@ fn retention_counts_the_records_that_a_group_has_not_read() {
     client.advance_ms(10_000);
     let shard = &mut client.kernel.members[0].shard;
     shard.handle_timeout(client.now);
-    assert_eq!(shard.figures().drops.iter().collect::<Vec<_>>(), [(DropReason::Retention, 2)]);
+    assert_eq!(shard.stats().drops.iter().collect::<Vec<_>>(), [(DropReason::Retention, 2)]);
 }

@@ -15,7 +15,7 @@ use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::Command;
 use kernel::api::error::CoordinatorError;
-use kernel::auth::entries::{Fact, FactKey};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey};
 use kernel::auth::quotas::{Amount, Amounts, Measure, Party, Subject};
 use kernel::auth::registry::{self, ACCESS, Change};
 use kernel::auth::{Action, Resource};
@@ -132,7 +132,7 @@ fn plan(entry: &AlterEntry, seen: &mut BTreeSet<Subject>) -> Result<Vec<Change>,
         if let Some(amount) = amount {
             subject.check(measure, amount).map_err(|error| invalid(format!("{}: {error}", operation.key.as_str())))?;
         }
-        if changes.insert(FactKey::Quota(subject.clone(), measure), amount.map(Fact::Quota)).is_some() {
+        if changes.insert(AuthEntryKey::Quota(subject.clone(), measure), amount.map(AuthEntry::Quota)).is_some() {
             return Err(invalid("The entry names a quota twice."));
         }
     }

@@ -32,8 +32,8 @@ fn check(cx: &Cx<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), (Er
     if !names.all(|name| cx.who.may_topic(name.as_str(), Action::Describe)) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
-    if let Some(flaw) = flaw(cx.format.version, request) {
-        return Err((ErrorCode::InvalidRequest, Some(flaw.to_owned())));
+    if let Some(violation) = violation(cx.format.version, request) {
+        return Err((ErrorCode::InvalidRequest, Some(violation.to_owned())));
     }
     if let Some(name) = request.server_assignor.as_ref().filter(|name| Assignor::named(name.as_str()).is_none()) {
         let message = format!("ServerAssignor {name:.255} is not supported. Supported assignors: uniform, range.");
@@ -49,7 +49,7 @@ fn check(cx: &Cx<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), (Er
 }
 
 /// The first rule of KIP-848 that a request breaks.
-fn flaw(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
+fn violation(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
     let is_blank = |text: &Text| text.as_str().trim().is_empty();
     let joins = request.member_epoch == JOINS;
     // Only a join of version 0 leaves the choice of the id to the broker.

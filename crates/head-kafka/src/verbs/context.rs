@@ -18,7 +18,7 @@ use contract::memory::ClientMemory;
 use kernel::api::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, api::transaction};
 use model::random::Random;
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::collections::VecDeque;
 
 /// The session state that a verb borrows.
@@ -39,7 +39,7 @@ pub struct Cx<'a> {
     pub fetches: &'a mut FetchState,
     pub share: &'a mut Option<Box<ShareSession>>,
     pub led: &'a mut LedShards,
-    pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
+    pub commands: &'a mut VecDeque<(ShardId, RequestId, Command, Sender)>,
     /// The request's sequence number on this connection.
     pub sequence: u32,
     pub correlation_id: i32,
@@ -62,9 +62,9 @@ impl Cx<'_> {
         Brokers::new(self.settings, self.catalog)
     }
 
-    /// The leader of the namespace's cell, which is controller and group coordinator at once.
+    /// The leader of the namespace's home shard, which is controller and group coordinator at once.
     pub fn controller(&self) -> Broker<'_> {
-        self.brokers().leader(self.catalog.cell(self.who.namespace))
+        self.brokers().leader(self.catalog.home_shard(self.who.namespace))
     }
 
     /// The partition's new leader, if the client must send its records there.
@@ -90,8 +90,8 @@ impl Cx<'_> {
     }
 
     pub fn send_as(&mut self, sender: Sender, part: u32, (shard, command): (ShardId, Command)) {
-        let ticket = Ticket(u64::from(self.sequence) << 32 | u64::from(part));
-        self.commands.push_back((shard, ticket, command, sender));
+        let request_id = RequestId(u64::from(self.sequence) << 32 | u64::from(part));
+        self.commands.push_back((shard, request_id, command, sender));
     }
 
     /// Sends this request's only command to the group coordinator.
@@ -99,9 +99,9 @@ impl Cx<'_> {
         self.send(0, map::ask(self.catalog, self.who, ask));
     }
 
-    /// Sends a request about transactions to the namespace's cell.
+    /// Sends a request about transactions to the namespace's home shard.
     pub fn transact(&mut self, part: u32, request: transaction::Request) {
-        self.send(part, (self.catalog.cell(self.who.namespace), Command::Transaction(Box::new(request))));
+        self.send(part, (self.catalog.home_shard(self.who.namespace), Command::Transaction(Box::new(request))));
     }
 
     pub fn answer(&self, body: &impl Field, error_code: i16) -> Outcome {

@@ -45,7 +45,7 @@ fn described(cx: &Cx<'_>, topic: &QuorumTopic) -> TopicData {
             error_code: if is_known { 0 } else { ErrorCode::UnknownTopicOrPartition.number() },
             error_message: None,
             leader_id: if is_known { cx.controller().id } else { -1 },
-            leader_epoch: if is_known { map::cell_epoch(cx.catalog, cx.who) } else { -1 },
+            leader_epoch: if is_known { map::home_shard_epoch(cx.catalog, cx.who) } else { -1 },
             high_watermark: if is_known { 0 } else { -1 },
             current_voters: if is_known { vec![voter] } else { Vec::new() },
             observers: Vec::new(),

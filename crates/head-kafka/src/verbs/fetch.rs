@@ -106,7 +106,7 @@ const RESERVED_MAX: usize = 64;
 const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
 pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
-    cx.fetches.zone.note_rack(request.rack_id.as_str());
+    cx.fetches.zone.track_rack(request.rack_id.as_str());
     let (session, kind) = match session_for(cx, &request) {
         Ok(found) => found,
         Err(code) => return Started::Done(refuse(cx, code)),
@@ -340,7 +340,7 @@ impl Running {
 
     fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, mut reply: ReadReply) -> PartResult {
         let from = reading.want.fetch_offset;
-        let is_gap = !reply.pieces.is_empty() && !map::has_records(&reply.pieces);
+        let is_gap = !reply.chunks.is_empty() && !map::has_records(&reply.chunks);
         let end = if self.isolation.committed_only { reply.stable } else { reply.high };
         // KafkaJS never moves past an empty batch by itself, so it must get the records behind.
         let hides = cx.format.version < EMPTY_BATCH_VERSION_MIN || (is_gap && reply.next < end);
@@ -416,7 +416,7 @@ impl Running {
     /// Empty batches do not end a long poll, or a client that stays before them would fetch without pause.
     fn has_only_gaps(&self) -> bool {
         let has_records =
-            |result: &PartResult| matches!(result, PartResult::Found(found) if map::has_records(&found.pieces));
+            |result: &PartResult| matches!(result, PartResult::Found(found) if map::has_records(&found.chunks));
         self.bytes > 0 && !self.parts.iter().filter_map(|part| part.result.as_ref()).any(has_records)
     }
 
@@ -449,9 +449,9 @@ impl Running {
             self.settle(slot, PartResult::Nothing(caught_up.watermarks));
             return true;
         }
-        let room = self.bytes_max.saturating_sub(self.bytes + self.bytes_reserved);
+        let capacity = self.bytes_max.saturating_sub(self.bytes + self.bytes_reserved);
         let limit = usize::try_from(want.bytes_max).unwrap_or(0).min(self.bytes_max.saturating_sub(self.bytes));
-        if limit > room && self.read_count > 0 {
+        if limit > capacity && self.read_count > 0 {
             return false;
         }
         let part = self.part_for(slot);
@@ -478,7 +478,7 @@ impl Running {
         let mut first_error = ErrorCode::None;
         let mut names_leader = false;
         // One topic usually has all partitions, so the first topic gets room for them all.
-        let mut room = answered.len();
+        let mut capacity = answered.len();
         for slot in answered {
             let result = self.part_of(slot).and_then(|part| self.parts[part].result.take());
             let session = &mut self.session;
@@ -529,7 +529,7 @@ impl Running {
             match responses.last_mut() {
                 Some((last, partitions)) if *last == wanted.topic => partitions.push(data),
                 _ => {
-                    let mut partitions = Vec::with_capacity(std::mem::replace(&mut room, 1));
+                    let mut partitions = Vec::with_capacity(std::mem::replace(&mut capacity, 1));
                     partitions.push(data);
                     responses.push((wanted.topic.clone(), partitions));
                 }
@@ -591,7 +591,7 @@ fn lead_away(cx: &mut Cx<'_>, reading: &PendingRead, offsets: Range<u64>) -> Opt
     let PendingRead { shard, partition, .. } = *reading;
     let gateway =
         gateway(cx, shard).filter(|_| cx.brokers().leads(shard) && cx.format.version >= REPLICA_VERSION_MIN)?;
-    let is_shared = cx.settings.zone_reads.note(cx.now, partition, gateway, cx.who.holder, offsets);
+    let is_shared = cx.settings.zone_reads.track(cx.now, partition, gateway, cx.who.connection, offsets);
     if !is_shared || !cx.fetches.zone.take_turn(cx.now, partition) {
         return None;
     }
@@ -605,6 +605,6 @@ fn lead_away(cx: &mut Cx<'_>, reading: &PendingRead, offsets: Range<u64>) -> Opt
 
 fn nothing(index: i32, watermarks: Watermarks, isolation: IsolationLevel) -> PartitionData {
     let aborted = isolation.committed_only.then(Vec::new);
-    let found = PartitionRead { pieces: Vec::new(), bytes: 0, watermarks, aborted, caught_up_at: None };
+    let found = PartitionRead { chunks: Vec::new(), bytes: 0, watermarks, aborted, caught_up_at: None };
     map::partition_data(index, found)
 }

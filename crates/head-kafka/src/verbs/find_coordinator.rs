@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! FindCoordinator: returns the leader of the namespace's cell. Every other broker forwards its requests there.
+//! FindCoordinator: returns the leader of the namespace's home shard. Every other broker forwards its requests there.
 
 use super::context::Cx;
 use super::outcome::{Outcome, first_error};

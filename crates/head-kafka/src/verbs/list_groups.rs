@@ -10,7 +10,7 @@ use crate::errors;
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) -> Started<()> {
-    if !cx.brokers().reports(cx.catalog.cell(cx.who.namespace)) {
+    if !cx.brokers().reports(cx.catalog.home_shard(cx.who.namespace)) {
         return Started::Done(
             cx.answer(&ListGroupsResponse { throttle_time_ms: 0, error_code: 0, groups: Vec::new() }, 0),
         );

@@ -36,8 +36,8 @@ pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Started<Running> {
         for partition in &topic.partitions {
             let response = if seen.insert(partition.partition_index) {
                 let place = found.and_then(|topic| map::place(cx.catalog, topic, partition.partition_index));
-                let question = map::question(partition.timestamp, cx.format.version);
-                match (place, question) {
+                let query = map::query(partition.timestamp, cx.format.version);
+                match (place, query) {
                     (Err(code), _) | (_, Err(code)) => refuse(partition, code),
                     (Ok(_), Ok(OffsetQuery::Nothing)) => map::located(partition.partition_index, None),
                     (Ok(place), Ok(OffsetQuery::Ask(by))) => {

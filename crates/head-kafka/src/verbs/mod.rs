@@ -73,7 +73,7 @@ use crate::coordinator::messages::{Answer, ShareHeartbeat};
 use crate::wire::Text;
 use asks::GroupReply;
 use bytes::Bytes;
-use contract::login::Verdict;
+use contract::login::DriverReply;
 use contract::tasks::Task;
 use kernel::Reply;
 use kernel::api::error::CoordinatorError;
@@ -252,11 +252,11 @@ impl Running {
         }
     }
 
-    /// Handles the driver's answer to this request's question.
-    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict) -> Option<Outcome> {
+    /// Handles the driver's answer to this request's request.
+    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: DriverReply) -> Option<Outcome> {
         match (self, verdict) {
             (Running::SaslAuthenticate(running), verdict) => running.verdict(cx, verdict),
-            (Running::ScramCredentials(running), Verdict::Edited(result)) => running.edited(cx, result),
+            (Running::ScramCredentials(running), DriverReply::Edited(result)) => running.edited(cx, result),
             (_, _) => Some(unexpected_reply()),
         }
     }

@@ -51,14 +51,14 @@ pub fn start_in_transaction(cx: &mut Cx<'_>, request: TxnOffsetCommitRequest) ->
         retention_time_ms: -1,
         topics: topics.collect(),
     };
-    let writer = InTransaction { name: request.transactional_id.as_str().into(), joins: cx.format.version >= 5 };
-    commit(cx, plain, Some((writer, map::identity((request.producer_id, request.producer_epoch)))))
+    let transaction = InTransaction { name: request.transactional_id.as_str().into(), joins: cx.format.version >= 5 };
+    commit(cx, plain, Some((transaction, map::identity((request.producer_id, request.producer_epoch)))))
 }
 
 fn commit(
     cx: &mut Cx<'_>,
     request: OffsetCommitRequest,
-    writer: Option<(InTransaction, Identity)>,
+    transaction: Option<(InTransaction, Identity)>,
 ) -> Started<Running> {
     let mut running = Running {
         response: OffsetCommitResponse { throttle_time_ms: 0, topics: Vec::with_capacity(request.topics.len()) },
@@ -66,8 +66,8 @@ fn commit(
         has_generation: request.generation_id_or_member_epoch >= 0,
     };
     let mut topics = Vec::new();
-    let permitted = match &writer {
-        Some((writer, _)) if !map::may_transaction(cx.who, &writer.name, Action::Write) => {
+    let permitted = match &transaction {
+        Some((transaction, _)) if !map::may_transaction(cx.who, &transaction.name, Action::Write) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
         _ if !cx.who.may_group(request.group_id.as_str(), Action::Read) => Err(ErrorCode::GroupAuthorizationFailed),
@@ -87,11 +87,11 @@ fn commit(
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         topics,
-        is_staged: writer.is_some(),
+        is_staged: transaction.is_some(),
     });
-    match writer {
+    match transaction {
         None => cx.ask(&ask),
-        Some((writer, producer)) => cx.send(0, map::ask_in(cx.catalog, cx.who, writer, producer, &ask)),
+        Some((transaction, producer)) => cx.send(0, map::ask_in(cx.catalog, cx.who, transaction, producer, &ask)),
     }
     Started::Running(running)
 }

@@ -19,7 +19,7 @@ pub enum Outcome {
 
 /// The first step of a verb. `R` is the state that the verb keeps until its replies arrive.
 pub enum Started<R> {
-    /// The verb has sent commands or asked a question.
+    /// The verb has sent commands or asked a request.
     Running(R),
     /// The verb knew the outcome at once.
     Done(Outcome),
@@ -34,7 +34,7 @@ impl<R> Started<R> {
     }
 }
 
-/// Closes the connection after a reply of the wrong type, which means that the driver confused its tickets.
+/// Closes the connection after a reply of the wrong type, which means that the driver confused its request ids.
 pub fn unexpected_reply() -> Outcome {
     Outcome::Close("the kernel's reply does not match the command".to_owned())
 }

@@ -11,7 +11,7 @@ use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuth
 use crate::wire::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use crate::wire::{Encoded, ErrorCode, Text};
 use bytes::Bytes;
-use contract::login::{Mechanism, Proof, Question, Secret, Verdict};
+use contract::login::{DriverReply, DriverRequest, Mechanism, Proof, Secret};
 
 /// A longer message fails the login. A waiting password check holds its message.
 const MESSAGE_BYTES_MAX: usize = 48 * 1024;
@@ -55,34 +55,34 @@ pub fn authenticate(cx: &mut Cx<'_>, request: SaslAuthenticateRequest) -> Starte
     // The copy frees the input buffer while the check waits.
     let message = Secret(Bytes::copy_from_slice(&request.auth_bytes));
     cx.login.phase = Phase::Exchanging { mechanism, is_bare, has_started: true };
-    cx.login.question = Some(match has_started {
-        true => Question::Respond(message),
-        false => Question::Login(Proof::Sasl { mechanism, message }),
+    cx.login.driver_request = Some(match has_started {
+        true => DriverRequest::Respond(message),
+        false => DriverRequest::Login(Proof::Sasl { mechanism, message }),
     });
     Started::Running(Running { mechanism, last_message: Secret::default(), lifetime_ms: None })
 }
 
 impl Running {
-    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict) -> Option<Outcome> {
+    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: DriverReply) -> Option<Outcome> {
         match verdict {
-            Verdict::Challenge(challenge) => Some(send(cx, challenge.0, 0)),
-            Verdict::LoggedIn { message, expires_at_ms } => {
+            DriverReply::Challenge(challenge) => Some(send(cx, challenge.0, 0)),
+            DriverReply::LoggedIn { message, expires_at_ms } => {
                 // A lifetime of 0 would tell the client that the login never expires.
                 let token_ms =
                     expires_at_ms.map(|at_ms| at_ms.saturating_sub(cx.now.wall_ms).clamp(1, i32::MAX as u64));
                 self.lifetime_ms = token_ms.into_iter().chain(cx.settings.login_lifetime_ms_max).min();
                 self.last_message = message;
-                cx.login.question = Some(Question::Visit);
+                cx.login.driver_request = Some(DriverRequest::Visit);
                 None
             }
-            Verdict::Granted(_) => {
+            DriverReply::Granted(_) => {
                 let outcome = send(cx, self.last_message.0.clone(), self.lifetime_ms.unwrap_or(0) as i64);
                 let expires_us = self.lifetime_ms.map_or(u64::MAX, |lifetime_ms| cx.now.mono_us + lifetime_ms * 1000);
                 cx.login.phase = Phase::LoggedIn { mechanism: Some(self.mechanism), expires_us };
                 Some(outcome)
             }
-            Verdict::Refused(refusal) => Some(fail(cx, ErrorCode::SaslAuthenticationFailed, &explain(refusal))),
-            Verdict::Edited(_) | Verdict::Redriven(_) => Some(unexpected_reply()),
+            DriverReply::Refused(refusal) => Some(fail(cx, ErrorCode::SaslAuthenticationFailed, &explain(refusal))),
+            DriverReply::Edited(_) | DriverReply::Redriven(_) => Some(unexpected_reply()),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Running {
 fn send(cx: &Cx<'_>, auth_bytes: Bytes, session_lifetime_ms: i64) -> Outcome {
     if cx.login.is_bare() {
         let frame = [&(auth_bytes.len() as u32).to_be_bytes()[..], &auth_bytes].concat();
-        return Outcome::Answer { frame: Encoded::Pieces(vec![frame.into()]), error_code: 0 };
+        return Outcome::Answer { frame: Encoded::Chunks(vec![frame.into()]), error_code: 0 };
     }
     cx.answer(&SaslAuthenticateResponse { error_code: 0, error_message: None, auth_bytes, session_lifetime_ms }, 0)
 }

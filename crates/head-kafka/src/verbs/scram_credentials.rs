@@ -15,7 +15,7 @@ use crate::wire::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 use crate::wire::{ErrorCode, Text};
-use contract::login::{Mechanism, Question, Secret};
+use contract::login::{DriverRequest, Mechanism, Secret};
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::Action;
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl Running {
                 Ok(edit) => {
                     let request =
                         EditUser { by: Arc::new(cx.who.clone()), user: user.as_str().into(), edits: vec![edit] };
-                    cx.login.question = Some(Question::EditUser(request));
+                    cx.login.driver_request = Some(DriverRequest::EditUser(request));
                     return None;
                 }
                 Err(failure) => self.finish_first(Some(failure)),

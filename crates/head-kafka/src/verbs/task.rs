@@ -12,9 +12,9 @@ use crate::coordinator::GROUPS;
 use crate::coordinator::messages::{Answer, Ask};
 use crate::errors;
 use crate::wire::{ErrorCode, Field};
-use contract::tasks::{TICKET_MIN, Task, Tasks};
+use contract::tasks::{REQUEST_ID_MIN, Task, Tasks};
 use kernel::{Command, Reply};
-use model::Ticket;
+use model::RequestId;
 use std::sync::Arc;
 
 /// The last step of a task.
@@ -43,7 +43,7 @@ pub fn answer(response: impl Field + Send + 'static, error_code: i16) -> Finish 
 
 /// Asks the group coordinator. The request leaves at once.
 pub fn coordinate(task: &Task, ask: &Ask) -> impl Future<Output = Result<Answer, ErrorCode>> + use<> {
-    let asked = task.ask(task.cell(), Command::Coordinator { which: GROUPS, input: ask.encode() });
+    let asked = task.ask(task.home_shard(), Command::Coordinator { which: GROUPS, input: ask.encode() });
     async {
         match asked.await {
             Reply::Coordinated(Ok(answer)) => Answer::decode(answer).map_err(|_| ErrorCode::UnknownServerError),
@@ -55,7 +55,7 @@ pub fn coordinate(task: &Task, ask: &Ask) -> impl Future<Output = Result<Answer,
 
 impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
-        self.0.handle_reply(Ticket(TICKET_MIN + u64::from(part)), reply);
+        self.0.handle_reply(RequestId(REQUEST_ID_MIN + u64::from(part)), reply);
         self.advance(cx)
     }
 
@@ -64,7 +64,7 @@ impl Running {
         self.0.observe(cx.now, cx.catalog);
         let done = self.0.poll_done();
         while let Some(submission) = self.0.poll_command() {
-            cx.send((submission.ticket.0 - TICKET_MIN) as u32, (submission.shard, submission.command));
+            cx.send((submission.request_id.0 - REQUEST_ID_MIN) as u32, (submission.shard, submission.command));
         }
         done.map(|(_, finish)| finish(cx))
     }

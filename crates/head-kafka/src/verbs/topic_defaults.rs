@@ -19,11 +19,11 @@ pub const PART: u32 = u32::MAX;
 
 /// Requests the defaults from the config coordinator.
 pub fn ask(cx: &mut Cx<'_>) {
-    cx.send(PART, map::configs(cx.catalog, cx.who, &question(cx.settings.node_id)));
+    cx.send(PART, map::configs(cx.catalog, cx.who, &query(cx.settings.node_id)));
 }
 
 /// Asks for the settings of this broker and for the settings of all brokers.
-pub fn question(node_id: i32) -> Ask {
+pub fn query(node_id: i32) -> Ask {
     let named = |name: &str| Resource { resource_type: BROKER, resource_name: Text::from(name) };
     Ask::Get(Get { resources: vec![named(&node_id.to_string()), named("")] })
 }

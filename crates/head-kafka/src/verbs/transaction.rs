@@ -4,9 +4,9 @@
 //! Both protocols run at once. The old protocol (KIP-98) joins with the first two requests, and keeps its epoch. In
 //! KIP-890's version 2, Produce and TxnOffsetCommit join by themselves, and EndTxn raises the epoch.
 //!
-//! The cell challenges an old EndTxn from an unexpected connection, because that request may be a delayed copy from an
-//! earlier transaction. KafkaJS never repeats EndTxn, so the head repeats the request where no such copy is possible:
-//! on a connection that is younger than the open transaction.
+//! The home shard challenges an old EndTxn from an unexpected connection, because that request may be a delayed copy
+//! from an earlier transaction. KafkaJS never repeats EndTxn, so the head repeats the request where no such copy is
+//! possible: on a connection that is younger than the open transaction.
 
 use super::context::Cx;
 use super::outcome::{Outcome, Started, first_error, unexpected_reply};
@@ -16,21 +16,21 @@ use crate::wire::messages::transactions::{
     PartitionCode, PartitionCodesResponse, TopicCodes,
 };
 use crate::{errors, map};
-use kernel::api::error::WriterError;
+use kernel::api::error::TransactionalIdError;
 use kernel::api::transaction::{Answer, Marker, Request, Selection, TransactionError};
 use kernel::auth::Action;
 
 /// The first version of these three requests that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
-const NOT_OPEN: TransactionError = TransactionError::Writer(WriterError::NotOpen);
-const CHALLENGED: TransactionError = TransactionError::Writer(WriterError::Challenged);
+const NOT_OPEN: TransactionError = TransactionError::TransactionalId(TransactionalIdError::NotOpen);
+const CHALLENGED: TransactionError = TransactionError::TransactionalId(TransactionalIdError::Challenged);
 
-/// A request that awaits the cell's answer.
+/// A request that awaits the home shard's answer.
 pub enum Running {
     AddPartitions(Vec<TopicCodes>),
     AddOffsets,
     End(Request),
-    /// The cell has challenged this end, and is asked for the transaction's age.
+    /// The home shard has challenged this end, and is asked for the transaction's age.
     Challenged(Request),
     EndRepeated,
 }

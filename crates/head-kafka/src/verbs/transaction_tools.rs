@@ -13,7 +13,9 @@ use crate::wire::messages::transactions::{
 };
 use crate::wire::{ErrorCode, Text};
 use crate::{errors, map};
-use kernel::api::transaction::{Answer, Marker, Request, Selection, Status, Target, TransactionError, WriterRow};
+use kernel::api::transaction::{
+    Answer, Marker, Request, Selection, Status, Target, TransactionDescription, TransactionError,
+};
 use kernel::auth::{Action, Pattern};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +32,7 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-/// A request that awaits the cell's answers.
+/// A request that awaits the home shard's answers.
 pub enum Running {
     List(Box<Filters>),
     Describe(Vec<Text>),
@@ -69,7 +71,7 @@ pub fn list(cx: &mut Cx<'_>, request: ListTransactionsRequest) -> Started<Runnin
             Err(_) => return Started::Done(filters.answer(cx, ErrorCode::InvalidRegularExpression, Vec::new())),
         }
     }
-    if !cx.brokers().reports(cx.catalog.cell(cx.who.namespace)) {
+    if !cx.brokers().reports(cx.catalog.home_shard(cx.who.namespace)) {
         return Started::Done(filters.answer(cx, ErrorCode::None, Vec::new()));
     }
     let wants_idle = filters.states.is_empty() || [0, 2, 3].iter().any(|at| filters.states.contains(STATES[*at]));
@@ -78,16 +80,17 @@ pub fn list(cx: &mut Cx<'_>, request: ListTransactionsRequest) -> Started<Runnin
 }
 
 impl Filters {
-    fn answer(&self, cx: &Cx<'_>, code: ErrorCode, rows: Vec<WriterRow>) -> Outcome {
-        let is_old =
-            |row: &WriterRow, ms| row.status == Status::Open && cx.now.wall_ms.saturating_sub(row.since_ms) > ms;
-        let matches = |row: &WriterRow| {
+    fn answer(&self, cx: &Cx<'_>, code: ErrorCode, rows: Vec<TransactionDescription>) -> Outcome {
+        let is_old = |row: &TransactionDescription, ms| {
+            row.status == Status::Open && cx.now.wall_ms.saturating_sub(row.since_ms) > ms
+        };
+        let matches = |row: &TransactionDescription| {
             (self.states.is_empty() || self.states.contains(state(row.status)))
                 && (self.producers.is_empty() || self.producers.contains(&row.producer.id.0))
                 && self.older_ms.is_none_or(|ms| is_old(row, ms))
                 && self.names.matches(row.name.as_bytes())
         };
-        let listed = |row: WriterRow| ListedTransaction {
+        let listed = |row: TransactionDescription| ListedTransaction {
             transactional_id: Text::from(&*row.name),
             producer_id: row.producer.id.0,
             transaction_state: state(row.status).into(),
@@ -111,7 +114,7 @@ pub fn describe(cx: &mut Cx<'_>, request: DescribeTransactionsRequest) -> Starte
     Started::Running(Running::Describe(ids))
 }
 
-fn described(cx: &Cx<'_>, ids: Vec<Text>, otherwise: ErrorCode, rows: &[WriterRow]) -> Outcome {
+fn described(cx: &Cx<'_>, ids: Vec<Text>, otherwise: ErrorCode, rows: &[TransactionDescription]) -> Outcome {
     let describe = |id: Text| {
         let row = rows.binary_search_by(|row| (*row.name).cmp(id.as_str())).ok().map(|at| &rows[at]);
         let code = match row {
@@ -139,7 +142,7 @@ fn described(cx: &Cx<'_>, ids: Vec<Text>, otherwise: ErrorCode, rows: &[WriterRo
 }
 
 /// The joined partitions of the topics that the client may describe.
-fn topics_of(cx: &Cx<'_>, row: &WriterRow) -> Vec<TopicPartitions> {
+fn topics_of(cx: &Cx<'_>, row: &TransactionDescription) -> Vec<TopicPartitions> {
     let mut by_topic: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     row.partitions.iter().for_each(|(topic, index)| by_topic.entry(*topic).or_default().push(*index as i32));
     let named = |(topic, partitions)| {

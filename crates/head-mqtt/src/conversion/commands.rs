@@ -15,13 +15,13 @@ use crate::topic;
 use crate::wire::properties::{self, CORRELATION_DATA, MESSAGE_EXPIRY, RESPONSE_TOPIC, USER_PROPERTY, Value};
 use crate::wire::{Properties, Qos, as_text};
 use kernel::api::origin::Origin;
-use kernel::api::query::BindingFigures;
+use kernel::api::query::BindingStats;
 use kernel::api::queue::{Bind, BindTo};
 use kernel::telemetry::drops::DropReason;
 use model::batch::Record;
 use model::cloud_event::{CloudEvent, Spelling};
 
-/// The highest value of `mqtt.packet_bytes_max`, for which the notes of retained messages are made.
+/// The highest value of `mqtt.packet_bytes_max`, for which the key-value pairs of retained messages are made.
 const BYTES_MAX: usize = 7 * 1024 * 1024;
 
 /// Publishes the records of `topic` whose names match `filter`.
@@ -52,7 +52,7 @@ impl CommandTopic {
     }
 
     /// Reverses [`CommandTopic::bind`]. `None` for every other binding.
-    pub fn of(binding: &BindingFigures) -> Option<CommandTopic> {
+    pub fn of(binding: &BindingStats) -> Option<CommandTopic> {
         let Options::Commands { filter } = Options::decode(&binding.arguments)? else { return None };
         Some(CommandTopic { topic: binding.source.to_string(), filter: filter.to_owned() })
     }
@@ -60,7 +60,7 @@ impl CommandTopic {
 
 /// The reason why a record is no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum InvalidCommand {
     Name,
     OutsideFilter,
     Qos,
@@ -69,16 +69,18 @@ pub(crate) enum Flaw {
     TooLarge,
 }
 
-impl Flaw {
+impl InvalidCommand {
     /// The counted reason, and the sentence for the log.
     pub(crate) fn explain(self) -> (DropReason, &'static str) {
         match self {
-            Flaw::Name => (DropReason::BadName, "the name is empty, is no text, has a wildcard or begins with $"),
-            Flaw::OutsideFilter => (DropReason::Denied, "the name does not match the topic's filter"),
-            Flaw::Qos => (DropReason::Unreadable, "mqtt-qos must be the text 0, 1 or 2"),
-            Flaw::Retain => (DropReason::Unreadable, "mqtt-retain must be the text true or false"),
-            Flaw::Expiry => (DropReason::Unreadable, "mqtt-expiry must be a number of seconds, as text"),
-            Flaw::TooLarge => (DropReason::TooLarge, "the message exceeds 7 MiB"),
+            InvalidCommand::Name => {
+                (DropReason::BadName, "the name is empty, is no text, has a wildcard or begins with $")
+            }
+            InvalidCommand::OutsideFilter => (DropReason::Denied, "the name does not match the topic's filter"),
+            InvalidCommand::Qos => (DropReason::Unreadable, "mqtt-qos must be the text 0, 1 or 2"),
+            InvalidCommand::Retain => (DropReason::Unreadable, "mqtt-retain must be the text true or false"),
+            InvalidCommand::Expiry => (DropReason::Unreadable, "mqtt-expiry must be a number of seconds, as text"),
+            InvalidCommand::TooLarge => (DropReason::TooLarge, "the message exceeds 7 MiB"),
         }
     }
 }
@@ -94,35 +96,35 @@ pub(crate) fn read<'a>(
     (record, origin): (&Record<'a>, Origin),
     filter: &str,
     buffer: &'a mut Vec<u8>,
-) -> Result<Message<'a>, Flaw> {
+) -> Result<Message<'a>, InvalidCommand> {
     let name = as_text(name_of(record)).filter(|name| topic::is_name(name.as_bytes()) && !name.starts_with('$'));
-    let name = name.ok_or(Flaw::Name)?;
+    let name = name.ok_or(InvalidCommand::Name)?;
     if !topic::matches(filter.as_bytes(), name.as_bytes()) {
-        return Err(Flaw::OutsideFilter);
+        return Err(InvalidCommand::OutsideFilter);
     }
     let qos = match header(record, QOS) {
         Some(b"0") => Qos::AtMostOnce,
         Some(b"1") | None => Qos::AtLeastOnce,
         Some(b"2") => Qos::ExactlyOnce,
-        Some(_) => return Err(Flaw::Qos),
+        Some(_) => return Err(InvalidCommand::Qos),
     };
     let retain = match header(record, RETAIN).map(<[u8]>::to_ascii_lowercase).as_deref() {
         Some(b"true" | b"1") => true,
         Some(b"false" | b"0") | None => false,
-        Some(_) => return Err(Flaw::Retain),
+        Some(_) => return Err(InvalidCommand::Retain),
     };
     if let Some(text) = header(record, EXPIRY) {
-        let seconds = as_text(text).and_then(|text| text.parse().ok()).ok_or(Flaw::Expiry)?;
+        let seconds = as_text(text).and_then(|text| text.parse().ok()).ok_or(InvalidCommand::Expiry)?;
         properties::put(buffer, MESSAGE_EXPIRY, Value::Number(seconds));
     }
     if record.fields.len() > BYTES_MAX {
-        return Err(Flaw::TooLarge);
+        return Err(InvalidCommand::TooLarge);
     }
     put_properties(record, origin, buffer);
     let properties = Properties(buffer);
     let payload = record.value.unwrap_or_default();
     if name.len() + buffer.len() + payload.len() > BYTES_MAX {
-        return Err(Flaw::TooLarge);
+        return Err(InvalidCommand::TooLarge);
     }
     Ok(Message { qos, retain, publisher: 0, since_ms: now_ms, topic: name, properties, payload })
 }

@@ -20,7 +20,7 @@ pub use recording::{RecordKey, Recording};
 use crate::topic;
 use kernel::routing::Arguments;
 
-/// The coordinator that converts, for [`kernel::api::query::Survey::Conversions`].
+/// The coordinator that converts, for [`kernel::api::query::QueueQuery::Conversions`].
 pub const CONVERTER: u8 = crate::coordinator::WHICH;
 
 /// Only the broker writes headers with this prefix into a recording, and commands never pass them on.

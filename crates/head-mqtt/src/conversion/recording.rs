@@ -15,7 +15,7 @@ use crate::wire::{Properties, as_text};
 use crate::{ORIGIN, topic};
 use kernel::api::coordinator::{Converted, Unconverted};
 use kernel::api::origin::Origin;
-use kernel::api::query::BindingFigures;
+use kernel::api::query::BindingStats;
 use kernel::api::queue::{Bind, BindTo, Route};
 use kernel::telemetry::drops::DropReason;
 use model::batch::{self, Builder, Records};
@@ -108,7 +108,7 @@ impl Recording {
     }
 
     /// Reverses [`Recording::bind`]. `None` for every other binding.
-    pub fn of(binding: &BindingFigures) -> Option<Recording> {
+    pub fn of(binding: &BindingStats) -> Option<Recording> {
         let (Options::Recording(key), BindTo::Queue(name)) =
             (Options::decode(&binding.arguments)?, &binding.destination)
         else {

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers the shard when records match a recording or a topic of commands (`conversion/`).
 //!
-//! Invariant: a retained command's note shares a frame with its record, so a crash keeps both or neither.
+//! Invariant: a retained command's key-value pair shares a frame with its record, so a crash keeps both or neither.
 
 use super::Sessions;
-use super::publishing::retained_note;
+use super::publishing::retained_pair;
 use crate::conversion::{Options, commands, recording};
 use crate::message::Message;
 use crate::{record, topic};
-use kernel::api::coordinator::{Converted, Note, Unconverted};
+use kernel::api::coordinator::{Converted, KvPair, Unconverted};
 use kernel::telemetry::drops::DropReason;
 use kernel::telemetry::refusal::Requester;
 use model::batch::{self, Records};
@@ -31,7 +31,7 @@ impl Sessions {
     }
 
     fn convert_commands(&self, now_ms: u64, filter: &str, unconverted: &Unconverted<'_>) -> Converted {
-        let Unconverted { batch, origin, user, mut noted_bytes, .. } = *unconverted;
+        let Unconverted { batch, origin, user, mut uncounted_bytes, .. } = *unconverted;
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return unreadable(unconverted) };
         let mut converted = Converted::default();
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
@@ -39,11 +39,11 @@ impl Sessions {
                 Ok(message) => {
                     converted.routes.push(record::route(now_ms, &message, 0));
                     if message.retain {
-                        converted.notes.push(self.retain_command(&message, unconverted, &mut noted_bytes));
+                        converted.pairs.push(self.retain_command(&message, unconverted, &mut uncounted_bytes));
                     }
                 }
-                Err(flaw) => {
-                    let (reason, why) = flaw.explain();
+                Err(violation) => {
+                    let (reason, why) = violation.explain();
                     let object = format_args!("command for {}", commands::name_of(&record).escape_ascii());
                     let outcome = format_args!("the record reaches no device: {why}");
                     Requester { user, ..Requester::default() }.refused(object, "MQTT commands", outcome);
@@ -55,14 +55,19 @@ impl Sessions {
     }
 
     /// Without room, subscribers still get the command, and the older retained message ends: that message is stale.
-    fn retain_command(&self, message: &Message<'_>, unconverted: &Unconverted<'_>, noted_bytes: &mut u64) -> Note {
+    fn retain_command(
+        &self,
+        message: &Message<'_>,
+        unconverted: &Unconverted<'_>,
+        uncounted_bytes: &mut u64,
+    ) -> KvPair {
         let growth = self.retained_growth(unconverted.namespace, message) as u64;
-        let room = || self.retained_room(&(unconverted.room)());
-        if growth > 0 && room().check(format_args!("topic {}", message.topic), *noted_bytes + growth).is_err() {
-            return retained_note(unconverted.namespace, &Message { payload: &[], ..*message });
+        let capacity = || self.retained_capacity(&(unconverted.capacity)());
+        if growth > 0 && capacity().check(format_args!("topic {}", message.topic), *uncounted_bytes + growth).is_err() {
+            return retained_pair(unconverted.namespace, &Message { payload: &[], ..*message });
         }
-        *noted_bytes += growth;
-        retained_note(unconverted.namespace, message)
+        *uncounted_bytes += growth;
+        retained_pair(unconverted.namespace, message)
     }
 }
 

@@ -18,11 +18,11 @@ use super::subscribing::foreign_binding;
 use super::{Sequel, Sessions, TIMER_BYTES_MAX};
 use crate::topic::{self, EXCHANGE, LOG};
 use bytes::Bytes;
-use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, QueueError};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, QueueError};
 use kernel::auth::{Action, Principal};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NamespaceId, TopicId};
+use model::{ConnectionId, NamespaceId, TopicId};
 use std::sync::Arc;
 
 /// One decision looks at this many subscriptions.
@@ -31,20 +31,20 @@ const SLICE_SUBSCRIPTIONS_MAX: usize = 256;
 const RETRY_MS: u64 = 1_000;
 
 impl Sessions {
-    /// Most first levels name no topic, so the act may fail.
+    /// Most first levels name no topic, so the inline command may fail.
     pub(super) fn bind_foreign(&mut self, ctx: &Ctx, queue: Arc<str>, filter: &str) {
         let Some(bind) = foreign_binding(queue, filter) else { return };
         let namespace = ctx.namespace;
         let whole = topic::key(filter);
         if ctx.allows(topic::records_under(ctx, &bind.source, &bind.key, &whole), Action::Read) {
             // Unchecked: a filter may be wider than the user's rights, because the session asks about each delivery.
-            let act = self.act_as(ctx.unchecked(), Command::Bind(bind));
-            return self.sequels.push(Sequel::BoundForeign { namespace, act });
+            let inline = self.run_inline_as(ctx.unchecked(), Command::Bind(bind));
+            return self.sequels.push(Sequel::BoundForeign { namespace, inline });
         }
         let name = bind.source;
-        let look = DeclareRoutedTopic { id: TopicId::NONE, name, settings: None, by_policy: false, is_given: false };
-        let act = self.act(namespace, Command::DeclareRoutedTopic(look));
-        self.sequels.push(Sequel::Withheld { ctx: ctx.clone(), filter: filter.into(), act });
+        let look = DeclareExchange { id: TopicId::NONE, name, settings: None, by_policy: false, is_given: false };
+        let inline = self.run_inline(namespace, Command::DeclareExchange(look));
+        self.sequels.push(Sequel::Withheld { ctx: ctx.clone(), filter: filter.into(), inline });
     }
 
     pub(super) fn bound_foreign(&mut self, namespace: NamespaceId, reply: &Reply) {
@@ -63,7 +63,7 @@ impl Sessions {
 
     /// Logs a missing right, if `reply` says that the topic exists.
     pub(super) fn report_withheld(&mut self, ctx: &Ctx, filter: &str, reply: &Reply) {
-        if let (Reply::RoutedTopic(Ok(_)), Some((source, _))) = (reply, topic::foreign(filter)) {
+        if let (Reply::Exchange(Ok(_)), Some((source, _))) = (reply, topic::foreign(filter)) {
             let outcome =
                 format_args!("access denied: the MQTT filter {filter} gets no records without the right Read");
             ctx.refused(format_args!("topic {source}"), "permission", outcome);
@@ -125,14 +125,14 @@ impl Sessions {
     /// The user of a session, without an address. `None` if that user no longer exists.
     fn subscriber(&self, namespace: NamespaceId, queue: &str) -> Option<Ctx> {
         let session = Key::session(namespace, queue);
-        let note = self.session_note(&session)?;
-        let principal = match &*note.user {
+        let pair = self.session_pair(&session)?;
+        let principal = match &*pair.user {
             "" => Principal::Anonymous,
-            user if note.needs_no_account => self.access.certified(namespace, user)?,
+            user if pair.needs_no_account => self.access.certified(namespace, user)?,
             user => self.access.visitor(namespace, user)?,
         };
-        let principal = principal.with_client_id(&note.client_id(&session));
-        Some(Ctx { principal, namespace, holder: HolderId(0) })
+        let principal = principal.with_client_id(&pair.client_id(&session));
+        Some(Ctx { principal, namespace, connection: ConnectionId(0) })
     }
 
     /// Earlier versions left two bindings that would make a new topic of this name record every message.
@@ -141,7 +141,7 @@ impl Sessions {
             let source = source.into();
             let destination = BindTo::Topic(destination.into());
             let bind = Bind { source, destination, key: Arc::from(*b"#"), arguments: Arguments::default() };
-            self.act(namespace, Command::Unbind(bind));
+            self.run_inline(namespace, Command::Unbind(bind));
         }
     }
 }

@@ -12,10 +12,10 @@
 //! A late will would tell subscribers that a connected client is gone. A will's delay ends the same way.
 
 use super::Sessions;
-use super::pairs::{self, IN_USE, Key, NEVER, SHARE, SUBSCRIPTION, SessionNote, WILL};
-use super::store::{NOTE_BYTES, Table};
+use super::pairs::{self, IN_USE, Key, NEVER, SHARE, SUBSCRIPTION, SessionValue, WILL};
+use super::store::{PAIR_BYTES, Table};
 use crate::subscription::Subscription;
-use kernel::api::coordinator::LogRoom;
+use kernel::api::coordinator::LogCapacity;
 use kernel::telemetry::drops::{DropReason, Dropped};
 use std::collections::BTreeMap;
 
@@ -24,18 +24,18 @@ const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct FullDisk {
-    room: LogRoom,
+    capacity: LogCapacity,
     /// At most one entry for each session or will in the store.
     postponed: BTreeMap<Key, Postponed>,
     waiting_bytes: usize,
     pub drops: Vec<Dropped>,
 }
 
-/// The state of a session that its notes lack.
+/// The state of a session that its key-value pairs lack.
 #[derive(Clone, Copy, Debug, Default)]
 struct Postponed {
     departed_ms: u64,
-    /// The last connection's expiry interval, unless the session's note has that interval.
+    /// The last connection's expiry interval, unless the session's key-value pair has that interval.
     expiry_s: Option<u32>,
     /// The time of the session's timer.
     due_ms: u64,
@@ -45,12 +45,12 @@ struct Postponed {
 
 impl Sessions {
     pub(super) fn is_disk_full(&self) -> bool {
-        self.full_disk.room != LogRoom::Ample
+        self.full_disk.capacity != LogCapacity::Ample
     }
 
-    pub(super) fn change_log_room(&mut self, room: LogRoom) {
-        self.full_disk.room = room;
-        if room == LogRoom::Ample {
+    pub(super) fn change_log_capacity(&mut self, capacity: LogCapacity) {
+        self.full_disk.capacity = capacity;
+        if capacity == LogCapacity::Ample {
             self.full_disk.postponed.keys().for_each(|session| self.store.wake(session.clone()));
         }
     }
@@ -60,12 +60,12 @@ impl Sessions {
         self.full_disk.postponed.get(session).map_or(self.now.wall_ms, |postponed| postponed.departed_ms)
     }
 
-    /// The session's note with the postponed expiry interval.
-    pub(super) fn amended(&self, session: &Key, note: SessionNote) -> SessionNote {
+    /// The session's key-value pair with the postponed expiry interval.
+    pub(super) fn amended(&self, session: &Key, stored: SessionValue) -> SessionValue {
         let expiry_s = self.full_disk.postponed.get(session).and_then(|postponed| postponed.expiry_s);
         match expiry_s {
-            Some(expiry_s) => SessionNote { due_ms: IN_USE, expiry_s, ..note },
-            None => note,
+            Some(expiry_s) => SessionValue { due_ms: IN_USE, expiry_s, ..stored },
+            None => stored,
         }
     }
 
@@ -78,7 +78,7 @@ impl Sessions {
         self.is_disk_full()
     }
 
-    /// Sets a timer in memory, in place of the notes that would hold the session's next time.
+    /// Sets a timer in memory, in place of the key-value pairs that would hold the session's next time.
     pub(super) fn postpone_timer(&mut self, session: &Key, due_ms: u64) {
         let earlier_ms = std::mem::replace(&mut self.postponed(session).due_ms, due_ms);
         self.store.cancel(earlier_ms, session);
@@ -94,7 +94,7 @@ impl Sessions {
     /// Lets a due will wait for the disk, and lets its session go on.
     pub(super) fn postpone_will(&mut self, session: &Key) {
         let key = session.sibling(WILL, &[]);
-        let bytes = self.store.get(Table::Volatile, &key).map_or(0, |will| 2 * NOTE_BYTES + key.0.len() + will.len());
+        let bytes = self.store.get(Table::Volatile, &key).map_or(0, |will| 2 * PAIR_BYTES + key.0.len() + will.len());
         if self.full_disk.waiting_bytes + bytes > WAITING_BYTES_MAX {
             self.drop_will(session);
             self.remove_will(session);
@@ -153,9 +153,9 @@ impl Sessions {
         }
     }
 
-    /// False if a subscription needs a note, and the remaining room belongs to the consumers that exist.
-    pub(super) fn has_log_room_for(&self, session: &Key, subscription: &Subscription) -> bool {
-        if self.full_disk.room != LogRoom::ForConsumers {
+    /// False if a subscription needs a key-value pair, and the remaining room belongs to the consumers that exist.
+    pub(super) fn has_log_capacity_for(&self, session: &Key, subscription: &Subscription) -> bool {
+        if self.full_disk.capacity != LogCapacity::ForConsumers {
             return true;
         }
         let filter = subscription.filter.as_bytes();

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Serves operators: lists sessions, subscriptions, shares and retained messages, and removes some of them.
 //!
-//! Owns: the rights for each row, and the bounds of a piece. Must not know: pages, or the figures of queues.
+//! Owns: the rights for each row, and the bounds of a page. Must not know: pages, or the stats of queues.
 
-use super::pairs::{self, IN_USE, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE, SUBSCRIPTION};
+use super::pairs::{self, IN_USE, Key, MessageValue, NEVER, RETAINED, SESSION, SHARE, SUBSCRIPTION};
 use super::replay::next_candidate;
 use super::store::Table;
 use super::{Request, Sessions};
-use crate::inspect::{self, Deleted, Ended, Inquiry, PAYLOAD_BYTES_MAX, Piece, Position, Removal, Totals, encode};
+use crate::inspect::{self, Deleted, Ended, Inquiry, PAYLOAD_BYTES_MAX, Position, Removal, RowPage, Totals, encode};
 use crate::topic;
 use crate::wire::Reason;
 use crate::wire::decode::Options;
@@ -15,20 +15,20 @@ use kernel::Ctx;
 use kernel::auth::{Action, Resource};
 use model::NamespaceId;
 
-/// A piece ends at the first of these bounds. A step looks at one note.
-const PIECE_ROWS_MAX: usize = 256;
-const PIECE_BYTES_MAX: usize = 256 * 1024;
-const PIECE_STEPS_MAX: usize = 2_048;
+/// A page ends at the first of these bounds. A step looks at one key-value pair.
+const PAGE_ROWS_MAX: usize = 256;
+const CHUNK_BYTES_MAX: usize = 256 * 1024;
+const PAGE_STEPS_MAX: usize = 2_048;
 
-/// The notes of a list.
+/// The key-value pairs of a list.
 #[derive(Clone, Copy)]
-enum Notes<'a> {
+enum Pairs<'a> {
     All,
     OfClient(&'a str),
     Matching(&'a str),
 }
 
-/// The work and the size of a piece so far. A row adds its own share beyond its key.
+/// The work and the size of a page so far. A row adds its own share beyond its key.
 #[derive(Default)]
 struct Cost {
     steps: usize,
@@ -52,38 +52,39 @@ impl Sessions {
     pub(super) fn inspect(&mut self, request: &Request, inquiry: &Inquiry) {
         let ctx = &request.ctx;
         let namespace = request.ctx.namespace;
-        let answer = match inquiry {
-            Inquiry::Totals => encode(&self.totals(namespace)),
-            Inquiry::Sessions { client_id, from } => {
-                let notes = client_id.as_deref().map_or(Notes::All, Notes::OfClient);
-                encode(
-                    &self.piece(Key::new(SESSION, namespace, from), notes, |key, _, cost| {
+        let answer =
+            match inquiry {
+                Inquiry::Totals => encode(&self.totals(namespace)),
+                Inquiry::Sessions { client_id, from } => {
+                    let pairs = client_id.as_deref().map_or(Pairs::All, Pairs::OfClient);
+                    encode(&self.page(Key::new(SESSION, namespace, from), pairs, |key, _, cost| {
                         self.session_row(ctx, key, cost)
-                    }),
-                )
-            }
-            Inquiry::SessionsNamed { part, from } => {
-                encode(&self.piece(Key::new(SESSION, namespace, from), Notes::All, |key, _, cost| {
-                    let is_wanted = self.session_note(key)?.client_id(key).contains(part.as_str());
-                    if is_wanted { self.session_row(ctx, key, cost) } else { None }
-                }))
-            }
-            Inquiry::Subscriptions { client_id, from } => {
-                let notes = client_id.as_deref().map_or(Notes::All, Notes::OfClient);
-                encode(&self.piece(Key::new(SUBSCRIPTION, namespace, from), notes, |key, value, cost| {
-                    self.subscription_row(ctx, key, value, cost)
-                }))
-            }
-            Inquiry::Shares { from } => {
-                encode(&self.piece(Key::new(SHARE, namespace, from), Notes::All, |key, _, _| self.share_row(ctx, key)))
-            }
-            Inquiry::Retained { filter, from } => {
-                let notes = filter.as_deref().map_or(Notes::All, Notes::Matching);
-                encode(&self.piece(Key::new(RETAINED, namespace, from), notes, |key, _, cost| {
-                    self.retained_row(ctx, key, cost)
-                }))
-            }
-        };
+                    }))
+                }
+                Inquiry::SessionsNamed { part, from } => {
+                    encode(&self.page(Key::new(SESSION, namespace, from), Pairs::All, |key, _, cost| {
+                        let is_wanted = self.session_pair(key)?.client_id(key).contains(part.as_str());
+                        if is_wanted { self.session_row(ctx, key, cost) } else { None }
+                    }))
+                }
+                Inquiry::Subscriptions { client_id, from } => {
+                    let pairs = client_id.as_deref().map_or(Pairs::All, Pairs::OfClient);
+                    encode(&self.page(Key::new(SUBSCRIPTION, namespace, from), pairs, |key, value, cost| {
+                        self.subscription_row(ctx, key, value, cost)
+                    }))
+                }
+                Inquiry::Shares { from } => {
+                    encode(
+                        &self.page(Key::new(SHARE, namespace, from), Pairs::All, |key, _, _| self.share_row(ctx, key)),
+                    )
+                }
+                Inquiry::Retained { filter, from } => {
+                    let pairs = filter.as_deref().map_or(Pairs::All, Pairs::Matching);
+                    encode(&self.page(Key::new(RETAINED, namespace, from), pairs, |key, _, cost| {
+                        self.retained_row(ctx, key, cost)
+                    }))
+                }
+            };
         self.answer(request, Reason::SUCCESS, &answer);
     }
 
@@ -95,25 +96,25 @@ impl Sessions {
         self.answer(request, Reason::SUCCESS, &answer);
     }
 
-    /// Walks the notes of one kind and namespace, from the key `first` on.
-    fn piece<T>(
+    /// Walks the key-value pairs of one kind and namespace, from the key `first` on.
+    fn page<T>(
         &self,
         first: Key,
-        notes: Notes<'_>,
+        pairs: Pairs<'_>,
         mut row: impl FnMut(&Key, &[u8], &mut Cost) -> Option<T>,
-    ) -> Piece<T> {
+    ) -> RowPage<T> {
         let kind = first.kind();
         let namespace = first.namespace();
-        let prefix = match notes {
-            Notes::OfClient(client_id) => Key::session(namespace, &topic::session_queue(client_id)).sibling(kind, &[]),
-            Notes::All | Notes::Matching(_) => Key::new(kind, namespace, &[]),
+        let prefix = match pairs {
+            Pairs::OfClient(client_id) => Key::session(namespace, &topic::session_queue(client_id)).sibling(kind, &[]),
+            Pairs::All | Pairs::Matching(_) => Key::new(kind, namespace, &[]),
         };
         let mut rows = Vec::new();
         let mut cost = Cost::default();
         let mut next = Some(first.max(prefix.clone()).name().to_vec());
-        while rows.len() < PIECE_ROWS_MAX
-            && cost.bytes < PIECE_BYTES_MAX
-            && cost.steps < PIECE_STEPS_MAX
+        while rows.len() < PAGE_ROWS_MAX
+            && cost.bytes < CHUNK_BYTES_MAX
+            && cost.steps < PAGE_STEPS_MAX
             && let Some(from) = next.take()
             && let Some((key, value)) = self.store.onward(Key::new(kind, namespace, &from)).next()
             && key.0.starts_with(&prefix.0)
@@ -121,7 +122,7 @@ impl Sessions {
             cost.steps += 1;
             cost.bytes += key.0.len();
             let behind = [key.name(), &[0]].concat();
-            if let Notes::Matching(filter) = notes
+            if let Pairs::Matching(filter) = pairs
                 && !topic::matches(filter.as_bytes(), key.name())
             {
                 next = next_candidate(filter.as_bytes(), key.name());
@@ -130,42 +131,42 @@ impl Sessions {
             rows.extend(row(key, value, &mut cost).map(|row| (behind.clone(), row)));
             next = Some(behind);
         }
-        Piece { rows, next }
+        RowPage { rows, next }
     }
 
     fn totals(&self, namespace: NamespaceId) -> Totals {
         let counts = self.store.counts(namespace);
-        let figures = self.figures.get(&namespace);
+        let stats = self.stats.get(&namespace);
         Totals {
             sessions: counts.sessions as u64,
-            connected: figures.map_or(0, |figures| figures.connected as u64),
+            connected: stats.map_or(0, |stats| stats.connected as u64),
             subscriptions: counts.subscriptions as u64,
             shared_subscriptions: counts.shared_subscriptions as u64,
             retained: counts.retained as u64,
             retained_payload_bytes: counts.retained_payload_bytes as u64,
-            dropped: figures.map_or(0, |figures| figures.dropped),
+            dropped: stats.map_or(0, |stats| stats.dropped),
             waiting_events: self.events.waiting_count(namespace) as u64,
         }
     }
 
     fn session_row(&self, ctx: &Ctx, session: &Key, cost: &mut Cost) -> Option<inspect::Session> {
         let queue = session.queue();
-        let note = self.session_note(session).filter(|_| may_describe(ctx, &queue))?;
+        let pair = self.session_pair(session).filter(|_| may_describe(ctx, &queue))?;
         let connection = self.online.get(session).map(|online| (online.link, online.connected_ms));
-        let absent = connection.is_none().then(|| self.departed(session, note.clone()));
+        let absent = connection.is_none().then(|| self.departed(session, pair.clone()));
         let subscription_count = self.store.of_session(session, SUBSCRIPTION).count();
-        let client_id = note.client_id(session);
+        let client_id = pair.client_id(session);
         let will_topic = self.will(session).map(|will| will.message.topic);
         cost.steps += subscription_count;
         cost.bytes += client_id.len() + will_topic.map_or(0, str::len);
         Some(inspect::Session {
             client_id: client_id.into(),
             queue: queue.to_string(),
-            user: note.user.into(),
+            user: pair.user.into(),
             connection,
-            disconnected_ms: absent.as_ref().map(|note| note.departed_ms).filter(|departed_ms| *departed_ms != 0),
-            expiry_s: note.expiry_s,
-            expires_ms: absent.map(|note| note.due_ms).filter(|due_ms| !matches!(*due_ms, IN_USE | NEVER)),
+            disconnected_ms: absent.as_ref().map(|pair| pair.departed_ms).filter(|departed_ms| *departed_ms != 0),
+            expiry_s: pair.expiry_s,
+            expires_ms: absent.map(|pair| pair.due_ms).filter(|due_ms| !matches!(*due_ms, IN_USE | NEVER)),
             will_topic: will_topic.map(Into::into),
             subscription_count: subscription_count as u64,
         })
@@ -174,7 +175,7 @@ impl Sessions {
     fn subscription_row(&self, ctx: &Ctx, key: &Key, value: &[u8], cost: &mut Cost) -> Option<inspect::Subscription> {
         let queue = Some(key.queue()).filter(|queue| may_describe(ctx, queue))?;
         let session = Key::session(ctx.namespace, &queue);
-        let client_id = self.session_note(&session)?.client_id(&session);
+        let client_id = self.session_pair(&session)?.client_id(&session);
         let (subscription, _) = pairs::decode_subscription(key, value)?;
         cost.bytes += client_id.len();
         Some(inspect::Subscription {
@@ -195,9 +196,9 @@ impl Sessions {
         (member_count > 0 && may_describe(ctx, &queue)).then(row)
     }
 
-    /// A client's retained message that has not expired. The broker's own figures are volatile, and stay out.
-    fn retained(&self, key: &Key) -> Option<MessageNote<'_>> {
-        MessageNote::decode(self.store.get(Table::Durable, key)?).filter(|note| note.due_ms > self.now.wall_ms)
+    /// A client's retained message that has not expired. The broker's own stats are volatile, and stay out.
+    fn retained(&self, key: &Key) -> Option<MessageValue<'_>> {
+        MessageValue::decode(self.store.get(Table::Durable, key)?).filter(|pair| pair.due_ms > self.now.wall_ms)
     }
 
     fn retained_row(&self, ctx: &Ctx, key: &Key, cost: &mut Cost) -> Option<inspect::Retained> {
@@ -217,22 +218,22 @@ impl Sessions {
     fn end_for_operator(&mut self, ctx: &Ctx, client_id: &str) -> Ended {
         let queue = topic::session_queue(client_id);
         let session = Key::session(ctx.namespace, &queue);
-        let Some(note) = self.session_note(&session).filter(|_| may_describe(ctx, &queue)) else {
+        let Some(pair) = self.session_pair(&session).filter(|_| may_describe(ctx, &queue)) else {
             return Ended::NoSession;
         };
         if !ctx.may(Resource::Queue { namespace: ctx.namespace, name: &queue }, Action::Delete) {
             return Ended::Denied;
         }
         ctx.audit(format_args!("MQTT session {client_id}"), "ended");
-        self.cut_short(&session, note);
+        self.cut_short(&session, pair);
         Ended::Done
     }
 
     /// Subscribers get no message about the deletion.
     fn delete_retained(&mut self, ctx: &Ctx, filter: &str, from: &Position) -> Deleted {
         let mut kept_count = 0;
-        let Piece { rows, next } =
-            self.piece(Key::new(RETAINED, ctx.namespace, from), Notes::Matching(filter), |key, _, _| {
+        let RowPage { rows, next } =
+            self.page(Key::new(RETAINED, ctx.namespace, from), Pairs::Matching(filter), |key, _, _| {
                 let name = self.retained(key)?.message.topic;
                 let may_delete = topic::may(ctx, name, Action::Write);
                 kept_count += u64::from(!may_delete && topic::allows(ctx, name, Action::Read));

@@ -11,9 +11,9 @@
 //!
 //! Source: MQTT 5.0, sections 3.1.2.4, 3.1.2.5, 3.1.2.11.2, 3.1.4 and 4.1.
 
-use super::pairs::{self, IN_USE, Key, MessageNote, NEVER, PresenceNote, RECEIVED, SUBSCRIPTION, SessionNote, WILL};
+use super::pairs::{self, IN_USE, Key, MessageValue, NEVER, PresenceValue, RECEIVED, SUBSCRIPTION, SessionValue, WILL};
 use super::presence;
-use super::store::{NOTE_BYTES, Table};
+use super::store::{PAIR_BYTES, Table};
 use super::verb::{Link, Open, Opened, Verb};
 use super::{Request, Sequel, Sessions, first_failure};
 use crate::topic::{self, DOLLAR_EXCHANGE, EXCHANGE};
@@ -21,14 +21,14 @@ use crate::wire::properties::WILL_DELAY;
 use crate::wire::{Reader, Reason};
 use crate::{errors, record};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::api::account::Payer;
-use kernel::api::coordinator::{Acted, PaidBy};
+use kernel::api::account::Account;
+use kernel::api::coordinator::{InlineResult, PaidBy};
 use kernel::api::queue::{DeclareQueue, QueueError, Route};
 use kernel::auth::{Principal, Sender};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::random::Random;
-use model::{HolderId, NamespaceId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, RequestId, TopicId};
 use std::sync::Arc;
 
 /// The pause before another attempt to route a will on a full shard.
@@ -37,9 +37,9 @@ const WILL_RETRY_MS: u64 = 1_000;
 /// The connection of a session.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Online {
-    holder: HolderId,
+    connection: ConnectionId,
     /// The open [`Verb::Watch`].
-    watch: Option<Ticket>,
+    watch: Option<RequestId>,
     drops_will: bool,
     /// The expiry interval from DISCONNECT.
     expiry_s: Option<u32>,
@@ -56,10 +56,10 @@ impl Request {
 }
 
 impl Sessions {
-    /// The session that a holder has opened.
-    pub(super) fn session_of(&self, holder: HolderId) -> Option<Key> {
-        let session = self.holders.get(&holder)?;
-        (self.online.get(session)?.holder == holder).then(|| session.clone())
+    /// The session that a connection has opened.
+    pub(super) fn session_of(&self, connection: ConnectionId) -> Option<Key> {
+        let session = self.connections.get(&connection)?;
+        (self.online.get(session)?.connection == connection).then(|| session.clone())
     }
 
     pub(super) fn arrive(&mut self, request: Request, queue: &str) {
@@ -69,17 +69,17 @@ impl Sessions {
         }
         // An operator ends a session by deleting its queue, and that frees the client id.
         let look = DeclareQueue { name: session.queue(), settings: None, by_policy: false };
-        let act = self.act(session.namespace(), Command::DeclareQueue(look));
-        self.sequels.push(Sequel::Contested { request, session, act });
+        let inline = self.run_inline(session.namespace(), Command::DeclareQueue(look));
+        self.sequels.push(Sequel::Contested { request, session, inline });
     }
 
     /// True if the session belongs to another user, who still exists or never had an account.
     fn is_foreign(&self, session: &Key, ctx: &Ctx) -> bool {
-        let is_other = |note: SessionNote| {
-            ctx.user().is_none_or(|own| **own != *note.user)
-                && (note.needs_no_account || self.access.user(&note.user).is_some())
+        let is_other = |stored: SessionValue| {
+            ctx.user().is_none_or(|own| **own != *stored.user)
+                && (stored.needs_no_account || self.access.user(&stored.user).is_some())
         };
-        !self.shares_client_ids && self.session_note(session).is_some_and(is_other)
+        !self.shares_client_ids && self.session_pair(session).is_some_and(is_other)
     }
 
     /// `reply` tells whether the queue of another user's session exists.
@@ -97,13 +97,13 @@ impl Sessions {
 
     /// Makes the request the session's next connection, and asks the present connection to leave.
     fn line_up(&mut self, request: Request, session: Key) {
-        let is_new = self.session_note(&session).is_none();
-        let note_count = usize::from(is_new) + usize::from(request.open().is_some_and(|open| open.will.is_some()));
-        if !self.reserve(note_count * (NOTE_BYTES + request.input.len())) {
+        let is_new = self.session_pair(&session).is_none();
+        let pair_count = usize::from(is_new) + usize::from(request.open().is_some_and(|open| open.will.is_some()));
+        if !self.reserve(pair_count * (PAIR_BYTES + request.input.len())) {
             return self.answer(&request, Reason::QUOTA_EXCEEDED, &[]);
         }
         self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
-        self.holders.insert(request.ctx.holder, session.clone());
+        self.connections.insert(request.ctx.connection, session.clone());
         self.arrivals.insert(session.clone(), request);
         if planted(Bug::OldConnectionKept) && self.store.table_of(&session) == Table::Durable {
             self.online.remove(&session);
@@ -114,7 +114,7 @@ impl Sessions {
 
     pub(super) fn watch(&mut self, request: &Request, session: &Key) {
         if let Some(online) = self.online.get_mut(session) {
-            online.watch = Some(request.ticket);
+            online.watch = Some(request.request_id);
         }
         if self.arrivals.contains_key(session) {
             self.end_watch(session, Reason::SESSION_TAKEN_OVER);
@@ -133,7 +133,7 @@ impl Sessions {
         self.answer(request, Reason::SUCCESS, &[]);
     }
 
-    pub(super) fn note_reason(&mut self, request: &Request, session: &Key, reason: Reason) {
+    pub(super) fn track_reason(&mut self, request: &Request, session: &Key, reason: Reason) {
         if let Some(online) = self.online.get_mut(session) {
             online.reason = Some(reason);
         }
@@ -141,11 +141,11 @@ impl Sessions {
     }
 
     /// Empties a session at once, and lets the session expire as soon as its connection has left.
-    pub(super) fn cut_short(&mut self, session: &Key, note: SessionNote) {
+    pub(super) fn cut_short(&mut self, session: &Key, stored: SessionValue) {
         self.forget_content(session);
         self.delete_queue(session.namespace(), session.queue());
-        let note = SessionNote { due_ms: IN_USE, expiry_s: 0, ..note };
-        self.put(self.store.table_of(session), session.clone(), note.encode());
+        let stored = SessionValue { due_ms: IN_USE, expiry_s: 0, ..stored };
+        self.put(self.store.table_of(session), session.clone(), stored.encode());
         if let Some(online) = self.online.get_mut(session) {
             online.expiry_s = Some(0);
             return self.end_watch(session, Reason::ADMINISTRATIVE_ACTION);
@@ -154,38 +154,39 @@ impl Sessions {
         self.store.wake(session.clone());
     }
 
-    pub(super) fn depart(&mut self, holder: HolderId) {
-        let is_online = self.session_of(holder).is_some();
-        let Some(session) = self.holders.remove(&holder) else { return };
+    pub(super) fn depart(&mut self, connection: ConnectionId) {
+        let is_online = self.session_of(connection).is_some();
+        let Some(session) = self.connections.remove(&connection) else { return };
         if !is_online {
             return self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
         }
         self.end_watch(&session, Reason::SUCCESS);
         let Some(online) = self.online.remove(&session) else { return };
         self.count_connection(session.namespace(), -1);
-        if let Some(note) = self.session_note(&session) {
+        if let Some(stored) = self.session_pair(&session) {
             let link = online.link;
             let connected_ms = online.connected_ms;
-            let client_id = note.client_id(&session);
+            let client_id = stored.client_id(&session);
             let successor = self.arrivals.get(&session).and_then(Request::open).map(|open| open.clean_start);
-            let client = PresenceNote { link, connected_ms, user: note.user, client_id };
+            let client = PresenceValue { link, connected_ms, user: stored.user, client_id };
             self.announce(&session, client, presence::Kind::departure(online.reason, successor));
         }
         if online.drops_will || (planted(Bug::WillLostAtTakeOver) && self.arrivals.contains_key(&session)) {
             self.remove_will(&session);
         }
         if !self.postpone_departure(&session, online.expiry_s)
-            && let Some((expiry_s, note)) = online.expiry_s.zip(self.session_note(&session))
+            && let Some((expiry_s, stored)) = online.expiry_s.zip(self.session_pair(&session))
         {
-            let note = SessionNote { due_ms: IN_USE, expiry_s, ..note };
-            self.put(self.store.table_of(&session), session.clone(), note.encode());
+            let stored = SessionValue { due_ms: IN_USE, expiry_s, ..stored };
+            self.put(self.store.table_of(&session), session.clone(), stored.encode());
         }
-        if self.decision.notes.is_empty() { self.step(&session) } else { self.store.wake(session) }
+        if self.decision.pairs.is_empty() { self.step(&session) } else { self.store.wake(session) }
     }
 
-    /// Sends a namespace's connections away without a departure, so that the notes stay as a crash leaves them.
+    /// Sends a namespace's connections away without a departure, so that the key-value pairs stay as
+    /// a crash leaves them.
     pub(super) fn send_away(&mut self, namespace: NamespaceId) {
-        let sessions = self.holders.extract_if(.., |_, session| session.namespace() == namespace);
+        let sessions = self.connections.extract_if(.., |_, session| session.namespace() == namespace);
         for session in sessions.map(|(_, session)| session).collect::<Vec<_>>() {
             self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
             self.end_watch(&session, Reason::USE_ANOTHER_SERVER);
@@ -201,49 +202,50 @@ impl Sessions {
             return self.catch_up(session);
         }
         let now_ms = self.now.wall_ms;
-        let note = self.session_note(session).map(|note| self.departed(session, note));
+        let pair = self.session_pair(session).map(|pair| self.departed(session, pair));
         let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
-        let is_over = starts_clean || note.as_ref().is_none_or(|note| note.due_ms <= now_ms);
+        let is_over = starts_clean || pair.as_ref().is_none_or(|pair| pair.due_ms <= now_ms);
         let will_waits = self.is_will_waiting(session);
-        let is_due = |will: MessageNote<'_>| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored);
+        let is_due = |will: MessageValue<'_>| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored);
         if !will_waits && self.will(session).is_some_and(is_due) {
             self.route_will(session);
-        } else if is_over && let Some(note) = &note {
-            if note.expiry_s > 0 && note.due_ms <= now_ms {
+        } else if is_over && let Some(pair) = &pair {
+            if pair.expiry_s > 0 && pair.due_ms <= now_ms {
                 self.count_expiry(session.namespace());
             }
             self.end(session);
         } else if let Some(request) = self.arrivals.remove(session) {
-            self.admit(session, request, note.is_some());
-        } else if let Some(note) = note {
-            self.start_timers(session, note);
+            self.admit(session, request, pair.is_some());
+        } else if let Some(pair) = pair {
+            self.start_timers(session, pair);
         } else if !will_waits {
             self.forget_postponed(session);
         }
     }
 
-    pub(super) fn session_note(&self, session: &Key) -> Option<SessionNote> {
-        Some(self.amended(session, SessionNote::decode(self.store.get(self.store.table_of(session), session)?)?))
+    pub(super) fn session_pair(&self, session: &Key) -> Option<SessionValue> {
+        Some(self.amended(session, SessionValue::decode(self.store.get(self.store.table_of(session), session)?)?))
     }
 
-    /// The note of a session without a connection. An interval that has not started yet starts with the departure.
-    pub(super) fn departed(&self, session: &Key, note: SessionNote) -> SessionNote {
+    /// The key-value pair of a session without a connection.
+    /// An interval that has not started yet starts with the departure.
+    pub(super) fn departed(&self, session: &Key, stored: SessionValue) -> SessionValue {
         let departed_ms = self.departed_ms(session);
-        match note {
-            SessionNote { due_ms: IN_USE, expiry_s: u32::MAX, .. } => {
-                SessionNote { due_ms: NEVER, departed_ms, ..note }
+        match stored {
+            SessionValue { due_ms: IN_USE, expiry_s: u32::MAX, .. } => {
+                SessionValue { due_ms: NEVER, departed_ms, ..stored }
             }
-            SessionNote { due_ms: IN_USE, expiry_s, .. } => {
-                SessionNote { due_ms: departed_ms + u64::from(expiry_s) * 1000, departed_ms, ..note }
+            SessionValue { due_ms: IN_USE, expiry_s, .. } => {
+                SessionValue { due_ms: departed_ms + u64::from(expiry_s) * 1000, departed_ms, ..stored }
             }
-            note => note,
+            stored => stored,
         }
     }
 
     /// The session's will. A delay that has not started yet starts with the departure.
-    pub(super) fn will(&self, session: &Key) -> Option<MessageNote<'_>> {
+    pub(super) fn will(&self, session: &Key) -> Option<MessageValue<'_>> {
         let key = session.sibling(WILL, &[]);
-        let mut will = MessageNote::decode(self.store.get(self.store.table_of(&key), &key)?)?;
+        let mut will = MessageValue::decode(self.store.get(self.store.table_of(&key), &key)?)?;
         if will.due_ms == IN_USE {
             let delay_s = will.message.properties.number(WILL_DELAY).unwrap_or(0);
             will.due_ms = self.departed_ms(session) + u64::from(delay_s) * 1000;
@@ -252,13 +254,13 @@ impl Sessions {
         Some(will)
     }
 
-    fn start_timers(&mut self, session: &Key, note: SessionNote) {
+    fn start_timers(&mut self, session: &Key, stored: SessionValue) {
         if self.is_disk_full() {
             let will = self.will(session).filter(|_| !self.is_will_waiting(session));
-            return self.postpone_timer(session, will.map_or(NEVER, |will| will.due_ms).min(note.due_ms));
+            return self.postpone_timer(session, will.map_or(NEVER, |will| will.due_ms).min(stored.due_ms));
         }
-        self.put(Table::Durable, session.clone(), note.encode());
-        if let Some(will) = self.will(session).map(MessageNote::encode) {
+        self.put(Table::Durable, session.clone(), stored.encode());
+        if let Some(will) = self.will(session).map(MessageValue::encode) {
             self.put_will(session, will);
         }
         self.forget_postponed(session);
@@ -273,8 +275,8 @@ impl Sessions {
         let client = Some(topic::recorded_client(&session.queue()).into());
         let route = Route { sender, client, ..record::route(self.now.wall_ms, &will.message, 0) };
         self.decision_bytes += route.batch.bytes().len();
-        let act = self.act(session.namespace(), Command::Route(Box::new(route)));
-        self.sequels.push(Sequel::WillRouted { session: session.clone(), act });
+        let inline = self.run_inline(session.namespace(), Command::Route(Box::new(route)));
+        self.sequels.push(Sequel::WillRouted { session: session.clone(), inline });
     }
 
     pub(super) fn will_routed(&mut self, session: Key, reply: &Reply) {
@@ -286,8 +288,8 @@ impl Sessions {
             return self.store.wake_at(self.now.wall_ms + WILL_RETRY_MS, session);
         }
         let is_denied = matches!(reply, Reply::Routed(Err(QueueError::Denied { .. })));
-        let stored = self.will(&session).filter(|will| will.message.retain && !is_denied).map(MessageNote::encode);
-        if let Some(MessageNote { message, .. }) = stored.as_deref().and_then(MessageNote::decode) {
+        let stored = self.will(&session).filter(|will| will.message.retain && !is_denied).map(MessageValue::encode);
+        if let Some(MessageValue { message, .. }) = stored.as_deref().and_then(MessageValue::decode) {
             self.retain_will(session.sibling(WILL, &[]), &message);
         }
         self.remove_will(&session);
@@ -326,21 +328,21 @@ impl Sessions {
         let first = self.declare_queue(&request.ctx, session.queue(), table);
         for name in [EXCHANGE, DOLLAR_EXCHANGE] {
             let declare = topic::declare(name, TopicId::from_random(random.bytes()));
-            self.act(namespace, Command::DeclareRoutedTopic(declare));
+            self.run_inline(namespace, Command::DeclareExchange(declare));
         }
-        self.sequels.push(Sequel::Opened { request, acts: first..self.decision.acts.len() });
+        self.sequels.push(Sequel::Opened { request, inline_commands: first..self.decision.inline_commands.len() });
     }
 
     /// `results` begins with the declaration of the queue.
-    pub(super) fn opened(&mut self, request: &Request, results: &[Acted]) {
-        let holder = request.ctx.holder;
-        let (Some(open), Some(session)) = (request.open(), self.holders.get(&holder).cloned()) else { return };
-        let is_stored = self.session_note(&session).is_some();
+    pub(super) fn opened(&mut self, request: &Request, results: &[InlineResult]) {
+        let connection = request.ctx.connection;
+        let (Some(open), Some(session)) = (request.open(), self.connections.get(&connection).cloned()) else { return };
+        let is_stored = self.session_pair(&session).is_some();
         if let Some(reason) = first_failure(results) {
             if !is_stored {
                 self.delete_queue(session.namespace(), session.queue());
             }
-            self.holders.remove(&holder);
+            self.connections.remove(&connection);
             self.store.wake(session);
             return self.answer(request, reason, &[]);
         }
@@ -357,14 +359,14 @@ impl Sessions {
         };
         let table = if opened.is_durable { Table::Durable } else { Table::Volatile };
         let user: Box<str> = request.ctx.user().map_or("", |user| user).into();
-        // On a full disk, a note that cannot end the session early is good enough until the departure.
-        let stored = self.store.get(Table::Durable, &session).and_then(SessionNote::decode);
+        // On a full disk, a key-value pair that cannot end the session early is good enough until the departure.
+        let stored = self.store.get(Table::Durable, &session).and_then(SessionValue::decode);
         let is_kept = self.is_disk_full()
-            && stored.is_some_and(|note| matches!(note.due_ms, IN_USE | NEVER) && note.user == user);
+            && stored.is_some_and(|pair| matches!(pair.due_ms, IN_USE | NEVER) && pair.user == user);
         if !is_kept {
             let needs_no_account = matches!(&request.ctx.principal, Principal::User(user) if user.needs_no_account());
             let hidden_id = if topic::client_of(&session.queue()).is_some() { "" } else { open.client_id }.into();
-            let note = SessionNote {
+            let pair = SessionValue {
                 due_ms: IN_USE,
                 expiry_s: open.expiry_s,
                 user: user.clone(),
@@ -372,7 +374,7 @@ impl Sessions {
                 hidden_id,
                 needs_no_account,
             };
-            self.put(table, session.clone(), note.encode());
+            self.put(table, session.clone(), pair.encode());
         }
         if self.is_will_waiting(&session) {
             self.drop_will(&session);
@@ -381,22 +383,26 @@ impl Sessions {
         match open.will {
             Some(message) => {
                 let sender = &Sender::of(&request.ctx.principal).as_ref().map_or_else(Vec::new, Sender::encode);
-                let will = MessageNote { due_ms: IN_USE, sender, message };
+                let will = MessageValue { due_ms: IN_USE, sender, message };
                 self.put_will(&session, will.encode());
             }
             None => self.remove_will(&session),
         }
         // After a take-over, this decision has no caller.
         for key in [session.clone(), session.sibling(WILL, &[])] {
-            self.decision.payers.insert(key.0, PaidBy::Payer(Payer::of(&request.ctx)));
+            self.decision.accounts.insert(key.0, PaidBy::Account(Account::of(&request.ctx)));
         }
         self.count_connection(session.namespace(), 1);
         let expiry_s = is_kept.then_some(open.expiry_s);
         let link = open.link;
         let connected_ms = self.now.wall_ms;
         let connected = presence::Kind::Connected { clean_start: open.clean_start, expiry_s: open.expiry_s };
-        self.announce(&session, PresenceNote { link, connected_ms, user, client_id: open.client_id.into() }, connected);
-        let online = Online { holder, watch: None, drops_will: false, expiry_s, reason: None, link, connected_ms };
+        self.announce(
+            &session,
+            PresenceValue { link, connected_ms, user, client_id: open.client_id.into() },
+            connected,
+        );
+        let online = Online { connection, watch: None, drops_will: false, expiry_s, reason: None, link, connected_ms };
         self.online.insert(session, online);
         self.answer(request, Reason::SUCCESS, &opened.encode());
     }
@@ -416,26 +422,26 @@ impl Sessions {
 
     fn refuse_arrival(&mut self, session: &Key, reason: Reason) {
         if let Some(request) = self.arrivals.remove(session) {
-            self.holders.remove(&request.ctx.holder);
+            self.connections.remove(&request.ctx.connection);
             self.answer(&request, reason, &[]);
         }
     }
 
     fn end_watch(&mut self, session: &Key, reason: Reason) {
         if let Some(online) = self.online.get_mut(session)
-            && let Some(ticket) = online.watch.take()
+            && let Some(request_id) = online.watch.take()
         {
-            self.decision.replies.push((online.holder, ticket, vec![reason.0].into()));
+            self.decision.replies.push((online.connection, request_id, vec![reason.0].into()));
         }
     }
 
     pub(super) fn declare_queue(&mut self, owner: &Ctx, name: Arc<str>, table: Table) -> usize {
         let settings = Some(self.queue_settings[table as usize].clone());
         // Unchecked: every user may have a session, whose queue counts against that user's quotas.
-        self.act_as(owner.unchecked(), Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
+        self.run_inline_as(owner.unchecked(), Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
     }
 
     pub(super) fn delete_queue(&mut self, namespace: NamespaceId, name: Arc<str>) {
-        self.act(namespace, Command::DeleteQueue { name, if_unused: false, if_empty: false });
+        self.run_inline(namespace, Command::DeleteQueue { name, if_unused: false, if_empty: false });
     }
 }

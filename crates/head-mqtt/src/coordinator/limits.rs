@@ -9,7 +9,7 @@ use super::store::Table;
 use crate::Settings;
 use crate::settings::QUEUE_BYTES_MIN;
 use contract::settings::MIB;
-use kernel::api::coordinator::Acted;
+use kernel::api::coordinator::InlineResult;
 use kernel::api::queue::{Alter, Declared, Lifetime, QueueSettings};
 use kernel::telemetry::drops::DropReason;
 use kernel::{Command, Reply, ledger::queue};
@@ -29,7 +29,7 @@ pub(super) fn queue_settings(settings: &Settings, storage_bytes: u64) -> [Arc<Qu
     let bytes = settings.queue_bytes_max.unwrap_or((storage_bytes / STORAGE_DIVISOR).max(QUEUE_BYTES_MIN));
     let messages = settings.queue_messages_max.unwrap_or(bytes / MESSAGE_BYTES_MIN);
     let queue = |life: Lifetime, messages: u64, bytes: u64| {
-        let with_qos0 = |max: u64| Some(max + max / (life.expendable_divisor() - 1));
+        let with_qos0 = |max: u64| Some(max + max / (life.best_effort_divisor() - 1));
         let records_max = with_qos0(messages);
         let bytes_max = with_qos0(bytes);
         let ledger = Arc::new(queue::Settings { records_max, bytes_max, ..queue::Settings::default() });
@@ -54,17 +54,17 @@ pub(super) fn setting_of(reason: DropReason) -> Option<&'static str> {
 
 impl Sessions {
     /// Gives a durable queue from an earlier start the current limits, unless an operator's policy has changed it.
-    pub(super) fn renew_limits(&mut self, namespace: NamespaceId, results: &[Acted]) {
+    pub(super) fn renew_limits(&mut self, namespace: NamespaceId, results: &[InlineResult]) {
         let settings = self.queue_settings[Table::Durable as usize].clone();
-        for acted in results {
-            if let Reply::Queue(Ok(Declared { object: queue, .. })) = &acted.reply
+        for result in results {
+            if let Reply::Queue(Ok(Declared { object: queue, .. })) = &result.reply
                 && (queue.settings.life, queue.settings.stored.len()) == (Lifetime::Durable, 0)
                 && queue.settings != settings
                 && !self.is_disk_full()
             {
                 let name = queue.name.clone();
                 let seen = queue.settings.clone();
-                self.act(namespace, Command::AlterQueue(Alter { name, seen, settings: settings.clone() }));
+                self.run_inline(namespace, Command::AlterQueue(Alter { name, seen, settings: settings.clone() }));
             }
         }
     }

@@ -5,12 +5,12 @@
 //! Must not know: packets, versions, or the delivery of queued messages.
 //!
 //! ```text
-//! verb or timer -> acts, and a `Sequel` -> the shard acts -> the sequel writes notes and answers     (one frame)
+//! verb or timer -> acts, and a `Sequel` -> the shard acts -> the sequel writes key-value pairs and answers     (one frame)
 //! ```
 //! Invariants:
-//! - A note that describes an act follows the act's success, in the same frame.
-//! - A decision reads only applied notes. It therefore takes at most one step for a session.
-//! - The connection has checked wills and filters. The kernel checks a publish, as the client's own act.
+//! - A pair that describes an inline command follows the inline command's success, in the same frame.
+//! - A decision reads only applied pairs. It therefore takes at most one step for a session.
+//! - The connection has checked wills and filters. The kernel checks a publish, as the client's own inline command.
 
 mod converting;
 mod foreign;
@@ -36,17 +36,17 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::api::coordinator::{
-    Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note, Unconverted,
+    Converted, Coordinator, Decision, InlineCommand, InlineResult, Intent, KvPair, LogCapacity, Mirroring, Unconverted,
 };
-use kernel::api::live_state::{Arrival, Parting, renew_ctx};
+use kernel::api::live_state::{Arrival, HandoverState, renew_ctx};
 use kernel::api::queue::{QueueSettings, Shedding};
 use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
-use kernel::limits::capacity::Room;
+use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Ctx};
 use lifecycle::Online;
 use model::time::JumpGuard;
-use model::{HolderId, NamespaceId, Now, Ticket};
+use model::{ConnectionId, NamespaceId, Now, RequestId};
 use pairs::{CENSUS, EVENTS, Key, PRESENCE, PURGE, RETAINED, SESSION, SHARE, SWEEP, SYSTEM, WILL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,7 +57,8 @@ use verb::Verb;
 
 pub const WHICH: u8 = CoordinatorNumber::MqttSessions as u8;
 
-/// One timeout handles this many timers, or this many bytes of notes and wills. Other clients get a turn in between.
+/// One timeout handles this many timers, or this many bytes of key-value pairs and wills.
+/// Other clients get a turn in between.
 const TIMERS_MAX: usize = 128;
 const TIMER_BYTES_MAX: usize = 256 * 1024;
 
@@ -69,24 +70,24 @@ struct Request {
         deserialize_with = "kernel::api::live_state::read_ctx"
     )]
     ctx: Ctx,
-    ticket: Ticket,
+    request_id: RequestId,
     input: Bytes,
 }
 
-/// The work that follows the acts of a decision. An index names an act of that decision.
+/// The work that follows the inline commands of a decision. An index names an inline command of that decision.
 #[derive(Debug)]
 enum Sequel {
-    Opened { request: Request, acts: Range<usize> },
-    Contested { request: Request, session: Key, act: usize },
-    WillRouted { session: Key, act: usize },
-    Published { request: Request, receipt: Option<Key>, act: usize },
+    Opened { request: Request, inline_commands: Range<usize> },
+    Contested { request: Request, session: Key, inline: usize },
+    WillRouted { session: Key, inline: usize },
+    Published { request: Request, receipt: Option<Key>, inline: usize },
     Bound { request: Request, session: Key, bindings: Vec<subscribing::Binding> },
-    BoundForeign { namespace: NamespaceId, act: usize },
-    Withheld { ctx: Ctx, filter: Box<str>, act: usize },
+    BoundForeign { namespace: NamespaceId, inline: usize },
+    Withheld { ctx: Ctx, filter: Box<str>, inline: usize },
     Paged(replay::Page),
-    Listeners { namespace: NamespaceId, act: usize },
-    Announced { namespace: NamespaceId, first_act: usize, events: Vec<presence::Event> },
-    Counted { namespace: NamespaceId, next: Option<Key>, acts: Range<usize> },
+    Listeners { namespace: NamespaceId, inline: usize },
+    Announced { namespace: NamespaceId, first_inline: usize, events: Vec<presence::Event> },
+    Counted { namespace: NamespaceId, next: Option<Key>, inline_commands: Range<usize> },
 }
 
 #[derive(Debug)]
@@ -95,9 +96,9 @@ pub struct Sessions {
     online: BTreeMap<Key, Online>,
     /// The connection that gets a session next.
     arrivals: BTreeMap<Key, Request>,
-    /// The session of each holder in `online` or `arrivals`.
-    holders: BTreeMap<HolderId, Key>,
-    figures: BTreeMap<NamespaceId, system::Figures>,
+    /// The session of each connection in `online` or `arrivals`.
+    connections: BTreeMap<ConnectionId, Key>,
+    stats: BTreeMap<NamespaceId, system::NamespaceStats>,
     events: presence::Events,
     access: Arc<Access>,
     shares_client_ids: bool,
@@ -106,7 +107,7 @@ pub struct Sessions {
     withheld: BTreeSet<NamespaceId>,
     has_seen_rights: bool,
     /// The namespaces whose home is another site (`suspension.rs`).
-    resting: BTreeSet<NamespaceId>,
+    suspended: BTreeSet<NamespaceId>,
 
     decision: Decision,
     decision_bytes: usize,
@@ -117,8 +118,8 @@ pub struct Sessions {
     /// The time of the latest call, without sudden jumps: a wrong clock must not expire every session.
     now: Now,
     jump_guard: JumpGuard,
-    /// The room of the latest request.
-    room: Room,
+    /// The capacity of the latest request.
+    capacity: Capacity,
     retained_bytes_max: usize,
     sys_interval_ms: u64,
     /// The settings that all queues of a [`Table`] share.
@@ -132,22 +133,22 @@ impl Sessions {
             store: Store::default(),
             online: BTreeMap::new(),
             arrivals: BTreeMap::new(),
-            holders: BTreeMap::new(),
-            figures: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            stats: BTreeMap::new(),
             events: presence::Events::default(),
             access: Arc::default(),
             shares_client_ids: settings.client_ids == crate::settings::SHARED,
             full_disk: full_disk::FullDisk::default(),
             withheld: BTreeSet::new(),
             has_seen_rights: false,
-            resting: BTreeSet::new(),
+            suspended: BTreeSet::new(),
             decision: Decision::default(),
             decision_bytes: 0,
             sequels: Vec::new(),
             chain_index: 0,
             now: Now::default(),
             jump_guard: JumpGuard::default(),
-            room: Room::default(),
+            capacity: Capacity::default(),
             retained_bytes_max: settings.retained_bytes_max as usize,
             sys_interval_ms: settings.sys_interval_ms,
             queue_settings: limits::queue_settings(settings, 0),
@@ -165,7 +166,7 @@ impl Sessions {
     }
 
     fn serve(&mut self, request: Request, verb: Verb<'_>) {
-        let session = self.session_of(request.ctx.holder);
+        let session = self.session_of(request.ctx.connection);
         match (verb, session) {
             (Verb::Open(open), None) => self.arrive(request, &topic::session_queue(open.client_id)),
             (Verb::Purge, _) => self.start_purge(&request),
@@ -173,10 +174,10 @@ impl Sessions {
             (Verb::Remove(removal), _) => self.carry_out(&request, &removal),
             (Verb::Report(traffic), _) => self.report(&request, traffic),
             (Verb::Publish(publish), _) if publish.packet_id == 0 => self.publish(request, None, &publish),
-            // A parked verb can arrive after its holder has left. The session may belong to a successor by now.
+            // A parked verb can arrive after its connection has left. The session may belong to a successor by now.
             (_, None) | (Verb::Open(_), Some(_)) => self.answer(&request, Reason::UNSPECIFIED, &[]),
             (Verb::Watch, Some(session)) => self.watch(&request, &session),
-            (Verb::Leave(reason), Some(session)) => self.note_reason(&request, &session, reason),
+            (Verb::Leave(reason), Some(session)) => self.track_reason(&request, &session, reason),
             (Verb::Amend { drops_will, expiry_s }, Some(session)) => {
                 self.amend(&request, &session, drops_will, expiry_s)
             }
@@ -193,21 +194,23 @@ impl Sessions {
         }
     }
 
-    fn follow(&mut self, sequel: Sequel, results: &[Acted]) {
+    fn follow(&mut self, sequel: Sequel, results: &[InlineResult]) {
         match sequel {
-            Sequel::Opened { request, acts } => self.opened(&request, &results[acts]),
-            Sequel::Contested { request, session, act } => self.contested(request, session, &results[act].reply),
-            Sequel::WillRouted { session, act } => self.will_routed(session, &results[act].reply),
-            Sequel::Published { request, receipt, act } => self.published(&request, receipt, &results[act].reply),
+            Sequel::Opened { request, inline_commands } => self.opened(&request, &results[inline_commands]),
+            Sequel::Contested { request, session, inline } => self.contested(request, session, &results[inline].reply),
+            Sequel::WillRouted { session, inline } => self.will_routed(session, &results[inline].reply),
+            Sequel::Published { request, receipt, inline } => self.published(&request, receipt, &results[inline].reply),
             Sequel::Bound { request, session, bindings } => self.bound(request, session, bindings, results),
-            Sequel::BoundForeign { namespace, act } => self.bound_foreign(namespace, &results[act].reply),
-            Sequel::Withheld { ctx, filter, act } => self.report_withheld(&ctx, &filter, &results[act].reply),
+            Sequel::BoundForeign { namespace, inline } => self.bound_foreign(namespace, &results[inline].reply),
+            Sequel::Withheld { ctx, filter, inline } => self.report_withheld(&ctx, &filter, &results[inline].reply),
             Sequel::Paged(page) => self.paged(page, first_failure(results)),
-            Sequel::Listeners { namespace, act } => self.route_events(namespace, &results[act].reply),
-            Sequel::Announced { namespace, first_act, events } => {
-                self.announced(namespace, events, &results[first_act..]);
+            Sequel::Listeners { namespace, inline } => self.route_events(namespace, &results[inline].reply),
+            Sequel::Announced { namespace, first_inline, events } => {
+                self.announced(namespace, events, &results[first_inline..]);
             }
-            Sequel::Counted { namespace, next, acts } => self.counted(namespace, next, &results[acts]),
+            Sequel::Counted { namespace, next, inline_commands } => {
+                self.counted(namespace, next, &results[inline_commands])
+            }
         }
     }
 
@@ -224,7 +227,7 @@ impl Sessions {
             }
             match key.kind() {
                 PURGE => self.purge(key),
-                _ if self.resting.contains(&key.namespace()) => {}
+                _ if self.suspended.contains(&key.namespace()) => {}
                 SESSION => self.step(&key),
                 RETAINED => self.remove(Table::Durable, key),
                 SHARE => self.end_share_if_unused(key),
@@ -241,7 +244,7 @@ impl Sessions {
     // Building the decision.
 
     fn put(&mut self, table: Table, key: Key, value: Vec<u8>) {
-        if self.store.get(table, &key) != Some(&value) || !self.decision.notes.is_empty() {
+        if self.store.get(table, &key) != Some(&value) || !self.decision.pairs.is_empty() {
             self.write(table, key, Some(value));
         }
     }
@@ -255,39 +258,40 @@ impl Sessions {
     fn write(&mut self, table: Table, Key(key): Key, value: Option<Vec<u8>>) {
         self.decision_bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         match table {
-            Table::Durable => self.decision.notes.push(Note { key, value: value.map(Bytes::from) }),
+            Table::Durable => self.decision.pairs.push(KvPair { key, value: value.map(Bytes::from) }),
             Table::Volatile => {
                 self.store.set(table, &key, value.as_deref());
-                let bytes = value.map_or(0, |value| self.note_bytes(&key, &value));
+                let bytes = value.map_or(0, |value| self.pair_bytes(&key, &value));
                 self.decision.volatile_bytes.insert(key, bytes);
             }
         }
     }
 
-    /// Takes `bytes` from the caller's room. Returns false if the caller has no room.
+    /// Takes `bytes` from the caller's capacity. Returns false if the caller has no room.
     fn reserve(&mut self, bytes: usize) -> bool {
-        self.room.take("session", bytes as u64).is_ok()
+        self.capacity.take("session", bytes as u64).is_ok()
     }
 
-    /// Adds an act of the broker itself, and returns its index.
-    fn act(&mut self, namespace: NamespaceId, command: Command) -> usize {
-        // Unchecked: these acts keep the head's own queues and exchanges, and a will's route names its sender.
-        self.act_as(Ctx { principal: Principal::System, namespace, holder: HolderId(0) }, command)
+    /// Adds an inline command of the broker itself, and returns its index.
+    fn run_inline(&mut self, namespace: NamespaceId, command: Command) -> usize {
+        // Unchecked: these inline commands keep the head's own queues and exchanges, and a will's
+        // route names its sender.
+        self.run_inline_as(Ctx { principal: Principal::System, namespace, connection: ConnectionId(0) }, command)
     }
 
-    fn act_as(&mut self, ctx: Ctx, command: Command) -> usize {
-        let index = self.decision.acts.len();
-        self.decision.acts.push(Act { ctx, ticket: Ticket(index as u64), command });
+    fn run_inline_as(&mut self, ctx: Ctx, command: Command) -> usize {
+        let index = self.decision.inline_commands.len();
+        self.decision.inline_commands.push(InlineCommand { ctx, request_id: RequestId(index as u64), command });
         index
     }
 
     fn answer(&mut self, request: &Request, reason: Reason, rest: &[u8]) {
-        self.decision.replies.push((request.ctx.holder, request.ticket, [&[reason.0], rest].concat().into()));
+        self.decision.replies.push((request.ctx.connection, request.request_id, [&[reason.0], rest].concat().into()));
     }
 }
 
-fn first_failure(results: &[Acted]) -> Option<Reason> {
-    results.iter().map(|acted| crate::errors::of_reply(&acted.reply)).find(|reason| reason.is_failure())
+fn first_failure(results: &[InlineResult]) -> Option<Reason> {
+    results.iter().map(|result| crate::errors::of_reply(&result.reply)).find(|reason| reason.is_failure())
 }
 
 impl Coordinator for Sessions {
@@ -303,12 +307,12 @@ impl Coordinator for Sessions {
         }
     }
 
-    fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        self.decide(now, |sessions| if is_resting { sessions.rest(namespace) } else { sessions.wake_up(namespace) })
+    fn set_suspended(&mut self, now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        self.decide(now, |sessions| if is_suspended { sessions.rest(namespace) } else { sessions.wake_up(namespace) })
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::of(&self.capture())
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::of(&self.capture())
     }
 
     fn take_over(&mut self, arrival: Arrival, state: &[u8]) -> io::Result<()> {
@@ -358,10 +362,10 @@ impl Coordinator for Sessions {
     }
 
     fn describe_key(&self, ctx: &Ctx, exchange: &str, key: &[u8]) -> Option<String> {
-        let asker = ctx.principal.requester();
+        let requester = ctx.principal.requester();
         // The sender of a will has no protocol, but has an address. The absent owner of a queue has neither.
-        let is_absent_client = asker.user.is_none() || asker.address.is_some();
-        let is_own_client = asker.protocol.map_or(is_absent_client, |protocol| protocol == crate::NAME);
+        let is_absent_client = requester.user.is_none() || requester.address.is_some();
+        let is_own_client = requester.protocol.map_or(is_absent_client, |protocol| protocol == crate::NAME);
         (is_own_client && exchange == topic::exchange(key)).then(|| topic::Shown(key).to_string())
     }
 
@@ -384,23 +388,23 @@ impl Coordinator for Sessions {
         !Verb::is_frugal(input)
     }
 
-    fn set_log_room(&mut self, room: LogRoom) {
-        self.change_log_room(room);
+    fn set_log_capacity(&mut self, capacity: LogCapacity) {
+        self.change_log_capacity(capacity);
     }
 
     fn take_drops(&mut self) -> Vec<Dropped> {
         std::mem::take(&mut self.full_disk.drops)
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let request = Request { ctx: ctx.clone(), ticket, input: input.clone() };
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let request = Request { ctx: ctx.clone(), request_id, input: input.clone() };
         self.decide(now, |sessions| match Verb::decode(input) {
             Ok(verb) => sessions.serve(request, verb),
             Err(_) => sessions.answer(&request, Reason::UNSPECIFIED, &[]),
         })
     }
 
-    fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
+    fn handle_inline_results(&mut self, now: Now, results: Vec<InlineResult>) -> Decision {
         let sequels = std::mem::take(&mut self.sequels);
         let chain_index = self.chain_index + 1;
         self.decide(now, |sessions| {
@@ -409,8 +413,8 @@ impl Coordinator for Sessions {
         })
     }
 
-    fn handle_gone(&mut self, now: Now, holder: HolderId) -> Decision {
-        self.decide(now, |sessions| sessions.depart(holder))
+    fn handle_gone(&mut self, now: Now, connection: ConnectionId) -> Decision {
+        self.decide(now, |sessions| sessions.depart(connection))
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
@@ -427,8 +431,8 @@ impl Coordinator for Sessions {
         (self.store.bytes() + self.events.bytes) as u64
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -453,18 +457,18 @@ impl Coordinator for Sessions {
         matches!(key.first(), Some(pairs::SESSION..=pairs::PRESENCE))
     }
 
-    fn apply(&mut self, note: &Note) {
-        self.store.set(Table::Durable, &note.key, note.value.as_deref());
+    fn apply(&mut self, pair: &KvPair) {
+        self.store.set(Table::Durable, &pair.key, pair.value.as_deref());
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         for (key, value) in self.store.table(Table::Durable) {
             // A clone would give each stored key a reference count of its own, for good.
-            emit(Note { key: Bytes::copy_from_slice(&key.0), value: Some(Bytes::copy_from_slice(value)) });
+            emit(KvPair { key: Bytes::copy_from_slice(&key.0), value: Some(Bytes::copy_from_slice(value)) });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         self.store.get(Table::Durable, &Key(key.clone())).map(Bytes::copy_from_slice)
     }
 }

@@ -7,11 +7,11 @@ use super::lifecycle::Online;
 use super::pairs::Key;
 use super::presence::Events;
 use super::store::MovedStore;
-use super::system::Figures;
+use super::system::NamespaceStats;
 use super::{Request, Sessions};
 use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::api::live_state::Arrival;
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use std::collections::BTreeMap;
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -19,8 +19,8 @@ pub(super) struct Moved {
     store: MovedStore,
     online: BTreeMap<Key, Online>,
     arrivals: BTreeMap<Key, Request>,
-    holders: BTreeMap<HolderId, Key>,
-    figures: BTreeMap<NamespaceId, Figures>,
+    connections: BTreeMap<ConnectionId, Key>,
+    stats: BTreeMap<NamespaceId, NamespaceStats>,
     events: Events,
 }
 
@@ -30,8 +30,8 @@ impl Sessions {
             store,
             online,
             arrivals,
-            holders,
-            figures,
+            connections,
+            stats,
             events,
             // A bucket is never full.
             full_disk: _,
@@ -40,13 +40,13 @@ impl Sessions {
             withheld: _,
             has_seen_rights: _,
             // The next owner's start repeats every rest.
-            resting: _,
+            suspended: _,
             // These fields belong to one decision.
             decision: _,
             decision_bytes: _,
             sequels: _,
             chain_index: _,
-            room: _,
+            capacity: _,
             // Each node has its own clocks and settings.
             now: _,
             jump_guard: _,
@@ -58,14 +58,14 @@ impl Sessions {
         } = self;
         let online = online.clone();
         let arrivals = arrivals.clone();
-        let holders = holders.clone();
-        Moved { store: store.hand_over(), online, arrivals, holders, figures: figures.clone(), events: events.clone() }
+        let connections = connections.clone();
+        Moved { store: store.hand_over(), online, arrivals, connections, stats: stats.clone(), events: events.clone() }
     }
 
     pub(super) fn restore(&mut self, arrival: Arrival, moved: Moved) {
-        let Moved { store, online, arrivals, holders, figures, events } = moved;
+        let Moved { store, online, arrivals, connections, stats, events } = moved;
         self.store.take_over(store);
-        (self.online, self.arrivals, self.holders) = (online, arrivals, holders);
-        (self.figures, self.events, self.now) = (figures, events, arrival.now);
+        (self.online, self.arrivals, self.connections) = (online, arrivals, connections);
+        (self.stats, self.events, self.now) = (stats, events, arrival.now);
     }
 }

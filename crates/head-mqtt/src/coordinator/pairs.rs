@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The layout of the coordinator's notes. The layout is a stored format.
+//! The layout of the coordinator's key-value pairs. The layout is a stored format.
 //!
 //! ```text
 //! key: kind u8 | namespace u64 | name                  value
@@ -36,13 +36,14 @@ pub const RETAINED: u8 = 5;
 pub const SHARE: u8 = 6;
 pub const PURGE: u8 = 7;
 pub const PRESENCE: u8 = 8;
-/// These kinds name a namespace's timers for its sweeps, events, census and figures. No note has such a kind.
+/// These kinds name a namespace's timers for its sweeps, events, census and stats. No key-value pair has such a kind.
 pub const SWEEP: u8 = 252;
 pub const EVENTS: u8 = 253;
 pub const CENSUS: u8 = 254;
 pub const SYSTEM: u8 = 255;
 
-/// The due time of a note that a connection keeps alive. The coordinator checks such a note at once after a restart.
+/// The due time of a key-value pair that a connection keeps alive.
+/// The coordinator checks such a pair at once after a restart.
 pub const IN_USE: u64 = 0;
 pub const NEVER: u64 = u64::MAX;
 
@@ -83,7 +84,7 @@ impl Key {
         self.0.get(NAME_AT..).unwrap_or_default()
     }
 
-    /// The queue of the session that the note belongs to.
+    /// The queue of the session that the key-value pair belongs to.
     pub fn queue(&self) -> Arc<str> {
         Reader(self.name()).text().unwrap_or_default().into()
     }
@@ -99,7 +100,7 @@ impl Key {
         str::from_utf8(if self.kind() == SHARE { self.name() } else { self.suffix() }).unwrap_or_default()
     }
 
-    /// The wall-clock time at which the coordinator must look at the note.
+    /// The wall-clock time at which the coordinator must look at the key-value pair.
     pub fn due_ms(&self, value: &[u8]) -> Option<u64> {
         let is_timed = matches!(self.kind(), SESSION | WILL | RETAINED | SHARE | PURGE | PRESENCE);
         Reader(value).u64().ok().filter(|due_ms| is_timed && *due_ms != NEVER)
@@ -107,12 +108,12 @@ impl Key {
 }
 
 #[derive(Clone, Debug)]
-pub struct SessionNote {
+pub struct SessionValue {
     pub due_ms: u64,
     pub expiry_s: u32,
-    /// Empty for an anonymous client, and in a note of the first release.
+    /// Empty for an anonymous client, and in a key-value pair of the first release.
     pub user: Box<str>,
-    /// The end of the last connection. 0 while the session is in use, and in a note of an earlier release.
+    /// The end of the last connection. 0 while the session is in use, and in a key-value pair of an earlier release.
     pub departed_ms: u64,
     /// Empty unless the queue's name is a digest of the client id.
     pub hidden_id: Box<str>,
@@ -123,7 +124,7 @@ pub struct SessionNote {
 /// Precedes the name of a user without an account. UTF-8 never contains this byte.
 const NO_ACCOUNT: &[u8] = &[0xfe];
 
-impl SessionNote {
+impl SessionValue {
     pub fn encode(self) -> Vec<u8> {
         let mark = if self.needs_no_account { NO_ACCOUNT } else { &[] };
         let mut out =
@@ -136,7 +137,7 @@ impl SessionNote {
         out
     }
 
-    pub fn decode(value: &[u8]) -> Option<SessionNote> {
+    pub fn decode(value: &[u8]) -> Option<SessionValue> {
         let mut reader = Reader(value);
         let due_ms = reader.u64().ok()?;
         let expiry_s = reader.u32().ok()?;
@@ -147,7 +148,7 @@ impl SessionNote {
         let mut more = Reader(parts.next().unwrap_or_default());
         let departed_ms = more.u64().unwrap_or(0);
         let hidden_id = str::from_utf8(more.rest()).ok()?.into();
-        Some(SessionNote { due_ms, expiry_s, user, departed_ms, hidden_id, needs_no_account })
+        Some(SessionValue { due_ms, expiry_s, user, departed_ms, hidden_id, needs_no_account })
     }
 
     /// The queue's name stands in for a long id that an earlier release has not stored.
@@ -161,9 +162,10 @@ impl SessionNote {
     }
 }
 
-/// A connection as its events describe it. The note exists while the client's last stored event is `connected`.
+/// A connection as its events describe it. The key-value pair exists while the client's last stored
+/// event is `connected`.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
-pub struct PresenceNote {
+pub struct PresenceValue {
     pub link: Link,
     pub connected_ms: u64,
     /// Empty for an anonymous client.
@@ -171,7 +173,7 @@ pub struct PresenceNote {
     pub client_id: Box<str>,
 }
 
-impl PresenceNote {
+impl PresenceValue {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = IN_USE.to_be_bytes().to_vec();
         self.link.put(&mut out);
@@ -181,9 +183,9 @@ impl PresenceNote {
         out
     }
 
-    pub fn decode(value: &[u8]) -> Option<PresenceNote> {
+    pub fn decode(value: &[u8]) -> Option<PresenceValue> {
         let reader = &mut Reader(value.get(size_of::<u64>()..)?);
-        Some(PresenceNote {
+        Some(PresenceValue {
             link: Link::read(reader).ok()?,
             connected_ms: reader.u64().ok()?,
             user: str::from_utf8(reader.binary().ok()?).ok()?.into(),
@@ -194,14 +196,14 @@ impl PresenceNote {
 
 /// A will or a retained message.
 #[derive(Clone, Copy, Debug)]
-pub struct MessageNote<'a> {
+pub struct MessageValue<'a> {
     pub due_ms: u64,
     /// The encoded [`kernel::auth::Sender`] of a will, or empty.
     pub sender: &'a [u8],
     pub message: Message<'a>,
 }
 
-impl MessageNote<'_> {
+impl MessageValue<'_> {
     pub fn encode(self) -> Vec<u8> {
         let mut out = self.due_ms.to_be_bytes().to_vec();
         if !self.sender.is_empty() {
@@ -212,7 +214,7 @@ impl MessageNote<'_> {
         out
     }
 
-    pub fn decode(value: &[u8]) -> Option<MessageNote<'_>> {
+    pub fn decode(value: &[u8]) -> Option<MessageValue<'_>> {
         let mut reader = Reader(value);
         let due_ms = reader.u64().ok()?;
         let mut sender = &[][..];
@@ -220,7 +222,7 @@ impl MessageNote<'_> {
             reader = Reader(rest);
             sender = reader.binary().ok()?;
         }
-        Some(MessageNote { due_ms, sender, message: Message::read(&mut reader).ok()? })
+        Some(MessageValue { due_ms, sender, message: Message::read(&mut reader).ok()? })
     }
 }
 

@@ -7,22 +7,22 @@
 //! event -> backlog -> has `mqtt.$` a binding? -> route -> write or remove the client's presence note     (one frame)
 //! ```
 //! Invariants:
-//! - A client has a presence note exactly while its last stored event is `connected`. A note without a connection
-//!   therefore yields the `disconnected` that a crash has swallowed.
+//! - A client has a presence note exactly while its last stored event is `connected`. A key-value pair without a
+//!   connection therefore yields the `disconnected` that a crash has swallowed.
 //! - A namespace routes one round of events at a time, with one event at most for each client. A refused event keeps
 //!   its place, so a client's events never overtake each other.
 //! - An event that reaches no disk causes no write. Without any listener, no message is built.
 
-use super::pairs::{EVENTS, Key, PRESENCE, PresenceNote, SESSION};
-use super::store::{NOTE_BYTES, Table};
+use super::pairs::{EVENTS, Key, PRESENCE, PresenceValue, SESSION};
+use super::store::{PAIR_BYTES, Table};
 use super::{Sequel, Sessions, TIMER_BYTES_MAX, TIMERS_MAX};
 use crate::message::Message;
 use crate::wire::{Reason, Version};
 use crate::{record, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::api::account::Payer;
-use kernel::api::coordinator::{Acted, DECISION_CHAIN_MAX, PaidBy};
-use kernel::api::queue::{DeclareRoutedTopic, QueueError, Route};
+use kernel::api::account::Account;
+use kernel::api::coordinator::{DECISION_CHAIN_MAX, InlineResult, PaidBy};
+use kernel::api::queue::{DeclareExchange, QueueError, Route};
 use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Reply};
 use model::{NamespaceId, TopicId};
@@ -57,13 +57,13 @@ struct Backlog {
 pub(super) struct Event {
     /// The key of the client's presence note.
     key: Key,
-    /// `None` stands for the `disconnected` that the client's note lacks when this event has its turn.
+    /// `None` stands for the `disconnected` that the client's key-value pair lacks when this event has its turn.
     change: Option<Change>,
 }
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Change {
-    client: PresenceNote,
+    client: PresenceValue,
     at_ms: u64,
     kind: Kind,
 }
@@ -101,7 +101,7 @@ impl Kind {
 impl Event {
     fn bytes(&self) -> usize {
         let names = self.change.as_ref().map_or(0, |change| change.client.user.len() + change.client.client_id.len());
-        2 * NOTE_BYTES + self.key.0.len() + names
+        2 * PAIR_BYTES + self.key.0.len() + names
     }
 
     fn is_connect(&self) -> bool {
@@ -117,7 +117,7 @@ impl Change {
     }
 
     fn payload(&self) -> String {
-        let PresenceNote { link, connected_ms, user, client_id } = &self.client;
+        let PresenceValue { link, connected_ms, user, client_id } = &self.client;
         let mut fields = json!({
             "clientid": client_id,
             "username": (!user.is_empty()).then_some(user),
@@ -183,7 +183,7 @@ impl Events {
 }
 
 impl Sessions {
-    pub(super) fn announce(&mut self, session: &Key, client: PresenceNote, kind: Kind) {
+    pub(super) fn announce(&mut self, session: &Key, client: PresenceValue, kind: Kind) {
         let change = Change { client, at_ms: self.now.wall_ms, kind };
         if self.events.bytes >= WAITING_BYTES_MAX
             && let Some(backlog) = self.events.backlogs.get_mut(&session.namespace())
@@ -195,7 +195,7 @@ impl Sessions {
         self.events.push_back(Event { key: session.sibling(PRESENCE, &[]), change: Some(change) });
     }
 
-    /// Handles the timer of a presence note. The notes bound the events that arise here.
+    /// Handles the timer of a presence note. The key-value pairs bound the events that arise here.
     pub(super) fn check_presence(&mut self, key: Key) {
         if !self.online.contains_key(&key.sibling(SESSION, &[])) {
             self.events.push_back(Event { key, change: None });
@@ -218,27 +218,27 @@ impl Sessions {
                 continue;
             }
             let name = topic::DOLLAR_EXCHANGE.into();
-            let look = DeclareRoutedTopic { id: TopicId::NONE, name, settings: None, by_policy: false, is_given: true };
-            let act = self.act(namespace, Command::DeclareRoutedTopic(look));
-            self.sequels.push(Sequel::Listeners { namespace, act });
+            let look = DeclareExchange { id: TopicId::NONE, name, settings: None, by_policy: false, is_given: true };
+            let inline = self.run_inline(namespace, Command::DeclareExchange(look));
+            self.sequels.push(Sequel::Listeners { namespace, inline });
         }
     }
 
-    /// Routes one round of events. `reply` describes the routed topic of the events.
+    /// Routes one round of events. `reply` describes the exchange of the events.
     pub(super) fn route_events(&mut self, namespace: NamespaceId, reply: &Reply) {
-        let is_heard = match reply {
-            Reply::RoutedTopic(Ok(declared)) => declared.consumers > 0,
-            Reply::RoutedTopic(Err(QueueError::NoTopic)) => false,
+        let is_received = match reply {
+            Reply::Exchange(Ok(declared)) => declared.consumers > 0,
+            Reply::Exchange(Err(QueueError::NoTopic)) => false,
             _ => return self.stall(namespace),
         };
-        let first_act = self.decision.acts.len();
+        let first_inline = self.decision.inline_commands.len();
         let mut routed = Vec::new();
         let mut seen = BTreeSet::new();
         while seen.len() < TIMERS_MAX
             && self.decision_bytes < TIMER_BYTES_MAX
             && let Some(event) = self.events.pop(namespace, &mut seen)
         {
-            if !is_heard {
+            if !is_received {
                 self.remove(Table::Durable, event.key);
                 continue;
             }
@@ -251,13 +251,14 @@ impl Sessions {
         if routed.is_empty() {
             return self.end_round(namespace);
         }
-        self.sequels.push(Sequel::Announced { namespace, first_act, events: routed });
+        self.sequels.push(Sequel::Announced { namespace, first_inline, events: routed });
     }
 
-    /// Returns the `disconnected` that the client's note lacks, if that event must precede `event`. Else `event`.
+    /// Returns the `disconnected` that the client's key-value pair lacks, if that event must precede `event`.
+    /// Else `event`.
     fn mend(&mut self, event: Event) -> Event {
-        let note = self.store.get(Table::Durable, &event.key).and_then(PresenceNote::decode);
-        let Some(client) = note.filter(|_| event.change.is_none() || event.is_connect()) else { return event };
+        let pair = self.store.get(Table::Durable, &event.key).and_then(PresenceValue::decode);
+        let Some(client) = pair.filter(|_| event.change.is_none() || event.is_connect()) else { return event };
         let key = event.key.clone();
         if event.is_connect() {
             self.events.push_front(event);
@@ -273,18 +274,18 @@ impl Sessions {
         let client = Some(topic::recorded_client(&topic::session_queue(&change.client.client_id)).into());
         let route = Route { client, ..record::route(change.at_ms, &Message::of_broker(&topic, payload.as_bytes()), 0) };
         self.decision_bytes += route.batch.bytes().len();
-        self.act(namespace, Command::Route(Box::new(route)));
+        self.run_inline(namespace, Command::Route(Box::new(route)));
     }
 
     /// `results` has the route of each event.
-    pub(super) fn announced(&mut self, namespace: NamespaceId, events: Vec<Event>, results: &[Acted]) {
+    pub(super) fn announced(&mut self, namespace: NamespaceId, events: Vec<Event>, results: &[InlineResult]) {
         let mut is_refused = false;
-        for (event, acted) in events.into_iter().zip(results).rev() {
+        for (event, result) in events.into_iter().zip(results).rev() {
             let Some(change) = &event.change else { continue };
-            match &acted.reply {
-                Reply::Routed(Ok(_)) if event.is_connect() && acted.is_logged => {
+            match &result.reply {
+                Reply::Routed(Ok(_)) if event.is_connect() && result.is_logged => {
                     let user = Some(&*change.client.user).filter(|user| !user.is_empty()).map(Into::into);
-                    self.decision.payers.insert(event.key.0.clone(), PaidBy::Payer(Payer { namespace, user }));
+                    self.decision.accounts.insert(event.key.0.clone(), PaidBy::Account(Account { namespace, user }));
                     self.put(Table::Durable, event.key.clone(), change.client.encode());
                 }
                 Reply::Routed(Ok(_)) => self.remove(Table::Durable, event.key),
@@ -310,10 +311,10 @@ impl Sessions {
         if self.events.waiting_count(namespace) > 0 {
             return self.events.due.push(namespace);
         }
-        // A dropped `disconnected` has left its note behind.
+        // A dropped `disconnected` has left its key-value pair behind.
         if self.events.backlogs.remove(&namespace).is_some_and(|backlog| backlog.has_dropped) {
-            let notes = self.store.under(Table::Durable, Key::new(PRESENCE, namespace, &[]));
-            let keys: Vec<Key> = notes.map(|(key, _)| key.clone()).collect();
+            let pairs = self.store.under(Table::Durable, Key::new(PRESENCE, namespace, &[]));
+            let keys: Vec<Key> = pairs.map(|(key, _)| key.clone()).collect();
             keys.into_iter().for_each(|key| self.store.wake(key));
         }
     }

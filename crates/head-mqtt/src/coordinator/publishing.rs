@@ -1,43 +1,43 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Publishes that leave a note: retained messages, and QoS 2 messages of durable sessions.
+//! Publishes that leave a key-value pair: retained messages, and QoS 2 messages of durable sessions.
 //!
-//! Invariant: the note shares a frame with the routed record. A repeated QoS 2 publish finds its receipt, even after a
+//! Invariant: the pair shares a frame with the routed record. A repeated QoS 2 publish finds its receipt, even after a
 //! crash, and is not routed again.
 //! Source: MQTT 5.0, sections 3.3.1.3 and 4.3.3.
 
-use super::pairs::{Key, MessageNote, NEVER, RECEIVED, RETAINED};
-use super::store::{NOTE_BYTES, Table};
+use super::pairs::{Key, MessageValue, NEVER, RECEIVED, RETAINED};
+use super::store::{PAIR_BYTES, Table};
 use super::verb::{Publish, Verb};
 use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::wire::Reason;
 use crate::{errors, record};
 use bytes::Bytes;
-use kernel::api::coordinator::{Note, PaidBy};
+use kernel::api::coordinator::{KvPair, PaidBy};
 use kernel::api::queue::{Promise, Route};
-use kernel::limits::capacity::{Bound, Room};
+use kernel::limits::capacity::{Bound, Capacity};
 use kernel::telemetry::refusal::Requester;
 use kernel::{Command, Reply};
 use model::NamespaceId;
 
 const RETAINED_SETTING: &str = "mqtt.retained_bytes_max";
 
-/// The key of the note that a QoS 2 publish has until its PUBREL.
+/// The key of the key-value pair that a QoS 2 publish has until its PUBREL.
 pub(super) fn receipt(session: &Key, packet_id: u16) -> Key {
     session.sibling(RECEIVED, &packet_id.to_be_bytes())
 }
 
-/// The note that replaces the retained message of a topic. An empty payload removes the retained message.
-pub(super) fn retained_note(namespace: NamespaceId, message: &Message<'_>) -> Note {
-    let note = MessageNote { due_ms: message.expires_ms().unwrap_or(NEVER), sender: &[], message: *message };
-    let value = (!message.payload.is_empty()).then(|| note.encode().into());
-    Note { key: Key::new(RETAINED, namespace, message.topic.as_bytes()).0, value }
+/// The key-value pair that replaces the retained message of a topic. An empty payload removes the retained message.
+pub(super) fn retained_pair(namespace: NamespaceId, message: &Message<'_>) -> KvPair {
+    let stored = MessageValue { due_ms: message.expires_ms().unwrap_or(NEVER), sender: &[], message: *message };
+    let value = (!message.payload.is_empty()).then(|| stored.encode().into());
+    KvPair { key: Key::new(RETAINED, namespace, message.topic.as_bytes()).0, value }
 }
 
 /// The publish that has left this retained note, for a former home's orphans.
 pub(super) fn route_of_retained(value: &Bytes, now_ms: u64) -> Option<Route> {
-    let note = MessageNote::decode(value).filter(|note| now_ms < note.due_ms)?;
-    Some(record::route(note.message.since_ms, &note.message, 0))
+    let stored = MessageValue::decode(value).filter(|stored| now_ms < stored.due_ms)?;
+    Some(record::route(stored.message.since_ms, &stored.message, 0))
 }
 
 pub(super) fn route_of(now_ms: u64, publish: &Publish<'_>) -> Route {
@@ -52,10 +52,13 @@ impl Sessions {
         if receipt.as_ref().is_some_and(|receipt| self.store.get(Table::Durable, receipt).is_some()) {
             return self.answer(&request, Reason::SUCCESS, &[]);
         }
-        let receipt_bytes = receipt.as_ref().map_or(0, |receipt| NOTE_BYTES + receipt.0.len());
+        let receipt_bytes = receipt.as_ref().map_or(0, |receipt| PAIR_BYTES + receipt.0.len());
         let growth = self.retained_growth(request.ctx.namespace, message);
         let fits = growth == 0
-            || self.retained_room(&self.room).check(format_args!("topic {}", message.topic), growth as u64).is_ok();
+            || self
+                .retained_capacity(&self.capacity)
+                .check(format_args!("topic {}", message.topic), growth as u64)
+                .is_ok();
         if !fits || !self.reserve(growth + receipt_bytes) {
             return self.answer(&request, Reason::QUOTA_EXCEEDED, &[]);
         }
@@ -63,8 +66,8 @@ impl Sessions {
         let frees = message.retain && message.payload.is_empty() && self.store.get(Table::Durable, &key()).is_some();
         self.decision.moves_messages = frees;
         let route = route_of(self.now.wall_ms, publish);
-        let act = self.act_as(request.ctx.clone(), Command::Route(Box::new(route)));
-        self.sequels.push(Sequel::Published { request, receipt, act });
+        let inline = self.run_inline_as(request.ctx.clone(), Command::Route(Box::new(route)));
+        self.sequels.push(Sequel::Published { request, receipt, inline });
     }
 
     pub(super) fn published(&mut self, request: &Request, receipt: Option<Key>, reply: &Reply) {
@@ -83,13 +86,14 @@ impl Sessions {
         }
     }
 
-    pub(super) fn retained_room(&self, room: &Room) -> Room {
+    pub(super) fn retained_capacity(&self, capacity: &Capacity) -> Capacity {
         let bytes_max = self.retained_bytes_max as u64;
         let used_bytes = self.store.retained_bytes() as u64;
-        room.for_messages().within(Bound { setting: RETAINED_SETTING, bytes_max, used_bytes })
+        capacity.for_messages().within(Bound { setting: RETAINED_SETTING, bytes_max, used_bytes })
     }
 
-    /// Retains a routed will at the cost of the will's payer. The will's own note ends, so the payer gains no memory.
+    /// Retains a routed will at the cost of the will's account.
+    /// The will's own key-value pair ends, so the account gains no memory.
     pub(super) fn retain_will(&mut self, will: Key, message: &Message<'_>) {
         let namespace = will.namespace();
         let topic = message.topic;
@@ -100,7 +104,7 @@ impl Sessions {
             // A stale "online" would mislead more than no retained message.
             return self.retain(namespace, &Message { payload: &[], ..*message });
         }
-        self.decision.payers.insert(Key::new(RETAINED, namespace, topic.as_bytes()).0, PaidBy::PayerOf(will.0));
+        self.decision.accounts.insert(Key::new(RETAINED, namespace, topic.as_bytes()).0, PaidBy::AccountOf(will.0));
         self.retain(namespace, message);
     }
 
@@ -110,14 +114,14 @@ impl Sessions {
             return 0;
         }
         let key = Key::new(RETAINED, namespace, message.topic.as_bytes());
-        match self.store.get(Table::Durable, &key).and_then(MessageNote::decode) {
+        match self.store.get(Table::Durable, &key).and_then(MessageValue::decode) {
             Some(old) => message.bytes().saturating_sub(old.message.bytes()),
-            None => NOTE_BYTES + key.0.len() + message.bytes(),
+            None => PAIR_BYTES + key.0.len() + message.bytes(),
         }
     }
 
     fn retain(&mut self, namespace: NamespaceId, message: &Message<'_>) {
-        let Note { key, value } = retained_note(namespace, message);
+        let KvPair { key, value } = retained_pair(namespace, message);
         self.write(Table::Durable, Key(key), value.map(Vec::from));
     }
 }

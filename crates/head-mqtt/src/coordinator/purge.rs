@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Removes the notes of a deleted namespace, a slice at a time. A note marks the purge, so a restart continues it.
+//! Removes the key-value pairs of a deleted namespace, a slice at a time.
+//! A pair marks the purge, so a restart continues it.
 
 use super::pairs::{IN_USE, Key, PRESENCE, PURGE, SESSION};
 use super::store::Table;
 use super::{Request, Sessions, TIMER_BYTES_MAX};
 use crate::wire::Reason;
 
-const SLICE_NOTES_MAX: usize = 1_024;
+const SLICE_PAIRS_MAX: usize = 1_024;
 
 impl Sessions {
     pub(super) fn start_purge(&mut self, request: &Request) {
@@ -18,7 +19,7 @@ impl Sessions {
     pub(super) fn purge(&mut self, mark: Key) {
         let slice = self.slice(&mark);
         if slice.is_empty() {
-            self.figures.remove(&mark.namespace());
+            self.stats.remove(&mark.namespace());
             self.events.forget(mark.namespace());
             return self.remove(Table::Durable, mark);
         }
@@ -34,10 +35,10 @@ impl Sessions {
     fn slice(&self, mark: &Key) -> Vec<(Table, Key)> {
         let kinds = (SESSION..=PRESENCE).filter(|kind| *kind != PURGE);
         let ranges = kinds.flat_map(|kind| [(Table::Durable, kind), (Table::Volatile, kind)]);
-        let notes = ranges.flat_map(|(table, kind)| {
+        let pairs = ranges.flat_map(|(table, kind)| {
             let prefix = Key::new(kind, mark.namespace(), &[]);
             self.store.under(table, prefix).map(move |(key, _)| (table, key.clone()))
         });
-        notes.take(SLICE_NOTES_MAX).collect()
+        pairs.take(SLICE_PAIRS_MAX).collect()
     }
 }

@@ -7,7 +7,7 @@
 //! Invariant: a copy holds the topic's current message and joins the end of the queue. A subscriber therefore never
 //! gets an older message after a newer one.
 
-use super::pairs::{self, Key, MessageNote, RETAINED, SUBSCRIPTION};
+use super::pairs::{self, Key, MessageValue, RETAINED, SUBSCRIPTION};
 use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::record::Writer;
@@ -85,7 +85,7 @@ impl Sessions {
             return self.paged(page, None);
         }
         let route = collector.records.address(&page.session.queue());
-        self.act(page.session.namespace(), Command::Route(Box::new(route)));
+        self.run_inline(page.session.namespace(), Command::Route(Box::new(route)));
         self.decision.moves_messages = true;
         self.sequels.push(Sequel::Paged(page));
     }
@@ -114,17 +114,17 @@ impl Sessions {
         let filter = filter.as_bytes();
         let mut from = cursor.from.clone()?;
         let seek = |from: &[u8]| self.store.onward(Key::new(RETAINED, ctx.namespace, from));
-        let mut notes = seek(&from);
+        let mut pairs = seek(&from);
         while !collector.is_full() {
             collector.steps += 1;
-            let (mut key, mut value) = notes.next()?;
+            let (mut key, mut value) = pairs.next()?;
             // Only a skip over other topics needs a search from the root.
             if *key.name() < *from {
-                notes = seek(&from);
-                (key, value) = notes.next()?;
+                pairs = seek(&from);
+                (key, value) = pairs.next()?;
             }
             if topic::matches(filter, key.name())
-                && let Some(MessageNote { due_ms, message, .. }) = MessageNote::decode(value)
+                && let Some(MessageValue { due_ms, message, .. }) = MessageValue::decode(value)
                 && due_ms > self.now.wall_ms
                 && topic::may(ctx, message.topic, Action::Read)
             {

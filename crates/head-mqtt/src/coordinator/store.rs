@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The coordinator's notes in memory, and the indexes that follow from the notes.
+//! The coordinator's key-value pairs in memory, and the indexes that follow from the pairs.
 //!
 //! Owns: two ordered tables, the timers, the members of shares, and the counts.
-//! Must not know: when a note changes.
+//! Must not know: when a pair changes.
 //! Invariant: only [`Store::set`] changes a table, so the live path and recovery build the same indexes.
 
-use super::pairs::{Key, MessageNote, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
+use super::pairs::{Key, MessageValue, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
 use crate::topic;
 use bytes::Bytes;
 use model::NamespaceId;
 use model::partitioner::stable_hash;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The memory of a note beside its bytes: 48 in a tree node that may be half empty, and two allocations.
-pub const NOTE_BYTES: usize = 128;
+/// The memory of a key-value pair beside its bytes: 48 in a tree node that may be half empty, and two allocations.
+pub const PAIR_BYTES: usize = 128;
 
 /// Selects a table. Clean sessions and `$SYS` are volatile, and cost no write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +22,14 @@ pub enum Table {
     Volatile,
 }
 
-/// The notes of one namespace, by kind.
+/// The key-value pairs of one namespace, by kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub sessions: i64,
     pub subscriptions: i64,
     pub shared_subscriptions: i64,
     pub system_subscriptions: i64,
-    /// Counts the messages of clients, and none of the figures below `$SYS`.
+    /// Counts the messages of clients, and none of the stats below `$SYS`.
     pub retained: i64,
     pub retained_payload_bytes: i64,
 }
@@ -37,7 +37,7 @@ pub struct Counts {
 #[derive(Debug, Default)]
 pub struct Store {
     tables: [BTreeMap<Key, Box<[u8]>>; 2],
-    /// The notes to look at, by wall-clock time. A timer may be early or needless, but never missing.
+    /// The key-value pairs to look at, by wall-clock time. A timer may be early or needless, but never missing.
     timers: BTreeSet<(u64, Key)>,
     members: BTreeMap<Key, i64>,
     /// The number of filters by the hash of a first level that may name another protocol's topic.
@@ -61,18 +61,18 @@ impl Store {
         if self.get(Table::Durable, session).is_some() { Table::Durable } else { Table::Volatile }
     }
 
-    /// A session's notes of one kind.
+    /// A session's key-value pairs of one kind.
     pub fn of_session(&self, session: &Key, kind: u8) -> impl Iterator<Item = (&Key, &[u8])> {
         self.under(self.table_of(session), session.sibling(kind, &[]))
     }
 
-    /// The notes whose keys begin with `prefix`.
+    /// The key-value pairs whose keys begin with `prefix`.
     pub fn under(&self, table: Table, prefix: Key) -> impl Iterator<Item = (&Key, &[u8])> {
-        let notes = self.table(table).range(prefix.clone()..);
-        notes.take_while(move |(key, _)| key.0.starts_with(&prefix.0)).map(|(key, value)| (key, &**value))
+        let pairs = self.table(table).range(prefix.clone()..);
+        pairs.take_while(move |(key, _)| key.0.starts_with(&prefix.0)).map(|(key, value)| (key, &**value))
     }
 
-    /// The notes of both tables that have the kind and the namespace of `first`, in order from that key on.
+    /// The key-value pairs of both tables that have the kind and the namespace of `first`, in order from that key on.
     pub fn onward(&self, first: Key) -> impl Iterator<Item = (&Key, &[u8])> {
         let range = (first.kind(), first.namespace());
         let [mut durable, mut volatile] = self.tables.each_ref().map(|table| table.range(&first..).peekable());
@@ -112,18 +112,19 @@ impl Store {
         self.retained_bytes
     }
 
-    /// Replaces or removes a note. The store copies the bytes, because a slice would keep a whole frame in memory.
+    /// Replaces or removes a key-value pair. The store copies the bytes, because a slice would keep a
+    /// whole frame in memory.
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let key = Key(Bytes::copy_from_slice(key));
         let old = self.tables[table as usize].remove(&key);
-        let weigh = |value: Option<&[u8]>| value.map_or(0, |value| NOTE_BYTES + key.0.len() + value.len());
+        let weigh = |value: Option<&[u8]>| value.map_or(0, |value| PAIR_BYTES + key.0.len() + value.len());
         self.bytes = self.bytes + weigh(value) - weigh(old.as_deref());
         if key.kind() == RETAINED {
             self.retained_bytes = self.retained_bytes + weigh(value) - weigh(old.as_deref());
         }
         if key.kind() == RETAINED && table == Table::Durable {
             let payload_bytes = |value: Option<&[u8]>| {
-                value.and_then(MessageNote::decode).map_or(0, |note| note.message.payload.len() as i64)
+                value.and_then(MessageValue::decode).map_or(0, |pair| pair.message.payload.len() as i64)
             };
             let counts = self.counts.entry(key.namespace()).or_default();
             counts.retained += i64::from(value.is_some()) - i64::from(old.is_some());
@@ -143,7 +144,7 @@ impl Store {
 
     /// Sets a timer that is due already.
     pub fn wake(&mut self, key: Key) {
-        // A changed note cancels the timer of its old due time, which is 0 for a note in use.
+        // A changed note cancels the timer of its old due time, which is 0 for a key-value pair in use.
         self.wake_at(1, key);
     }
 
@@ -185,7 +186,7 @@ impl Store {
         }
         let counts = self.counts.entry(namespace).or_default();
         *(if shared.is_some() { &mut counts.shared_subscriptions } else { &mut counts.subscriptions }) += change;
-        if topic::reaches_figures(shared.unwrap_or(filter)) {
+        if topic::reaches_stats(shared.unwrap_or(filter)) {
             counts.system_subscriptions += change;
             if counts.system_subscriptions == change {
                 self.wake(Key::new(SYSTEM, namespace, &[]));
@@ -203,7 +204,7 @@ impl Store {
     }
 }
 
-/// The volatile notes and the timers, on their way to the shard's next owner.
+/// The volatile key-value pairs and the timers, on their way to the shard's next owner.
 pub type MovedStore = (BTreeMap<Key, Box<[u8]>>, BTreeSet<(u64, Key)>);
 
 impl Store {
@@ -212,8 +213,8 @@ impl Store {
     }
 
     /// The carried timers replace those of the replay, which takes every connection for lost.
-    pub fn take_over(&mut self, (notes, timers): MovedStore) {
-        notes.iter().for_each(|(key, value)| self.set(Table::Volatile, &key.0, Some(value)));
+    pub fn take_over(&mut self, (pairs, timers): MovedStore) {
+        pairs.iter().for_each(|(key, value)| self.set(Table::Volatile, &key.0, Some(value)));
         self.timers = timers;
     }
 }

@@ -8,12 +8,12 @@
 
 use super::pairs::{IN_USE, Key, SHARE, SUBSCRIPTION};
 use super::replay::Cursor;
-use super::store::{NOTE_BYTES, Table};
+use super::store::{PAIR_BYTES, Table};
 use super::{Request, Sequel, Sessions, first_failure};
 use crate::subscription::Subscription;
 use crate::topic;
 use crate::wire::Reason;
-use kernel::api::coordinator::Acted;
+use kernel::api::coordinator::InlineResult;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{Bind, BindTo};
 use kernel::routing::Arguments;
@@ -26,13 +26,13 @@ use std::sync::Arc;
 pub(super) struct Binding {
     subscription: Subscription,
     is_new: bool,
-    /// The acts that must succeed. `None` if the node's budget refused the subscription.
-    acts: Option<Range<usize>>,
+    /// The inline commands that must succeed. `None` if the node's budget refused the subscription.
+    inline_commands: Option<Range<usize>>,
 }
 
 impl Sessions {
     pub(super) fn subscribe(&mut self, request: Request, session: Key, subscriptions: Vec<Subscription>) {
-        if subscriptions.iter().any(|subscription| topic::reaches_figures(&subscription.filter)) {
+        if subscriptions.iter().any(|subscription| topic::reaches_stats(&subscription.filter)) {
             self.prepare_system_topics(session.namespace());
         }
         let table = self.store.table_of(&session);
@@ -40,12 +40,12 @@ impl Sessions {
         for subscription in subscriptions {
             let key = session.sibling(SUBSCRIPTION, subscription.filter.as_bytes());
             let is_new = self.store.get(table, &key).is_none();
-            let has_room =
-                self.has_log_room_for(&session, &subscription) && (!is_new || self.reserve(NOTE_BYTES + key.0.len()));
-            let acts = has_room.then(|| self.bind(&request.ctx, &session, &subscription));
-            bindings.push(Binding { subscription, is_new, acts });
+            let has_capacity = self.has_log_capacity_for(&session, &subscription)
+                && (!is_new || self.reserve(PAIR_BYTES + key.0.len()));
+            let inline_commands = has_capacity.then(|| self.bind(&request.ctx, &session, &subscription));
+            bindings.push(Binding { subscription, is_new, inline_commands });
         }
-        if self.decision.acts.is_empty() {
+        if self.decision.inline_commands.is_empty() {
             return self.bound(request, session, bindings, &[]);
         }
         self.sequels.push(Sequel::Bound { request, session, bindings });
@@ -53,17 +53,18 @@ impl Sessions {
 
     fn bind(&mut self, ctx: &Ctx, session: &Key, subscription: &Subscription) -> Range<usize> {
         let queue = if subscription.is_shared() { self.open_share(ctx, &subscription.filter) } else { session.queue() };
-        let first = self.decision.acts.len();
+        let first = self.decision.inline_commands.len();
         if subscription.is_shared() {
             self.declare_queue(ctx, queue.clone(), Table::Durable);
         }
         // Unchecked: a filter may be wider than the user's rights, because the session asks about each delivery.
-        let last = self.act_as(ctx.unchecked(), Command::Bind(own_binding(queue.clone(), subscription.pattern())));
+        let last =
+            self.run_inline_as(ctx.unchecked(), Command::Bind(own_binding(queue.clone(), subscription.pattern())));
         self.bind_foreign(ctx, queue, subscription.pattern());
         first..last + 1
     }
 
-    /// The note precedes the queue, and its timer removes a share that gets no member.
+    /// The key-value pair precedes the queue, and its timer removes a share that gets no member.
     fn open_share(&mut self, ctx: &Ctx, filter: &str) -> Arc<str> {
         let share = Key::new(SHARE, ctx.namespace, filter.as_bytes());
         let queue = topic::share_queue(filter);
@@ -74,13 +75,15 @@ impl Sessions {
         queue
     }
 
-    pub(super) fn bound(&mut self, request: Request, session: Key, bindings: Vec<Binding>, results: &[Acted]) {
-        if results.iter().any(|acted| crate::errors::of_reply(&acted.reply) == Reason::SERVER_BUSY) {
+    pub(super) fn bound(&mut self, request: Request, session: Key, bindings: Vec<Binding>, results: &[InlineResult]) {
+        if results.iter().any(|result| crate::errors::of_reply(&result.reply) == Reason::SERVER_BUSY) {
             return self.answer(&request, Reason::SERVER_BUSY, &[]);
         }
         self.renew_limits(session.namespace(), results);
-        let cursors = bindings.into_iter().map(|Binding { subscription, is_new, acts }| {
-            if let Some(reason) = acts.map_or(Some(Reason::QUOTA_EXCEEDED), |acts| first_failure(&results[acts])) {
+        let cursors = bindings.into_iter().map(|Binding { subscription, is_new, inline_commands }| {
+            if let Some(reason) = inline_commands
+                .map_or(Some(Reason::QUOTA_EXCEEDED), |inline_commands| first_failure(&results[inline_commands]))
+            {
                 return Err(reason);
             }
             let replays = subscription.options.wants_retained(is_new) && !subscription.is_shared();
@@ -98,7 +101,7 @@ impl Sessions {
             if !subscription.is_shared() {
                 let own = own_binding(session.queue(), &subscription.filter);
                 for bind in [own].into_iter().chain(foreign_binding(session.queue(), &subscription.filter)) {
-                    self.act(session.namespace(), Command::Unbind(bind));
+                    self.run_inline(session.namespace(), Command::Unbind(bind));
                 }
             }
         }

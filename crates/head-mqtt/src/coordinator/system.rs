@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The figures below `$SYS/broker`, under Mosquitto's names.
+//! The stats below `$SYS/broker`, under Mosquitto's names.
 //!
-//! Each namespace sees its own figures. The coordinator publishes changed values only while somebody subscribes, and
+//! Each namespace sees its own stats. The coordinator publishes changed values only while somebody subscribes, and
 //! retains the values in memory. Only the kernel knows the length of queues, so a *census* asks, a slice at a time.
 //!
 //! Source: mosquitto(8), section "Broker Status".
 
-use super::pairs::{CENSUS, Key, MessageNote, NEVER, RETAINED, SESSION, SHARE};
-use super::store::{NOTE_BYTES, Table};
+use super::pairs::{CENSUS, Key, MessageValue, NEVER, RETAINED, SESSION, SHARE};
+use super::store::{PAIR_BYTES, Table};
 use super::verb::Traffic;
 use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::wire::Reason;
 use crate::{record, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
-use kernel::api::account::Payer;
-use kernel::api::coordinator::{Acted, PaidBy};
-use kernel::api::query::{QueueMeasure, Survey};
+use kernel::api::account::Account;
+use kernel::api::coordinator::{InlineResult, PaidBy};
+use kernel::api::query::{QueueMeasure, QueueQuery};
 use kernel::{Command, Reply};
 use model::NamespaceId;
 
@@ -27,9 +27,9 @@ const CENSUS_NAMES: [&str; 5] =
     ["store/messages/count", "messages/stored", "store/messages/bytes", "heap/current", "heap/maximum"];
 const WINDOW_MINUTES: [f64; 3] = [1.0, 5.0, 15.0];
 
-/// The figures of one namespace since the node started.
+/// The stats of one namespace since the node started.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
-pub(super) struct Figures {
+pub(super) struct NamespaceStats {
     pub connected: i64,
     connected_max: i64,
     connects: u64,
@@ -109,39 +109,39 @@ impl Loads {
     }
 }
 
-fn figure_key(namespace: NamespaceId, name: &str) -> Key {
+fn stat_key(namespace: NamespaceId, name: &str) -> Key {
     Key::new(RETAINED, namespace, format!("$SYS/broker/{name}").as_bytes())
 }
 
 impl Sessions {
-    fn figures_of(&mut self, namespace: NamespaceId) -> &mut Figures {
-        let figures = self.figures.entry(namespace).or_default();
-        figures.loads.advance(self.now.mono_us / 1_000_000);
-        figures
+    fn stats_of(&mut self, namespace: NamespaceId) -> &mut NamespaceStats {
+        let stats = self.stats.entry(namespace).or_default();
+        stats.loads.advance(self.now.mono_us / 1_000_000);
+        stats
     }
 
     pub(super) fn count_connection(&mut self, namespace: NamespaceId, change: i64) {
-        let figures = self.figures_of(namespace);
-        figures.connected += change;
-        figures.connected_max = figures.connected_max.max(figures.connected);
+        let stats = self.stats_of(namespace);
+        stats.connected += change;
+        stats.connected_max = stats.connected_max.max(stats.connected);
         if change > 0 {
-            figures.connects += 1;
-            figures.loads.add(Load::Connects, 1);
+            stats.connects += 1;
+            stats.loads.add(Load::Connects, 1);
         }
     }
 
     pub(super) fn count_expiry(&mut self, namespace: NamespaceId) {
-        self.figures_of(namespace).expired += 1;
+        self.stats_of(namespace).expired += 1;
     }
 
     pub(super) fn count_drop(&mut self, namespace: NamespaceId, count: u64) {
-        let figures = self.figures_of(namespace);
-        figures.dropped += count;
-        figures.loads.add(Load::Dropped, count);
+        let stats = self.stats_of(namespace);
+        stats.dropped += count;
+        stats.loads.add(Load::Dropped, count);
     }
 
     pub(super) fn report(&mut self, request: &Request, mut traffic: Traffic) {
-        let Figures { traffic: totals, loads, .. } = self.figures_of(request.ctx.namespace);
+        let NamespaceStats { traffic: totals, loads, .. } = self.stats_of(request.ctx.namespace);
         totals.counters().zip(traffic.counters()).for_each(|(total, more)| *total = total.saturating_add(*more));
         let Traffic { received, sent } = traffic;
         loads.add(Load::PacketsReceived, received.packets);
@@ -165,25 +165,25 @@ impl Sessions {
         let now_ms = self.now.wall_ms;
         if self.store.counts(namespace).system_subscriptions == 0 {
             // The next subscriber must wait for a census, and not get old values.
-            return CENSUS_NAMES.into_iter().for_each(|name| self.remove(Table::Volatile, figure_key(namespace, name)));
+            return CENSUS_NAMES.into_iter().for_each(|name| self.remove(Table::Volatile, stat_key(namespace, name)));
         }
         self.publish_changes(namespace);
         // Aligned times merge the timers that subscribers start when they come and go.
         let next_ms = (now_ms + 1).next_multiple_of(self.sys_interval_ms);
         self.store.wake_at(next_ms, timer);
-        let figures = self.figures_of(namespace);
-        if figures.census_ms <= now_ms {
-            figures.census_ms = next_ms;
+        let stats = self.stats_of(namespace);
+        if stats.census_ms <= now_ms {
+            stats.census_ms = next_ms;
             let first = Census { next: Some(Key::new(SESSION, namespace, &[])), messages: 0, bytes: 0 };
-            figures.census.get_or_insert(first);
-            // The figures of this tick have left their queues by then.
+            stats.census.get_or_insert(first);
+            // The stats of this tick have left their queues by then.
             self.store.wake_at(now_ms + 1, Key::new(CENSUS, namespace, &[]));
         }
     }
 
     /// Asks for the next slice of a census, and for the namespace's memory.
     pub(super) fn continue_census(&mut self, namespace: NamespaceId) {
-        let Some(from) = self.figures_of(namespace).census.as_mut().and_then(|census| census.next.take()) else {
+        let Some(from) = self.stats_of(namespace).census.as_mut().and_then(|census| census.next.take()) else {
             return;
         };
         let shares = (from.kind() == SESSION).then(|| self.store.onward(Key::new(SHARE, namespace, &[])));
@@ -191,67 +191,72 @@ impl Sessions {
         let slice: Vec<Key> = keys.by_ref().take(SLICE_QUEUES_MAX).collect();
         let next = keys.next();
         drop(keys);
-        let first = self.act(namespace, Command::Survey(Survey::Usage));
+        let first = self.run_inline(namespace, Command::DescribeQueues(QueueQuery::Usage));
         for key in slice {
             let name = if key.kind() == SHARE { topic::share_queue(key.filter()) } else { key.queue() };
-            self.decision_bytes += NOTE_BYTES + name.len();
-            self.act(namespace, Command::Survey(Survey::Queue { name }));
+            self.decision_bytes += PAIR_BYTES + name.len();
+            self.run_inline(namespace, Command::DescribeQueues(QueueQuery::Queue { name }));
         }
-        self.sequels.push(Sequel::Counted { namespace, next, acts: first..self.decision.acts.len() });
+        self.sequels.push(Sequel::Counted {
+            namespace,
+            next,
+            inline_commands: first..self.decision.inline_commands.len(),
+        });
     }
 
-    pub(super) fn counted(&mut self, namespace: NamespaceId, next: Option<Key>, results: &[Acted]) {
+    pub(super) fn counted(&mut self, namespace: NamespaceId, next: Option<Key>, results: &[InlineResult]) {
         let counts = self.store.counts(namespace);
-        let figures = self.figures_of(namespace);
-        let Some(Census { mut messages, mut bytes, .. }) = figures.census.take() else { return };
+        let stats = self.stats_of(namespace);
+        let Some(Census { mut messages, mut bytes, .. }) = stats.census.take() else { return };
         let mut heap_bytes = 0;
-        for acted in results {
-            let Reply::Surveyed(Ok(surveyed)) = &acted.reply else { continue };
-            heap_bytes = surveyed.usage.as_ref().map_or(heap_bytes, |usage| usage.declared_bytes);
-            for queue in &surveyed.queues {
+        for result in results {
+            let Reply::QueuesDescribed(Ok(report)) = &result.reply else { continue };
+            heap_bytes = report.usage.as_ref().map_or(heap_bytes, |usage| usage.declared_bytes);
+            for queue in &report.queues {
                 messages += QueueMeasure::Records.of(&queue.depth, 0);
                 bytes += queue.depth.bytes;
             }
         }
         if next.is_some() {
-            figures.census = Some(Census { next, messages, bytes });
+            stats.census = Some(Census { next, messages, bytes });
             return self.store.wake_at(self.now.wall_ms + 1, Key::new(CENSUS, namespace, &[]));
         }
-        figures.heap_bytes_max = figures.heap_bytes_max.max(heap_bytes);
+        stats.heap_bytes_max = stats.heap_bytes_max.max(heap_bytes);
         let messages = messages + counts.retained as u64;
         let bytes = bytes + counts.retained_payload_bytes as u64;
-        let values = [messages, messages, bytes, heap_bytes, figures.heap_bytes_max];
+        let values = [messages, messages, bytes, heap_bytes, stats.heap_bytes_max];
         for (name, value) in CENSUS_NAMES.into_iter().zip(values) {
-            self.publish_figure(namespace, name, &value.to_string());
+            self.publish_stat(namespace, name, &value.to_string());
         }
     }
 
     fn publish_changes(&mut self, namespace: NamespaceId) {
-        let loads: Vec<_> = self.figures_of(namespace).loads.values().collect();
+        let loads: Vec<_> = self.stats_of(namespace).loads.values().collect();
         for (name, value) in self.system_values(namespace) {
-            self.publish_figure(namespace, name, &value);
+            self.publish_stat(namespace, name, &value);
         }
         for (name, value) in loads {
-            self.publish_figure(namespace, &name, &value);
+            self.publish_stat(namespace, &name, &value);
         }
     }
 
     /// Publishes and retains a value, if the value has changed.
-    fn publish_figure(&mut self, namespace: NamespaceId, name: &str, value: &str) {
-        let key = figure_key(namespace, name);
+    fn publish_stat(&mut self, namespace: NamespaceId, name: &str, value: &str) {
+        let key = stat_key(namespace, name);
         let topic = format!("$SYS/broker/{name}");
         let message = Message { retain: true, ..Message::of_broker(&topic, value.as_bytes()) };
-        let note = MessageNote { due_ms: NEVER, sender: &[], message }.encode();
-        if self.store.get(Table::Volatile, &key) != Some(&note) {
-            self.decision.payers.insert(key.0.clone(), PaidBy::Payer(Payer { namespace, user: None }));
-            self.put(Table::Volatile, key, note);
-            self.act(namespace, Command::Route(Box::new(record::route(self.now.wall_ms, &message, 0))));
+        let stored = MessageValue { due_ms: NEVER, sender: &[], message }.encode();
+        if self.store.get(Table::Volatile, &key) != Some(&stored) {
+            self.decision.accounts.insert(key.0.clone(), PaidBy::Account(Account { namespace, user: None }));
+            self.put(Table::Volatile, key, stored);
+            self.run_inline(namespace, Command::Route(Box::new(record::route(self.now.wall_ms, &message, 0))));
         }
     }
 
     fn system_values(&mut self, namespace: NamespaceId) -> Vec<(&'static str, String)> {
         let counts = self.store.counts(namespace);
-        let Figures { connected, connected_max, connects, expired, traffic, dropped, .. } = *self.figures_of(namespace);
+        let NamespaceStats { connected, connected_max, connects, expired, traffic, dropped, .. } =
+            *self.stats_of(namespace);
         let Traffic { received, sent } = traffic;
         vec![
             ("version", format!("polylog version {}", env!("CARGO_PKG_VERSION"))),

@@ -15,7 +15,8 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub enum Verb<'a> {
     /// Opens or resumes a session, once any earlier connection has left. Answers with [`Opened`].
     Open(Open<'a>),
-    /// Answers with a failure when another connection wants the session, and with a success when the holder is gone.
+    /// Answers with a failure when another connection wants the session, and with a success when
+    /// the connection is gone.
     Watch,
     /// Changes how the session ends.
     Amend {
@@ -24,7 +25,7 @@ pub enum Verb<'a> {
     },
     /// States why the connection is about to end.
     Leave(Reason),
-    /// Adds to the figures under `$SYS`.
+    /// Adds to the stats under `$SYS`.
     Report(Traffic),
     /// Routes a message, retains the message if asked, and remembers `packet_id` unless the id is 0.
     Publish(Publish<'a>),
@@ -51,7 +52,7 @@ pub struct Open<'a> {
     pub link: Link,
     pub clean_start: bool,
     pub expiry_s: u32,
-    /// Seeds the ids of the routed topics that the namespace still lacks.
+    /// Seeds the ids of the exchanges that the namespace still lacks.
     pub seed: u64,
     pub will: Option<Message<'a>>,
 }
@@ -163,7 +164,7 @@ const INSPECT: u8 = 21;
 const REMOVE: u8 = 22;
 
 impl<'a> Verb<'a> {
-    /// Whether the encoded verb leads to no note.
+    /// Whether the encoded verb leads to no key-value pair.
     pub fn is_volatile(input: &[u8]) -> bool {
         matches!(input.first(), Some(&(WATCH | AMEND | LEAVE | REPORT | INSPECT)))
     }

@@ -19,7 +19,7 @@ use crate::wire::{Fault, Reason, Version};
 use crate::{errors, topic};
 use bytes::Bytes;
 use contract::Peer;
-use contract::login::{Mechanism, Proof, Question, Refusal, Secret, Verdict};
+use contract::login::{DriverReply, DriverRequest, Mechanism, Proof, Refusal, Secret};
 use kernel::auth::Action;
 use kernel::{Catalog, Command, Ctx};
 use model::Now;
@@ -32,7 +32,7 @@ const TOO_SMALL: Fault = Reason::PACKET_TOO_LARGE.because("the answer exceeds th
 /// The state of a login, which the connection frees afterwards.
 #[derive(Debug, Default)]
 pub struct Login {
-    pub question: Option<Question>,
+    pub driver_request: Option<DriverRequest>,
     pub awaits_verdict: bool,
     pub has_certificate: bool,
     has_password: bool,
@@ -51,8 +51,8 @@ impl Login {
         Box::new(Login { seed: peer.seed, link, ..Login::default() })
     }
 
-    fn ask(&mut self, question: Question) {
-        (self.question, self.awaits_verdict) = (Some(question), true);
+    fn ask(&mut self, driver_request: DriverRequest) {
+        (self.driver_request, self.awaits_verdict) = (Some(driver_request), true);
     }
 }
 
@@ -82,7 +82,7 @@ impl Connection {
         let proof = self.proof(connect, login.has_certificate)?;
         login.has_own_id = !connect.client_id.is_empty();
         login.has_password = matches!(proof, Proof::Password { .. });
-        login.ask(Question::Login(proof));
+        login.ask(DriverRequest::Login(proof));
         self.login = Some(login);
         Ok(())
     }
@@ -155,33 +155,33 @@ impl Connection {
         let mechanism = self.mechanism.filter(|mechanism| method == Some(mechanism.name().as_bytes()));
         let mechanism = mechanism.ok_or(Fault::protocol("AUTH needs the authentication method of CONNECT"))?;
         let message = secret(properties.bytes(AUTHENTICATION_DATA));
-        let question = match (reason, &self.login) {
-            (Reason::CONTINUE_AUTHENTICATION, Some(_)) => Question::Respond(message),
-            (Reason::REAUTHENTICATE, None) => Question::Login(Proof::Sasl { mechanism, message }),
+        let driver_request = match (reason, &self.login) {
+            (Reason::CONTINUE_AUTHENTICATION, Some(_)) => DriverRequest::Respond(message),
+            (Reason::REAUTHENTICATE, None) => DriverRequest::Login(Proof::Sasl { mechanism, message }),
             _ => return Err(Fault::protocol("AUTH has the wrong reason code for this step")),
         };
-        self.login.get_or_insert_default().ask(question);
+        self.login.get_or_insert_default().ask(driver_request);
         Ok(())
     }
 
-    pub(super) fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) -> Result<(), Fault> {
+    pub(super) fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) -> Result<(), Fault> {
         let Some(login) = &mut self.login else { return Ok(()) };
         login.awaits_verdict = false;
         match verdict {
-            Verdict::Challenge(challenge) => self.send_auth(Reason::CONTINUE_AUTHENTICATION, &challenge),
-            Verdict::LoggedIn { message, .. } if self.has_connack => {
+            DriverReply::Challenge(challenge) => self.send_auth(Reason::CONTINUE_AUTHENTICATION, &challenge),
+            DriverReply::LoggedIn { message, .. } if self.has_connack => {
                 self.login = None;
                 self.send_auth(Reason::SUCCESS, &message)
             }
-            Verdict::LoggedIn { message, .. } => {
+            DriverReply::LoggedIn { message, .. } => {
                 put_authentication(&mut login.properties, self.mechanism, &message)?;
-                login.ask(Question::Enter { namespace: None });
+                login.ask(DriverRequest::Enter { namespace: None });
                 Ok(())
             }
-            Verdict::Granted(ctx) => {
+            DriverReply::Granted(ctx) => {
                 let open = login.open.clone();
                 let has_own_id = login.has_own_id;
-                self.cell = catalog.cell(ctx.namespace);
+                self.home_shard = catalog.home_shard(ctx.namespace);
                 // Unchecked: each use of this context gives its own reason.
                 self.system = Some(Arc::new(ctx.as_system()));
                 self.set_ctx(ctx);
@@ -192,11 +192,11 @@ impl Connection {
                 self.start_control(now, ControlKind::Connect, open);
                 Ok(())
             }
-            Verdict::Refused(Refusal::Credentials) if !login.has_password => {
+            DriverReply::Refused(Refusal::Credentials) if !login.has_password => {
                 Err(Reason::NOT_AUTHORIZED.because("the credentials are missing or wrong"))
             }
-            Verdict::Refused(refusal) => Err(errors::of_login(refusal)),
-            Verdict::Edited(_) | Verdict::Redriven(_) => {
+            DriverReply::Refused(refusal) => Err(errors::of_login(refusal)),
+            DriverReply::Edited(_) | DriverReply::Redriven(_) => {
                 Err(Reason::UNSPECIFIED.because("the node answered another question"))
             }
         }

@@ -18,7 +18,7 @@ use crate::wire::properties::{self, SUBSCRIPTION_ID, TOPIC_ALIAS, Value};
 use crate::wire::{Qos, as_text};
 use crate::{events, topic};
 use kernel::Command;
-use kernel::api::demand::{deliveries_price, record_price};
+use kernel::api::demand::{deliveries_memory_bytes, record_memory_bytes};
 use kernel::api::queue::{Atomic, Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::auth::{Action, Resource};
 use kernel::ledger::queue::ConsumerId;
@@ -28,9 +28,9 @@ use model::planted::{Bug, planted};
 use std::collections::VecDeque;
 
 /// The byte credit of the session's queue. The credit returns in halves, so most deliveries cause no command.
-const ROOM_BYTES: u64 = 256 * 1024;
+const CAPACITY_BYTES: u64 = 256 * 1024;
 /// The byte credit of a shared subscription. A slow member keeps at most this much from the other members.
-const SHARE_ROOM_BYTES: u64 = 64 * 1024;
+const SHARE_CAPACITY_BYTES: u64 = 64 * 1024;
 /// Encoding pauses at this much output.
 const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// A longer topic gets no alias, which bounds the memory of the aliases.
@@ -43,7 +43,7 @@ pub struct Outbound {
     /// Deliveries wait for the reply to a resume or a transfer.
     pub is_paused: bool,
     /// The credit that the session's queue has not got back yet.
-    owed_bytes: u64,
+    pending_bytes: u64,
     /// The wall-clock time of CONNACK.
     since_ms: u64,
     /// The next deliveries from the session's queue that the client has missed. 0 under `mqtt.queue_qos0`.
@@ -99,7 +99,7 @@ impl Connection {
             exclusive: true,
             records_max: self.is_durable.then_some(self.flights.window.into()),
             pool: None,
-            room_bytes: ROOM_BYTES,
+            available_bytes: CAPACITY_BYTES,
         };
         // Unchecked: the queue is the session's own, and `select` asks about each delivery.
         self.ask_as_system(Command::Consume(consume), Pending::Required);
@@ -114,7 +114,7 @@ impl Connection {
             exclusive: false,
             records_max: Some(self.flights.window.into()),
             pool: None,
-            room_bytes: SHARE_ROOM_BYTES,
+            available_bytes: SHARE_CAPACITY_BYTES,
         };
         // Unchecked: the user may read the whole filter, and `select` asks about each delivery.
         self.ask_as_system(Command::Consume(consume), Pending::Share(consumer));
@@ -124,9 +124,9 @@ impl Connection {
         if planted(Bug::DeliveriesReversed) {
             deliveries.reverse();
         }
-        self.replay.note_delivery();
+        self.replay.track_delivery();
         let outbound = &mut self.outbound;
-        outbound.waiting_bytes += deliveries_price(&deliveries) as usize;
+        outbound.waiting_bytes += deliveries_memory_bytes(&deliveries) as usize;
         if outbound.waiting.is_empty() {
             outbound.waiting = deliveries.into()
         } else {
@@ -196,7 +196,7 @@ impl Connection {
                 return Outcome::Dropped(DropReason::Shed);
             }
             Qos::AtMostOnce => Some(0),
-            _ if self.flights.room() <= pass.transferred.len() => None,
+            _ if self.flights.capacity() <= pass.transferred.len() => None,
             Qos::ExactlyOnce if is_shared => {
                 // No other member may get a QoS 2 message, so the message first moves into the session's queue.
                 let addressed = Some(pass.subscription_ids.first().copied().unwrap_or(0));
@@ -335,20 +335,20 @@ impl Connection {
     }
 
     fn owe_credit(&mut self, delivery: &Delivery, pass: &mut Pass) {
-        let bytes = u64::from(delivery.room_bytes);
-        self.outbound.waiting_bytes -= record_price(delivery.record.len()) as usize;
+        let bytes = u64::from(delivery.available_bytes);
+        self.outbound.waiting_bytes -= record_memory_bytes(delivery.record.len()) as usize;
         match (consumer_of(delivery), pass.share_credit.last_mut()) {
-            (0, _) => self.outbound.owed_bytes += bytes,
-            (consumer, Some((last, owed))) if *last == consumer => *owed += bytes,
+            (0, _) => self.outbound.pending_bytes += bytes,
+            (consumer, Some((last, pending))) if *last == consumer => *pending += bytes,
             (consumer, _) => pass.share_credit.push((consumer, bytes)),
         }
     }
 
     fn finish_pass(&mut self, pass: Pass) {
-        let owed_bytes = &mut self.outbound.owed_bytes;
-        let own_credit = (*owed_bytes >= ROOM_BYTES / 2).then(|| (0, std::mem::take(owed_bytes)));
+        let pending_bytes = &mut self.outbound.pending_bytes;
+        let own_credit = (*pending_bytes >= CAPACITY_BYTES / 2).then(|| (0, std::mem::take(pending_bytes)));
         for (consumer, bytes) in pass.share_credit.into_iter().chain(own_credit) {
-            self.tell(Command::Credit(Credit::Room { consumer: ConsumerId(consumer.into()), bytes }));
+            self.tell(Command::Credit(Credit::Capacity { consumer: ConsumerId(consumer.into()), bytes }));
         }
         if !pass.released.is_empty() {
             self.tell(Command::Settle(Settle { leases: pass.released, how: SettleAction::Release }));

@@ -44,7 +44,7 @@ enum Flight {
 }
 
 impl Flights {
-    pub fn room(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         usize::from(self.window).saturating_sub(self.by_id.len())
     }
 

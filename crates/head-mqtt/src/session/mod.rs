@@ -27,13 +27,13 @@ use crate::wire::encode::{Encoder, PINGRESP};
 use crate::wire::{AckKind, Fault, Reason, Version};
 use crate::{Settings, errors};
 use bytes::{Buf, Bytes, BytesMut};
-use contract::login::{Mechanism, Question};
+use contract::login::{DriverRequest, Mechanism};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
-use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
+use contract::{Close, Event, Peer, RequestIds, Served, Session, Stream, Submission};
 use kernel::api::queue::Notice;
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use output::{Output, pop};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ const RETRY_MS: u64 = 100;
 const PENDING_MAX: u32 = 1_024;
 const UNREAD_BYTES_MAX: usize = 128 * 1024;
 
-/// The watch stays open for the whole connection, so the watch takes no slot among the tickets.
-const WATCH: Ticket = Ticket(u64::MAX - 1);
+/// The watch stays open for the whole connection, so the watch takes no slot among the request ids.
+const WATCH: RequestId = RequestId(u64::MAX - 1);
 const NO_DEADLINE: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +107,7 @@ pub struct Connection {
     ctx: Arc<Ctx>,
     /// The context for the session's own queues. Set once the user has entered a namespace.
     system: Option<Arc<Ctx>>,
-    cell: ShardId,
+    home_shard: ShardId,
     phase: Phase,
     has_connack: bool,
     /// The reason why the broker ends the connection.
@@ -141,7 +141,7 @@ pub struct Connection {
     outbound: deliver::Outbound,
     flights: flights::Flights,
 
-    pending: Tickets<Pending>,
+    pending: RequestIds<Pending>,
     pending_count: u32,
     commands: VecDeque<Submission>,
     served: VecDeque<Served>,
@@ -155,7 +155,7 @@ impl Connection {
             charge: peer.memory.charge(),
             ctx: Arc::new(peer.anonymous()),
             system: None,
-            cell: ShardId::META,
+            home_shard: ShardId::META,
             phase: Phase::Greeting,
             has_connack: false,
             fault: None,
@@ -181,7 +181,7 @@ impl Connection {
             inbound: publish::Inbound::default(),
             outbound: deliver::Outbound::default(),
             flights: flights::Flights::default(),
-            pending: Tickets::default(),
+            pending: RequestIds::default(),
             pending_count: 0,
             commands: VecDeque::new(),
             served: VecDeque::new(),
@@ -247,10 +247,10 @@ impl Connection {
         }
     }
 
-    fn handle_reply(&mut self, now: Now, ticket: Ticket, reply: Reply) -> Result<(), Fault> {
+    fn handle_reply(&mut self, now: Now, request_id: RequestId, reply: Reply) -> Result<(), Fault> {
         let reason = errors::of_reply(&reply);
-        let Some(pending) = self.take_pending(ticket) else {
-            return Fault::from(reason).unless(ticket != WATCH);
+        let Some(pending) = self.take_pending(request_id) else {
+            return Fault::from(reason).unless(request_id != WATCH);
         };
         let answer = if let Reply::Coordinated(Ok(answer)) = &reply { answer.get(1..) } else { None };
         match pending {
@@ -328,7 +328,7 @@ impl Connection {
     }
 
     /// The client may reconnect to the same address, so the code is not "Use another server".
-    fn lose_cell(&mut self, now: Now) {
+    fn lose_home_shard(&mut self, now: Now) {
         self.close(now, Some(Reason::SERVER_SHUTTING_DOWN.because("the vhost moves to another node")));
     }
 
@@ -369,39 +369,39 @@ impl Connection {
 
     // Commands.
 
-    fn submit(&mut self, ctx: Arc<Ctx>, ticket: Ticket, command: Command) {
-        self.commands.push_back(Submission { shard: self.cell, ctx, ticket, command });
+    fn submit(&mut self, ctx: Arc<Ctx>, request_id: RequestId, command: Command) {
+        self.commands.push_back(Submission { shard: self.home_shard, ctx, request_id, command });
     }
 
-    fn ticket(&mut self, pending: Pending) -> Ticket {
+    fn request_id(&mut self, pending: Pending) -> RequestId {
         self.pending_count += 1;
         self.pending.put(pending)
     }
 
-    fn take_pending(&mut self, ticket: Ticket) -> Option<Pending> {
-        let pending = self.pending.take(ticket)?;
+    fn take_pending(&mut self, request_id: RequestId) -> Option<Pending> {
+        let pending = self.pending.take(request_id)?;
         self.pending_count -= 1;
         if self.pending_count == 0 {
-            self.pending = Tickets::default();
+            self.pending = RequestIds::default();
         }
         Some(pending)
     }
 
     /// Sends a command under the user's rights.
     fn ask(&mut self, command: Command, pending: Pending) {
-        let ticket = self.ticket(pending);
-        self.submit(self.ctx.clone(), ticket, command);
+        let request_id = self.request_id(pending);
+        self.submit(self.ctx.clone(), request_id, command);
     }
 
     /// Sends a command about the session's own queues, for which the user needs no rights.
     fn ask_as_system(&mut self, command: Command, pending: Pending) {
-        let ticket = self.ticket(pending);
-        self.submit(self.system.as_ref().unwrap_or(&self.ctx).clone(), ticket, command);
+        let request_id = self.request_id(pending);
+        self.submit(self.system.as_ref().unwrap_or(&self.ctx).clone(), request_id, command);
     }
 
     /// Sends a command that has no reply, or whose reply does not matter.
     fn tell(&mut self, command: Command) {
-        self.submit(self.system.as_ref().unwrap_or(&self.ctx).clone(), Tickets::<Pending>::NONE, command);
+        self.submit(self.system.as_ref().unwrap_or(&self.ctx).clone(), RequestIds::<Pending>::NONE, command);
     }
 
     /// Sends a verb. A verb that writes stays behind the connection's publishes, which a busy shard may have parked.
@@ -436,7 +436,7 @@ impl Connection {
         Ok(())
     }
 
-    // Output and figures.
+    // Output and stats.
 
     /// The buffer for one more packet.
     fn packet(&mut self) -> &mut Vec<u8> {
@@ -469,13 +469,13 @@ impl Session for Connection {
         let was_waiting = self.waits_for_broker();
         let mut outcome = Ok(());
         match event {
-            Event::Reply(ticket, reply) => {
+            Event::Reply(request_id, reply) => {
                 if let Some(reason) = contract::site_refusal(catalog, self.ctx.namespace, &reply) {
                     self.close(now, Some(Reason::SERVER_SHUTTING_DOWN.because(reason)));
                 } else if contract::is_outage(catalog, &reply) {
-                    self.lose_cell(now);
+                    self.lose_home_shard(now);
                 }
-                outcome = self.handle_reply(now, ticket, reply);
+                outcome = self.handle_reply(now, request_id, reply);
             }
             Event::Records(deliveries) => self.take_deliveries(deliveries),
             Event::Certificate(_) => self.login.iter_mut().for_each(|login| login.has_certificate = true),
@@ -488,7 +488,7 @@ impl Session for Connection {
                     None => Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"),
                 })
             }
-            Event::ShardLost(_) => self.lose_cell(now),
+            Event::ShardLost(_) => self.lose_home_shard(now),
             Event::Notice(Notice::Late { .. } | Notice::Demand(_) | Notice::Pause { .. } | Notice::Resume { .. }) => {}
             Event::Wake(_) | Event::MemoryPressure => {}
         }
@@ -533,8 +533,8 @@ impl Session for Connection {
         self.deadline_us = self.deadline_us.max(deadline_us);
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.login.as_mut()?.question.take()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.login.as_mut()?.driver_request.take()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -628,11 +628,11 @@ impl Stream for Connection {
     }
 
     fn poll_output(&mut self, now: Now) -> Option<Bytes> {
-        let piece = self.output.take()?;
-        self.traffic.sent.bytes += piece.len() as u64;
+        let chunk = self.output.take()?;
+        self.traffic.sent.bytes += chunk.len() as u64;
         if self.output.bytes() == 0 && self.outbound.waiting_bytes > 0 {
             self.advance(now, Ok(()));
         }
-        Some(piece)
+        Some(chunk)
     }
 }

@@ -7,22 +7,22 @@
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Below this size a copy costs less than another piece for `writev`.
+/// Below this size a copy costs less than another chunk for `writev`.
 const SHARED_BYTES_MIN: usize = 2 * 1024;
 /// The first capacity of the buffer, which holds a typical reading without growing.
 const BUFFER_BYTES_MIN: usize = 192;
 
 #[derive(Debug, Default)]
 pub struct Output {
-    pieces: VecDeque<Bytes>,
-    pieces_bytes: usize,
-    /// The bytes behind `pieces`.
+    chunks: VecDeque<Bytes>,
+    chunks_bytes: usize,
+    /// The bytes behind `chunks`.
     buffer: Vec<u8>,
 }
 
 impl Output {
     pub fn bytes(&self) -> usize {
-        self.pieces_bytes + self.buffer.len()
+        self.chunks_bytes + self.buffer.len()
     }
 
     pub fn buffered_bytes(&self) -> usize {
@@ -39,16 +39,16 @@ impl Output {
         if payload.len() < SHARED_BYTES_MIN {
             return self.buffer.extend_from_slice(payload);
         }
-        self.pieces_bytes += self.buffer.len() + payload.len();
-        self.pieces.extend([std::mem::take(&mut self.buffer).into(), record.slice_ref(payload)]);
+        self.chunks_bytes += self.buffer.len() + payload.len();
+        self.chunks.extend([std::mem::take(&mut self.buffer).into(), record.slice_ref(payload)]);
     }
 
     pub fn take(&mut self) -> Option<Bytes> {
-        let Some(piece) = pop(&mut self.pieces) else {
+        let Some(chunk) = pop(&mut self.chunks) else {
             return (!self.buffer.is_empty()).then(|| std::mem::take(&mut self.buffer).into());
         };
-        self.pieces_bytes -= piece.len();
-        Some(piece)
+        self.chunks_bytes -= chunk.len();
+        Some(chunk)
     }
 }
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Messages from the client: topic aliases, batches, and the acknowledgements of QoS 1 and 2.
 //!
-//! Consecutive publishes to one topic become one route. A publish that leaves a note goes through the coordinator.
+//! Consecutive publishes to one topic become one route.
+//! A publish that leaves a key-value pair goes through the coordinator.
 //!
 //! Invariants:
 //! - An acknowledgement leaves only after the kernel's reply, and so after the message is durable.
@@ -282,7 +283,7 @@ impl Connection {
         self.inbound.inflight_bytes -= publishes.bytes;
         let routed = Routed { queues: rejection.rest_queues, refused: rejection.rest_refused };
         let rest = errors::of_reply(&Reply::Routed(Ok(routed)));
-        let invalid_count = rejection.flaws.len() as u32;
+        let invalid_count = rejection.violations.len() as u32;
         for (reason, count) in
             [(Reason::PAYLOAD_FORMAT_INVALID, invalid_count), (rest, publishes.count.saturating_sub(invalid_count))]
         {

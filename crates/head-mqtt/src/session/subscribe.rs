@@ -56,7 +56,7 @@ impl Replay {
         if let Replay::Waiting(due_us) | Replay::Pausing(due_us) = self { due_us } else { NO_DEADLINE }
     }
 
-    pub fn note_delivery(&mut self) {
+    pub fn track_delivery(&mut self) {
         match self {
             Replay::Idle | Replay::Pausing(_) => {}
             Replay::Waiting(due_us) => *due_us = 0,

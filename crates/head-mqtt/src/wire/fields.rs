@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads and writes the data types of MQTT. The head's notes and verbs use the same types.
+//! Reads and writes the data types of MQTT. The head's key-value pairs and verbs use the same types.
 //!
 //! Source: MQTT 5.0, section 1.5.
 

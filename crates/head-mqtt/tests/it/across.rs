@@ -5,7 +5,7 @@ use crate::rig::{OPERATOR, Rig};
 use bytes::Bytes;
 use head_mqtt::{Settings, topic};
 use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, Route};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, Route};
 use kernel::routing::Arguments;
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records};
@@ -33,8 +33,8 @@ pub fn rig_with_log(name: &str) -> (Rig, PartitionId) {
 }
 
 fn declare_exchange(rig: &mut Rig, name: &str) {
-    let declare = DeclareRoutedTopic { is_given: false, ..topic::declare(name, id_of(&format!("x{name}"))) };
-    assert!(matches!(rig.operate(Command::DeclareRoutedTopic(declare)), Reply::RoutedTopic(Ok(_))));
+    let declare = DeclareExchange { is_given: false, ..topic::declare(name, id_of(&format!("x{name}"))) };
+    assert!(matches!(rig.operate(Command::DeclareExchange(declare)), Reply::Exchange(Ok(_))));
 }
 
 /// Leaves the exchange and the two bindings that every CONNECT of an earlier version made.
@@ -73,7 +73,7 @@ pub fn append(rig: &mut Rig, partition: PartitionId, batch: Batch) -> Vec<String
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     assert!(matches!(rig.operate(Command::Publish(publish)), Reply::Published(Ok(_))));
     rig.take("a")
@@ -155,8 +155,8 @@ fn an_earlier_log_mqtt_holds_each_message_as_a_plain_record() {
     let isolation = Isolation::High;
     let read = Read { partition, from: Offset(0), bytes_max: 1000, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(read)) = rig.operate(Command::Read(read)) else { panic!("no records") };
-    let header = Header::read(&read.pieces[0]).unwrap();
-    let record = Records::of(&read.pieces[0][HEADER_BYTES..], &header).next().unwrap().unwrap();
+    let header = Header::read(&read.chunks[0]).unwrap();
+    let record = Records::of(&read.chunks[0][HEADER_BYTES..], &header).next().unwrap().unwrap();
     assert_eq!((record.key, record.value), (Some(&b"a.b/c"[..]), Some(&b"v"[..])));
     let shown =
         |(name, value): (&[u8], Option<&[u8]>)| format!("{}={}", name.escape_ascii(), value.unwrap().escape_ascii());

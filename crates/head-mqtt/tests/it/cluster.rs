@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection whose cell changes its owner.
+//! A connection whose home shard changes its owner.
 
 use crate::rig::Rig;
 use contract::Event;
@@ -7,12 +7,12 @@ use head_mqtt::Settings;
 use kernel::Reply;
 use kernel::api::error::CoordinatorError;
 use model::nodes::{NodeEntry, NodeTable};
-use model::{ShardId, Ticket};
+use model::{RequestId, ShardId};
 use std::sync::Arc;
 
 #[test]
-fn the_first_sign_of_a_lost_cell_closes_the_connection_with_server_shutting_down() {
-    let in_doubt = Event::Reply(Ticket(0), Reply::Coordinated(Err(CoordinatorError::LogFailed)));
+fn the_first_sign_of_a_lost_home_shard_closes_the_connection_with_server_shutting_down() {
+    let in_doubt = Event::Reply(RequestId(0), Reply::Coordinated(Err(CoordinatorError::LogFailed)));
     for sign in [in_doubt, Event::ShardLost(ShardId::META)] {
         let mut rig = Rig::new(5, Settings::default());
         let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };

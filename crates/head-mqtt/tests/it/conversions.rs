@@ -31,7 +31,7 @@ fn stored(rig: &mut Rig, partition: PartitionId) -> Vec<String> {
     let isolation = Isolation::High;
     let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(read)) = rig.operate(Command::Read(read)) else { panic!("the read fails") };
-    let all = read.pieces.concat();
+    let all = read.chunks.concat();
     let mut lines = Vec::new();
     let mut rest = &all[..];
     while let Some(header) = Header::read(rest) {
@@ -50,7 +50,7 @@ fn keys(rig: &mut Rig, partition: PartitionId) -> Vec<String> {
 }
 
 fn drops(rig: &Rig) -> Vec<(DropReason, u64)> {
-    rig.shard.figures().drops.iter().collect()
+    rig.shard.stats().drops.iter().collect()
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn a_retained_command_survives_a_crash_until_it_expires() {
 }
 
 #[test]
-fn a_command_without_room_to_be_retained_still_arrives() {
+fn a_command_without_capacity_to_be_retained_still_arrives() {
     let mut rig = Rig::new(5, Settings { retained_bytes_max: 100, ..Settings::default() });
     let log = create_log(&mut rig, "commands");
     rig.ask("a", "connect id=a; subscribe 1 t:0");

@@ -14,15 +14,15 @@ fn ask<T: Answer>(rig: &mut Rig, by: &Principal, request: impl Into<Command>) ->
     read(&answer).unwrap()
 }
 
-/// Returns all rows of a list, and the number of its pieces.
+/// Returns all rows of a list, and the number of its chunks.
 fn list<T: Answer>(rig: &mut Rig, by: &Principal, inquiry: impl Fn(Position) -> Inquiry) -> (Vec<T>, usize) {
     let mut rows = Vec::new();
     let mut count = 0;
     let mut next = Some(Position::new());
     while let Some(from) = next {
-        let piece: Piece<T> = ask(rig, by, inquiry(from));
-        rows.extend(piece.rows.into_iter().map(|(_, row)| row));
-        (count, next) = (count + 1, piece.next);
+        let chunk: RowPage<T> = ask(rig, by, inquiry(from));
+        rows.extend(chunk.rows.into_iter().map(|(_, row)| row));
+        (count, next) = (count + 1, chunk.next);
     }
     (rows, count)
 }
@@ -48,8 +48,8 @@ fn a_list_has_each_clean_and_each_durable_session_once() {
     }
     assert!(sessions(&mut rig).iter().map(|session| &session.client_id).eq(&ids));
     let of = |client_id: Option<&str>, from| Inquiry::Subscriptions { client_id: client_id.map(Into::into), from };
-    let (all, piece_count): (Vec<Subscription>, _) = list(&mut rig, &Principal::System, |from| of(None, from));
-    assert_eq!((all.len(), piece_count, &*all[1].filter), (300, 2, "v1.0/+/d1"));
+    let (all, chunk_count): (Vec<Subscription>, _) = list(&mut rig, &Principal::System, |from| of(None, from));
+    assert_eq!((all.len(), chunk_count, &*all[1].filter), (300, 2, "v1.0/+/d1"));
     assert_eq!(list::<Subscription>(&mut rig, &Principal::System, |from| of(Some("d1"), from)).0, all[1..2]);
 }
 
@@ -83,7 +83,7 @@ fn an_ended_session_is_gone_with_its_shares_and_leaves_its_will() {
         assert_eq!(rig.take("s"), ["publish w x"]);
         let totals: Totals = ask(&mut rig, &Principal::System, Inquiry::Totals);
         assert_eq!(totals, Totals { sessions: 1, connected: 1, subscriptions: 1, ..Totals::default() });
-        assert_eq!(rig.shard.figures().queues, 1);
+        assert_eq!(rig.shard.stats().queues, 1);
         rig.crash();
         assert_eq!(sessions(&mut rig), []);
     }
@@ -112,8 +112,8 @@ fn retained_messages_are_listed_and_deleted_by_filter_and_by_right() {
     (0..300).for_each(|number| rig.send("p", &format!("publish site/{number} x^2000 retain")));
     let (all, _) = retained(&mut rig, &Principal::System, None);
     assert_eq!((all.len(), all[0].payload.len(), all[0].payload_bytes), (2_402, 1_024, 1_200));
-    let (states, piece_count) = retained(&mut rig, &Principal::System, Some("+/state"));
-    assert_eq!((states.len(), &*states[0].topic, piece_count), (1, "secret/state", 1));
+    let (states, chunk_count) = retained(&mut rig, &Principal::System, Some("+/state"));
+    assert_eq!((states.len(), &*states[0].topic, chunk_count), (1, "secret/state", 1));
 
     let ann = user("ann", &["read:site/#", "read:log/7", "write:site/+"]);
     assert_eq!(retained(&mut rig, &ann, None).0.len(), 301);

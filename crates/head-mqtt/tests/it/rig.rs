@@ -5,7 +5,7 @@
 
 use super::lines;
 use bytes::{Bytes, BytesMut};
-use contract::login::{self, Proof, Question, Refusal, Secret, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Proof, Refusal, Secret};
 use contract::memory::Budget;
 use contract::{Event, Head, Peer, Session, Stream};
 use head_mqtt::{Connection, Mqtt, Settings};
@@ -13,11 +13,12 @@ use kernel::auth::Principal;
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, RequestId, ShardEpoch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-pub const OPERATOR: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
+pub const OPERATOR: Ctx =
+    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(0) };
 
 pub struct Client {
     pub connection: Connection,
@@ -45,10 +46,10 @@ pub struct Rig {
     pub catalog: Catalog,
     frames: Vec<(Lsn, Bytes)>,
     durable_count: usize,
-    holders: BTreeMap<String, HolderId>,
-    clients: BTreeMap<HolderId, (String, Client)>,
-    last_holder: u64,
-    runnable: BTreeSet<HolderId>,
+    connections: BTreeMap<String, ConnectionId>,
+    clients: BTreeMap<ConnectionId, (String, Client)>,
+    last_connection: u64,
+    runnable: BTreeSet<ConnectionId>,
     operator_reply: Option<Reply>,
 }
 
@@ -95,30 +96,30 @@ impl Rig {
             catalog: Catalog::new(Arc::new([ShardEpoch(1)])),
             frames: Vec::new(),
             durable_count: 0,
-            holders: BTreeMap::new(),
+            connections: BTreeMap::new(),
             clients: BTreeMap::new(),
-            last_holder: 0,
+            last_connection: 0,
             runnable: BTreeSet::new(),
             operator_reply: None,
         }
     }
 
     pub fn is_connected(&self, name: &str) -> bool {
-        self.holders.contains_key(name)
+        self.connections.contains_key(name)
     }
 
     /// Finds a client, or opens its socket.
     pub fn client(&mut self, name: &str) -> &mut Client {
-        let holder = *self.holders.entry(name.to_owned()).or_insert(HolderId(self.last_holder + 1));
-        self.last_holder = self.last_holder.max(holder.0);
-        self.runnable.insert(holder);
+        let connection_id = *self.connections.entry(name.to_owned()).or_insert(ConnectionId(self.last_connection + 1));
+        self.last_connection = self.last_connection.max(connection_id.0);
+        self.runnable.insert(connection_id);
         let open = || {
             let memory = self.memory.open([127, 0, 0, 1].into(), "mqtt");
-            let connection = self.head.open(&Peer { memory, ..Peer::local(holder, holder.0, self.now) });
+            let connection = self.head.open(&Peer { memory, ..Peer::local(connection_id, connection_id.0, self.now) });
             let (input, output) = Default::default();
             (name.to_owned(), Client { connection, reads: true, level: self.level, user: "".into(), input, output })
         };
-        &mut self.clients.entry(holder).or_insert_with(open).1
+        &mut self.clients.entry(connection_id).or_insert_with(open).1
     }
 
     pub fn send(&mut self, name: &str, line: &str) {
@@ -142,14 +143,15 @@ impl Rig {
     }
 
     pub fn event(&mut self, name: &str, event: Event) {
-        self.deliver(self.holders[name], event);
+        self.deliver(self.connections[name], event);
         self.run();
     }
 
     /// Cuts a client's socket. The shard's effects wait for the next run.
     pub fn cut(&mut self, name: &str) {
-        if let Some((_, client)) = self.holders.remove(name).and_then(|holder| self.clients.remove(&holder)) {
-            self.shard.submit(self.now, client.connection.ctx(), Ticket(0), Command::Gone);
+        if let Some((_, client)) = self.connections.remove(name).and_then(|connection| self.clients.remove(&connection))
+        {
+            self.shard.submit(self.now, client.connection.ctx(), RequestId(0), Command::Gone);
         }
     }
 
@@ -159,15 +161,15 @@ impl Rig {
     }
 
     pub fn operate_as(&mut self, principal: Principal, command: Command) -> Reply {
-        self.shard.submit(self.now, &Ctx { principal, ..OPERATOR }, Ticket(0), command);
+        self.shard.submit(self.now, &Ctx { principal, ..OPERATOR }, RequestId(0), command);
         self.run();
         self.operator_reply.take().expect("a reply")
     }
 
     /// Tells the shard how much of the WAL a full disk has left. `None` frees the disk.
     pub fn set_disk(&mut self, left_bytes: Option<u64>) {
-        let room = WalDone::Room { is_there: left_bytes.is_none(), left_bytes: left_bytes.unwrap_or(0) };
-        self.shard.handle_wal(self.now, room);
+        let capacity = WalDone::Capacity { is_there: left_bytes.is_none(), left_bytes: left_bytes.unwrap_or(0) };
+        self.shard.handle_wal(self.now, capacity);
         self.run();
     }
 
@@ -175,7 +177,7 @@ impl Rig {
     pub fn crash(&mut self) {
         self.frames.truncate(self.durable_count);
         self.shard = open_shard(&self.head, &self.frames, ShardEpoch(self.shard.epoch().0 + 1), self.now);
-        (self.holders, self.clients, self.is_stalled) = Default::default();
+        (self.connections, self.clients, self.is_stalled) = Default::default();
         self.run();
     }
 
@@ -194,8 +196,8 @@ impl Rig {
     /// Runs until nothing moves.
     pub fn run(&mut self) {
         while self.run_shard() || !self.runnable.is_empty() {
-            while let Some(holder) = self.runnable.pop_first() {
-                self.run_client(holder);
+            while let Some(connection) = self.runnable.pop_first() {
+                self.run_client(connection);
             }
         }
     }
@@ -209,10 +211,12 @@ impl Rig {
         self.shard.finish(self.now);
         while let Some(effect) = self.shard.poll_effect() {
             match effect {
-                Effect::Reply { holder: HolderId(0), reply, .. } => self.operator_reply = Some(reply),
-                Effect::Reply { holder, ticket, reply } => self.deliver(holder, Event::Reply(ticket, reply)),
-                Effect::Deliver { holder, deliveries } => self.deliver(holder, Event::Records(deliveries)),
-                Effect::Notice { holder, notice } => self.deliver(holder, Event::Notice(notice)),
+                Effect::Reply { connection: ConnectionId(0), reply, .. } => self.operator_reply = Some(reply),
+                Effect::Reply { connection, request_id, reply } => {
+                    self.deliver(connection, Event::Reply(request_id, reply))
+                }
+                Effect::Deliver { connection, deliveries } => self.deliver(connection, Event::Records(deliveries)),
+                Effect::Notice { connection, notice } => self.deliver(connection, Event::Notice(notice)),
                 Effect::Catalog(part) => self.catalog = self.catalog.merged(&part),
                 Effect::Wal(WalOp::Append { lsn, body }) => self.frames.push((lsn, body)),
                 // A checkpoint that never finishes keeps the whole history in the WAL.
@@ -227,16 +231,16 @@ impl Rig {
         writes || is_due(self)
     }
 
-    fn deliver(&mut self, holder: HolderId, event: Event) {
-        if let Some((_, client)) = self.clients.get_mut(&holder) {
+    fn deliver(&mut self, connection: ConnectionId, event: Event) {
+        if let Some((_, client)) = self.clients.get_mut(&connection) {
             client.connection.handle_event(self.now, &self.catalog, event);
-            self.runnable.insert(holder);
+            self.runnable.insert(connection);
         }
     }
 
-    fn run_client(&mut self, holder: HolderId) {
+    fn run_client(&mut self, connection: ConnectionId) {
         let Rig { now, ref catalog, .. } = *self;
-        let Some((name, client)) = self.clients.get_mut(&holder) else { return };
+        let Some((name, client)) = self.clients.get_mut(&connection) else { return };
         if client.connection.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
             client.connection.handle_timeout(now, catalog);
         }
@@ -244,15 +248,15 @@ impl Rig {
             client.connection.handle_input(now, catalog, &mut client.input);
         }
         let was_held = !client.connection.wants_input();
-        while let Some(question) = client.connection.poll_question() {
-            let verdict = client.judge(&question, &self.users, catalog);
+        while let Some(driver_request) = client.connection.poll_driver_request() {
+            let verdict = client.judge(&driver_request, &self.users, catalog);
             client.connection.handle_event(now, catalog, Event::Verdict(verdict));
         }
         let heard = self.heard.entry(name.clone()).or_default();
         client.read(now, heard);
         while let Some(submission) = client.connection.poll_command() {
             assert!(!login::is_nobody(&submission.ctx), "a command precedes the login");
-            self.shard.submit(now, &submission.ctx, submission.ticket, submission.command);
+            self.shard.submit(now, &submission.ctx, submission.request_id, submission.command);
         }
         while client.connection.poll_served().is_some() {}
         if client.connection.poll_close().is_some() && client.reads {
@@ -260,31 +264,38 @@ impl Rig {
             let name = name.clone();
             self.cut(&name);
         } else if was_held && client.connection.wants_input() {
-            self.runnable.insert(holder);
+            self.runnable.insert(connection);
         }
     }
 }
 
 impl Client {
-    fn judge(&mut self, question: &Question, users: &BTreeMap<Arc<str>, Principal>, catalog: &Catalog) -> Verdict {
-        match question {
-            Question::Login(Proof::Password { password: secret, .. }) | Question::Respond(secret)
+    fn judge(
+        &mut self,
+        driver_request: &DriverRequest,
+        users: &BTreeMap<Arc<str>, Principal>,
+        catalog: &Catalog,
+    ) -> DriverReply {
+        match driver_request {
+            DriverRequest::Login(Proof::Password { password: secret, .. }) | DriverRequest::Respond(secret)
                 if secret.0 == "wrong" =>
             {
-                return Verdict::Refused(Refusal::Credentials);
+                return DriverReply::Refused(Refusal::Credentials);
             }
-            Question::Login(Proof::Sasl { .. }) => return Verdict::Challenge(Secret("challenge".into())),
-            Question::Respond(_) => return Verdict::LoggedIn { message: Secret("proof".into()), expires_at_ms: None },
-            Question::Login(Proof::Password { user, .. }) => self.user = user.clone(),
+            DriverRequest::Login(Proof::Sasl { .. }) => return DriverReply::Challenge(Secret("challenge".into())),
+            DriverRequest::Respond(_) => {
+                return DriverReply::LoggedIn { message: Secret("proof".into()), expires_at_ms: None };
+            }
+            DriverRequest::Login(Proof::Password { user, .. }) => self.user = user.clone(),
             _ => {}
         }
         let principal = users.get(&self.user).cloned().unwrap_or(Principal::Anonymous);
-        login::trust(question, &Ctx { principal, ..**self.connection.ctx() }, catalog)
+        login::trust(driver_request, &Ctx { principal, ..**self.connection.ctx() }, catalog)
     }
 
     fn read(&mut self, now: Now, heard: &mut VecDeque<String>) {
-        while let Some(piece) = self.reads.then(|| self.connection.poll_output(now)).flatten() {
-            self.output.extend_from_slice(&piece);
+        while let Some(chunk) = self.reads.then(|| self.connection.poll_output(now)).flatten() {
+            self.output.extend_from_slice(&chunk);
         }
         // A connection answers in the version that it understood, which bad input can change.
         let level = self.connection.view().tuned("protocol_level").unwrap() as u8;

@@ -160,7 +160,7 @@ fn a_throttled_client_is_not_silent() {
 }
 
 #[test]
-fn a_purge_removes_every_note_of_the_namespace() {
+fn a_purge_removes_every_pair_of_the_namespace() {
     let mut rig = rig(&["p durable will=w:x will.delay=5 will-retain"]);
     rig.ask("p", &many(1_500, |number| format!("publish t/{number} x retain")));
     rig.cut("p");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The figures below `$SYS/broker`, and the state that a bridge reports there.
+//! The stats below `$SYS/broker`, and the state that a bridge reports there.
 
 use crate::rig::Rig;
 use crate::scripts::user;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const STATE: &str = "$SYS/broker/connection/edge.one/state";
 
 /// The values that a new subscriber has after a moment.
-fn figures(rig: &mut Rig) -> BTreeMap<String, String> {
+fn stats(rig: &mut Rig) -> BTreeMap<String, String> {
     rig.send("reader", "connect id=reader; subscribe 1 $SYS/broker/#:0");
     rig.wait(10);
     let lines = rig.ask("reader", "disconnect");
@@ -24,13 +24,13 @@ fn a_load_is_an_average_for_each_minute_even_while_nobody_subscribes() {
         rig.ask("p", "connect id=p; publish t x; publish t x; disconnect");
         rig.wait(1_000);
     }
-    let load = |figures: &BTreeMap<String, String>, name: &str| figures[name].parse::<f64>().unwrap().round();
-    let busy = figures(&mut rig);
+    let load = |stats: &BTreeMap<String, String>, name: &str| stats[name].parse::<f64>().unwrap().round();
+    let busy = stats(&mut rig);
     // 120 for each minute, of which the longer windows have seen 1 - e^(-10/5) and 1 - e^(-10/15).
     let received = ["1min", "5min", "15min"].map(|window| load(&busy, &format!("load/publish/received/{window}")));
     assert_eq!((received, load(&busy, "load/connections/1min")), ([119.0, 104.0, 58.0], 61.0));
     rig.wait(600_000);
-    let idle = figures(&mut rig);
+    let idle = stats(&mut rig);
     assert_eq!((&*idle["load/publish/received/1min"], load(&idle, "load/publish/received/5min")), ("0.01", 14.0));
 }
 
@@ -43,12 +43,12 @@ fn the_store_counts_retained_and_queued_messages_and_an_expired_session_leaves()
     rig.ask("s", "connect id=member durable; subscribe 1 $share/g/t:1; disconnect");
     rig.ask("p", "connect id=p; publish t abc qos=1 id=1 retain; disconnect");
     let names = ["store/messages/count", "messages/stored", "store/messages/bytes", "clients/expired"];
-    let full = figures(&mut rig);
+    let full = stats(&mut rig);
     assert_eq!(names.map(|name| &*full[name]), ["302", "302", "906", "0"]);
     rig.wait(61_000);
-    let later = figures(&mut rig);
+    let later = stats(&mut rig);
     assert_eq!(names.map(|name| &*later[name]), ["2", "2", "6", "300"]);
-    let heap = |figures: &BTreeMap<String, String>, name: &str| figures[name].parse::<u64>().unwrap();
+    let heap = |stats: &BTreeMap<String, String>, name: &str| stats[name].parse::<u64>().unwrap();
     assert!(heap(&later, "heap/current") < heap(&full, "heap/current") / 10, "{later:?}");
     assert_eq!(heap(&later, "heap/maximum"), heap(&full, "heap/current"));
 }
@@ -64,7 +64,7 @@ fn a_bridge_reports_its_state_and_gets_in_without_that_right() {
             let heard = rig.ask(user, &format!("{connect}; publish {STATE} 1 qos=1 id=1 retain; pingreq"));
             assert!(heard[0].starts_with("connack 00") && rig.is_connected(user), "{heard:?}");
         };
-        let state = |rig: &mut Rig| figures(rig).remove("connection/edge.one/state");
+        let state = |rig: &mut Rig| stats(rig).remove("connection/edge.one/state");
         bridge(&mut rig, "plain");
         assert_eq!(state(&mut rig), None);
         rig.crash();

@@ -16,7 +16,7 @@ const SETTINGS_BYTES_MAX: usize = 8 * 1024;
 
 impl Registry {
     pub(super) fn stored_group(&self, namespace: NamespaceId, group: &str) -> Option<GroupSettings> {
-        self.notes.get(&Key::new(Kind::Group, namespace).text(group))
+        self.pairs.get(&Key::new(Kind::Group, namespace).text(group))
     }
 
     pub(super) fn group(&self, by: Caller<'_>, group: &str) -> Result<GroupSettings, Error> {
@@ -25,7 +25,7 @@ impl Registry {
     }
 
     pub(super) fn groups(&self, by: Caller<'_>) -> BTreeMap<&str, GroupSettings> {
-        let stored = self.notes.under(Key::new(Kind::Group, by.ctx.namespace));
+        let stored = self.pairs.under(Key::new(Kind::Group, by.ctx.namespace));
         let groups = stored.filter_map(|(key, value)| Some((pairs::split(key)?.0, verbs::open(value)?.0)));
         groups.filter(|(group, _)| by.ctx.allows_group(group, Action::Describe)).collect()
     }
@@ -60,7 +60,7 @@ impl Registry {
     pub(super) fn delete_group(&mut self, by: Caller<'_>, group: &str, with_offsets: bool) -> Result<(), Error> {
         by.needs_group(group, Action::Delete)?;
         let kinds = [Kind::Group, Kind::Terms].into_iter().chain(with_offsets.then_some(Kind::Offset));
-        let stored = kinds.flat_map(|kind| self.notes.under(key(kind, by, group)));
+        let stored = kinds.flat_map(|kind| self.pairs.under(key(kind, by, group)));
         let keys: Vec<Bytes> = stored.map(|(key, _)| key.clone()).collect();
         if !keys.is_empty() {
             by.ctx.audit(format_args!("group {group}"), "deleted");
@@ -74,7 +74,7 @@ impl Registry {
         by.needs_group(group, Action::Describe)?;
         let usual =
             || TopicTerms { pops: self.tuned(by.ctx.namespace, Tunable::PopByDefault) != 0, is_forbidden: false };
-        Ok(self.notes.get(&key(Kind::Terms, by, group).bytes(&topic)).unwrap_or_else(usual))
+        Ok(self.pairs.get(&key(Kind::Terms, by, group).bytes(&topic)).unwrap_or_else(usual))
     }
 
     pub(super) fn put_terms(
@@ -99,7 +99,7 @@ impl Registry {
         queue: u32,
     ) -> Result<Option<u64>, Error> {
         by.needs_group(group, Action::Describe)?;
-        Ok(self.notes.get(&offset_key(by, group, topic, queue)))
+        Ok(self.pairs.get(&offset_key(by, group, topic, queue)))
     }
 
     pub(super) fn offsets(
@@ -121,7 +121,7 @@ impl Registry {
             let queue = u32::from_be_bytes(queue.try_into().ok()?);
             Some(Committed { group: group.to_owned(), topic_id: *topic_id, queue, offset: verbs::open(value)?.0 })
         };
-        Ok(self.notes.under(prefix).filter_map(read).collect())
+        Ok(self.pairs.under(prefix).filter_map(read).collect())
     }
 
     pub(super) fn commit(
@@ -139,7 +139,7 @@ impl Registry {
     }
 
     pub(super) fn has_group(&self, by: Caller<'_>, group: &str) -> bool {
-        self.notes.raw(&key(Kind::Group, by, group).into_bytes()).is_some()
+        self.pairs.raw(&key(Kind::Group, by, group).into_bytes()).is_some()
     }
 }
 

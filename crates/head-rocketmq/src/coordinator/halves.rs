@@ -2,11 +2,11 @@
 //! Half messages: stored, but invisible until their producer commits.
 //!
 //! ```text
-//! Prepare -> note -+- commit ----------> publish to the topic        -+-> remove the note
+//! Prepare -> note -+- commit ----------> publish to the topic        -+-> remove the key-value pair
 //!                  +- too many checks -> publish to UNDECIDED        -+
 //!                  +- rollback ---------------------------------------+
 //! ```
-//! Invariant: a publish and the removal of its note share one frame, so a crash neither loses nor doubles a message.
+//! Invariant: a publish and the removal of its pair share one frame, so a crash neither loses nor doubles a message.
 //!
 //! The kernel refuses both publishes while a rule denies the producer, and the message is then removed.
 //!
@@ -23,14 +23,14 @@ use crate::message::Message;
 use crate::tunables::Tunable;
 use crate::{properties, send, topics};
 use bytes::Bytes;
-use kernel::api::coordinator::{Act, Acted, Note};
+use kernel::api::coordinator::{InlineCommand, InlineResult, KvPair};
 use kernel::api::queue::{Promise, Route};
 use kernel::auth::{Action, Principal, Sender};
 use kernel::limits::capacity::Bound;
 use kernel::telemetry::drops::{DropReason, Dropped};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
-use model::{HolderId, NamespaceId, Now, Ticket, TopicId, base64};
+use model::{ConnectionId, NamespaceId, Now, RequestId, TopicId, base64};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An older half message is given up even if no producer was ever asked. Apache keeps its log this long.
@@ -40,7 +40,7 @@ const ROUND_BYTES_MAX: usize = 1024 * 1024;
 /// The entries of one half message in the three indexes, with typical names.
 pub(super) const INDEX_BYTES: usize = 640;
 
-/// Indexes of the notes.
+/// Indexes of the key-value pairs.
 #[derive(Default)]
 pub(super) struct Halves {
     /// A number is unique only within its namespace, whose half messages may come from another site.
@@ -49,13 +49,13 @@ pub(super) struct Halves {
     /// The wall-clock time of the next check, with the namespace and the number.
     checks: BTreeSet<(u64, NamespaceId, u64)>,
     /// The namespaces whose home is another site. Their half messages get no checks.
-    resting: BTreeSet<NamespaceId>,
+    suspended: BTreeSet<NamespaceId>,
     /// The namespace of each publish of this decision.
     publishing: Vec<NamespaceId>,
     last_number: u64,
     stored_bytes: usize,
     /// The request that waits for the result of this decision's publish.
-    committer: Option<(HolderId, Ticket)>,
+    committer: Option<(ConnectionId, RequestId)>,
     /// That publish is delayed, so a refusal concerns the message itself and not a bound queue.
     is_delaying: bool,
     /// The half messages that this decision has removed without storing them in their topics.
@@ -85,12 +85,12 @@ impl Halves {
         entries.map(|((namespace, number), _)| key(*namespace, *number).into_bytes())
     }
 
-    pub fn set_resting(&mut self, namespace: NamespaceId, is_resting: bool) {
-        if is_resting {
-            self.resting.insert(namespace);
+    pub fn set_suspended(&mut self, namespace: NamespaceId, is_suspended: bool) {
+        if is_suspended {
+            self.suspended.insert(namespace);
             return self.checks.retain(|(_, of, _)| *of != namespace);
         }
-        self.resting.remove(&namespace);
+        self.suspended.remove(&namespace);
         let entries = self.by_number.range((namespace, 0)..=(namespace, u64::MAX));
         self.checks.extend(entries.map(|((_, number), entry)| (entry.check_ms, namespace, *number)));
     }
@@ -102,7 +102,7 @@ impl Halves {
 
     fn insert(&mut self, number: u64, entry: Entry) {
         self.by_id.insert((entry.namespace, entry.half.id.clone(), number));
-        if !self.resting.contains(&entry.namespace) {
+        if !self.suspended.contains(&entry.namespace) {
             self.checks.insert((entry.check_ms, entry.namespace, number));
         }
         self.stored_bytes += entry.bytes;
@@ -120,10 +120,10 @@ impl Halves {
 }
 
 impl Registry {
-    pub(super) fn index_half(&mut self, note: &Note) {
-        let Some((namespace, number)) = read_key(&note.key) else { return };
+    pub(super) fn index_half(&mut self, pair: &KvPair) {
+        let Some((namespace, number)) = read_key(&pair.key) else { return };
         self.halves.take(namespace, number);
-        let Some((half, batch)) = note.value.as_ref().and_then(verbs::open::<Half>) else { return };
+        let Some((half, batch)) = pair.value.as_ref().and_then(verbs::open::<Half>) else { return };
         let age_ms = half.immunity_ms.unwrap_or_else(|| self.tuned(namespace, Tunable::TransactionTimeoutMs));
         let check_ms = half.stored_ms.saturating_add(age_ms.min(AGE_MS_MAX));
         let bytes = INDEX_BYTES + batch.len();
@@ -150,9 +150,10 @@ impl Registry {
         }
         let bytes_max = self.declared.half_bytes_max;
         let used_bytes = self.halves.stored_bytes as u64;
-        let room = self.room.for_messages().within(Bound { setting: "rocketmq.half_bytes_max", bytes_max, used_bytes });
-        room.check_stored(format_args!("topic {}", half.topic))?;
-        room.check(format_args!("topic {}", half.topic), (INDEX_BYTES + batch.len()) as u64)?;
+        let capacity =
+            self.capacity.for_messages().within(Bound { setting: "rocketmq.half_bytes_max", bytes_max, used_bytes });
+        capacity.check_stored(format_args!("topic {}", half.topic))?;
+        capacity.check(format_args!("topic {}", half.topic), (INDEX_BYTES + batch.len()) as u64)?;
         // The clock keeps a restarted broker from reusing the number of a decided message.
         let number = (self.halves.last_number + 1).max(by.now.wall_ms << 10);
         self.reserve(INDEX_BYTES)?;
@@ -163,12 +164,13 @@ impl Registry {
         let namespace = by.ctx.namespace;
         let named = || self.halves.with_id(namespace, id).filter(|(own, _)| number.is_none_or(|number| number == *own));
         named().next().ok_or(Error::NoMessage)?;
-        // Ids are predictable, so a stranger's half message with the same id must not hide the caller's message.
+        // Ids are predictable, so an unauthenticated client's half message with the same id must not hide
+        // the caller's message.
         let found = named().find(|(_, half)| by.ctx.may_topic(&half.topic, Action::Write));
         let (number, half) = found.ok_or_else(Error::denied)?;
         if !commits && !planted(Bug::RollbackCommits) {
             self.remove(key(namespace, number).into_bytes());
-            self.out.replies.push((by.ctx.holder, by.ticket, verbs::answer(&(), &[])));
+            self.out.replies.push((by.ctx.connection, by.request_id, verbs::answer(&(), &[])));
             return Ok(());
         }
         let mut message = self.half_message(namespace, number).ok_or_else(Error::unexpected)?;
@@ -176,7 +178,7 @@ impl Registry {
         let route = send::delayed_route(&half.topic, half.queue, &mut message, delay, by.now.wall_ms);
         let command = Command::Route(Box::new(Route { sender: sender_of(half), ..route }));
         self.publish_half(by.ctx.clone(), number, command);
-        self.halves.committer = Some((by.ctx.holder, by.ticket));
+        self.halves.committer = Some((by.ctx.connection, by.request_id));
         self.halves.is_delaying = delay.is_some();
         Ok(())
     }
@@ -199,14 +201,18 @@ impl Registry {
         Some(Route { promise, ..send::route(&half.topic, half.queue, &message, now.wall_ms) })
     }
 
-    pub(super) fn take_published(&mut self, results: Vec<Acted>) {
+    pub(super) fn take_published(&mut self, results: Vec<InlineResult>) {
         for (namespace, result) in std::mem::take(&mut self.halves.publishing).into_iter().zip(results) {
             self.published(namespace, result);
         }
     }
 
     /// A half message survives a publish that may succeed later, and the next check repeats the decision.
-    fn published(&mut self, namespace: NamespaceId, Acted { ticket: Ticket(number), reply, .. }: Acted) {
+    fn published(
+        &mut self,
+        namespace: NamespaceId,
+        InlineResult { request_id: RequestId(number), reply, .. }: InlineResult,
+    ) {
         let is_delayed = std::mem::take(&mut self.halves.is_delaying);
         let outcome = match reply {
             Reply::Routed(Ok(routed)) if is_delayed && routed.refused > 0 => Err(Error::Busy),
@@ -226,8 +232,8 @@ impl Registry {
             }
             self.remove(key(namespace, number).into_bytes());
         }
-        if let Some((holder, ticket)) = self.halves.committer.take() {
-            self.out.replies.push((holder, ticket, verbs::seal(&outcome, &[])));
+        if let Some((connection, request_id)) = self.halves.committer.take() {
+            self.out.replies.push((connection, request_id, verbs::seal(&outcome, &[])));
         }
     }
 
@@ -251,7 +257,7 @@ impl Registry {
         }
     }
 
-    /// The group's producers take turns. `None` means that no producer got the question.
+    /// The group's producers take turns. `None` means that no producer got the request.
     fn ask_producer(&mut self, number: u64, entry: &Entry) -> Option<()> {
         let Half { topic, queue, id, producer_group, stored_ms, .. } = entry.half.clone();
         // Anybody can name a producer group, but only the topic's writers may see the message.
@@ -270,21 +276,21 @@ impl Registry {
     fn give_up(&mut self, now: Now, number: u64, entry: &Entry) {
         let Some(message) = self.half_message(entry.namespace, number) else { return };
         // Unchecked: the broker owns this topic, and the route's sender brings the producer's denials.
-        let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, holder: HolderId::default() };
+        let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, connection: ConnectionId::default() };
         let command = Command::Route(Box::new(undecided_route(&entry.half, message, now.wall_ms)));
         self.publish_half(ctx, number, command);
     }
 
     fn publish_half(&mut self, ctx: Ctx, number: u64, command: Command) {
-        // The shard may have rejected an earlier decision with its acts.
-        self.halves.publishing.truncate(self.out.acts.len());
+        // The shard may have rejected an earlier decision with its inline commands.
+        self.halves.publishing.truncate(self.out.inline_commands.len());
         self.halves.publishing.push(ctx.namespace);
-        self.out.acts.push(Act { ctx, ticket: Ticket(number), command });
+        self.out.inline_commands.push(InlineCommand { ctx, request_id: RequestId(number), command });
         self.out.moves_messages = true;
     }
 
     fn half_message(&self, namespace: NamespaceId, number: u64) -> Option<Message> {
-        let (_, batch) = verbs::open::<Half>(self.notes.raw(&key(namespace, number).into_bytes())?)?;
+        let (_, batch) = verbs::open::<Half>(self.pairs.raw(&key(namespace, number).into_bytes())?)?;
         Message::from_batch(&batch)
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use kernel::api::live_state::Arrival;
 use kernel::auth::Action;
 use kernel::limits::capacity::Bound;
-use model::{HolderId, Ticket};
+use model::{ConnectionId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// An inbox that has reached this size rejects further pushes.
@@ -28,7 +28,7 @@ const CALL_MS: u64 = 10_000;
 
 #[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Inboxes {
-    by_holder: BTreeMap<HolderId, Inbox>,
+    by_connection: BTreeMap<ConnectionId, Inbox>,
     waiting_bytes: usize,
     calls: BTreeMap<u64, Call>,
     last_call: u64,
@@ -37,7 +37,7 @@ pub(super) struct Inboxes {
 
 #[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 struct Inbox {
-    listener: Option<Ticket>,
+    listener: Option<RequestId>,
     /// Each push has a number, under which its sender pays.
     waiting: VecDeque<(u64, Bytes)>,
     bytes: usize,
@@ -45,8 +45,8 @@ struct Inbox {
 
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct Call {
-    asker: (HolderId, Ticket),
-    target: HolderId,
+    requester: (ConnectionId, RequestId),
+    target: ConnectionId,
     pub due_us: u64,
 }
 
@@ -57,7 +57,7 @@ impl Inboxes {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.waiting_bytes + (self.by_holder.len() + self.calls.len()) * ENTRY_BYTES
+        self.waiting_bytes + (self.by_connection.len() + self.calls.len()) * ENTRY_BYTES
     }
 
     pub fn has_calls(&self) -> bool {
@@ -67,38 +67,38 @@ impl Inboxes {
 
 impl Registry {
     pub(super) fn listen(&mut self, by: Caller<'_>) {
-        let inbox = self.inboxes.by_holder.entry(by.ctx.holder).or_default();
+        let inbox = self.inboxes.by_connection.entry(by.ctx.connection).or_default();
         if let Some((number, push)) = inbox.waiting.pop_front() {
             self.out.volatile_bytes.insert(Key::volatile(Volatile::Push, number).into_bytes(), 0);
             inbox.bytes -= ENTRY_BYTES + push.len();
             self.inboxes.waiting_bytes -= ENTRY_BYTES + push.len();
-            self.out.replies.push((by.ctx.holder, by.ticket, push));
-        } else if let Some(replaced) = inbox.listener.replace(by.ticket) {
-            self.out.replies.push((by.ctx.holder, replaced, verbs::refusal(Error::Busy)));
+            self.out.replies.push((by.ctx.connection, by.request_id, push));
+        } else if let Some(replaced) = inbox.listener.replace(by.request_id) {
+            self.out.replies.push((by.ctx.connection, replaced, verbs::refusal(Error::Busy)));
         }
     }
 
     /// Checks that the caller has room for a message that must wait in an inbox.
-    pub(super) fn check_push(&self, (holder, _, id): &ClientKey, batch: &[u8]) -> Result<(), Error> {
-        if self.inboxes.by_holder.get(holder).is_some_and(|inbox| inbox.listener.is_some()) {
+    pub(super) fn check_push(&self, (connection, _, id): &ClientKey, batch: &[u8]) -> Result<(), Error> {
+        if self.inboxes.by_connection.get(connection).is_some_and(|inbox| inbox.listener.is_some()) {
             return Ok(());
         }
         let bytes_max = ALL_BYTES_MAX as u64;
         let used_bytes = self.inboxes.waiting_bytes as u64;
-        let room =
-            self.room.for_messages().within(Bound { setting: "memory of waiting replies", bytes_max, used_bytes });
-        Ok(room.check(format_args!("client {id}"), (ENTRY_BYTES + batch.len()) as u64)?)
+        let capacity =
+            self.capacity.for_messages().within(Bound { setting: "memory of waiting replies", bytes_max, used_bytes });
+        Ok(capacity.check(format_args!("client {id}"), (ENTRY_BYTES + batch.len()) as u64)?)
     }
 
-    pub(super) fn push(&mut self, (holder, _, id): &ClientKey, push: &Push, batch: &[u8]) -> Result<(), Error> {
-        let inbox = self.inboxes.by_holder.entry(*holder).or_default();
+    pub(super) fn push(&mut self, (connection, _, id): &ClientKey, push: &Push, batch: &[u8]) -> Result<(), Error> {
+        let inbox = self.inboxes.by_connection.entry(*connection).or_default();
         let is_full = inbox.bytes >= INBOX_BYTES_MAX || self.inboxes.waiting_bytes >= ALL_BYTES_MAX;
         if is_full && inbox.listener.is_none() {
             return Err(Error::Busy);
         }
         let sealed = verbs::answer(&(id, push), batch);
-        if let Some(ticket) = inbox.listener.take() {
-            self.out.replies.push((*holder, ticket, sealed));
+        if let Some(request_id) = inbox.listener.take() {
+            self.out.replies.push((*connection, request_id, sealed));
         } else if inbox.waiting.back().is_none_or(|(_, last)| *last != sealed) {
             inbox.bytes += ENTRY_BYTES + sealed.len();
             self.inboxes.waiting_bytes += ENTRY_BYTES + sealed.len();
@@ -131,37 +131,43 @@ impl Registry {
         self.inboxes.last_call += 1;
         let number = self.inboxes.last_call;
         self.push(&to, &Push::Call { number, group, inquiry }, batch)?;
-        let call = Call { asker: (by.ctx.holder, by.ticket), target: to.0, due_us: by.now.mono_us_after_ms(CALL_MS) };
+        let call = Call {
+            requester: (by.ctx.connection, by.request_id),
+            target: to.0,
+            due_us: by.now.mono_us_after_ms(CALL_MS),
+        };
         self.inboxes.calls.insert(number, call);
         self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), ENTRY_BYTES as u64);
         Ok(())
     }
 
     pub(super) fn answer(&mut self, by: Caller<'_>, number: u64, answer: Result<Bytes, Error>) -> Result<(), Error> {
-        let mut own = self.inboxes.calls.extract_if(number..=number, |_, call| call.target == by.ctx.holder);
-        let (_, Call { asker: (holder, ticket), .. }) = own.next().ok_or(Error::Offline("The operator".to_owned()))?;
+        let mut own = self.inboxes.calls.extract_if(number..=number, |_, call| call.target == by.ctx.connection);
+        let (_, Call { requester: (connection, request_id), .. }) =
+            own.next().ok_or(Error::Offline("The operator".to_owned()))?;
         self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), 0);
         let reply = answer.map_or_else(verbs::refusal, |body| verbs::answer(&(), &body));
-        self.out.replies.push((holder, ticket, reply));
+        self.out.replies.push((connection, request_id, reply));
         Ok(())
     }
 
-    pub(super) fn close_inbox(&mut self, holder: HolderId) {
-        if let Some(inbox) = self.inboxes.by_holder.remove(&holder) {
+    pub(super) fn close_inbox(&mut self, connection: ConnectionId) {
+        if let Some(inbox) = self.inboxes.by_connection.remove(&connection) {
             self.inboxes.waiting_bytes -= inbox.bytes;
             for (number, _) in inbox.waiting {
                 self.out.volatile_bytes.insert(Key::volatile(Volatile::Push, number).into_bytes(), 0);
             }
-            self.end_calls(|call| call.target == holder);
+            self.end_calls(|call| call.target == connection);
         }
     }
 
     pub(super) fn end_calls(&mut self, is_over: impl Fn(&Call) -> bool) {
-        for (number, Call { asker: (holder, ticket), .. }) in self.inboxes.calls.extract_if(.., |_, call| is_over(call))
+        for (number, Call { requester: (connection, request_id), .. }) in
+            self.inboxes.calls.extract_if(.., |_, call| is_over(call))
         {
             self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), 0);
             let error = Error::Failed("the consumer did not answer".to_owned());
-            self.out.replies.push((holder, ticket, verbs::refusal(error)));
+            self.out.replies.push((connection, request_id, verbs::refusal(error)));
         }
     }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kernel::Ctx;
 use kernel::api::live_state::Arrival;
 use kernel::auth::{Action, Resource};
-use model::{HolderId, NamespaceId, Now};
+use model::{ConnectionId, NamespaceId, Now};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,7 +27,7 @@ const CLIENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 const LOCK_BYTES: usize = 256;
 
 /// The connection, namespace and id of a client.
-pub(super) type ClientKey = (HolderId, NamespaceId, String);
+pub(super) type ClientKey = (ConnectionId, NamespaceId, String);
 /// Namespace, group, topic and queue.
 type LockKey = (NamespaceId, String, String, u32);
 
@@ -152,7 +152,7 @@ impl Members {
     pub fn subscription(&self, by: Caller<'_>, group: &str, topic: &str) -> Result<Option<&Subscription>, Error> {
         by.needs_group(group, Action::Describe)?;
         let stated = self.named(by.ctx.namespace, Role::Consumer, group).filter_map(|(key, member)| {
-            Some((key.0 == by.ctx.holder, member.client.consumers.get(group)?.subscriptions.get(topic)?))
+            Some((key.0 == by.ctx.connection, member.client.consumers.get(group)?.subscriptions.get(topic)?))
         });
         Ok(stated.max_by_key(|(is_own, one)| (*is_own, one.version)).map(|(_, one)| one))
     }
@@ -224,7 +224,7 @@ impl Registry {
         check_id(&client.id)?;
         client.seen_ms = by.now.wall_ms;
         client.consumers.keys().try_for_each(|group| by.needs_group(group, Action::Read))?;
-        let key = (by.ctx.holder, by.ctx.namespace, client.id.clone());
+        let key = (by.ctx.connection, by.ctx.namespace, client.id.clone());
         let old = self.members.clients.get(&key);
         let is_news = |(group, consumer): &(&String, &Consumer)| {
             let is_same = |known: &Consumer| known.subscriptions.keys().eq(consumer.subscriptions.keys());
@@ -258,9 +258,9 @@ impl Registry {
         left.into_iter().for_each(|group| self.rebalance(key.1, group));
     }
 
-    pub(super) fn drop_clients(&mut self, holder: HolderId) {
-        let from = self.members.clients.range((holder, NamespaceId(0), String::new())..).map(|(key, _)| key);
-        let keys: Vec<ClientKey> = from.take_while(|key| key.0 == holder).cloned().collect();
+    pub(super) fn drop_clients(&mut self, connection: ConnectionId) {
+        let from = self.members.clients.range((connection, NamespaceId(0), String::new())..).map(|(key, _)| key);
+        let keys: Vec<ClientKey> = from.take_while(|key| key.0 == connection).cloned().collect();
         keys.iter().for_each(|key| self.leave(key, &Selection::All));
     }
 
@@ -351,8 +351,8 @@ fn check_id(id: &str) -> Result<(), Error> {
     Err(Error::Invalid(format!("a client id has 1 to {ID_BYTES_MAX} bytes")))
 }
 
-fn client_key((holder, namespace, id): &ClientKey) -> Bytes {
-    Key::volatile(Volatile::Client, holder.0).bytes(&namespace.0.to_be_bytes()).bytes(id.as_bytes()).into_bytes()
+fn client_key((connection, namespace, id): &ClientKey) -> Bytes {
+    Key::volatile(Volatile::Client, connection.0).bytes(&namespace.0.to_be_bytes()).bytes(id.as_bytes()).into_bytes()
 }
 
 fn lock_key((namespace, group, topic, queue): &LockKey) -> Bytes {
@@ -385,11 +385,13 @@ mod tests {
         let mut members = Members::default();
         let namespace = NamespaceId::DEFAULT;
         for (number, user, addressed) in [(1, "ann", Some(1)), (2, "ann", Some(2)), (3, "eve", None)] {
-            let ctx = Ctx { principal: Principal::with_rules(user, []), namespace, holder: HolderId(number) };
+            let ctx = Ctx { principal: Principal::with_rules(user, []), namespace, connection: ConnectionId(number) };
             let client = Client { id: "app".to_owned(), ..Client::default() };
-            members
-                .insert((ctx.holder, namespace, client.id.clone()), Member { ctx, client, seen_us: number, bytes: 0 });
-            assert_eq!(members.with_id(namespace, "app").map(|key| key.0), addressed.map(HolderId));
+            members.insert(
+                (ctx.connection, namespace, client.id.clone()),
+                Member { ctx, client, seen_us: number, bytes: 0 },
+            );
+            assert_eq!(members.with_id(namespace, "app").map(|key| key.0), addressed.map(ConnectionId));
         }
     }
 }

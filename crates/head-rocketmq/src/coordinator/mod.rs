@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The state that RocketMQ's connections share, as one coordinator in the namespace's cell.
+//! The state that RocketMQ's connections share, as one coordinator in the namespace's home shard.
 //!
 //! | part | holds | durable |
 //! |---|---|---|
@@ -31,13 +31,13 @@ use crate::settings::Declared;
 use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Acted, Coordinator, Decision, Intent, Mirroring, Note};
+use kernel::api::coordinator::{Coordinator, Decision, InlineResult, Intent, KvPair, Mirroring};
 use kernel::api::lease::FilterOf;
-use kernel::api::live_state::{Arrival, Parting};
+use kernel::api::live_state::{Arrival, HandoverState};
 use kernel::auth::{Access, Action, OriginalOf, Resource};
-use kernel::limits::capacity::Room;
+use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::Dropped;
-use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, Offset, RequestId, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -50,7 +50,7 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
-    notes: pairs::Notes,
+    pairs: pairs::Pairs,
     halves: halves::Halves,
     members: members::Members,
     inboxes: inboxes::Inboxes,
@@ -59,8 +59,8 @@ pub struct Registry {
     /// The latest time seen, which relates the two clocks. `None` until the first call after a start.
     clock: Option<Now>,
     sweep_us: Option<u64>,
-    /// The room of the latest request.
-    room: Room,
+    /// The capacity of the latest request.
+    capacity: Capacity,
     /// The decision in the making.
     out: Decision,
 }
@@ -70,7 +70,7 @@ pub struct Registry {
 struct Caller<'a> {
     now: Now,
     ctx: &'a Ctx,
-    ticket: Ticket,
+    request_id: RequestId,
 }
 
 impl Caller<'_> {
@@ -94,7 +94,7 @@ impl Registry {
         Registry {
             declared,
             access: Arc::default(),
-            notes: pairs::Notes::default(),
+            pairs: pairs::Pairs::default(),
             halves: halves::Halves::default(),
             members: members::Members::default(),
             inboxes: inboxes::Inboxes::default(),
@@ -102,7 +102,7 @@ impl Registry {
             purges: Vec::new(),
             clock: None,
             sweep_us: None,
-            room: Room::default(),
+            capacity: Capacity::default(),
             out: Decision::default(),
         }
     }
@@ -129,7 +129,7 @@ impl Registry {
             Verb::Join(client) => now(self.join(by, client)),
             Verb::Rejoin(client) => now(self.register(by, client).map(drop)),
             Verb::Leave { client_id, groups } => {
-                self.leave(&(by.ctx.holder, by.ctx.namespace, client_id), &groups);
+                self.leave(&(by.ctx.connection, by.ctx.namespace, client_id), &groups);
                 now(Ok(()))
             }
             Verb::Clients(selection) => now(self.members.clients(by, &selection)),
@@ -185,25 +185,25 @@ impl Registry {
 
     /// Takes memory from the room that the shard granted for this request.
     fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
-        Ok(self.room.take("groups and clients", bytes as u64)?)
+        Ok(self.capacity.take("groups and clients", bytes as u64)?)
     }
 
-    /// Adds a note to the decision, unless the value is stored already.
+    /// Adds a key-value pair to the decision, unless the value is stored already.
     fn put(&mut self, key: pairs::Key, value: &impl Serialize, attachment: &[u8]) -> Result<(), Error> {
         let key = key.into_bytes();
         let value = verbs::seal(value, attachment);
-        match self.notes.raw(&key) {
+        match self.pairs.raw(&key) {
             Some(old) if *old == value => return Ok(()),
             // An offset gains a digit now and then, and must be stored even when memory is short.
             Some(old) => self.reserve(value.len().saturating_sub(old.len().max(32)))?,
             None => self.reserve(pairs::held_bytes(&key, &value))?,
         }
-        self.out.notes.push(Note { key, value: Some(value) });
+        self.out.pairs.push(KvPair { key, value: Some(value) });
         Ok(())
     }
 
     fn remove(&mut self, key: Bytes) {
-        self.out.notes.push(Note { key, value: None });
+        self.out.pairs.push(KvPair { key, value: None });
     }
 
     fn finish(&mut self, now: Now) -> Decision {
@@ -227,29 +227,29 @@ impl Coordinator for Registry {
         if is_half { Mirroring::Message(halves::route_of_orphan) } else { Mirroring::AFTER_KIND }
     }
 
-    /// The members leave with their connections, and write no note.
-    fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        self.halves.set_resting(namespace, is_resting);
+    /// The members leave with their connections, and write no key-value pair.
+    fn set_suspended(&mut self, now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        self.halves.set_suspended(namespace, is_suspended);
         self.finish(now)
     }
 
-    fn hand_over(&self) -> Parting {
-        // The notes hold the half messages. The other fields belong to the node, or to one decision.
+    fn hand_over(&self) -> HandoverState {
+        // The key-value pairs hold the half messages. The other fields belong to the node, or to one decision.
         let Registry {
             members,
             inboxes,
             meters,
             purges,
             sweep_us,
-            notes: _,
+            pairs: _,
             halves: _,
             declared: _,
             access: _,
             clock: _,
-            room: _,
+            capacity: _,
             out: _,
         } = self;
-        Parting::of(&(members, inboxes, meters, purges, sweep_us))
+        HandoverState::of(&(members, inboxes, meters, purges, sweep_us))
     }
 
     fn take_over(&mut self, arrival: Arrival, state: &[u8]) -> io::Result<()> {
@@ -290,21 +290,21 @@ impl Coordinator for Registry {
     }
 
     fn serves_consumers(&self, input: &Bytes) -> bool {
-        input.first() == Some(&(verbs::Need::ConsumersRoom as u8))
+        input.first() == Some(&(verbs::Need::ConsumersCapacity as u8))
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         let request = verbs::open(&input.slice(input.len().min(1)..)).ok_or_else(Error::unexpected);
-        let outcome = request.and_then(|(verb, rest)| self.dispatch(Caller { now, ctx, ticket }, verb, rest));
+        let outcome = request.and_then(|(verb, rest)| self.dispatch(Caller { now, ctx, request_id }, verb, rest));
         let reply = outcome.unwrap_or_else(|error| {
-            self.out.notes.clear();
+            self.out.pairs.clear();
             Some(verbs::refusal(error))
         });
-        self.out.replies.extend(reply.map(|reply| (ctx.holder, ticket, reply)));
+        self.out.replies.extend(reply.map(|reply| (ctx.connection, request_id, reply)));
         self.finish(now)
     }
 
-    fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
+    fn handle_inline_results(&mut self, now: Now, results: Vec<InlineResult>) -> Decision {
         self.take_published(results);
         self.finish(now)
     }
@@ -325,9 +325,9 @@ impl Coordinator for Registry {
         self.halves.next_check_ms().map(to_us).into_iter().chain(self.sweep_us).chain(purge_us).min()
     }
 
-    fn handle_gone(&mut self, now: Now, holder: HolderId) -> Decision {
-        self.drop_clients(holder);
-        self.close_inbox(holder);
+    fn handle_gone(&mut self, now: Now, connection: ConnectionId) -> Decision {
+        self.drop_clients(connection);
+        self.close_inbox(connection);
         self.finish(now)
     }
 
@@ -335,9 +335,9 @@ impl Coordinator for Registry {
         pairs::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
     }
 
-    fn apply(&mut self, note: &Note) {
-        self.index_half(note);
-        self.notes.apply(note);
+    fn apply(&mut self, pair: &KvPair) {
+        self.index_half(pair);
+        self.pairs.apply(pair);
     }
 
     fn take_drops(&mut self) -> Vec<Dropped> {
@@ -345,37 +345,37 @@ impl Coordinator for Registry {
     }
 
     fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
-        self.notes.positions(topics).for_each(|(topic, queue, offset)| visit(topic, queue, Offset(offset)));
+        self.pairs.positions(topics).for_each(|(topic, queue, offset)| visit(topic, queue, Offset(offset)));
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         self.meters.forget(|key| key.2 == topic.0);
-        let mut keys = self.notes.keys_of_topic(topic);
+        let mut keys = self.pairs.keys_of_topic(topic);
         keys.extend(self.halves.keys_of_topic(topic));
-        keys.iter().for_each(|key| self.apply(&Note { key: key.clone(), value: None }));
+        keys.iter().for_each(|key| self.apply(&KvPair { key: key.clone(), value: None }));
         keys
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.notes.all().for_each(emit);
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.pairs.all().for_each(emit);
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.raw(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.raw(key).cloned()
     }
 
     fn held_bytes(&self) -> u64 {
         let volatile_bytes = self.members.held_bytes() + self.inboxes.held_bytes() + self.meters.held_bytes();
-        (self.notes.held_bytes() + self.halves.index_bytes() + volatile_bytes) as u64
+        (self.pairs.held_bytes() + self.halves.index_bytes() + volatile_bytes) as u64
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
         (pairs::held_bytes(key, value) + if is_half { halves::INDEX_BYTES } else { 0 }) as u64
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 }

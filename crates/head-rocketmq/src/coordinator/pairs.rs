@@ -14,7 +14,7 @@
 
 use super::verbs;
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use model::{NamespaceId, TopicId};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use std::ops::Bound;
 /// The kind and the namespace.
 const HEAD_BYTES: usize = 9;
 /// The map's entry and two allocations.
-const NOTE_OVERHEAD_BYTES: usize = 160;
+const PAIR_OVERHEAD_BYTES: usize = 160;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -49,7 +49,7 @@ pub(super) enum Volatile {
 pub(super) struct Key(Vec<u8>);
 
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct Pairs {
     values: BTreeMap<Bytes, Bytes>,
     held_bytes: usize,
 }
@@ -82,8 +82,8 @@ impl Key {
     }
 }
 
-impl Notes {
-    pub fn apply(&mut self, Note { key, value }: &Note) {
+impl Pairs {
+    pub fn apply(&mut self, KvPair { key, value }: &KvPair) {
         if let Some(old) = self.values.remove(key) {
             self.held_bytes -= held_bytes(key, &old);
         }
@@ -109,9 +109,9 @@ impl Notes {
 
     /// The keys of a topic's offsets and terms.
     pub fn keys_of_topic(&self, topic: TopicId) -> Vec<Bytes> {
-        let notes = [Kind::Offset, Kind::Terms].into_iter().flat_map(|kind| self.under(Key(vec![kind as u8])));
+        let pairs = [Kind::Offset, Kind::Terms].into_iter().flat_map(|kind| self.under(Key(vec![kind as u8])));
         let is_of_topic = |key: &&Bytes| split(key).is_some_and(|(_, rest)| rest.starts_with(&topic.0));
-        notes.map(|(key, _)| key).filter(is_of_topic).cloned().collect()
+        pairs.map(|(key, _)| key).filter(is_of_topic).cloned().collect()
     }
 
     /// The topic, queue and offset of every group's position in these topics.
@@ -123,8 +123,8 @@ impl Notes {
         })
     }
 
-    pub fn all(&self) -> impl Iterator<Item = Note> {
-        self.values.iter().map(|(key, value)| Note { key: key.clone(), value: Some(value.clone()) })
+    pub fn all(&self) -> impl Iterator<Item = KvPair> {
+        self.values.iter().map(|(key, value)| KvPair { key: key.clone(), value: Some(value.clone()) })
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -139,5 +139,5 @@ pub(super) fn split(key: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 pub(super) fn held_bytes(key: &[u8], value: &[u8]) -> usize {
-    NOTE_OVERHEAD_BYTES + key.len() + value.len()
+    PAIR_OVERHEAD_BYTES + key.len() + value.len()
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 impl Registry {
     pub(super) fn tuned(&self, namespace: NamespaceId, tunable: Tunable) -> u64 {
-        self.notes.get(&Key::new(Kind::Tunable, namespace).text(tunable.name())).unwrap_or(match tunable {
+        self.pairs.get(&Key::new(Kind::Tunable, namespace).text(tunable.name())).unwrap_or(match tunable {
             Tunable::AutoCreateTopics => self.declared.auto_create_topics.into(),
             Tunable::AutoCreateGroups => self.declared.auto_create_groups.into(),
             Tunable::TransactionTimeoutMs => self.declared.transaction_timeout_ms,
@@ -44,7 +44,7 @@ impl Registry {
             let name = pairs::split(key)?.1.strip_suffix(&[0])?;
             Some((String::from_utf8_lossy(name).into_owned(), verbs::open(value)?.0))
         };
-        Ok(self.notes.under(Key::new(Kind::Value, by.ctx.namespace).text(table)).filter_map(read).collect())
+        Ok(self.pairs.under(Key::new(Kind::Value, by.ctx.namespace).text(table)).filter_map(read).collect())
     }
 
     pub(super) fn put_value(

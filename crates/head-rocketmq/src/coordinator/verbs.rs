@@ -71,7 +71,7 @@ pub enum Verb {
     },
 
     Join(Client),
-    /// Restores a client at the cell's new owner. A rebalance would show the members an incomplete group.
+    /// Restores a client at the home shard's new owner. A rebalance would show the members an incomplete group.
     Rejoin(Client),
     Leave {
         client_id: String,
@@ -157,7 +157,7 @@ pub enum Verb {
         value: Option<String>,
     },
 
-    /// Removes every note of the namespace. Only the node may ask.
+    /// Removes every key-value pair of the namespace. Only the node may ask.
     Purge,
 }
 
@@ -179,17 +179,17 @@ pub struct Half {
 
 /// The room that a verb needs in the log. On a full disk, consumers can still join, read and commit.
 pub(super) enum Need {
-    Room,
+    Capacity,
     Nothing,
     /// The verb changes nothing at all, and its answer may be large.
     Query,
-    ConsumersRoom,
+    ConsumersCapacity,
 }
 
 impl Verb {
     fn need(&self) -> Need {
         match self {
-            Verb::AutoCreateGroup { .. } | Verb::PutTerms { .. } | Verb::Commit(_) => Need::ConsumersRoom,
+            Verb::AutoCreateGroup { .. } | Verb::PutTerms { .. } | Verb::Commit(_) => Need::ConsumersCapacity,
             Verb::PutGroup { .. }
             | Verb::DeleteGroup { .. }
             | Verb::Reset { .. }
@@ -197,7 +197,7 @@ impl Verb {
             | Verb::Decide { .. }
             | Verb::Tune(_)
             | Verb::PutValue { .. }
-            | Verb::Purge => Need::Room,
+            | Verb::Purge => Need::Capacity,
             Verb::Traffic | Verb::Reading { .. } => Need::Query,
             _ if self.is_query() => Need::Query,
             _ => Need::Nothing,
@@ -237,7 +237,7 @@ impl Broker {
             Verb::Prepare(_) | Verb::Decide { .. } => Command::PublishVia { which, input },
             _ => Command::Coordinator { which, input },
         };
-        let asked = self.ask(self.cell(), command);
+        let asked = self.ask(self.home_shard(), command);
         async {
             let Reply::Coordinated(reply) = asked.await else { return Err(Error::unexpected()) };
             read_answer(&reply?)

@@ -17,7 +17,7 @@ pub enum Condition {
     /// The property equals one of these sorted texts.
     In(Box<str>, Vec<Box<str>>),
     /// The property has this text at a place.
-    Has(Box<str>, Place, Box<str>),
+    Has(Box<str>, Anchor, Box<str>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +40,7 @@ pub enum Comparison {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Anchor {
     Start,
     Anywhere,
     End,
@@ -80,9 +80,9 @@ impl Condition {
                 property(name).map(|value| texts.binary_search_by(|text| (**text).cmp(value)).is_ok())
             }
             Condition::Has(name, place, text) => property(name).map(|value| match place {
-                Place::Start => value.starts_with(&**text),
-                Place::Anywhere => value.contains(&**text),
-                Place::End => value.ends_with(&**text),
+                Anchor::Start => value.starts_with(&**text),
+                Anchor::Anywhere => value.contains(&**text),
+                Anchor::End => value.ends_with(&**text),
             }),
         }
     }

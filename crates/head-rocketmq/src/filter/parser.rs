@@ -10,7 +10,7 @@
 //!                            | ( CONTAINS | STARTSWITH | ENDSWITH ) text )
 //! ```
 
-use super::condition::{Comparison, Condition, Operand, Place};
+use super::condition::{Anchor, Comparison, Condition, Operand};
 use super::tokens::{self, SyntaxError, Token};
 
 /// Deeper nesting is rejected, which bounds the stack of the parser and of the evaluator.
@@ -18,8 +18,8 @@ const DEPTH_MAX: usize = 64;
 /// More predicates are rejected, because a shard evaluates all predicates for each message. A list counts once.
 const PREDICATES_MAX: usize = 256;
 
-const PLACES: [(&str, Place); 3] =
-    [("STARTSWITH", Place::Start), ("CONTAINS", Place::Anywhere), ("ENDSWITH", Place::End)];
+const PLACES: [(&str, Anchor); 3] =
+    [("STARTSWITH", Anchor::Start), ("CONTAINS", Anchor::Anywhere), ("ENDSWITH", Anchor::End)];
 
 type Parsed<T = Condition> = Result<T, SyntaxError>;
 

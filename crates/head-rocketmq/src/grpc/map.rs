@@ -43,7 +43,7 @@ pub enum MessageType {
 }
 
 /// The place of a stored message.
-pub struct Place<'a> {
+pub struct MessageLocation<'a> {
     pub topic: &'a Resource,
     pub queue: u32,
     pub offset: u64,
@@ -112,7 +112,7 @@ pub fn incoming(
 }
 
 /// `body` holds the bytes of `message.body`, so a caller that owns those bytes saves a copy.
-pub fn outgoing(message: &View<'_>, body: Bytes, place: &Place<'_>) -> WireMessage {
+pub fn outgoing(message: &View<'_>, body: Bytes, place: &MessageLocation<'_>) -> WireMessage {
     let time = |ms: i64| Some(Time::from_ms(ms.max(0) as u64));
     let mut system = SystemProperties {
         body_digest: Some(Digest { kind: DIGEST_MD5, checksum: ids::upper_hex(&Md5::digest(&body)) }),

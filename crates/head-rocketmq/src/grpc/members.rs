@@ -19,7 +19,7 @@ use contract::{CallId, Submission};
 use kernel::api::lease::{ITEMS_MAX, Receipt, ReceiptError, Resolution, Resolve};
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub const RENEWED_LEASE_MS: u64 = 60_000;
 const RENEWAL_INTERVAL_MS: u64 = 20_000;
 const RENEWED_US_MAX: u64 = 3 * 3_600_000_000;
 /// The time for the last acknowledgements of a consumer that has left.
-const PARTING_LEASE_MS: u64 = 1000;
+const DISCONNECT_LEASE_MS: u64 = 1000;
 /// Clients reopen a broken telemetry stream after one second.
 const REOPEN_MS: u64 = 3000;
 /// Further clients on the connection are rejected.
@@ -40,8 +40,8 @@ const ENTRY_BYTES: usize = 128;
 #[derive(Default)]
 pub struct Members {
     pub by_id: BTreeMap<Arc<str>, Member>,
-    /// The next time for [`upkeep`]. May be too early, never too late.
-    pub upkeep_us: Option<u64>,
+    /// The next time for [`maintenance`]. May be too early, never too late.
+    pub maintenance_us: Option<u64>,
     pub refused: Option<RefusedStart>,
     /// The library of the client whose settings came last.
     pub software: String,
@@ -118,12 +118,12 @@ impl Members {
     }
 
     /// The commands that give back the messages of all clients.
-    pub fn parting_commands(&self) -> Vec<Submission> {
-        self.by_id.values().flat_map(|member| parting(&member.ctx, &member.leases)).collect()
+    pub fn disconnect_commands(&self) -> Vec<Submission> {
+        self.by_id.values().flat_map(|member| handover_state(&member.ctx, &member.leases)).collect()
     }
 
     fn plan(&mut self, due_us: u64) {
-        self.upkeep_us = Some(self.upkeep_us.map_or(due_us, |planned_us| planned_us.min(due_us)));
+        self.maintenance_us = Some(self.maintenance_us.map_or(due_us, |planned_us| planned_us.min(due_us)));
     }
 }
 
@@ -152,7 +152,7 @@ impl Member {
 }
 
 /// Dismisses the silent clients, and renews the leases of the other clients.
-pub async fn upkeep(broker: Broker, members: Shared<Members>) {
+pub async fn maintenance(broker: Broker, members: Shared<Members>) {
     let now = broker.now();
     let mut asks = Vec::new();
     {
@@ -172,7 +172,7 @@ pub async fn upkeep(broker: Broker, members: Shared<Members>) {
                 ));
             }
         }
-        members.upkeep_us = members.by_id.values().map(|member| member.expires_us.min(member.renewal_us)).min();
+        members.maintenance_us = members.by_id.values().map(|member| member.expires_us.min(member.renewal_us)).min();
     }
     for (id, receipts, asked) in asks {
         // The next round repeats a failed renewal.
@@ -189,16 +189,16 @@ pub async fn upkeep(broker: Broker, members: Shared<Members>) {
 
 /// Shortens the leases of a consumer that has left.
 pub fn give_back(broker: &Broker, ctx: &Ctx, leases: &Leases) {
-    parting(ctx, leases).for_each(|one| broker.acting_as(one.ctx).tell(one.shard, one.command));
+    handover_state(ctx, leases).for_each(|one| broker.acting_as(one.ctx).tell(one.shard, one.command));
 }
 
-fn parting(ctx: &Ctx, leases: &Leases) -> impl Iterator<Item = Submission> + use<> {
+fn handover_state(ctx: &Ctx, leases: &Leases) -> impl Iterator<Item = Submission> + use<> {
     // Unchecked: a consumer that has lost its rights must still return its leases.
     let ctx = Arc::new(ctx.as_system());
-    extensions(leases, PARTING_LEASE_MS).into_iter().map(move |(shard, resolve)| Submission {
+    extensions(leases, DISCONNECT_LEASE_MS).into_iter().map(move |(shard, resolve)| Submission {
         shard,
         ctx: ctx.clone(),
-        ticket: Ticket(0),
+        request_id: RequestId(0),
         command: Command::Resolve(resolve),
     })
 }

@@ -18,7 +18,7 @@ use crate::settings::Settings;
 use crate::tasks::Tasks;
 use bytes::Bytes;
 use contract::grpc::{self, Answer, Framed, Request, Service};
-use contract::login::{Question, Verdict};
+use contract::login::{DriverReply, DriverRequest};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::tasks::{Shared, TaskId, Unsent};
 use contract::view::ClientView;
@@ -41,7 +41,7 @@ const TASK_BYTES: usize = 4096;
 /// An open call with its metadata.
 const CALL_BYTES: usize = 1024;
 /// Before the login, the session verifies the signature of each further call as soon as the call opens.
-const STRANGER_CALLS_MAX: usize = 8;
+const UNAUTHENTICATED_CALLS_MAX: usize = 8;
 
 pub struct Session {
     settings: Arc<Settings>,
@@ -58,9 +58,9 @@ pub struct Session {
     poll_count: usize,
     working_bytes: usize,
     charge: Charge,
-    /// The cells at which a task waits for pushes.
+    /// The home shards at which a task waits for pushes.
     listening: BTreeSet<ShardId>,
-    /// The tasks that wait for a verdict, and whether each task's question is `Enter`.
+    /// The tasks that wait for a verdict, and whether each task's request is `Enter`.
     asking: VecDeque<(TaskId, bool)>,
     answers: VecDeque<Part<Answer>>,
     answer_bytes: usize,
@@ -69,7 +69,7 @@ pub struct Session {
     /// Tasks may be ready, but had to wait for the client to read.
     is_paused: bool,
     served: VecDeque<Served>,
-    heard_us: u64,
+    last_seen_us: u64,
     is_stopping: bool,
     close: Option<Close>,
 }
@@ -94,7 +94,7 @@ enum Done {
     Listen(ShardId, Arc<Ctx>, Result<(CallId, Response), Status>),
     /// The early check of a call's signature.
     Login(CallId, Result<(), Status>),
-    Upkeep,
+    Maintenance,
 }
 
 impl Service for Session {
@@ -110,11 +110,11 @@ impl Machine for Session {
     type Answer = Answer;
 
     fn handle_request(&mut self, now: Now, catalog: &Catalog, id: CallId, request: Request<Metadata>) {
-        self.heard_us = self.heard_us.max(now.mono_us);
+        self.last_seen_us = self.last_seen_us.max(now.mono_us);
         match request {
             Request::Open(metadata) => {
                 self.open(id, metadata);
-                if !self.has_entered && self.calls.len() > STRANGER_CALLS_MAX {
+                if !self.has_entered && self.calls.len() > UNAUTHENTICATED_CALLS_MAX {
                     self.tasks.observe(now, catalog);
                     self.log_in(id);
                     self.run(now, catalog);
@@ -156,8 +156,8 @@ impl contract::Session for Session {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.tasks.observe(now, catalog);
         match event {
-            Event::Reply(ticket, reply) if self.tasks.resends.absorbs(now, ticket, &reply) => {}
-            Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
+            Event::Reply(request_id, reply) if self.tasks.resends.absorbs(now, request_id, &reply) => {}
+            Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
             Event::Wake(number) => self.tasks.handle_wake(number),
             Event::Verdict(verdict) => self.handle_verdict(verdict),
             Event::Access(Ok(ctx)) => self.ctx = ctx,
@@ -178,18 +178,18 @@ impl contract::Session for Session {
         if self.idle_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
             self.close = Some(Close::Done);
         }
-        if self.members.lock().upkeep_us.take_if(|due_us| *due_us <= now.mono_us).is_some() {
+        if self.members.lock().maintenance_us.take_if(|due_us| *due_us <= now.mono_us).is_some() {
             let members = self.members.clone();
             self.tasks.spawn(self.ctx.clone(), async |broker| {
-                members::upkeep(broker, members).await;
-                Done::Upkeep
+                members::maintenance(broker, members).await;
+                Done::Maintenance
             });
         }
         self.run(now, catalog);
     }
 
     fn handle_throttle(&mut self, until_us: u64) {
-        self.heard_us = self.heard_us.max(until_us);
+        self.last_seen_us = self.last_seen_us.max(until_us);
     }
 
     fn handle_limits(&mut self, limits: Limits) {
@@ -212,14 +212,14 @@ impl contract::Session for Session {
     /// Consumers outlive a restart of the node, so a stop keeps the leases that they have got.
     fn handle_end(&mut self) -> Vec<Submission> {
         std::mem::take(&mut self.unsent).into_values().for_each(|unsent| self.give_back(unsent));
-        let parting = if self.is_stopping { Vec::new() } else { self.members.lock().parting_commands() };
-        parting.into_iter().chain(self.tasks.handle_end()).collect()
+        let handover_state = if self.is_stopping { Vec::new() } else { self.members.lock().disconnect_commands() };
+        handover_state.into_iter().chain(self.tasks.handle_end()).collect()
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        let (task, question) = self.tasks.poll_question()?;
-        self.asking.push_back((task, matches!(question, Question::Enter { .. })));
-        Some(question)
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        let (task, driver_request) = self.tasks.poll_driver_request()?;
+        self.asking.push_back((task, matches!(driver_request, DriverRequest::Enter { .. })));
+        Some(driver_request)
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -232,7 +232,8 @@ impl contract::Session for Session {
 
     fn poll_timeout(&self) -> Option<u64> {
         let resumption_us = (self.is_paused && self.answer_bytes < ANSWER_BYTES_MAX).then_some(0);
-        let deadlines = [resumption_us, self.tasks.poll_timeout(), self.members.lock().upkeep_us, self.idle_end_us()];
+        let deadlines =
+            [resumption_us, self.tasks.poll_timeout(), self.members.lock().maintenance_us, self.idle_end_us()];
         deadlines.into_iter().flatten().min().filter(|_| self.close.is_none())
     }
 
@@ -242,9 +243,9 @@ impl contract::Session for Session {
 
     fn wants_input(&self) -> bool {
         // Paused tasks need the client's flow-control credit. Meanwhile the node's budget bounds the requests.
-        let has_room = self.working_bytes < WORKING_BYTES_MAX || self.is_paused;
-        // A stranger's tasks run one by one, because each task may log the connection in.
-        self.close.is_none() && self.asking.is_empty() && has_room && (self.has_entered || self.tasks.count() == 0)
+        let has_capacity = self.working_bytes < WORKING_BYTES_MAX || self.is_paused;
+        // An unauthenticated client's tasks run one by one, because each task may log the connection in.
+        self.close.is_none() && self.asking.is_empty() && has_capacity && (self.has_entered || self.tasks.count() == 0)
     }
 
     fn is_established(&self) -> bool {
@@ -296,7 +297,7 @@ impl Session {
             unsent: BTreeMap::new(),
             is_paused: false,
             served: VecDeque::new(),
-            heard_us: peer.now.mono_us,
+            last_seen_us: peer.now.mono_us,
             is_stopping: false,
             close: None,
         }
@@ -365,9 +366,9 @@ impl Session {
         }
     }
 
-    fn handle_verdict(&mut self, verdict: Verdict) {
+    fn handle_verdict(&mut self, verdict: DriverReply) {
         let Some((task, is_enter)) = self.asking.pop_front() else { return };
-        if let (Verdict::Granted(ctx), true) = (&verdict, is_enter) {
+        if let (DriverReply::Granted(ctx), true) = (&verdict, is_enter) {
             (self.ctx, self.has_entered) = (ctx.clone(), true);
         }
         self.tasks.handle_verdict(task, verdict);
@@ -382,13 +383,13 @@ impl Session {
         {
             match done {
                 Done::Request(outcome) => self.finish(now, catalog, task, outcome),
-                Done::Listen(cell, ctx, Ok((stream, command))) => {
+                Done::Listen(home_shard, ctx, Ok((stream, command))) => {
                     self.push(stream, Ok(command.framed), false);
-                    self.listen(cell, ctx);
+                    self.listen(home_shard, ctx);
                 }
-                Done::Listen(cell, _, Err(_)) => _ = self.listening.remove(&cell),
+                Done::Listen(home_shard, _, Err(_)) => _ = self.listening.remove(&home_shard),
                 Done::Login(id, Err(status)) => self.refuse(now, id, status),
-                Done::Login(_, Ok(())) | Done::Upkeep => {}
+                Done::Login(_, Ok(())) | Done::Maintenance => {}
             }
         }
         self.is_paused = self.answer_bytes >= ANSWER_BYTES_MAX;
@@ -405,8 +406,8 @@ impl Session {
         call.tasks.remove(&task);
         if matches!(running.method, Method::Telemetry | Method::Heartbeat) {
             let ctx = self.members.lock().by_id.get(&call.metadata.client_id).map(|member| member.ctx.clone());
-            if let Some(ctx) = ctx.filter(|ctx| self.listening.insert(catalog.cell(ctx.namespace))) {
-                self.listen(catalog.cell(ctx.namespace), ctx);
+            if let Some(ctx) = ctx.filter(|ctx| self.listening.insert(catalog.home_shard(ctx.namespace))) {
+                self.listen(catalog.home_shard(ctx.namespace), ctx);
             }
         }
         self.answer(now, &running, outcome);
@@ -426,7 +427,7 @@ impl Session {
         let is_done = self.calls.get(&running.call).is_some_and(|call| call.is_complete && call.tasks.is_empty());
         let is_last = is_done || answer.is_err();
         self.push(running.call, answer.map(|response| response.framed), is_last);
-        self.heard_us = self.heard_us.max(now.mono_us);
+        self.last_seen_us = self.last_seen_us.max(now.mono_us);
         if is_last {
             self.remove_call(now, running.call);
         }
@@ -440,10 +441,10 @@ impl Session {
         self.tasks.give_back(unsent);
     }
 
-    fn listen(&mut self, cell: ShardId, ctx: Arc<Ctx>) {
+    fn listen(&mut self, home_shard: ShardId, ctx: Arc<Ctx>) {
         let members = self.members.clone();
         self.tasks.spawn(ctx.clone(), async move |broker| {
-            Done::Listen(cell, ctx, methods::next_command(broker, members).await)
+            Done::Listen(home_shard, ctx, methods::next_command(broker, members).await)
         });
     }
 
@@ -480,7 +481,7 @@ impl Session {
     }
 
     fn idle_end_us(&self) -> Option<u64> {
-        self.running.is_empty().then(|| self.heard_us.saturating_add(self.settings.declared.idle_ms_max * 1000))
+        self.running.is_empty().then(|| self.last_seen_us.saturating_add(self.settings.declared.idle_ms_max * 1000))
     }
 }
 

@@ -194,7 +194,7 @@ impl Broker {
             validate_only: false,
         };
         // Unchecked: the seal is the broker's own step of an expiry.
-        match self.as_system().ask(self.cell(), Command::AlterTopic(alter)).await {
+        match self.as_system().ask(self.home_shard(), Command::AlterTopic(alter)).await {
             Reply::Altered(altered) => Ok(altered.map(drop)?),
             _ => Err(Error::unexpected()),
         }
@@ -202,7 +202,7 @@ impl Broker {
 
     async fn delete_lite(&self, topic: &catalog::Topic) -> Result<(), Error> {
         // Unchecked: the lite topic has expired, or the caller may delete its parent.
-        match self.as_system().ask(self.cell(), Command::DeleteTopic { topic: topic.id }).await {
+        match self.as_system().ask(self.home_shard(), Command::DeleteTopic { topic: topic.id }).await {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),
         }

@@ -22,7 +22,7 @@ use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use crate::traffic::Delivery;
 use bytes::Bytes;
 use kernel::api::lease::{
-    Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerFigures, Manage, Order, Receipt,
+    Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerStats, Manage, Order, Receipt,
     ReceiptError, Resolution, Resolve, Resolved, Start,
 };
 use kernel::auth::{Action, Resource};
@@ -93,7 +93,8 @@ impl Broker {
         // Unchecked: each round asks about group and topic, which cover lite topics and resent messages.
         let system = self.acting_as(self.ctx.unchecked().into());
         loop {
-            let asker = self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?.asker;
+            let requester =
+                self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?.requester;
             let mut acquired = system.lease(rules.clone(), &sources, std::future::pending()).await?;
             if rules.dead_letters.is_none()
                 && system.send_first_dead_letters(receive, &group, &topic, &sources, &mut acquired).await
@@ -103,11 +104,11 @@ impl Broker {
                     continue;
                 }
             }
-            if asker.is_some() {
+            if requester.is_some() {
                 // A hidden message keeps its lease, and then returns for the group's other members.
                 acquired.records.retain(|leased| {
                     let view = Record::of(&leased.record, leased.timestamp_ms).map(|one| View::of(one, leased.origin));
-                    view.is_some_and(|view| copies::is_visible(asker.as_ref(), topic.name(), &view))
+                    view.is_some_and(|view| copies::is_visible(requester.as_ref(), topic.name(), &view))
                 });
             }
             for leased in &mut acquired.records {
@@ -254,16 +255,16 @@ impl Broker {
         topic: &Topic,
         queues: &[Placement],
         action: LedgerAction,
-    ) -> Result<Vec<LedgerFigures>, Error> {
+    ) -> Result<Vec<LedgerStats>, Error> {
         let reader = self.acting_as(topic.ctx.clone());
         let submit = |run: &[Placement]| reader.ask(run[0].shard, manage(group, run, action));
         let asks: Vec<_> = queues.chunk_by(|left, right| left.shard == right.shard).map(submit).collect();
-        let mut figures = Vec::new();
+        let mut stats = Vec::new();
         for asked in asks {
             let Reply::Ledgers(ledgers) = asked.await else { return Err(Error::unexpected()) };
-            figures.extend(ledgers?);
+            stats.extend(ledgers?);
         }
-        Ok(figures)
+        Ok(stats)
     }
 
     /// Lets a group that has pulled before continue at its committed offsets. Returns the group's settings.

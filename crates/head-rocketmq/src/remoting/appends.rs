@@ -15,12 +15,12 @@ use crate::send;
 use crate::settings::Settings;
 use crate::topics::Topic;
 use crate::traffic::{Event, Stored, Tally};
-use contract::{Served, Submission, Tickets};
+use contract::{RequestIds, Served, Submission};
 use core::net::SocketAddr;
 use kernel::auth::Action;
 use kernel::{Catalog, Ctx, Reply, limits::overload};
 use model::batch::Builder;
-use model::{Now, PartitionId, ShardId, Ticket};
+use model::{Now, PartitionId, RequestId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) struct Appends {
     open: BTreeMap<PartitionId, Open>,
     closed: VecDeque<Open>,
     /// Each batch with its user and its size.
-    in_flight: Tickets<(Senders, Arc<Ctx>, usize)>,
+    in_flight: RequestIds<(Senders, Arc<Ctx>, usize)>,
     /// The size of all sends without a response.
     pub unanswered_bytes: usize,
     /// The part of `unanswered_bytes` that inflation has added. The driver has not seen these bytes arrive.
@@ -69,7 +69,7 @@ impl Appends {
         if !self.topic.as_ref().is_some_and(|(by, topic)| topic.name() == send.topic && by == ctx) {
             self.topic = Some((ctx.clone(), Topic::find(catalog, ctx, &send.topic, Action::Write).ok()?));
         }
-        let (_, topic) = self.topic.as_ref().filter(|(_, topic)| topic.asker.is_none())?;
+        let (_, topic) = self.topic.as_ref().filter(|(_, topic)| topic.requester.is_none())?;
         let queue = send.queue.filter(|queue| *queue < topic.shape.write_queues)?;
         let settings = &topic.stored.settings;
         if settings.compaction.is_some() && send.messages.iter().any(|message| message.key().is_none()) {
@@ -106,19 +106,19 @@ impl Appends {
         let next = self.closed.pop_front().or_else(|| self.open.pop_first().map(|(_, open)| open));
         let Open { ctx, shard, builder, has_keys, wait_ms, senders } = next?;
         let partition = senders.partition;
-        let ticket = self.in_flight.put((senders, ctx.clone(), builder.bytes()));
+        let request_id = self.in_flight.put((senders, ctx.clone(), builder.bytes()));
         let command = overload::publish_within(send::publish(partition, builder, has_keys), wait_ms);
-        Some(Submission { shard, ctx, ticket, command })
+        Some(Submission { shard, ctx, request_id, command })
     }
 
     pub fn handle_reply(
         &mut self,
         now: Now,
         (settings, catalog, tally): (&Settings, &Catalog, &Tally),
-        (ticket, reply): (Ticket, Reply),
+        (request_id, reply): (RequestId, Reply),
         output: &mut Output,
     ) -> Option<Served> {
-        let (senders, ctx, bytes) = self.in_flight.take(ticket)?;
+        let (senders, ctx, bytes) = self.in_flight.take(request_id)?;
         self.unanswered_bytes -= senders.bytes;
         self.inflated_bytes -= senders.inflated_bytes;
         let error_code = match send::first_offset(reply) {

@@ -9,7 +9,7 @@
 use super::refusal::Refusal;
 use super::verbs::GET_ROUTE;
 use super::wire::{Frame, code};
-use contract::login::{self, Proof, Question, Secret, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Proof, Secret};
 use contract::tasks::TaskId;
 use kernel::Ctx;
 use std::collections::VecDeque;
@@ -26,9 +26,9 @@ pub(super) struct Login {
     /// The connection's identity.
     pub ctx: Arc<Ctx>,
     state: State,
-    questions: VecDeque<Question>,
-    /// One entry for each question, in order.
-    waiting: VecDeque<Asker>,
+    driver_requests: VecDeque<DriverRequest>,
+    /// One entry for each request, in order.
+    waiting: VecDeque<LoginRequester>,
     pub waiting_bytes: usize,
 }
 
@@ -39,7 +39,7 @@ enum State {
     Signed,
 }
 
-enum Asker {
+enum LoginRequester {
     Request(Frame),
     Task(TaskId),
 }
@@ -47,13 +47,13 @@ enum Asker {
 pub(super) enum Outcome {
     Granted(Arc<Ctx>, Frame),
     Refused(Frame, Refusal),
-    OfTask(TaskId, Verdict),
+    OfTask(TaskId, DriverReply),
 }
 
 impl Login {
     pub fn new(ctx: Ctx) -> Login {
-        let (questions, waiting) = Default::default();
-        Login { ctx: Arc::new(ctx), state: State::Unknown, questions, waiting, waiting_bytes: 0 }
+        let (driver_requests, waiting) = Default::default();
+        Login { ctx: Arc::new(ctx), state: State::Unknown, driver_requests, waiting, waiting_bytes: 0 }
     }
 
     pub fn has_entered(&self) -> bool {
@@ -70,36 +70,36 @@ impl Login {
 
     /// Returns the request if the connection's identity covers the request. Otherwise a verdict must come first.
     pub fn admit(&mut self, request: Frame) -> Option<Frame> {
-        let question = match (self.state, proof(&request)) {
+        let driver_request = match (self.state, proof(&request)) {
             (State::Unsigned, Proof::Absent) => return Some(request),
-            (State::Unknown, proof) => Question::Login(proof),
-            (_, proof) => Question::Request { proof, namespace: None },
+            (State::Unknown, proof) => DriverRequest::Login(proof),
+            (_, proof) => DriverRequest::Request { proof, namespace: None },
         };
-        self.hold(request, question);
+        self.hold(request, driver_request);
         None
     }
 
-    pub fn ask_for(&mut self, task: TaskId, question: Question) {
-        self.questions.push_back(question);
-        self.waiting.push_back(Asker::Task(task));
+    pub fn ask_for(&mut self, task: TaskId, driver_request: DriverRequest) {
+        self.driver_requests.push_back(driver_request);
+        self.waiting.push_back(LoginRequester::Task(task));
     }
 
-    pub fn poll_question(&mut self) -> Option<Question> {
-        self.questions.pop_front()
+    pub fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.driver_requests.pop_front()
     }
 
-    pub fn handle_verdict(&mut self, verdict: Verdict) -> Option<Outcome> {
+    pub fn handle_verdict(&mut self, verdict: DriverReply) -> Option<Outcome> {
         let request = match self.waiting.pop_front()? {
-            Asker::Task(task) => return Some(Outcome::OfTask(task, verdict)),
-            Asker::Request(request) => request,
+            LoginRequester::Task(task) => return Some(Outcome::OfTask(task, verdict)),
+            LoginRequester::Request(request) => request,
         };
         self.waiting_bytes -= request.held_bytes();
         let why = match verdict {
-            Verdict::LoggedIn { .. } => {
-                self.hold(request, Question::Enter { namespace: None });
+            DriverReply::LoggedIn { .. } => {
+                self.hold(request, DriverRequest::Enter { namespace: None });
                 return None;
             }
-            Verdict::Granted(ctx) => {
+            DriverReply::Granted(ctx) => {
                 if self.state == State::Unknown {
                     self.state =
                         if request.fields.get("AccessKey").is_some() { State::Signed } else { State::Unsigned };
@@ -107,16 +107,18 @@ impl Login {
                 }
                 return Some(Outcome::Granted(ctx, request));
             }
-            Verdict::Refused(why) => why,
-            Verdict::Challenge(_) | Verdict::Edited(_) | Verdict::Redriven(_) => login::Refusal::Credentials,
+            DriverReply::Refused(why) => why,
+            DriverReply::Challenge(_) | DriverReply::Edited(_) | DriverReply::Redriven(_) => {
+                login::Refusal::Credentials
+            }
         };
         Some(Outcome::Refused(request, refusal(why)))
     }
 
-    fn hold(&mut self, request: Frame, question: Question) {
+    fn hold(&mut self, request: Frame, driver_request: DriverRequest) {
         self.waiting_bytes += request.held_bytes();
-        self.questions.push_back(question);
-        self.waiting.push_back(Asker::Request(request));
+        self.driver_requests.push_back(driver_request);
+        self.waiting.push_back(LoginRequester::Request(request));
     }
 }
 

@@ -15,13 +15,13 @@ const HEADER_BYTES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Output {
-    pieces: VecDeque<Bytes>,
-    piece_bytes: usize,
-    /// Follows `pieces`.
+    chunks: VecDeque<Bytes>,
+    chunk_bytes: usize,
+    /// Follows `chunks`.
     open: Vec<u8>,
-    /// The number of pieces that the driver has taken.
+    /// The number of chunks that the driver has taken.
     taken_count: usize,
-    /// The leases of responses that have not left the node, each with the number of pieces up to the response's end.
+    /// The leases of responses that have not left the node, each with the number of chunks up to the response's end.
     leases: VecDeque<(usize, Unsent)>,
 }
 
@@ -41,20 +41,20 @@ impl Output {
         if frame.body.len() <= COPIED_BYTES_MAX {
             return self.open.extend_from_slice(&frame.body);
         }
-        self.piece_bytes += self.open.len() + frame.body.len();
-        self.pieces.extend([std::mem::take(&mut self.open).into(), frame.body.clone()]);
+        self.chunk_bytes += self.open.len() + frame.body.len();
+        self.chunks.extend([std::mem::take(&mut self.open).into(), frame.body.clone()]);
     }
 
     pub fn pop(&mut self) -> Option<Bytes> {
-        let piece = self.pieces.pop_front().inspect(|piece| self.piece_bytes -= piece.len());
-        let piece = piece.or_else(|| (!self.open.is_empty()).then(|| std::mem::take(&mut self.open).into()));
-        piece.inspect(|_| self.taken_count += 1)
+        let chunk = self.chunks.pop_front().inspect(|chunk| self.chunk_bytes -= chunk.len());
+        let chunk = chunk.or_else(|| (!self.open.is_empty()).then(|| std::mem::take(&mut self.open).into()));
+        chunk.inspect(|_| self.taken_count += 1)
     }
 
     /// Keeps the leases of the last response until that response has left the node.
     pub fn keep_leases(&mut self, unsent: Unsent) {
         if !unsent.is_empty() {
-            self.leases.push_back((self.taken_count + self.pieces.len() + usize::from(!self.open.is_empty()), unsent));
+            self.leases.push_back((self.taken_count + self.chunks.len() + usize::from(!self.open.is_empty()), unsent));
         }
     }
 
@@ -67,7 +67,7 @@ impl Output {
     }
 
     pub fn bytes(&self) -> usize {
-        self.piece_bytes + self.open.len()
+        self.chunk_bytes + self.open.len()
     }
 
     pub fn is_full(&self) -> bool {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Turns the coordinator's pushes into requests to the client.
 
-use super::wire::stored::{self, Place};
+use super::wire::stored::{self, StoredPosition};
 use super::wire::{Frame, ONE_WAY};
 use crate::clients::{Inquiry, Push, Pushed};
 use crate::ids;
@@ -26,7 +26,7 @@ pub(super) fn request(now: Now, settings: &Settings, pushed: &Pushed) -> Option<
         }
         Push::Rebalance { group } => Frame::new(NOTIFY_CONSUMER_IDS_CHANGED).with("consumerGroup", group),
         Push::Check { topic, queue, id, number, stored_ms } => {
-            let place = Place { topic, queue: *queue, offset: 0, physical_offset: *number };
+            let place = StoredPosition { topic, queue: *queue, offset: 0, physical_offset: *number };
             Frame::new(CHECK_TRANSACTION_STATE)
                 .with("topic", topic)
                 .with("tranStateTableOffset", 0)
@@ -50,7 +50,7 @@ fn call(settings: &Settings, pushed: &Pushed, group: &str, inquiry: &Inquiry) ->
         }
         Inquiry::RunningInfo { with_stack } => Frame::new(GET_CONSUMER_RUNNING_INFO).with("jstackEnable", with_stack),
         Inquiry::Consume { ref topic, queue, offset, physical_offset, store_ms } => {
-            let place = Place { topic, queue, offset, physical_offset };
+            let place = StoredPosition { topic, queue, offset, physical_offset };
             Frame::new(CONSUME_MESSAGE_DIRECTLY)
                 .with("msgId", ids::offset_message_id(settings.store_host, physical_offset))
                 .with("brokerName", settings.broker_name)
@@ -76,7 +76,7 @@ fn reply(now: Now, settings: &Settings, message: &Message) -> Frame {
         .with_body(message.body.clone())
 }
 
-fn body(settings: &Settings, place: Place<'_>, message: &Message, store_ms: i64) -> Vec<u8> {
+fn body(settings: &Settings, place: StoredPosition<'_>, message: &Message, store_ms: i64) -> Vec<u8> {
     let mut body = Vec::new();
     stored::write_message(&mut body, (settings, settings.store_host), place, message, store_ms);
     body

@@ -139,7 +139,7 @@ impl Reader {
         queue.reset.take().filter(|_| was_used)
     }
 
-    pub fn note_replica(&mut self, queue: u32, is_at_replica: bool) {
+    pub fn track_replica(&mut self, queue: u32, is_at_replica: bool) {
         self.queues.entry(queue).and_modify(|queue| queue.is_at_replica = is_at_replica);
     }
 

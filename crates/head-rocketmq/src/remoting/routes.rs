@@ -50,18 +50,19 @@ pub(super) struct Entrance<'a> {
 ///
 /// An id has no room for a host name. If the first node advertises a name, each node therefore gives its own address.
 pub(super) fn store_host(settings: &Settings, catalog: &Catalog, namespace: NamespaceId) -> SocketAddr {
-    let routes = catalog.nodes().is_cluster().then(|| Routes::new(settings, catalog, catalog.cell(namespace)));
+    let routes = catalog.nodes().is_cluster().then(|| Routes::new(settings, catalog, catalog.home_shard(namespace)));
     let first = routes.filter(|routes| routes.others_max > 0).and_then(|routes| routes.first);
     let literal = first.and_then(|Entrance { at, .. }| Some(SocketAddr::new(at.host.parse().ok()?, at.port)));
     literal.unwrap_or(settings.store_host)
 }
 
 impl<'a> Routes<'a> {
-    /// The cell's owner comes first, which saves the most hops.
-    pub fn new(settings: &'a Settings, catalog: &'a Catalog, cell: ShardId) -> Routes<'a> {
+    /// The home shard's owner comes first, which saves the most hops.
+    pub fn new(settings: &'a Settings, catalog: &'a Catalog, home_shard: ShardId) -> Routes<'a> {
         let table = &**catalog.nodes();
         let entrance = |node| Entrance::of(node, settings);
-        let first = table.owner(cell).into_iter().chain(table.node(table.local)).chain(&table.nodes).find_map(entrance);
+        let first =
+            table.owner(home_shard).into_iter().chain(table.node(table.local)).chain(&table.nodes).find_map(entrance);
         // An address that several nodes share is a load balancer, which spreads the clients by itself.
         let is_balanced =
             |first: Entrance<'_>| table.nodes.iter().filter_map(entrance).any(|other| other.shares_address(first));
@@ -109,7 +110,7 @@ impl<'a> Routes<'a> {
 
     /// The nodes that take a topic's sends under names of their own. `None` stands for a topic that is not stored.
     ///
-    /// An ordered topic keeps one list of queues, whichever selector its producers use. Tools add up the figures of
+    /// An ordered topic keeps one list of queues, whichever selector its producers use. Tools add up the stats of
     /// all brokers in the route of a group's topic.
     pub fn deputies(self, topic: Option<&Topic>) -> impl Iterator<Item = Entrance<'a>> + use<'a> {
         let has_one_name = topic.is_some_and(|topic| {

@@ -22,10 +22,10 @@ use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::{Broker, Tasks};
 use bytes::{Bytes, BytesMut};
-use contract::login::{Question, Verdict};
+use contract::login::{DriverReply, DriverRequest};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
-use contract::tasks::{Shared, TICKET_MIN, TaskId};
-use contract::view::{ClientView, Habits};
+use contract::tasks::{REQUEST_ID_MIN, Shared, TaskId};
+use contract::view::{ClientStats, ClientView};
 use contract::{Close, Event, Peer, Served, Session as _, Stream, Submission};
 use core::net::SocketAddr;
 use kernel::{Catalog, Ctx};
@@ -54,8 +54,8 @@ pub struct Session {
     client_id: String,
     /// The language and the version of the last request.
     software: Option<(&'static str, i32)>,
-    habits: Habits,
-    /// The cells with an open `Listen`.
+    client_stats: ClientStats,
+    /// The home shards with an open `Listen`.
     listening: BTreeSet<ShardId>,
     /// The calls that the client has not answered yet.
     calls: VecDeque<(u64, Arc<Ctx>)>,
@@ -63,7 +63,7 @@ pub struct Session {
     encoding: Encoding,
     output: Output,
     served: VecDeque<Served>,
-    heard_us: u64,
+    last_seen_us: u64,
     close: Option<Close>,
 }
 
@@ -115,20 +115,20 @@ impl Session {
             connection: Shared::default(),
             client_id: String::new(),
             software: None,
-            habits: Habits::default(),
+            client_stats: ClientStats::default(),
             listening: BTreeSet::new(),
             calls: VecDeque::new(),
             encoding: Encoding::Json,
             output: Output::default(),
             served: VecDeque::new(),
-            heard_us: peer.now.mono_us,
+            last_seen_us: peer.now.mono_us,
             close: None,
             settings,
         }
     }
 
     fn handle_frame(&mut self, now: Now, catalog: &Catalog, frame: Frame) {
-        self.heard_us = now.mono_us;
+        self.last_seen_us = now.mono_us;
         self.tasks.memory.spend(REQUEST_WORK_BYTES);
         if frame.flag & RESPONSE != 0 {
             self.pass_answer_on(now, frame);
@@ -137,12 +137,12 @@ impl Session {
         }
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
         match self.login.handle_verdict(verdict) {
             Some(Outcome::Granted(ctx, request)) => self.start(now, catalog, ctx, request),
             Some(Outcome::Refused(request, refusal)) => {
-                let is_stranger = refusal.code == code::NO_PERMISSION;
-                let route = verbs::route_for_stranger(&self.settings, &request).filter(|_| is_stranger);
+                let is_unauthenticated = refusal.code == code::NO_PERMISSION;
+                let route = verbs::route_for_unauthenticated(&self.settings, &request).filter(|_| is_unauthenticated);
                 self.respond(now, Open::new(now, request.return_address(), "AUTHENTICATE"), route.ok_or(refusal));
             }
             Some(Outcome::OfTask(task, verdict)) => self.tasks.handle_verdict(task, verdict),
@@ -161,7 +161,7 @@ impl Session {
             return self.respond(now, Open::new(now, to, "UNKNOWN"), Err(verbs::refusal(request.code)));
         };
         if request.code == verbs::HEART_BEAT {
-            self.listen(catalog.cell(ctx.namespace), ctx.clone());
+            self.listen(catalog.home_shard(ctx.namespace), ctx.clone());
         }
         // A slice would keep the whole input buffer alive for as long as the request waits.
         request.body = Bytes::copy_from_slice(&request.body);
@@ -182,10 +182,10 @@ impl Session {
             Scene { settings: &self.settings, catalog, ctx: &ctx, born_host: self.host, memory: &self.tasks.memory };
         let send = SendRequest::read(now, &scene, request);
         if let Ok(send) = &send {
-            self.habits.acks = Some(i16::from(!send.from.is_one_way));
-            self.habits.compression = Some(send.codec.map_or("none", crate::message::Codec::name));
-            self.habits.batches += 1;
-            self.habits.records += send.messages.len() as u64;
+            self.client_stats.acks = Some(i16::from(!send.from.is_one_way));
+            self.client_stats.compression = Some(send.codec.map_or("none", crate::message::Codec::name));
+            self.client_stats.batches += 1;
+            self.client_stats.records += send.messages.len() as u64;
         }
         match send {
             Ok(send) if send.is_plain && self.appends.offer(now, catalog, &ctx, &send).is_some() => {}
@@ -208,8 +208,8 @@ impl Session {
         self.open.insert(task, open);
     }
 
-    fn listen(&mut self, cell: ShardId, ctx: Arc<Ctx>) {
-        if self.listening.insert(cell) {
+    fn listen(&mut self, home_shard: ShardId, ctx: Arc<Ctx>) {
+        if self.listening.insert(home_shard) {
             self.tasks.spawn(ctx, |broker| async {
                 let pushed = broker.listen().await;
                 Done::Pushed(broker, pushed)
@@ -262,10 +262,10 @@ impl Session {
     }
 
     fn handle_push(&mut self, now: Now, broker: &Broker, pushed: Result<Pushed, Error>) {
-        self.listening.remove(&broker.cell());
+        self.listening.remove(&broker.home_shard());
         // After a failure, the client's next heartbeat listens again.
         let Ok(pushed) = pushed else { return };
-        self.listen(broker.cell(), broker.ctx.clone());
+        self.listen(broker.home_shard(), broker.ctx.clone());
         if let Some(request) = pushes::request(now, &self.settings, &pushed) {
             self.output.push(&Frame { encoding: self.encoding, ..request });
         }
@@ -295,7 +295,7 @@ impl Session {
     }
 
     fn idle_us(&self) -> u64 {
-        self.heard_us + self.settings.declared.idle_ms_max * 1000
+        self.last_seen_us + self.settings.declared.idle_ms_max * 1000
     }
 
     fn unanswered_bytes(&self) -> usize {
@@ -368,11 +368,13 @@ impl contract::Session for Session {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.tasks.observe(now, catalog);
         match event {
-            Event::Reply(ticket, reply) if self.tasks.resends.absorbs(now, ticket, &reply) => {}
-            Event::Reply(ticket, reply) if ticket.0 >= TICKET_MIN => self.tasks.handle_reply(ticket, reply),
-            Event::Reply(ticket, reply) => {
+            Event::Reply(request_id, reply) if self.tasks.resends.absorbs(now, request_id, &reply) => {}
+            Event::Reply(request_id, reply) if request_id.0 >= REQUEST_ID_MIN => {
+                self.tasks.handle_reply(request_id, reply)
+            }
+            Event::Reply(request_id, reply) => {
                 let shared = (&*self.settings, catalog, &*self.tasks.tally);
-                self.served.extend(self.appends.handle_reply(now, shared, (ticket, reply), &mut self.output));
+                self.served.extend(self.appends.handle_reply(now, shared, (request_id, reply), &mut self.output));
             }
             Event::Wake(watch) => self.tasks.handle_wake(watch),
             Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
@@ -392,7 +394,7 @@ impl contract::Session for Session {
     fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
         self.tasks.observe(now, catalog);
         if self.idle_us() <= now.mono_us {
-            self.heard_us = now.mono_us;
+            self.last_seen_us = now.mono_us;
             if self.open.is_empty() && self.unanswered_bytes() == 0 {
                 self.close.get_or_insert(Close::Done);
             }
@@ -401,7 +403,7 @@ impl contract::Session for Session {
     }
 
     fn handle_throttle(&mut self, until_us: u64) {
-        self.heard_us = self.heard_us.max(until_us);
+        self.last_seen_us = self.last_seen_us.max(until_us);
     }
 
     fn handle_end(&mut self) -> Vec<Submission> {
@@ -409,11 +411,11 @@ impl contract::Session for Session {
         self.tasks.handle_end()
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        if let Some((task, question)) = self.tasks.poll_question() {
-            self.login.ask_for(task, question);
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        if let Some((task, driver_request)) = self.tasks.poll_driver_request() {
+            self.login.ask_for(task, driver_request);
         }
-        self.login.poll_question()
+        self.login.poll_driver_request()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
@@ -433,8 +435,8 @@ impl contract::Session for Session {
     }
 
     fn wants_input(&self) -> bool {
-        let has_room = self.unanswered_bytes() < UNANSWERED_BYTES_MAX && self.load.heavy_count < HEAVY_MAX;
-        has_room && self.close.is_none() && self.login.wants_input() && !self.output.is_full()
+        let has_capacity = self.unanswered_bytes() < UNANSWERED_BYTES_MAX && self.load.heavy_count < HEAVY_MAX;
+        has_capacity && self.close.is_none() && self.login.wants_input() && !self.output.is_full()
     }
 
     fn is_established(&self) -> bool {
@@ -449,7 +451,7 @@ impl contract::Session for Session {
         ClientView {
             name: self.client_id.clone(),
             software: self.software.map(|(language, version)| software(language, version)).unwrap_or_default(),
-            habits: self.habits,
+            client_stats: self.client_stats,
             mechanism: self.login.mechanism().to_owned(),
             ..ClientView::default()
         }

@@ -104,7 +104,7 @@ fn sasl(mechanism: Option<&str>, (user, password): (String, String)) -> Result<S
 }
 
 async fn ask(local: &mut Local, ask: Ask) -> Result<Answer, String> {
-    match local.ask(local.cell(), Command::Coordinator { which: GROUPS, input: ask.encode() }).await? {
+    match local.ask(local.home_shard(), Command::Coordinator { which: GROUPS, input: ask.encode() }).await? {
         Reply::Coordinated(Ok(bytes)) => Answer::decode(bytes).map_err(|_| unexpected()),
         Reply::Coordinated(Err(CoordinatorError::Denied)) => Err("the link's local user may not read the group".into()),
         Reply::Coordinated(Err(error)) => Err(format!("the group coordinator refuses: {error:?}")),

@@ -5,7 +5,9 @@
 //! Must not know: the local kernel.
 
 use crate::logs::batches::{repacked, without_producer};
-use crate::logs::source::{Lane, Page, Position, Source, SourceGroup, SourceTopic, Survey, Wanted, shrunk};
+use crate::logs::source::{
+    Inventory, Page, Position, Source, SourceGroup, SourcePartition, SourceTopic, Wanted, shrunk,
+};
 use crate::logs::{Access, Choice};
 use kafka_client::batches::{self, CheckedBatch};
 use kafka_client::topics::Topic;
@@ -158,8 +160,10 @@ impl KafkaSource {
 impl Source for KafkaSource {
     const REST: Duration = Duration::ZERO;
 
-    fn survey(&mut self) -> Result<Survey, String> {
-        self.with_client(|source, client| Ok(Survey { topics: source.topics(client)?, groups: source.groups(client) }))
+    fn inventory(&mut self) -> Result<Inventory, String> {
+        self.with_client(|source, client| {
+            Ok(Inventory { topics: source.topics(client)?, groups: source.groups(client) })
+        })
     }
 
     fn read(&mut self, wanted: &[Wanted], wait: Duration) -> Vec<Result<Page, String>> {
@@ -168,8 +172,8 @@ impl Source for KafkaSource {
     }
 }
 
-fn lane(index: u32) -> Lane {
-    Lane { broker: String::new(), index }
+fn lane(index: u32) -> SourcePartition {
+    SourcePartition { broker: String::new(), index }
 }
 
 fn page(wanted: &batches::Wanted<'_>, data: &PartitionData) -> Result<Page, String> {

@@ -44,8 +44,8 @@ impl Packer {
 
     /// The builder that must take the record at `offset` next. `bytes` estimates that record's size.
     pub fn at(&mut self, offset: u64, bytes: usize) -> &mut Builder {
-        let follows = offset == self.base_offset + self.builder.count() as u64;
-        if !follows || self.builder.bytes() + bytes > BATCH_BYTES_TARGET {
+        let continues = offset == self.base_offset + self.builder.count() as u64;
+        if !continues || self.builder.bytes() + bytes > BATCH_BYTES_TARGET {
             self.close();
             self.base_offset = offset;
         }

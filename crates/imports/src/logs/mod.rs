@@ -39,7 +39,7 @@ use kernel::api::origin::Origin;
 use node::links::{Local, Runner};
 use service_links::definitions::{Kind, Order, matches};
 use service_links::report::Counts;
-use source::{Remote, Source, SourceGroup, SourceTopic, Survey};
+use source::{Inventory, Remote, Source, SourceGroup, SourceTopic};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -47,12 +47,12 @@ use topics::Followed;
 
 /// Bounds each request to the source, and each series of retries.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// A survey of a small source finds a new topic or position within this time.
-const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A pause lasts this many times as long as the survey before it, which spares a large source.
-const SURVEY_PAUSE_RATIO: u32 = 10;
-/// The longest wait for records, and so for a look at orders and surveys.
+/// An inventory of a small source finds a new topic or position within this time.
+const INVENTORY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const INVENTORY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A pause lasts this many times as long as the inventory before it, which spares a large source.
+const INVENTORY_PAUSE_RATIO: u32 = 10;
+/// The longest wait for records, and so for a look at orders and queries.
 const ROUND_WAIT: Duration = Duration::from_millis(200);
 const THREAD_FAILED: &str = "the link has met a bug; the node's log has the details";
 
@@ -97,15 +97,15 @@ struct Import<D> {
     local: Local,
     /// By the source's name. Each topic has a note.
     topics: BTreeMap<String, Followed>,
-    /// The topics of the last survey that have no note, each with the reason.
+    /// The topics of the last inventory that have no note, each with the reason.
     refused: BTreeMap<String, String>,
     groups: positions::Groups,
     /// Every note has its cuts.
     is_cut_over: bool,
     /// Every topic with cuts is writable.
     is_promoted: bool,
-    /// The outcome of the last survey. `None` before the first survey's end.
-    surveyed: Option<Result<(), String>>,
+    /// The outcome of the last inventory. `None` before the first inventory's end.
+    report: Option<Result<(), String>>,
     /// Every lane has been at its end once.
     has_caught_up: bool,
     /// The next read begins behind this topic and lane, so that busy lanes take turns.
@@ -113,12 +113,12 @@ struct Import<D> {
     counts: Counts,
 }
 
-/// Runs surveys beside the reads, so that a thousand groups do not delay any record.
-struct Surveyor<S> {
+/// Runs queries beside the reads, so that a thousand groups do not delay any record.
+struct InventoryThread<S> {
     remote: Remote<S>,
-    open: Option<oneshot::Receiver<(Result<Survey, String>, Duration)>>,
+    open: Option<oneshot::Receiver<(Result<Inventory, String>, Duration)>>,
     due: Instant,
-    /// The import was drained when the last survey began. That survey may therefore end in a cut-over.
+    /// The import was drained when the last inventory began. That inventory may therefore end in a cut-over.
     is_final: bool,
 }
 
@@ -129,15 +129,15 @@ struct Surveyor<S> {
 pub async fn run<D: Dialect>(runner: Runner, dialect: D) -> Result<(), String> {
     let reader = Remote::start(dialect.source())?;
     let remote = Remote::start(dialect.source())?;
-    let mut surveyor = Surveyor { remote, open: None, due: Instant::now(), is_final: false };
+    let mut inventory_thread = InventoryThread { remote, open: None, due: Instant::now(), is_final: false };
     let mut import = Import::load(runner, dialect).await?;
     loop {
         import.local.ready().await?;
         import.drop_events().await?;
         if import.runner.order() == Some(Order::Promote) {
             import.cut_over(Order::Promote).await?;
-        } else if let Some(survey) = surveyor.poll(import.is_drained())? {
-            import.take_survey(survey, surveyor.is_final).await?;
+        } else if let Some(inventory) = inventory_thread.poll(import.is_drained())? {
+            import.take_inventory(inventory, inventory_thread.is_final).await?;
         }
         import.finish_cut_over().await?;
         import.read_round(&reader).await?;
@@ -155,12 +155,12 @@ impl<D: Dialect> Import<D> {
         Ok(Import {
             dialect,
             local: runner.open()?,
-            topics: topics::read_notes(&progress)?,
+            topics: topics::read_progress(&progress)?,
             refused: BTreeMap::new(),
-            groups: positions::Groups::read_notes(&progress)?,
+            groups: positions::Groups::read_progress(&progress)?,
             is_cut_over: progress.contains_key(topics::CUT_KEY),
             is_promoted: false,
-            surveyed: None,
+            report: None,
             has_caught_up: false,
             served_last: None,
             counts: Counts::default(),
@@ -168,15 +168,15 @@ impl<D: Dialect> Import<D> {
         })
     }
 
-    async fn take_survey(&mut self, survey: Result<Survey, String>, is_final: bool) -> Result<(), String> {
-        self.surveyed = Some(survey.as_ref().map(drop).map_err(String::clone));
-        let Ok(Survey { topics, groups }) = survey else { return Ok(()) };
+    async fn take_inventory(&mut self, inventory: Result<Inventory, String>, is_final: bool) -> Result<(), String> {
+        self.report = Some(inventory.as_ref().map(drop).map_err(String::clone));
+        let Ok(Inventory { topics, groups }) = inventory else { return Ok(()) };
         self.groups.replace(groups);
         self.follow(&topics).await?;
         self.copy_positions().await?;
         if is_final && self.is_drained() && self.groups.problem().is_none() {
             self.cut_over(Order::CutOver).await?;
-            // The groups' own topics begin at the positions of this same survey.
+            // The groups' own topics begin at the positions of this same inventory.
             self.follow(&topics).await?;
         }
         Ok(())
@@ -199,25 +199,25 @@ impl<D: Dialect> Import<D> {
     }
 }
 
-impl<S: Source> Surveyor<S> {
-    /// Starts a survey if one is due, and returns a survey that has ended.
-    fn poll(&mut self, is_drained: bool) -> Result<Option<Result<Survey, String>>, String> {
+impl<S: Source> InventoryThread<S> {
+    /// Starts an inventory if one is due, and returns an inventory that has ended.
+    fn poll(&mut self, is_drained: bool) -> Result<Option<Result<Inventory, String>>, String> {
         let Some(open) = &mut self.open else {
             if Instant::now() >= self.due || (is_drained && !self.is_final) {
                 let began = Instant::now();
-                self.open = Some(self.remote.ask(move |source| (source.survey(), began.elapsed())));
+                self.open = Some(self.remote.ask(move |source| (source.inventory(), began.elapsed())));
                 self.is_final = is_drained;
             }
             return Ok(None);
         };
-        let (survey, took) = match open.try_recv() {
+        let (inventory, took) = match open.try_recv() {
             Ok(ended) => ended,
             Err(oneshot::error::TryRecvError::Empty) => return Ok(None),
             Err(oneshot::error::TryRecvError::Closed) => return Err(THREAD_FAILED.to_owned()),
         };
-        let pause = if survey.is_ok() { took * SURVEY_PAUSE_RATIO } else { Duration::ZERO };
-        (self.open, self.due) = (None, Instant::now() + pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX));
-        Ok(Some(survey))
+        let pause = if inventory.is_ok() { took * INVENTORY_PAUSE_RATIO } else { Duration::ZERO };
+        (self.open, self.due) = (None, Instant::now() + pause.clamp(INVENTORY_PAUSE_MIN, INVENTORY_PAUSE_MAX));
+        Ok(Some(inventory))
     }
 }
 
@@ -258,21 +258,21 @@ fn selects(patterns: &[String], name: &str) -> bool {
 }
 
 /// The notes under `prefix`, by the rest of their keys.
-fn notes_under<T: serde::de::DeserializeOwned>(
+fn progress_under<T: serde::de::DeserializeOwned>(
     progress: &BTreeMap<String, String>,
     prefix: &str,
 ) -> Result<BTreeMap<String, T>, String> {
     let named = progress.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
     let read = |(name, value): (&str, &String)| match serde_json::from_str(value) {
-        Ok(note) => Ok((name.to_owned(), note)),
+        Ok(saved) => Ok((name.to_owned(), saved)),
         Err(error) => Err(format!("the link's progress for {prefix}{name} is unreadable: {error}")),
     };
     named.map(read).collect()
 }
 
-/// One entry for [`Runner::note`].
-fn note_of(prefix: &str, name: &str, note: &impl serde::Serialize) -> (String, Option<String>) {
-    (format!("{prefix}{name}"), Some(serde_json::to_string(note).expect("a note's maps have text or number keys")))
+/// One entry for [`Runner::saved`].
+fn progress_entry(prefix: &str, name: &str, progress: &impl serde::Serialize) -> (String, Option<String>) {
+    (format!("{prefix}{name}"), Some(serde_json::to_string(progress).expect("a note's maps have text or number keys")))
 }
 
 pub fn unexpected() -> String {

@@ -6,8 +6,8 @@
 //!
 //! Owns: the note of each group. Must not know: how a protocol stores a position.
 
-use super::source::{Lane, SourceGroup};
-use super::{Dialect, Import, note_of, notes_under};
+use super::source::{SourceGroup, SourcePartition};
+use super::{Dialect, Import, progress_entry, progress_under};
 use kernel::catalog::Topic;
 use model::TopicId;
 use std::collections::BTreeMap;
@@ -28,23 +28,23 @@ pub struct Commit<'a> {
     pub metadata: &'a str,
 }
 
-/// The groups of the last survey, and the notes of all groups.
+/// The groups of the last inventory, and the notes of all groups.
 pub struct Groups {
-    surveyed: BTreeMap<String, SourceGroup>,
+    report: BTreeMap<String, SourceGroup>,
     seen: BTreeMap<String, Seen>,
     of_source: Option<String>,
     of_commit: Option<String>,
 }
 
 impl Groups {
-    pub fn read_notes(progress: &BTreeMap<String, String>) -> Result<Groups, String> {
-        let seen = notes_under(progress, GROUP_PREFIX)?;
-        Ok(Groups { surveyed: BTreeMap::new(), seen, of_source: None, of_commit: None })
+    pub fn read_progress(progress: &BTreeMap<String, String>) -> Result<Groups, String> {
+        let seen = progress_under(progress, GROUP_PREFIX)?;
+        Ok(Groups { report: BTreeMap::new(), seen, of_source: None, of_commit: None })
     }
 
     pub fn replace(&mut self, groups: Vec<Result<SourceGroup, String>>) {
         self.of_source = groups.iter().find_map(|group| group.as_ref().err().cloned());
-        self.surveyed = groups.into_iter().flatten().map(|group| (group.name.clone(), group)).collect();
+        self.report = groups.into_iter().flatten().map(|group| (group.name.clone(), group)).collect();
     }
 
     /// The first reason why a position has not followed.
@@ -53,27 +53,29 @@ impl Groups {
     }
 
     /// A position at the source.
-    pub fn offset(&self, group: &str, topic: &str, lane: &Lane) -> Option<u64> {
-        Some(self.surveyed.get(group)?.positions.get(&(topic.to_owned(), lane.clone()))?.offset)
+    pub fn offset(&self, group: &str, topic: &str, lane: &SourcePartition) -> Option<u64> {
+        Some(self.report.get(group)?.positions.get(&(topic.to_owned(), lane.clone()))?.offset)
     }
 }
 
 impl<D: Dialect> Import<D> {
-    /// Copies the positions of the last survey, as far as the records have come.
+    /// Copies the positions of the last inventory, as far as the records have come.
     pub(super) async fn copy_positions(&mut self) -> Result<(), String> {
         let mut places = BTreeMap::new();
         for (name, followed) in &self.topics {
             // A topic with a problem may be another topic at the source.
-            let Some(topic) = self.local_topic(&followed.note).filter(|_| followed.source.is_some()) else { continue };
-            for (index, lane) in followed.note.lanes.iter().enumerate().take(topic.partitions.len()) {
+            let Some(topic) = self.local_topic(&followed.progress).filter(|_| followed.source.is_some()) else {
+                continue;
+            };
+            for (index, lane) in followed.progress.lanes.iter().enumerate().take(topic.partitions.len()) {
                 places
                     .extend(followed.mirrored_end(index).map(|end| ((name, lane), (topic.clone(), index as u32, end))));
             }
         }
         let groups = &mut self.groups;
-        let mut notes = Vec::new();
+        let mut progress_entries = Vec::new();
         groups.of_commit = None;
-        for (name, group) in &groups.surveyed {
+        for (name, group) in &groups.report {
             let wanted = group.positions.iter().filter_map(|((topic, lane), position)| {
                 let (topic, partition, end) = places.get(&(topic, lane))?.clone();
                 Some(Commit { topic, partition, offset: position.offset.min(end), metadata: &position.metadata })
@@ -91,14 +93,14 @@ impl<D: Dialect> Import<D> {
                 let stored = self.dialect.positions(&mut self.local, name).await?;
                 commits.retain(|Commit { topic, partition, offset, .. }| {
                     let last = before.and_then(|before| before.get(&*topic.name)?.get(partition)).copied();
-                    follows(*offset, last, stored.get(&(topic.id, *partition)).copied(), self.is_cut_over)
+                    continues(*offset, last, stored.get(&(topic.id, *partition)).copied(), self.is_cut_over)
                 });
                 if commits.is_empty() { Ok(()) } else { self.dialect.commit(&mut self.local, group, &commits).await }
             };
             match copy.await {
                 Ok(()) if before == Some(&seen) => {}
                 Ok(()) => {
-                    notes.push(note_of(GROUP_PREFIX, name, &seen));
+                    progress_entries.push(progress_entry(GROUP_PREFIX, name, &seen));
                     groups.seen.insert(name.clone(), seen);
                 }
                 Err(why) => groups.of_commit = Some(format!("group {name}: {why}")),
@@ -106,15 +108,15 @@ impl<D: Dialect> Import<D> {
         }
         // Short-lived groups must not fill the link's progress.
         if groups.of_source.is_none() {
-            let gone = groups.seen.extract_if(.., |name, _| !groups.surveyed.contains_key(name));
-            notes.extend(gone.map(|(name, _)| (format!("{GROUP_PREFIX}{name}"), None)));
+            let gone = groups.seen.extract_if(.., |name, _| !groups.report.contains_key(name));
+            progress_entries.extend(gone.map(|(name, _)| (format!("{GROUP_PREFIX}{name}"), None)));
         }
-        if notes.is_empty() { Ok(()) } else { self.runner.note(notes).await }
+        if progress_entries.is_empty() { Ok(()) } else { self.runner.save_progress(progress_entries).await }
     }
 }
 
 /// True if the local position must become `wanted`. `last` was wanted the last time.
-fn follows(wanted: u64, last: Option<u64>, stored: Option<u64>, is_cut_over: bool) -> bool {
+fn continues(wanted: u64, last: Option<u64>, stored: Option<u64>, is_cut_over: bool) -> bool {
     let has_changed = last != Some(wanted);
     match stored {
         // A position of an idle group expires here, although the group may live at the source.
@@ -125,14 +127,14 @@ fn follows(wanted: u64, last: Option<u64>, stored: Option<u64>, is_cut_over: boo
 
 #[cfg(test)]
 mod tests {
-    use super::follows;
+    use super::continues;
 
     #[test]
     fn a_position_follows_the_source_until_somebody_moves_it_here() {
-        assert!(follows(5, None, None, false) && follows(9, Some(5), Some(5), false));
-        assert!(follows(2, Some(5), Some(5), false), "a reset at the source");
-        assert!(!follows(6, Some(5), Some(8), false), "the consumer has come over");
-        assert!(!follows(5, Some(5), Some(0), true), "a reset here");
-        assert!(follows(5, Some(5), None, false) && !follows(5, Some(5), None, true), "a deletion here");
+        assert!(continues(5, None, None, false) && continues(9, Some(5), Some(5), false));
+        assert!(continues(2, Some(5), Some(5), false), "a reset at the source");
+        assert!(!continues(6, Some(5), Some(8), false), "the consumer has come over");
+        assert!(!continues(5, Some(5), Some(0), true), "a reset here");
+        assert!(continues(5, Some(5), None, false) && !continues(5, Some(5), None, true), "a deletion here");
     }
 }

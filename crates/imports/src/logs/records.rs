@@ -6,7 +6,7 @@
 
 use super::batches::dense;
 use super::source::{Backlog, Page, Remote, Source, SourceTopic, Wanted};
-use super::topics::{Note, answer, new_id};
+use super::topics::{TopicProgress, answer, new_id};
 use super::{Dialect, Import, ROUND_WAIT, THREAD_FAILED, unexpected};
 use bytes::Bytes;
 use kernel::api::command::{DeclareTopic, Describe};
@@ -16,7 +16,7 @@ use kernel::catalog::Placement;
 use kernel::mirror::{self, copies, logs};
 use kernel::{Command, Reply};
 use model::batch::Header;
-use model::{Offset, Ticket, TopicId};
+use model::{Offset, RequestId, TopicId};
 use service_links::definitions::Order;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ pub const WAVE_COMMANDS_MAX: usize = 256;
 const COPIED_BATCHES_MAX: usize = 256;
 /// The pause of a lane after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause of a round without a due lane, after which orders and surveys get another look.
+/// The pause of a round without a due lane, after which orders and queries get another look.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const GONE: &str = "the local topic is gone";
 
@@ -57,7 +57,7 @@ struct Sent {
 }
 
 struct Step {
-    ticket: Ticket,
+    request_id: RequestId,
     next: u64,
     record_count: u64,
     bytes: u64,
@@ -123,18 +123,22 @@ impl<D: Dialect> Import<D> {
     }
 
     /// The cursors of the lanes that have none yet.
-    pub(super) async fn new_cursors(&mut self, source: &SourceTopic, note: &Note) -> Result<Vec<Cursor>, String> {
-        let indexes = self.topics[&source.name].cursors.len()..note.lanes.len();
-        let Some(cuts) = &note.cuts else {
-            let topic = self.local_topic(note).ok_or(GONE)?;
+    pub(super) async fn new_cursors(
+        &mut self,
+        source: &SourceTopic,
+        progress: &TopicProgress,
+    ) -> Result<Vec<Cursor>, String> {
+        let indexes = self.topics[&source.name].cursors.len()..progress.lanes.len();
+        let Some(cuts) = &progress.cuts else {
+            let topic = self.local_topic(progress).ok_or(GONE)?;
             let ends = self.ends(topic.partitions.get(indexes).ok_or_else(unexpected)?).await?;
             return Ok(ends.into_iter().map(|end| Cursor::at(end, 0)).collect());
         };
         let mut cursors = Vec::new();
         for index in indexes {
             let mut copied = 0;
-            if let Some(at) = self.target(source, note, index) {
-                let ask = copies::Request::Positions(vec![(at.partition, copy_source(note, index))]);
+            if let Some(at) = self.target(source, progress, index) {
+                let ask = copies::Request::Positions(vec![(at.partition, copy_source(progress, index))]);
                 copied = match copy_answer(self.local.ask(at.shard, copy_command(ask)).await?)? {
                     Ok(copies::Answer::Positions(positions)) => positions.first().ok_or_else(unexpected)?.0,
                     Ok(copies::Answer::Appended) => return Err(unexpected()),
@@ -151,8 +155,8 @@ impl<D: Dialect> Import<D> {
         let mut replies = Vec::with_capacity(partitions.len());
         for wave in partitions.chunks(WAVE_COMMANDS_MAX) {
             let describe = |at: &Placement| Command::Describe(Describe { partition: at.partition, producers_max: 0 });
-            for ticket in Vec::from_iter(wave.iter().map(|at| self.local.submit(at.shard, describe(at)))) {
-                replies.push(self.local.reply(ticket).await?);
+            for request_id in Vec::from_iter(wave.iter().map(|at| self.local.submit(at.shard, describe(at)))) {
+                replies.push(self.local.reply(request_id).await?);
             }
         }
         let end = |reply| match reply {
@@ -169,7 +173,7 @@ impl<D: Dialect> Import<D> {
         let mut lanes = Vec::new();
         for followed in self.topics.values() {
             let Some(topic) = &followed.source else { continue };
-            for (index, (cursor, lane)) in followed.cursors.iter().zip(&followed.note.lanes).enumerate() {
+            for (index, (cursor, lane)) in followed.cursors.iter().zip(&followed.progress.lanes).enumerate() {
                 if cursor.due <= now && !cursor.is_retired {
                     lanes.push((index, Wanted { topic: topic.clone(), lane: lane.clone(), offset: cursor.next }));
                 }
@@ -187,7 +191,7 @@ impl<D: Dialect> Import<D> {
         let followed = &self.topics[&source.name];
         let cursor = &followed.cursors[index];
         let mut steps = Vec::new();
-        if followed.note.cuts.is_some() {
+        if followed.progress.cuts.is_some() {
             if let Some(backlog) = source.backlog.as_ref().filter(|_| !page.batches.is_empty()) {
                 self.open_backlog(source, backlog).await?;
             }
@@ -197,25 +201,25 @@ impl<D: Dialect> Import<D> {
             }
             steps = self.send_copies(source, index, &page)?;
         } else if page.next > cursor.next || page.start > cursor.start {
-            let at = self.target(source, &followed.note, index).ok_or(GONE)?;
+            let at = self.target(source, &followed.progress, index).ok_or(GONE)?;
             let batches = logs::Batches::check(page.batches.iter().cloned())
                 .map_err(|error| format!("a batch from offset {} on cannot be stored: {error}", cursor.next))?;
             let record_count = batches.record_count();
             let bytes = batches.bytes() as u64;
             let [from, next, start] = [cursor.next, page.next, page.start.min(page.next)].map(Offset);
             let append = logs::Append { partition: at.partition, from, next, start, batches, foreign: Some(D::ORIGIN) };
-            let ticket =
+            let request_id =
                 self.local.submit(at.shard, logs::Request::Append { term: 0, appends: vec![append] }.command());
-            steps.push(Step { ticket, next: page.next, record_count, bytes });
+            steps.push(Step { request_id, next: page.next, record_count, bytes });
         }
         Ok(Sent { page, steps })
     }
 
     fn send_copies(&mut self, source: &SourceTopic, index: usize, page: &Page) -> Result<Vec<Step>, String> {
-        let note = &self.topics[&source.name].note;
+        let progress = &self.topics[&source.name].progress;
         let cursor = &self.topics[&source.name].cursors[index];
         let batches = dense(page.batches.clone())?;
-        let Some(at) = self.target(source, note, index) else {
+        let Some(at) = self.target(source, progress, index) else {
             // A backlog gets its topic with its first message.
             return if batches.is_empty() { Ok(Vec::new()) } else { Err(GONE.to_owned()) };
         };
@@ -229,10 +233,10 @@ impl<D: Dialect> Import<D> {
             let record_count = batch.as_ref().map_or(0, |batch| batch.header().record_count.unsigned_abs().into());
             let bytes = batch.as_ref().map_or(0, |batch| batch.bytes().len() as u64);
             let partition = at.partition;
-            let source = copy_source(note, index);
+            let source = copy_source(progress, index);
             let append = copies::Append { partition, source, from: Offset(from), to: Offset(next), batch };
-            let ticket = self.local.submit(at.shard, copy_command(copies::Request::Append(append)));
-            steps.push(Step { ticket, next, record_count, bytes });
+            let request_id = self.local.submit(at.shard, copy_command(copies::Request::Append(append)));
+            steps.push(Step { request_id, next, record_count, bytes });
             from = next;
         }
         Ok(steps)
@@ -245,7 +249,7 @@ impl<D: Dialect> Import<D> {
         let (was_draining, began_ms) = read;
         let mut outcome = Ok(true);
         for step in steps {
-            let reply = self.local.reply(step.ticket).await?;
+            let reply = self.local.reply(step.request_id).await?;
             if outcome == Ok(true) {
                 let is_copy = self.is_cut_over;
                 outcome = advance(self.cursor(name, index), reply, step.next, is_copy);
@@ -286,18 +290,18 @@ impl<D: Dialect> Import<D> {
     /// Creates the local topic of a group's retries or dead letters, as the group's own consumers would.
     async fn open_backlog(&mut self, source: &SourceTopic, backlog: &Backlog) -> Result<(), String> {
         let name = backlog.target.as_str();
-        let cell = self.local.cell();
+        let home_shard = self.local.home_shard();
         if self.local.catalog().by_name(self.local.ctx(), name).is_none() {
             let topic = TopicId(new_id()?);
             let settings = self.dialect.settings(None, source)?;
             let declare = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
-            match self.local.ask(cell, Command::DeclareTopic(declare)).await? {
+            match self.local.ask(home_shard, Command::DeclareTopic(declare)).await? {
                 Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => {}
                 Reply::Declared(Err(error)) => return Err(logs::Error::Declare(error).to_string()),
                 _ => return Err(unexpected()),
             }
         }
-        let at = self.target(source, &self.topics[&source.name].note, 0);
+        let at = self.target(source, &self.topics[&source.name].progress, 0);
         let Some(at) = at.filter(|_| backlog.is_leased) else { return Ok(()) };
         let group = Some(backlog.group.as_str().into());
         let action = LedgerAction::Open(Start::First);
@@ -311,12 +315,12 @@ impl<D: Dialect> Import<D> {
     }
 
     /// The partition that takes a lane. A lane that has appeared after the cut-over may share its partition.
-    fn target(&self, source: &SourceTopic, note: &Note, index: usize) -> Option<Placement> {
+    fn target(&self, source: &SourceTopic, progress: &TopicProgress, index: usize) -> Option<Placement> {
         match &source.backlog {
             Some(backlog) => {
                 self.local.catalog().by_name(self.local.ctx(), &backlog.target)?.partitions.first().copied()
             }
-            None => self.local_topic(note).map(|topic| topic.partitions[index % topic.partitions.len()]),
+            None => self.local_topic(progress).map(|topic| topic.partitions[index % topic.partitions.len()]),
         }
     }
 
@@ -351,8 +355,8 @@ fn advance(cursor: &mut Cursor, reply: Reply, next: u64, is_copy: bool) -> Resul
     }
 }
 
-fn copy_source(note: &Note, index: usize) -> copies::Source {
-    copies::Source { topic: TopicId(note.id), index: index as u32 }
+fn copy_source(progress: &TopicProgress, index: usize) -> copies::Source {
+    copies::Source { topic: TopicId(progress.id), index: index as u32 }
 }
 
 fn copy_command(request: copies::Request) -> Command {

@@ -18,7 +18,7 @@ pub trait Source: Send + 'static {
     const REST: Duration;
 
     /// Lists the chosen topics and groups.
-    fn survey(&mut self) -> Result<Survey, String>;
+    fn inventory(&mut self) -> Result<Inventory, String>;
 
     /// Reads about 16 MiB at most, and prefers the first lanes. Returns one outcome for each of `wanted`, in order.
     fn read(&mut self, wanted: &[Wanted], wait: Duration) -> Vec<Result<Page, String>>;
@@ -26,7 +26,7 @@ pub trait Source: Send + 'static {
 
 /// The chosen part of the source at one time.
 #[derive(Debug)]
-pub struct Survey {
+pub struct Inventory {
     pub topics: Vec<Arc<SourceTopic>>,
     /// An error concerns one group, or the list of groups.
     pub groups: Vec<Result<SourceGroup, String>>,
@@ -34,7 +34,7 @@ pub struct Survey {
 
 /// One partition or message queue of a topic at the source.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Lane {
+pub struct SourcePartition {
     /// Empty if the source numbers a topic's partitions across its brokers.
     pub broker: String,
     pub index: u32,
@@ -46,8 +46,8 @@ pub struct SourceTopic {
     /// All zero if the source has no topic ids.
     pub id: [u8; 16],
     /// In the order of the partitions of a new local topic.
-    pub lanes: Vec<Lane>,
-    /// The `host:port` of each [`Lane::broker`].
+    pub lanes: Vec<SourcePartition>,
+    /// The `host:port` of each [`SourcePartition::broker`].
     pub addresses: Arc<BTreeMap<String, String>>,
     pub settings: BTreeMap<String, String>,
     /// The reason why the topic cannot be imported now.
@@ -75,7 +75,7 @@ pub struct SourceGroup {
     /// The group's settings, in a form that only the source's protocol knows.
     pub settings: Option<serde_json::Value>,
     /// By topic and lane.
-    pub positions: BTreeMap<(String, Lane), Position>,
+    pub positions: BTreeMap<(String, SourcePartition), Position>,
 }
 
 /// A group's next offset to read.
@@ -90,7 +90,7 @@ pub struct Position {
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub topic: Arc<SourceTopic>,
-    pub lane: Lane,
+    pub lane: SourcePartition,
     pub offset: u64,
 }
 

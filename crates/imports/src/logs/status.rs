@@ -19,13 +19,13 @@ impl<D: Dialect> Import<D> {
     /// True if the last read of every working lane has reached the lane's end.
     pub(super) fn is_level(&self) -> bool {
         let is_level = |cursor: &Cursor| cursor.error.is_some() || cursor.end.is_some_and(|end| cursor.next >= end);
-        self.surveyed == Some(Ok(())) && self.cursors().all(is_level)
+        self.report == Some(Ok(())) && self.cursors().all(is_level)
     }
 
     /// True if a cut-over is ordered, and every record that the source had at that time is here.
     pub(super) fn is_drained(&self) -> bool {
         self.is_draining()
-            && self.surveyed == Some(Ok(()))
+            && self.report == Some(Ok(()))
             && self.problems().next().is_none()
             && self.cursors().all(|cursor| cursor.goal.is_some_and(|goal| cursor.next >= goal))
     }
@@ -42,7 +42,7 @@ impl<D: Dialect> Import<D> {
         parts.truncate(PARTS_MAX);
         let error = self.error();
         let has_problems = self.problems().next().is_some();
-        let state = match &self.surveyed {
+        let state = match &self.report {
             _ if error.is_some() => State::Broken,
             _ if self.is_promoted => State::Finished,
             None => State::Connecting,
@@ -51,7 +51,7 @@ impl<D: Dialect> Import<D> {
             _ => State::CatchingUp,
         };
         // A lane that fails may have any lag.
-        let is_known = error.is_none() && self.surveyed.is_some() && !has_problems;
+        let is_known = error.is_none() && self.report.is_some() && !has_problems;
         let is_known = is_known && self.cursors().all(|cursor| cursor.end.is_some());
         let behind = self.cursors().filter(|cursor| cursor.lag_records() > 0 || cursor.error.is_some());
         let now_ms = self.local.now().wall_ms;
@@ -76,17 +76,17 @@ impl<D: Dialect> Import<D> {
 
     /// The faults of topics and lanes.
     fn problems(&self) -> impl Iterator<Item = String> {
-        let noted = self.topics.iter().filter_map(|(name, followed)| Some((name, followed.problem.as_ref()?)));
+        let saved = self.topics.iter().filter_map(|(name, followed)| Some((name, followed.problem.as_ref()?)));
         let of_lanes = self.topics.iter().flat_map(|(name, followed)| {
             let failing = followed.live_cursors().filter_map(|(index, cursor)| Some((index, cursor.error.as_ref()?)));
             failing.map(move |(index, why)| format!("topic {name}, partition {index}: {why}"))
         });
-        self.refused.iter().chain(noted).map(|(name, why)| format!("topic {name}: {why}")).chain(of_lanes)
+        self.refused.iter().chain(saved).map(|(name, why)| format!("topic {name}: {why}")).chain(of_lanes)
     }
 
     /// The reason why the link carries nothing at all.
     fn error(&self) -> Option<String> {
-        let why = match self.surveyed.as_ref()? {
+        let why = match self.report.as_ref()? {
             Err(why) => why.clone(),
             Ok(()) if self.cursors().any(|cursor| cursor.error.is_none()) => return None,
             Ok(()) => self.problems().next()?,
@@ -96,7 +96,7 @@ impl<D: Dialect> Import<D> {
 
     fn warning(&self) -> Option<String> {
         let is_gone = |followed: &Followed| followed.source.is_none() && followed.problem.is_none();
-        let watches = self.surveyed.is_some() && !self.is_cut_over;
+        let watches = self.report.is_some() && !self.is_cut_over;
         let gone = self.topics.iter().filter(|(_, followed)| watches && is_gone(followed));
         let gone =
             gone.map(|(name, _)| format!("topic {name}: the source no longer shows the topic; the local one stays"));

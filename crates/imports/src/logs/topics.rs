@@ -7,8 +7,8 @@
 //! created, and promotes the topics that have a cut.
 
 use super::records::Cursor;
-use super::source::{Lane, SourceTopic};
-use super::{Dialect, Import, note_of, notes_under, unexpected};
+use super::source::{SourcePartition, SourceTopic};
+use super::{Dialect, Import, progress_entry, progress_under, unexpected};
 use kernel::Reply;
 use kernel::catalog::Topic;
 use kernel::mirror::logs::{self, MIRROR_SETTING, Request, gap_offsets};
@@ -26,12 +26,12 @@ const TOPIC_PREFIX: &str = "topic/";
 
 /// The durable facts about one topic of the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct TopicProgress {
     /// The id of the local topic, which also names this source in the kernel's positions of copies.
     pub id: [u8; 16],
     pub source_id: [u8; 16],
     /// The lane of each local partition. The list only grows.
-    pub lanes: Vec<Lane>,
+    pub lanes: Vec<SourcePartition>,
     /// Set from the cut-over on: for each lane, the first offset that arrives as a copy.
     pub cuts: Option<Vec<u64>>,
     /// The gap of a forced promotion.
@@ -40,26 +40,26 @@ pub struct Note {
 
 /// A topic with a note.
 pub struct Followed {
-    pub note: Note,
-    /// `None` if the last survey lacks the topic, or found a problem.
+    pub progress: TopicProgress,
+    /// `None` if the last inventory lacks the topic, or found a problem.
     pub source: Option<Arc<SourceTopic>>,
     /// One for each lane, once the local partition has told its position.
     pub cursors: Vec<Cursor>,
     pub problem: Option<String>,
 }
 
-pub fn read_notes(progress: &BTreeMap<String, String>) -> Result<BTreeMap<String, Followed>, String> {
-    Ok(notes_under(progress, TOPIC_PREFIX)?.into_iter().map(|(name, note)| (name, Followed::new(note))).collect())
+pub fn read_progress(progress: &BTreeMap<String, String>) -> Result<BTreeMap<String, Followed>, String> {
+    Ok(progress_under(progress, TOPIC_PREFIX)?.into_iter().map(|(name, saved)| (name, Followed::new(saved))).collect())
 }
 
 impl Followed {
-    fn new(note: Note) -> Followed {
-        Followed { note, source: None, cursors: Vec::new(), problem: None }
+    fn new(progress: TopicProgress) -> Followed {
+        Followed { progress, source: None, cursors: Vec::new(), problem: None }
     }
 
     /// The end of the records that have kept their offsets in one partition.
     pub fn mirrored_end(&self, index: usize) -> Option<u64> {
-        match &self.note.cuts {
+        match &self.progress.cuts {
             Some(cuts) => cuts.get(index).copied(),
             None => self.cursors.get(index).map(|cursor| cursor.next),
         }
@@ -67,7 +67,7 @@ impl Followed {
 }
 
 impl<D: Dialect> Import<D> {
-    /// Creates and changes local topics after a survey.
+    /// Creates and changes local topics after an inventory.
     pub(super) async fn follow(&mut self, topics: &[Arc<SourceTopic>]) -> Result<(), String> {
         self.refused.clear();
         self.topics.values_mut().for_each(|followed| (followed.source, followed.problem) = (None, None));
@@ -75,9 +75,9 @@ impl<D: Dialect> Import<D> {
         let mut fit = Vec::new();
         for source in topics {
             match self.planned(source) {
-                Ok(Some(note)) => {
-                    if self.topics.get(&source.name).is_none_or(|followed| followed.note != note) {
-                        changed.push((source.name.clone(), note));
+                Ok(Some(progress)) => {
+                    if self.topics.get(&source.name).is_none_or(|followed| followed.progress != progress) {
+                        changed.push((source.name.clone(), progress));
                     }
                     fit.push(source);
                 }
@@ -85,7 +85,7 @@ impl<D: Dialect> Import<D> {
                 Err(why) => self.set_problem(&source.name, why),
             }
         }
-        self.store_notes(changed, Vec::new()).await?;
+        self.store_progress(changed, Vec::new()).await?;
         for source in fit {
             if let Err(why) = self.prepare(source).await {
                 self.set_problem(&source.name, why);
@@ -104,20 +104,20 @@ impl<D: Dialect> Import<D> {
         let mut changed = Vec::new();
         for name in Vec::from_iter(self.topics.keys().cloned()) {
             let followed = &self.topics[&name];
-            let mut note = Note { gap_offsets: gap, ..followed.note.clone() };
+            let mut progress = TopicProgress { gap_offsets: gap, ..followed.progress.clone() };
             // A cursor trails its partition after an append whose reply was lost.
-            let mut cuts = match self.local_topic(&note) {
+            let mut cuts = match self.local_topic(&progress) {
                 Some(topic) => self.ends(&topic.partitions).await?,
                 None => Vec::new(),
             };
-            cuts.resize(note.lanes.len(), 0);
-            note.cuts = Some(cuts);
-            changed.push((name, note));
+            cuts.resize(progress.lanes.len(), 0);
+            progress.cuts = Some(cuts);
+            changed.push((name, progress));
         }
-        self.store_notes(changed, vec![(CUT_KEY.to_owned(), Some(String::new()))]).await?;
+        self.store_progress(changed, vec![(CUT_KEY.to_owned(), Some(String::new()))]).await?;
         self.is_cut_over = true;
         for followed in self.topics.values_mut() {
-            let cuts = followed.note.cuts.iter().flatten();
+            let cuts = followed.progress.cuts.iter().flatten();
             followed.cursors.iter_mut().zip(cuts).for_each(|(cursor, cut)| cursor.next = *cut);
         }
         Ok(())
@@ -137,15 +137,20 @@ impl<D: Dialect> Import<D> {
     }
 
     async fn promote(&mut self) -> Result<(), String> {
-        let notes = self.topics.values().map(|followed| &followed.note);
-        let mirrors = notes.filter(|note| self.local_topic(note).is_some_and(|topic| topic.is_mirror()));
-        let promote = |note: &Note| Request::PromoteTopic { topic: TopicId(note.id), gap_offsets: note.gap_offsets };
+        let progress_entries = self.topics.values().map(|followed| &followed.progress);
+        let mirrors =
+            progress_entries.filter(|progress| self.local_topic(progress).is_some_and(|topic| topic.is_mirror()));
+        let promote = |progress: &TopicProgress| Request::PromoteTopic {
+            topic: TopicId(progress.id),
+            gap_offsets: progress.gap_offsets,
+        };
         let requests = Vec::from_iter(mirrors.map(promote));
-        let cell = self.local.cell();
+        let home_shard = self.local.home_shard();
         for wave in requests.chunks(super::records::WAVE_COMMANDS_MAX) {
-            let tickets = Vec::from_iter(wave.iter().map(|request| self.local.submit(cell, request.clone().command())));
-            for ticket in tickets {
-                let outcome = answer(self.local.reply(ticket).await?)?;
+            let request_ids =
+                Vec::from_iter(wave.iter().map(|request| self.local.submit(home_shard, request.clone().command())));
+            for request_id in request_ids {
+                let outcome = answer(self.local.reply(request_id).await?)?;
                 outcome.map_err(|error| format!("cannot make a topic writable: {error}"))?;
             }
         }
@@ -153,17 +158,17 @@ impl<D: Dialect> Import<D> {
     }
 
     /// The local topic that a note names.
-    pub(super) fn local_topic(&self, note: &Note) -> Option<Arc<Topic>> {
+    pub(super) fn local_topic(&self, progress: &TopicProgress) -> Option<Arc<Topic>> {
         // Unchecked: the kernel checks each command. A topic that a lost right hides must not pass for deleted.
-        self.local.catalog().by_id(&self.local.ctx().as_system(), TopicId(note.id)).cloned()
+        self.local.catalog().by_id(&self.local.ctx().as_system(), TopicId(progress.id)).cloned()
     }
 
     /// The note that a source topic needs now. `None` if the link leaves the topic alone.
-    fn planned(&self, source: &SourceTopic) -> Result<Option<Note>, String> {
+    fn planned(&self, source: &SourceTopic) -> Result<Option<TopicProgress>, String> {
         let catalog = self.local.catalog();
         let ctx = self.local.ctx();
-        let known = self.topics.get(&source.name).map(|followed| &followed.note);
-        let alive = known.filter(|note| source.backlog.is_some() || self.local_topic(note).is_some());
+        let known = self.topics.get(&source.name).map(|followed| &followed.progress);
+        let alive = known.filter(|progress| source.backlog.is_some() || self.local_topic(progress).is_some());
         // Backlogs begin at the cut-over. No other topic begins later, so an operator may delete a local topic then.
         if alive.is_none() && source.backlog.is_some() != self.is_cut_over {
             return Ok(None);
@@ -171,8 +176,8 @@ impl<D: Dialect> Import<D> {
         if catalog.by_id(ctx, TopicId(source.id)).is_some() {
             return Err("the link's address leads to this broker itself; delete the link".to_owned());
         }
-        let mut note = match alive {
-            Some(note) if note.source_id == source.id => note.clone(),
+        let mut progress = match alive {
+            Some(progress) if progress.source_id == source.id => progress.clone(),
             Some(_) if self.is_cut_over => {
                 return Err("the source has a new topic of this name, which the link does not copy".to_owned());
             }
@@ -183,7 +188,7 @@ impl<D: Dialect> Import<D> {
                 let name = &source.name;
                 return Err(format!("a local topic has this name; delete it, or leave it out with --topic '!{name}'"));
             }
-            None => Note {
+            None => TopicProgress {
                 id: new_id()?,
                 source_id: source.id,
                 lanes: Vec::new(),
@@ -194,33 +199,33 @@ impl<D: Dialect> Import<D> {
         if let Some(problem) = &source.problem {
             return Err(problem.clone());
         }
-        let old = BTreeSet::from_iter(&note.lanes);
+        let old = BTreeSet::from_iter(&progress.lanes);
         for lane in Vec::from_iter(source.lanes.iter().filter(|lane| !old.contains(lane))) {
-            note.lanes.push(lane.clone());
-            if let Some(cuts) = &mut note.cuts {
+            progress.lanes.push(lane.clone());
+            if let Some(cuts) = &mut progress.cuts {
                 let group = source.backlog.as_ref().map(|backlog| &backlog.group);
                 cuts.push(group.and_then(|group| self.groups.offset(group, &source.name, lane)).unwrap_or(0));
             }
         }
-        if note.lanes.len() > PARTITIONS_PER_TOPIC_MAX as usize {
+        if progress.lanes.len() > PARTITIONS_PER_TOPIC_MAX as usize {
             return Err(format!("the topic has more than {PARTITIONS_PER_TOPIC_MAX} partitions"));
         }
-        Ok(Some(note))
+        Ok(Some(progress))
     }
 
-    async fn store_notes(
+    async fn store_progress(
         &mut self,
-        notes: Vec<(String, Note)>,
+        progress_entries: Vec<(String, TopicProgress)>,
         mut more: Vec<(String, Option<String>)>,
     ) -> Result<(), String> {
-        more.extend(notes.iter().map(|(name, note)| note_of(TOPIC_PREFIX, name, note)));
+        more.extend(progress_entries.iter().map(|(name, progress)| progress_entry(TOPIC_PREFIX, name, progress)));
         if !more.is_empty() {
-            self.runner.note(more).await?;
+            self.runner.save_progress(more).await?;
         }
-        for (name, note) in notes {
+        for (name, progress) in progress_entries {
             match self.topics.get_mut(&name) {
-                Some(followed) if followed.note.id == note.id => followed.note = note,
-                _ => drop(self.topics.insert(name, Followed::new(note))),
+                Some(followed) if followed.progress.id == progress.id => followed.progress = progress,
+                _ => drop(self.topics.insert(name, Followed::new(progress))),
             }
         }
         Ok(())
@@ -228,15 +233,15 @@ impl<D: Dialect> Import<D> {
 
     /// Makes the local topic fit its note and its source, and finds the position of each new lane.
     async fn prepare(&mut self, source: &Arc<SourceTopic>) -> Result<(), String> {
-        let note = self.topics[&source.name].note.clone();
-        if note.cuts.is_none() {
-            self.put_mirror(source, &note).await?;
+        let progress = self.topics[&source.name].progress.clone();
+        if progress.cuts.is_none() {
+            self.put_mirror(source, &progress).await?;
         }
-        let cursors = self.new_cursors(source, &note).await?;
+        let cursors = self.new_cursors(source, &progress).await?;
         let followed = self.topics.get_mut(&source.name).ok_or_else(unexpected)?;
         followed.cursors.extend(cursors);
         let listed = BTreeSet::from_iter(&source.lanes);
-        for (cursor, lane) in followed.cursors.iter_mut().zip(&note.lanes) {
+        for (cursor, lane) in followed.cursors.iter_mut().zip(&progress.lanes) {
             // The lanes of a missing broker stay, and fail, because their records are still due.
             cursor.is_retired = !listed.contains(lane) && source.addresses.contains_key(&lane.broker);
         }
@@ -244,19 +249,25 @@ impl<D: Dialect> Import<D> {
         Ok(())
     }
 
-    async fn put_mirror(&mut self, source: &SourceTopic, note: &Note) -> Result<(), String> {
-        let current = self.local_topic(note);
-        let partition_count = note.lanes.len() as u32;
+    async fn put_mirror(&mut self, source: &SourceTopic, progress: &TopicProgress) -> Result<(), String> {
+        let current = self.local_topic(progress);
+        let partition_count = progress.lanes.len() as u32;
         let mut settings = self.dialect.settings(current.as_ref().map(|topic| &topic.settings), source)?;
         let mut stored = BTreeMap::from_iter(settings.stored.iter().cloned());
         stored.entry(MIRROR_SETTING.into()).or_insert_with(|| self.runner.definition().name.as_str().into());
         settings.stored = stored.into_iter().collect();
-        if current.is_some_and(|topic| topic.settings == settings && topic.partitions.len() == note.lanes.len()) {
+        if current.is_some_and(|topic| topic.settings == settings && topic.partitions.len() == progress.lanes.len()) {
             return Ok(());
         }
-        let put =
-            Request::PutTopic { topic: TopicId(note.id), name: source.name.as_str().into(), partition_count, settings };
-        answer(self.local.ask(self.local.cell(), put.command()).await?)?.map(drop).map_err(|error| error.to_string())
+        let put = Request::PutTopic {
+            topic: TopicId(progress.id),
+            name: source.name.as_str().into(),
+            partition_count,
+            settings,
+        };
+        answer(self.local.ask(self.local.home_shard(), put.command()).await?)?
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     fn set_problem(&mut self, name: &str, why: String) {

@@ -80,7 +80,7 @@ struct Held {
     /// The connections that the target has closed while only this message was in flight.
     close_count: u8,
     /// The source's connection that brought the message still awaits the acknowledgement.
-    is_owed: bool,
+    is_pending: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -155,7 +155,7 @@ impl Flow {
         };
         message.topic = [to.as_bytes(), rest].concat().into();
         let name = &message.topic;
-        let flaw = if message.payload.is_none() {
+        let violation = if message.payload.is_none() {
             "the message is too large"
         } else if name.len() > u16::MAX.into() || as_text(name).is_none() || !topic::is_name(name) {
             "the topic is invalid"
@@ -164,7 +164,7 @@ impl Flow {
         } else {
             return self.hold(message, Stage::Waiting);
         };
-        self.tally.miss(&message, flaw);
+        self.tally.miss(&message, violation);
         self.hold(message, Stage::Done);
     }
 
@@ -175,7 +175,7 @@ impl Flow {
             }
             message.payload = None;
         }
-        let bytes = price(&message);
+        let bytes = memory_bytes(&message);
         self.held_bytes += bytes;
         self.held.push_back(Held {
             message,
@@ -184,7 +184,7 @@ impl Flow {
             is_overtaken: false,
             is_suspect: false,
             close_count: 0,
-            is_owed: true,
+            is_pending: true,
         });
     }
 
@@ -247,7 +247,7 @@ impl Flow {
         let held = &mut self.held[number - self.first];
         held.stage = Stage::Done;
         let why = explain(reason);
-        // These reasons may concern one message or every message. Only the fate of other messages tells.
+        // These reasons may concern one message or every message. Only the outcome of other messages tells.
         let may_be_personal = [Reason::NOT_AUTHORIZED, Reason::IMPLEMENTATION_SPECIFIC].contains(&reason);
         match reason {
             _ if !reason.is_failure() => {
@@ -299,16 +299,17 @@ impl Flow {
 
     /// The source's connection has ended. The source sends the held messages again, perhaps under other packet ids.
     pub fn source_closed(&mut self) {
-        self.held.iter_mut().for_each(|held| held.is_owed = false);
+        self.held.iter_mut().for_each(|held| held.is_pending = false);
     }
 
     /// Writes the acknowledgements that are due to the source.
     pub fn acknowledge(&mut self, out: &mut BytesMut) {
-        while let Some(Held { message, bytes, is_owed, .. }) = self.held.pop_front_if(|held| held.stage == Stage::Done)
+        while let Some(Held { message, bytes, is_pending, .. }) =
+            self.held.pop_front_if(|held| held.stage == Stage::Done)
         {
             (self.held_bytes, self.first) = (self.held_bytes - bytes, self.first + 1);
             match message.qos {
-                _ if !is_owed => {}
+                _ if !is_pending => {}
                 Qos::AtMostOnce => {}
                 Qos::AtLeastOnce => put_ack(out, AckKind::Puback, message.packet_id),
                 // Only a session that another client has left behind can hold such a message.
@@ -351,7 +352,7 @@ pub fn explain(reason: Reason) -> String {
     text.to_owned()
 }
 
-pub fn price(message: &Publish) -> usize {
+pub fn memory_bytes(message: &Publish) -> usize {
     let payload_bytes = message.payload.as_ref().map_or(0, |payload| payload.len());
     MESSAGE_BYTES + message.topic.len() + message.properties.len() + payload_bytes
 }

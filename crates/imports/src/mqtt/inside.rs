@@ -6,19 +6,19 @@
 
 use crate::socket::until;
 use bytes::BytesMut;
-use contract::login::{Question, Secret, Verdict};
+use contract::login::{DriverReply, DriverRequest, Secret};
 use contract::{Close, Event, Head, Peer, Session, Stream, Submission};
 use head_mqtt::{Connection, Mqtt};
 use kernel::api::queue::DeclareQueue;
 use kernel::{Command, Ctx, Reply};
-use model::Ticket;
+use model::RequestId;
 use node::links::{Local, Runner};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The session never uses this ticket.
-const MEASURING: Ticket = Ticket(u64::MAX - 7);
+/// The session never uses this request id.
+const MEASURING: RequestId = RequestId(u64::MAX - 7);
 
 pub struct Inside {
     pub local: Local,
@@ -38,8 +38,8 @@ impl Inside {
     pub fn open(runner: &Runner) -> Result<Inside, String> {
         let local = runner.open()?;
         let now = local.now();
-        let holder = local.ctx().holder;
-        let peer = Peer { memory: local.memory().clone(), ..Peer::local(holder, holder.0 ^ now.wall_ms, now) };
+        let connection = local.ctx().connection;
+        let peer = Peer { memory: local.memory().clone(), ..Peer::local(connection, connection.0 ^ now.wall_ms, now) };
         let session = Mqtt::new(&runner.values(), runner.info()).open(&peer);
         let input = BytesMut::new();
         let output = BytesMut::new();
@@ -57,7 +57,7 @@ impl Inside {
             let command = Command::DeclareQueue(DeclareQueue { name, settings: None, by_policy: false });
             // Unchecked: the queue belongs to the link's own session, and only its length is read.
             let ctx = Arc::new(self.local.ctx().as_system());
-            self.local.pass(Submission { shard: self.local.cell(), ctx, ticket: MEASURING, command });
+            self.local.pass(Submission { shard: self.local.home_shard(), ctx, request_id: MEASURING, command });
         }
     }
 
@@ -96,10 +96,10 @@ impl Inside {
             self.session.handle_input(now, &catalog, &mut self.output);
         }
         // The node has admitted the link's local user already.
-        while let Some(question) = self.session.poll_question() {
-            let verdict = match question {
-                Question::Enter { .. } => Verdict::Granted(self.ctx.insert(self.local.ctx().clone()).clone()),
-                _ => Verdict::LoggedIn { message: Secret::default(), expires_at_ms: None },
+        while let Some(driver_request) = self.session.poll_driver_request() {
+            let verdict = match driver_request {
+                DriverRequest::Enter { .. } => DriverReply::Granted(self.ctx.insert(self.local.ctx().clone()).clone()),
+                _ => DriverReply::LoggedIn { message: Secret::default(), expires_at_ms: None },
             };
             self.session.handle_event(now, &catalog, Event::Verdict(verdict));
         }

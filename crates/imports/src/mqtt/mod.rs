@@ -2,7 +2,7 @@
 //! The bridge to another MQTT broker: a client of both brokers, with a persistent session at each.
 //!
 //! Owns: the logins, the subscriptions, the choice of the side to read, and the link's report.
-//! Must not know: the encoding of packets, or the fate of a single message (`flow.rs`).
+//! Must not know: the encoding of packets, or the outcome of a single message (`flow.rs`).
 //!
 //! The bridge stores no message. Each broker keeps the session's messages until the bridge acknowledges them.
 //! Invariant: no message returns to its source, because the bridge publishes on the connection that has subscribed.
@@ -226,19 +226,19 @@ impl<W: Wire> Side<W> {
 
     /// Brings the session's subscriptions in line with the definition.
     async fn subscribe(&mut self, runner: &Runner, terms: &Connack, wanted: Subscribed) -> Result<(), String> {
-        let noted = runner.progress().await?.remove(W::KEY).and_then(|text| serde_json::from_str(&text).ok());
-        let noted = noted.filter(|noted: &Subscribed| noted.client_id == wanted.client_id).unwrap_or_default();
-        if !terms.has_session && !noted.filters.is_empty() {
+        let saved = runner.progress().await?.remove(W::KEY).and_then(|text| serde_json::from_str(&text).ok());
+        let saved = saved.filter(|saved: &Subscribed| saved.client_id == wanted.client_id).unwrap_or_default();
+        if !terms.has_session && !saved.filters.is_empty() {
             let warning = format!("{} has lost the bridge's session, with the messages that waited there", W::NAME);
             tracing::warn!(link = runner.definition().name, "{warning}");
             runner.report(|report| report.warning = Some(warning));
         }
-        let stale: Vec<String> = noted.filters.iter().filter(|it| !wanted.filters.contains(it)).cloned().collect();
+        let stale: Vec<String> = saved.filters.iter().filter(|it| !wanted.filters.contains(it)).cloned().collect();
         if terms.has_session && !stale.is_empty() {
             self.call(&packets::unsubscribe(self.version, &stale)).await?;
         }
         // In MQTT 3 each subscription brings the retained messages again, which would overwrite newer ones.
-        let is_kept = self.version != Version::V5 && terms.has_session && noted == wanted;
+        let is_kept = self.version != Version::V5 && terms.has_session && saved == wanted;
         if !is_kept && !wanted.filters.is_empty() {
             let answer =
                 self.call(&packets::subscribe(self.version, &wanted.filters, wanted.qos(), Retained::IfNew)).await?;
@@ -252,10 +252,10 @@ impl<W: Wire> Side<W> {
                 }
             }
         }
-        if noted == wanted {
+        if saved == wanted {
             return Ok(());
         }
-        runner.note(vec![(W::KEY.to_owned(), serde_json::to_string(&wanted).ok())]).await
+        runner.save_progress(vec![(W::KEY.to_owned(), serde_json::to_string(&wanted).ok())]).await
     }
 
     /// Sends a packet of the handshake, and waits for its answer.
@@ -266,7 +266,7 @@ impl<W: Wire> Side<W> {
             loop {
                 match self.take()? {
                     Some(Packet::Publish(message)) => {
-                        early_bytes += flow::price(&message);
+                        early_bytes += flow::memory_bytes(&message);
                         if message.qos != Qos::AtMostOnce || early_bytes <= flow::HELD_BYTES_MAX {
                             self.early.push(message);
                         }
@@ -276,8 +276,8 @@ impl<W: Wire> Side<W> {
                     }
                     Some(answer) => return Ok(answer),
                     None => {
-                        let has_room = self.wire.buffers().1.len() < UNSENT_BYTES_MAX;
-                        self.wire.exchange(has_room).await?;
+                        let has_capacity = self.wire.buffers().1.len() < UNSENT_BYTES_MAX;
+                        self.wire.exchange(has_capacity).await?;
                     }
                 }
             }

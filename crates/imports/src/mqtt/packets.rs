@@ -242,13 +242,13 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_message_is_skipped_in_pieces() {
+    fn an_oversized_message_is_skipped_in_chunks() {
         let wire = [publish(&[], &vec![0; PACKET_BYTES_MAX]), vec![0xd0, 0]].concat();
         let mut parser = Parser::new(Version::V5);
         let mut input = BytesMut::new();
         let mut packets = Vec::new();
-        for piece in wire.chunks(50_000) {
-            input.extend_from_slice(piece);
+        for chunk in wire.chunks(50_000) {
+            input.extend_from_slice(chunk);
             packets.extend(std::iter::from_fn(|| parser.take(&mut input).unwrap()));
             assert!(input.len() < PUBLISH_HEAD_BYTES_MAX);
         }

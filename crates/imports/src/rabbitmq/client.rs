@@ -106,15 +106,15 @@ impl Client {
             CHANNEL,
             &ContentHeader { class_id, body_bytes, properties: content.properties.clone() },
         );
-        for piece in content.body.chunks(self.frame_bytes_max as usize - OVERHEAD_BYTES) {
-            frame::put_body_head(out, CHANNEL, piece.len() as u32);
-            out.put_slice(piece);
+        for chunk in content.body.chunks(self.frame_bytes_max as usize - OVERHEAD_BYTES) {
+            frame::put_body_head(out, CHANNEL, chunk.len() as u32);
+            out.put_slice(chunk);
             out.put_u8(frame::END);
         }
     }
 
-    pub fn has_room(&self) -> bool {
-        self.socket.has_room()
+    pub fn has_capacity(&self) -> bool {
+        self.socket.has_capacity()
     }
 
     pub fn bytes(&self) -> usize {
@@ -236,23 +236,23 @@ fn out_of_turn() -> String {
 mod tests {
     use super::*;
 
-    /// Feeds a delivery that announces `body_bytes`, and brings `pieces`.
-    fn deliver(body_bytes: u64, pieces: &[Bytes]) -> Result<Vec<Incoming>, String> {
+    /// Feeds a delivery that announces `body_bytes`, and brings `chunks`.
+    fn deliver(body_bytes: u64, chunks: &[Bytes]) -> Result<Vec<Incoming>, String> {
         let mut wire = BytesMut::new();
         let mut arriving = None;
         frame::put_method(&mut wire, CHANNEL, &BasicDeliver::default().into());
         frame::put_heartbeat(&mut wire);
         frame::put_header(&mut wire, CHANNEL, &ContentHeader { class_id: 60, body_bytes, properties: Bytes::new() });
-        let bodies = pieces.iter().map(|piece| Frame { kind: frame::BODY, channel: CHANNEL, payload: piece.clone() });
+        let bodies = chunks.iter().map(|chunk| Frame { kind: frame::BODY, channel: CHANNEL, payload: chunk.clone() });
         let frames = std::iter::from_fn(|| frame::next(&mut wire, 0).unwrap()).chain(bodies);
         frames.filter_map(|frame| assemble(&mut arriving, frame).transpose()).collect()
     }
 
     #[test]
     fn a_message_is_whole_at_its_announced_size() {
-        for pieces in [&[][..], &[Bytes::from("ab"), Bytes::from("c")]] {
-            let whole = pieces.concat();
-            let taken = deliver(whole.len() as u64, pieces).unwrap();
+        for chunks in [&[][..], &[Bytes::from("ab"), Bytes::from("c")]] {
+            let whole = chunks.concat();
+            let taken = deliver(whole.len() as u64, chunks).unwrap();
             assert!(matches!(&taken[..], [Incoming::Message(_, Ok(content))] if content.body == whole));
         }
         assert!(deliver(3, &["ab".into()]).unwrap().is_empty());

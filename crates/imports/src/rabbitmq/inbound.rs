@@ -15,7 +15,7 @@ use head_amqp::wire::methods::{BasicAck, BasicConsume, BasicQos};
 use head_amqp::wire::{Method, ShortString};
 use kernel::api::queue::{self, Atomic, QueueError, Routed};
 use kernel::{Command, Reply};
-use model::Ticket;
+use model::RequestId;
 use node::links::Local;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -33,7 +33,7 @@ struct Inbound<'a> {
     held: VecDeque<Held>,
     held_bytes: usize,
     /// The command that stores the first messages of `held`, and their number.
-    storing: Option<(Ticket, usize)>,
+    storing: Option<(RequestId, usize)>,
     /// This many messages go one by one, to find the message that has spoiled a group.
     single_count: usize,
     retry_at: Option<Instant>,
@@ -77,10 +77,10 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
 async fn create_target(route: &Route, local: &mut Local) -> Result<(), String> {
     let ctx = local.ctx().clone();
     let catalog = local.catalog();
-    let cell = local.cell();
+    let home_shard = local.home_shard();
     let is_stream = catalog.by_name(&ctx, &route.names.local).is_some();
     // A user may have the right to publish, and none to look. The first message then tells.
-    if is_stream || !matches!(local.ask(cell, route.look_up()).await?, Reply::Queue(Err(QueueError::NoQueue))) {
+    if is_stream || !matches!(local.ask(home_shard, route.look_up()).await?, Reply::Queue(Err(QueueError::NoQueue))) {
         return Ok(());
     }
     let vhost = route.runner.namespace();
@@ -89,7 +89,7 @@ async fn create_target(route: &Route, local: &mut Local) -> Result<(), String> {
     let mut operator = Operator::new(&ctx, vhost, &policies, route.runner.link().id);
     let mut next = operator.start(client::create(&ShortString::clipped(&route.names.local)).into());
     while let Some(command) = next.map_err(|why| format!("the link cannot create the local queue: {why}"))? {
-        let reply = local.ask(cell, command).await?;
+        let reply = local.ask(home_shard, command).await?;
         next = operator.handle_reply(&local.catalog(), reply);
     }
     Ok(())
@@ -112,12 +112,12 @@ impl Inbound<'_> {
                 has_work = false;
             }
             // A broker that takes no acknowledgements must not make them pile up.
-            let wants_input = self.held_bytes < HELD_BYTES_MAX && self.client.has_room();
+            let wants_input = self.held_bytes < HELD_BYTES_MAX && self.client.has_capacity();
             tokio::select! {
                 moved = self.client.exchange(wants_input) => moved?,
                 event = self.local.next_or_ready(has_work) => {
-                    if let Some(Event::Reply(ticket, reply)) = event?
-                        && let Some((_, count)) = self.storing.take_if(|(own, _)| *own == ticket)
+                    if let Some(Event::Reply(request_id, reply)) = event?
+                        && let Some((_, count)) = self.storing.take_if(|(own, _)| *own == request_id)
                     {
                         self.stored(count, reply).await?;
                     }
@@ -172,9 +172,10 @@ impl Inbound<'_> {
             routes.push(held.publish.clone());
         }
         let count = routes.len();
-        let cell = self.local.cell();
-        let ticket = self.local.submit(cell, Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })));
-        self.storing = Some((ticket, count));
+        let home_shard = self.local.home_shard();
+        let request_id =
+            self.local.submit(home_shard, Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })));
+        self.storing = Some((request_id, count));
     }
 
     async fn stored(&mut self, count: usize, reply: Reply) -> Result<(), String> {

@@ -16,7 +16,7 @@ use head_amqp::wire::{Method, Properties, RawField, ShortString, TableWriter, fr
 use kernel::api::queue::{Consume, Credit, Delivery, Lease, Notice, QueueError, Settle, SettleAction};
 use kernel::ledger::queue::ConsumerId;
 use kernel::{Command, Reply};
-use model::Ticket;
+use model::RequestId;
 use node::links::Local;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -38,12 +38,12 @@ struct Outbound<'a> {
     /// This many messages go one by one after a refusal, which keeps their order and finds the message to blame.
     single_count: usize,
     retry_at: Option<Instant>,
-    measuring: Option<Ticket>,
+    measuring: Option<RequestId>,
 }
 
 struct Held {
     lease: Lease,
-    room_bytes: u32,
+    available_bytes: u32,
     content: Content,
     /// The number of the publish that awaits its confirmation.
     tag: Option<u64>,
@@ -61,7 +61,7 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
     let target = ShortString::clipped(&route.names.remote);
     let mut local = route.runner.open()?;
     // A misspelt name must not create a remote queue.
-    if let Reply::Queue(Err(QueueError::NoQueue)) = local.ask(local.cell(), route.look_up()).await? {
+    if let Reply::Queue(Err(QueueError::NoQueue)) = local.ask(local.home_shard(), route.look_up()).await? {
         return Err(route.local_refusal(&QueueError::NoQueue));
     }
     let mut client = connect(route, &target).await?;
@@ -73,9 +73,9 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
         exclusive: false,
         records_max: Some(route.prefetch.get().into()),
         pool: None,
-        room_bytes: HELD_BYTES_MAX as u64,
+        available_bytes: HELD_BYTES_MAX as u64,
     };
-    match local.ask(local.cell(), Command::Consume(consume)).await? {
+    match local.ask(local.home_shard(), Command::Consume(consume)).await? {
         Reply::Done(done) => done.map_err(|error| route.local_refusal(&error))?,
         other => return Err(unexpected(&other)),
     };
@@ -136,7 +136,7 @@ impl Outbound<'_> {
                 _ = ticks.tick() => {
                     client.keep_alive().map_err(End::Remote)?;
                     if self.measuring.is_none() {
-                        self.measuring = Some(self.local.submit(self.local.cell(), self.route.look_up()));
+                        self.measuring = Some(self.local.submit(self.local.home_shard(), self.route.look_up()));
                     }
                 }
             }
@@ -167,7 +167,7 @@ impl Outbound<'_> {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Records(deliveries) => deliveries.iter().for_each(|delivery| self.take(delivery)),
-            Event::Reply(ticket, reply) if self.measuring == Some(ticket) => {
+            Event::Reply(request_id, reply) if self.measuring == Some(request_id) => {
                 self.measuring = None;
                 if let Reply::Queue(Ok(queue)) = reply {
                     self.route.measured(queue.ready + self.held.len() as u64);
@@ -184,15 +184,20 @@ impl Outbound<'_> {
         let user = self.route.runner.remote().user.as_deref();
         let content = admin::decode_message(delivery).and_then(|message| for_queue(message, &self.target, user));
         let Some(content) = content else {
-            self.give_room(delivery.room_bytes.into());
+            self.give_capacity(delivery.available_bytes.into());
             return self.route.set_aside("a record is unreadable".to_owned());
         };
         self.held_bytes += content.bytes();
-        self.held.push_back(Held { lease: delivery.lease, room_bytes: delivery.room_bytes, content, tag: None });
+        self.held.push_back(Held {
+            lease: delivery.lease,
+            available_bytes: delivery.available_bytes,
+            content,
+            tag: None,
+        });
     }
 
     fn send(&mut self, client: &mut Client) {
-        while self.retry_at.is_none() && client.has_room() && (self.single_count == 0 || self.sent_count == 0) {
+        while self.retry_at.is_none() && client.has_capacity() && (self.single_count == 0 || self.sent_count == 0) {
             // A refusal starts the single steps, so the sent messages are always the first ones here.
             let Some(held) = self.held.get_mut(self.sent_count) else { return };
             if client.can_carry(&held.content) {
@@ -237,7 +242,7 @@ impl Outbound<'_> {
 
     fn confirm(&mut self, tag: u64, multiple: bool) {
         let mut leases = Vec::new();
-        let mut room_bytes = 0;
+        let mut available_bytes = 0;
         let mut body_bytes = 0;
         let mut at = 0;
         // Tags rise along `held`.
@@ -248,14 +253,14 @@ impl Outbound<'_> {
                 at += 1;
             } else if let Some(held) = self.remove(at) {
                 leases.push(held.lease);
-                room_bytes += u64::from(held.room_bytes);
+                available_bytes += u64::from(held.available_bytes);
                 body_bytes += held.content.body.len() as u64;
                 self.sent_count -= 1;
             }
         }
         let count @ 1.. = leases.len() as u64 else { return };
-        self.local.submit(self.local.cell(), Command::Settle(Settle { leases, how: SettleAction::Ack }));
-        self.give_room(room_bytes);
+        self.local.submit(self.local.home_shard(), Command::Settle(Settle { leases, how: SettleAction::Ack }));
+        self.give_capacity(available_bytes);
         self.route.moved(count);
         self.route.runner.report(|report| {
             report.counts.records_out += count;
@@ -266,7 +271,7 @@ impl Outbound<'_> {
     /// Forgets a message and keeps its lease. The message returns to the local queue when the link stops.
     fn set_aside(&mut self, at: usize, why: String) {
         if let Some(held) = self.remove(at) {
-            self.give_room(held.room_bytes.into());
+            self.give_capacity(held.available_bytes.into());
             self.route.set_aside(why);
         }
     }
@@ -278,8 +283,8 @@ impl Outbound<'_> {
         Some(held)
     }
 
-    fn give_room(&mut self, bytes: u64) {
-        self.local.submit(self.local.cell(), Command::Credit(Credit::Room { consumer: CONSUMER, bytes }));
+    fn give_capacity(&mut self, bytes: u64) {
+        self.local.submit(self.local.home_shard(), Command::Credit(Credit::Capacity { consumer: CONSUMER, bytes }));
     }
 }
 

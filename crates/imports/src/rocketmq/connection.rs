@@ -139,7 +139,7 @@ fn with_quoted_keys(body: &[u8]) -> Vec<u8> {
         };
         let (token, after) = rest.split_at(length);
         let quote: &[u8] = if is_numeric(&first) && after.first() == Some(&b':') { b"\"" } else { b"" };
-        [quote, token, quote].iter().for_each(|piece| out.extend_from_slice(piece));
+        [quote, token, quote].iter().for_each(|chunk| out.extend_from_slice(chunk));
         rest = after;
     }
     out

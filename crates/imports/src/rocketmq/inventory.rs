@@ -11,7 +11,7 @@
 
 use super::connection::Connections;
 use crate::logs::Choice;
-use crate::logs::source::{Backlog, Lane, Position, SourceGroup, SourceTopic, Survey};
+use crate::logs::source::{Backlog, Inventory, Position, SourceGroup, SourcePartition, SourceTopic};
 use head_rocketmq::dead_letters::resent_topic;
 use head_rocketmq::topics::{self, DEAD_LETTER_PREFIX, REPLY_SUFFIX, RETRY_PREFIX};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -75,13 +75,13 @@ struct Offsets {
 
 /// # Errors
 /// A broker has no master, or a master fails. The queues of the other brokers alone would get the wrong numbers.
-pub fn survey(connections: &mut Connections, choice: &Choice) -> Result<Survey, String> {
+pub fn inventory(connections: &mut Connections, choice: &Choice) -> Result<Inventory, String> {
     let clusters: Clusters = connections.look_up_names(GET_BROKER_CLUSTER_INFO, "the brokers")?;
     let addresses = Arc::new(masters(&clusters)?);
     let mut topics = BTreeMap::<String, SourceTopic>::new();
     let mut groups = BTreeMap::<String, SourceGroup>::new();
     for (broker, address) in addresses.iter() {
-        let lane = |index| Lane { broker: broker.clone(), index };
+        let lane = |index| SourcePartition { broker: broker.clone(), index };
         let found: Topics = connections.look_up(address, GET_ALL_TOPIC_CONFIG, "the topics")?;
         for (name, config) in found.topic_config_table.into_iter().filter(|(name, _)| !is_system(name, &clusters)) {
             let topic = topics.entry(name.clone()).or_insert_with(|| SourceTopic {
@@ -129,7 +129,11 @@ fn masters(clusters: &Clusters) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Keeps the chosen topics, the chosen groups that read any of them, and those groups' own topics.
-fn choose(mut all: BTreeMap<String, SourceTopic>, groups: &BTreeMap<String, SourceGroup>, choice: &Choice) -> Survey {
+fn choose(
+    mut all: BTreeMap<String, SourceTopic>,
+    groups: &BTreeMap<String, SourceGroup>,
+    choice: &Choice,
+) -> Inventory {
     let is_chosen = |topic: &SourceTopic| !topic.name.starts_with('%') && choice.has_topic(&topic.name);
     let mut topics: BTreeMap<String, SourceTopic> = all.extract_if(.., |_, topic| is_chosen(topic)).collect();
     let mut chosen = Vec::new();
@@ -158,7 +162,7 @@ fn choose(mut all: BTreeMap<String, SourceTopic>, groups: &BTreeMap<String, Sour
         chosen.push(Ok(group.clone()));
     }
     topics.extend(backlogs.into_iter().map(|topic| (topic.name.clone(), topic)));
-    Survey {
+    Inventory {
         topics: topics.into_values().filter(|topic| !topic.lanes.is_empty()).map(Arc::new).collect(),
         groups: chosen,
     }
@@ -193,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_group_brings_its_own_topics_and_no_retry_topic_of_a_similar_group() {
-        let lane = || Lane { broker: "a".to_owned(), index: 0 };
+        let lane = || SourcePartition { broker: "a".to_owned(), index: 0 };
         let topic = |name: &str| {
             (name.to_owned(), SourceTopic { name: name.into(), lanes: vec![lane()], ..Default::default() })
         };
@@ -203,9 +207,9 @@ mod tests {
         };
         let everything = Choice { topics: vec!["*".to_owned()], groups: vec!["*".to_owned()] };
         let all = ["t", "u", "%RETRY%g", "%DLQ%g", "%RETRY%g_t", "%RETRY%g_u", "%LMQ%x"].map(topic);
-        let survey = choose(all.into(), &[group("g", &["t", "u"]), group("g_u", &[])].into(), &everything);
-        let targets = survey.topics.iter().map(|topic| topic.backlog.as_ref().map_or(&topic.name, |to| &to.target));
+        let inventory = choose(all.into(), &[group("g", &["t", "u"]), group("g_u", &[])].into(), &everything);
+        let targets = inventory.topics.iter().map(|topic| topic.backlog.as_ref().map_or(&topic.name, |to| &to.target));
         assert_eq!(Vec::from_iter(targets), ["%DLQ%g", "%RETRY%g", "%RETRY%g+t", "t", "u"]);
-        assert_eq!(survey.groups.len(), 1);
+        assert_eq!(inventory.groups.len(), 1);
     }
 }

@@ -15,7 +15,7 @@ use head_rocketmq::{Declared, Error, Settings, topics};
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
 use kernel::{Command, Reply};
-use model::{Ticket, TopicId};
+use model::{RequestId, TopicId};
 use node::links::{Local, Runner, Running};
 use serde::de::DeserializeOwned;
 use source::RocketMqSource;
@@ -54,35 +54,35 @@ impl Dialect for RocketMq {
     }
 
     async fn positions(&self, local: &mut Local, group: &str) -> Result<Stored, String> {
-        let ticket = submit(local, &Verb::Offsets { group: Some(group.to_owned()), topic_id: None });
-        let offsets: Vec<Committed> = answer(local.reply(ticket).await?).map_err(|error| error.to_string())?;
+        let request_id = submit(local, &Verb::Offsets { group: Some(group.to_owned()), topic_id: None });
+        let offsets: Vec<Committed> = answer(local.reply(request_id).await?).map_err(|error| error.to_string())?;
         Ok(offsets.into_iter().map(|one| ((TopicId(one.topic_id), one.queue), one.offset)).collect())
     }
 
     async fn commit(&self, local: &mut Local, group: &SourceGroup, commits: &[Commit<'_>]) -> Result<(), String> {
-        let ticket = submit(local, &Verb::Group { group: group.name.clone() });
-        if let Err(Error::NoGroup(_)) = answer::<GroupSettings>(local.reply(ticket).await?) {
+        let request_id = submit(local, &Verb::Group { group: group.name.clone() });
+        if let Err(Error::NoGroup(_)) = answer::<GroupSettings>(local.reply(request_id).await?) {
             let settings = group.settings.clone().map(serde_json::from_value).transpose();
             let settings = settings.map_err(|error| format!("its settings are unreadable; create it here: {error}"))?;
             let put = Verb::PutGroup { group: group.name.clone(), settings: settings.unwrap_or_default() };
-            let ticket = submit(local, &put);
-            answer::<()>(local.reply(ticket).await?).map_err(|error| error.to_string())?;
+            let request_id = submit(local, &put);
+            answer::<()>(local.reply(request_id).await?).map_err(|error| error.to_string())?;
         }
         let mut outcome = Ok(());
         for wave in commits.chunks(logs::WAVE_COMMANDS_MAX) {
             let verb = |&Commit { ref topic, partition: queue, offset, .. }: &Commit<'_>| {
                 Verb::Commit(Committed { group: group.name.clone(), topic_id: topic.id.0, queue, offset })
             };
-            for ticket in Vec::from_iter(wave.iter().map(|commit| submit(local, &verb(commit)))) {
-                outcome = outcome.and(answer(local.reply(ticket).await?));
+            for request_id in Vec::from_iter(wave.iter().map(|commit| submit(local, &verb(commit)))) {
+                outcome = outcome.and(answer(local.reply(request_id).await?));
             }
         }
         outcome.map_err(|error| error.to_string())
     }
 }
 
-fn submit(local: &mut Local, verb: &Verb) -> Ticket {
-    local.submit(local.cell(), Command::Coordinator { which: NUMBER, input: verb.encode(&[]) })
+fn submit(local: &mut Local, verb: &Verb) -> RequestId {
+    local.submit(local.home_shard(), Command::Coordinator { which: NUMBER, input: verb.encode(&[]) })
 }
 
 fn answer<A: DeserializeOwned>(reply: Reply) -> Result<A, Error> {

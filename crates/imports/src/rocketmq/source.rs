@@ -7,7 +7,7 @@
 use super::READER_GROUP;
 use super::connection::{Connections, refusal};
 use crate::logs::batches::Packer;
-use crate::logs::source::{Page, Source, Survey, Wanted, shrunk};
+use crate::logs::source::{Inventory, Page, Source, Wanted, shrunk};
 use crate::logs::{Access, Choice};
 use contract::memory::ClientMemory;
 use head_rocketmq::message::{self, Message, Writer};
@@ -117,8 +117,8 @@ impl RocketMqSource {
 impl Source for RocketMqSource {
     const REST: Duration = Duration::from_millis(250);
 
-    fn survey(&mut self) -> Result<Survey, String> {
-        super::inventory::survey(&mut self.connections, &self.choice)
+    fn inventory(&mut self) -> Result<Inventory, String> {
+        super::inventory::inventory(&mut self.connections, &self.choice)
     }
 
     fn read(&mut self, wanted: &[Wanted], _wait: Duration) -> Vec<Result<Page, String>> {

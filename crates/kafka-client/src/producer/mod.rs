@@ -460,11 +460,11 @@ impl Producer {
             return Ok(());
         }
         // After a failed batch, the broker rejects all later batches as out of order.
-        let follows_gap = code == Some(ErrorCode::OutOfOrderSequenceNumber) && !self.again.is_empty();
+        let is_after_gap = code == Some(ErrorCode::OutOfOrderSequenceNumber) && !self.again.is_empty();
         // The topic may be new or may have moved.
         let stale = code == Some(ErrorCode::UnknownTopicOrPartition) || code == Some(ErrorCode::UnknownTopicId);
-        if error_names::is_retriable(error_code) || follows_gap || stale {
-            if !follows_gap {
+        if error_names::is_retriable(error_code) || is_after_gap || stale {
+            if !is_after_gap {
                 self.why_again = error_names::name_of(error_code);
             }
             self.again.push(batch);

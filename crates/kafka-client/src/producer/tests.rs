@@ -19,7 +19,7 @@ const REQUEST_BYTES_MAX: u32 = 1 << 26;
 
 /// The fake broker's handling of one produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Handling {
     Well,
     /// Reject with this error code.
     Refused(i16),
@@ -44,8 +44,8 @@ struct Broker {
 }
 
 impl Broker {
-    /// `fates` apply to the first produce requests. Later requests succeed.
-    fn start(fates: Vec<Fate>, batch_bytes_max: usize) -> Broker {
+    /// `outcomes` apply to the first produce requests. Later requests succeed.
+    fn start(outcomes: Vec<Handling>, batch_bytes_max: usize) -> Broker {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let log = Arc::new(Mutex::new(Log::default()));
@@ -53,14 +53,14 @@ impl Broker {
         // The thread blocks in `accept` until the process exits.
         std::thread::spawn(move || {
             for stream in listener.incoming() {
-                serve(stream.unwrap(), &shared, &fates, batch_bytes_max);
+                serve(stream.unwrap(), &shared, &outcomes, batch_bytes_max);
             }
         });
         Broker { address, log }
     }
 }
 
-fn serve(mut stream: TcpStream, log: &Mutex<Log>, fates: &[Fate], batch_bytes_max: usize) {
+fn serve(mut stream: TcpStream, log: &Mutex<Log>, outcomes: &[Handling], batch_bytes_max: usize) {
     let mut input = BytesMut::new();
     let mut chunk = [0; 65536];
     loop {
@@ -68,11 +68,11 @@ fn serve(mut stream: TcpStream, log: &Mutex<Log>, fates: &[Fate], batch_bytes_ma
             Some(request) => {
                 let flexible = request.key.has_flexible_response_header(request.version);
                 let mut writer = Writer::response(request.correlation_id, flexible);
-                if !answer(&request, &mut writer, log, fates, batch_bytes_max) {
+                if !answer(&request, &mut writer, log, outcomes, batch_bytes_max) {
                     return;
                 }
-                for piece in writer.finish() {
-                    if stream.write_all(&piece).is_err() {
+                for part in writer.finish() {
+                    if stream.write_all(&part).is_err() {
                         return;
                     }
                 }
@@ -90,7 +90,7 @@ fn answer(
     request: &frame::Frame,
     writer: &mut Writer,
     log: &Mutex<Log>,
-    fates: &[Fate],
+    outcomes: &[Handling],
     batch_bytes_max: usize,
 ) -> bool {
     let format = Format { version: request.version, flexible: request.key.is_flexible(request.version) };
@@ -121,14 +121,14 @@ fn answer(
             let asked = ProduceRequest::read(&mut Reader::new(request.body.clone()), format).unwrap();
             let bytes = asked.topic_data[0].partition_data[0].records.clone().unwrap();
             let mut log = log.lock().unwrap();
-            let fate = fates.get(log.produce_requests).copied().unwrap_or(Fate::Well);
+            let outcome = outcomes.get(log.produce_requests).copied().unwrap_or(Handling::Well);
             log.produce_requests += 1;
-            let (error_code, base_offset) = match fate {
-                Fate::Unheard => return false,
-                Fate::Refused(error_code) => (error_code, -1),
-                Fate::Well | Fate::NoReply => append(&mut log, &bytes, batch_bytes_max),
+            let (error_code, base_offset) = match outcome {
+                Handling::Unheard => return false,
+                Handling::Refused(error_code) => (error_code, -1),
+                Handling::Well | Handling::NoReply => append(&mut log, &bytes, batch_bytes_max),
             };
-            if fate == Fate::NoReply {
+            if outcome == Handling::NoReply {
                 return false;
             }
             let partition = PartitionProduceResponse {
@@ -233,23 +233,31 @@ fn hundred() -> Vec<String> {
 
 #[test]
 fn transient_failures_never_duplicate_or_reorder_records() {
-    const BUSY: Fate = Fate::Refused(19);
-    let fates: [&[Fate]; 8] = [
+    const BUSY: Handling = Handling::Refused(19);
+    let outcomes: [&[Handling]; 8] = [
         &[],
         &[BUSY],
-        &[Fate::Well, BUSY, Fate::Well, Fate::Well, BUSY],
-        &[Fate::Well, Fate::Unheard],
-        &[Fate::Well, Fate::NoReply],
-        &[Fate::NoReply, Fate::Unheard, BUSY, Fate::NoReply, BUSY, BUSY],
-        &[Fate::Refused(6), Fate::Well, Fate::Refused(3), Fate::Well, Fate::Refused(56)],
-        &[Fate::Well, Fate::Well, Fate::Unheard, Fate::Well, Fate::Unheard, Fate::Well, Fate::NoReply],
+        &[Handling::Well, BUSY, Handling::Well, Handling::Well, BUSY],
+        &[Handling::Well, Handling::Unheard],
+        &[Handling::Well, Handling::NoReply],
+        &[Handling::NoReply, Handling::Unheard, BUSY, Handling::NoReply, BUSY, BUSY],
+        &[Handling::Refused(6), Handling::Well, Handling::Refused(3), Handling::Well, Handling::Refused(56)],
+        &[
+            Handling::Well,
+            Handling::Well,
+            Handling::Unheard,
+            Handling::Well,
+            Handling::Unheard,
+            Handling::Well,
+            Handling::NoReply,
+        ],
     ];
-    for fates in fates {
-        let broker = Broker::start(fates.to_vec(), usize::MAX);
+    for outcomes in outcomes {
+        let broker = Broker::start(outcomes.to_vec(), usize::MAX);
         let (outcome, written) = write_hundred(&broker);
-        assert_eq!(outcome, Ok(()), "{fates:?}");
-        assert_eq!(broker.log.lock().unwrap().values, hundred(), "{fates:?}");
-        assert_eq!((written.records, written.last_offset), (100, Some(99)), "{fates:?}");
+        assert_eq!(outcome, Ok(()), "{outcomes:?}");
+        assert_eq!(broker.log.lock().unwrap().values, hundred(), "{outcomes:?}");
+        assert_eq!((written.records, written.last_offset), (100, Some(99)), "{outcomes:?}");
     }
 }
 
@@ -264,7 +272,7 @@ fn batches_that_are_too_large_are_halved_while_others_are_under_way() {
 
 #[test]
 fn a_permanent_error_stops_the_producer_and_names_the_records() {
-    let broker = Broker::start(vec![Fate::Well, Fate::Refused(87)], usize::MAX);
+    let broker = Broker::start(vec![Handling::Well, Handling::Refused(87)], usize::MAX);
     let (outcome, written) = write_hundred(&broker);
     let expected =
         ProduceError::Refused { first_number: 11, last_number: 20, partition: 0, error_code: 87, message: None };
@@ -290,7 +298,7 @@ fn records_before_an_invalid_record_are_written() {
 #[test]
 fn retries_keep_the_order_without_idempotence() {
     // The broker appends unsequenced batches in arrival order.
-    let broker = Broker::start(vec![Fate::Well, Fate::Refused(19)], usize::MAX);
+    let broker = Broker::start(vec![Handling::Well, Handling::Refused(19)], usize::MAX);
     let mut client = Client::connect(&broker.address, config()).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, ProducerOptions { acks: Acks::Leader, ..WANTED }).unwrap();

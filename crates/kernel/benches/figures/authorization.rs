@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Measures the two decisions of one publish. The goal is 100 ns, and `docs/benchmarks/fairness.md` has the results.
 
-use kernel::auth::entries::{Account, Fact, FactKey, Grant, NameGrant};
-use kernel::auth::{Access, Action, EVERYONE, Kind, Names, Principal, Resource, Rule, Verdict, decide};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, NameGrant, UserDefinition};
+use kernel::auth::{Access, Action, AuthDecision, EVERYONE, Kind, Names, Principal, Resource, Rule, decide};
 use model::NamespaceId;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub fn measure() {
     let literals: Vec<Rule> = names.iter().map(|name| allow(Names::Literal(name.as_str().into()))).collect();
     let prefixes: Vec<Rule> =
         names.iter().map(|name| allow(Names::Prefix(name.replace("orders", "").into()))).collect();
-    let denial = Rule { user: EVERYONE.into(), verdict: Verdict::Deny, ..allow(Names::Prefix("secret".into())) };
+    let denial = Rule { user: EVERYONE.into(), verdict: AuthDecision::Deny, ..allow(Names::Prefix("secret".into())) };
     for (title, who) in [
         ("the expression .*", ann(".*", &[])),
         ("the expression ^team-", ann("^team-", &[])),
@@ -28,7 +28,7 @@ pub fn measure() {
     ] {
         let may_write = |name: &str| {
             let topic = Resource::Topic { namespace: HERE, name: black_box(name) };
-            decide(black_box(&who), HERE, topic, Action::Write) == Verdict::Allow
+            decide(black_box(&who), HERE, topic, Action::Write) == AuthDecision::Allow
         };
         let run = |_| {
             let start = Instant::now();
@@ -43,10 +43,10 @@ pub fn measure() {
 /// A user with one expression for change, write and read, and with rules.
 fn ann(expression: &str, rules: &[Rule]) -> Principal {
     let mut access = Access::default();
-    access.apply(FactKey::User("ann".into()), Some(Fact::User(Account::default())));
+    access.apply(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(UserDefinition::default())));
     let [change, write, read] = [expression; 3].map(Arc::from);
     let names = Some(NameGrant { change, write, read, nameless_topic: "the.default".into() });
-    access.apply(FactKey::Grant(HERE, "ann".into()), Some(Fact::Grant(Grant { names, keys: Vec::new() })));
+    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, keys: Vec::new() })));
     for (key, fact) in rules.iter().map(|rule| rule.put(HERE)) {
         access.apply(key, fact);
     }

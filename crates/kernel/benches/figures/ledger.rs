@@ -3,7 +3,7 @@
 
 use crate::meters::{Started, resident_bytes};
 use kernel::ledger::queue::*;
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::sync::Arc;
 
 struct Plenty;
@@ -25,13 +25,13 @@ fn filled(count: u64) -> Ledger {
 fn attach(records_max: Option<u32>) -> Attach {
     Attach {
         consumer: ConsumerId(1),
-        holder: HolderId(1),
+        connection: ConnectionId(1),
         priority: 0,
         no_ack: false,
         exclusive: false,
         records_max,
         bytes_max: None,
-        room_bytes: None,
+        available_bytes: None,
     }
 }
 
@@ -43,7 +43,7 @@ pub fn measure() {
             let mut ledger = filled(100);
             let mut out = Vec::new();
             // Used once, and idle again.
-            let handle = match ledger.take(Now::default(), HolderId(1), false, &Plenty, &mut out) {
+            let handle = match ledger.take(Now::default(), ConnectionId(1), false, &Plenty, &mut out) {
                 Taken::Grant(grant) => grant.handle,
                 other => panic!("{other:?}"),
             };

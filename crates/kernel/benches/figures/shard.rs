@@ -4,8 +4,8 @@
 use crate::meters::resident_bytes;
 use bytes::Bytes;
 use kernel::api::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use kernel::api::queue::{Bind, BindTo, Consume, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueSettings};
-use kernel::api::queue::{Route, RoutedTopicSettings, Settle, SettleAction};
+use kernel::api::queue::{Bind, BindTo, Consume, DeclareExchange, DeclareQueue, Lifetime, QueueSettings};
+use kernel::api::queue::{ExchangeSettings, Route, Settle, SettleAction};
 use kernel::auth::Principal;
 use kernel::ledger::queue::ConsumerId;
 use kernel::routing::{Arguments, Kind};
@@ -14,8 +14,8 @@ use kernel::shard::{Loader, Shard, ShardConfig};
 use kernel::{Ctx, Effect, Reply};
 use model::batch::{Batch, NewRecord, Numbering, build};
 use model::storage::{BlobDone, BlobOp, WalDone, WalOp, WalOpened};
-use model::{HolderId, NamespaceId};
-use model::{Lsn, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId};
+use model::{Lsn, Now, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardEpoch, TopicId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,7 +52,7 @@ impl Bench {
             settings: TopicSettings::default(),
             validate_only: false,
         };
-        self.shard.submit(self.now, &ctx(1), Ticket(0), Command::DeclareTopic(declare));
+        self.shard.submit(self.now, &ctx(1), RequestId(0), Command::DeclareTopic(declare));
         self.drain();
     }
 
@@ -68,12 +68,12 @@ impl Bench {
                     Effect::Reply { reply, .. } => {
                         self.replies += 1;
                         let bad = matches!(reply, Reply::Published(Err(_)) | Reply::Read(Err(_)));
-                        assert!(!bad, "{reply:?} {:?}", self.shard.figures());
+                        assert!(!bad, "{reply:?} {:?}", self.shard.stats());
                     }
-                    Effect::Deliver { holder, deliveries } => {
+                    Effect::Deliver { connection, deliveries } => {
                         let leases = deliveries.iter().map(|delivery| delivery.lease).collect();
                         let settle = Command::Settle(Settle { leases, how: SettleAction::Ack });
-                        self.shard.submit(self.now, &ctx(holder.0), Ticket(0), settle);
+                        self.shard.submit(self.now, &ctx(connection.0), RequestId(0), settle);
                         any = true;
                     }
                     Effect::Wal(WalOp::Append { lsn, .. }) => durable = Some(lsn),
@@ -109,8 +109,8 @@ impl Bench {
     }
 }
 
-fn ctx(holder: u64) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) }
+fn ctx(connection: u64) -> Ctx {
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) }
 }
 
 fn batch_of(value_bytes: usize, numbering: Numbering) -> Batch {
@@ -124,7 +124,7 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
     bench.declare(1, partitions as u32);
     let plain = batch_of(value_bytes, Numbering::NONE);
     bench.replies = 0;
-    let holder = ctx(1);
+    let connection = ctx(1);
     let batches: Vec<Batch> = match numbered {
         false => Vec::new(),
         true => (0..count / partitions + 1)
@@ -149,9 +149,9 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
             origin: Origin::VERBATIM,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        bench.shard.submit(bench.now, &holder, Ticket(number), Command::Publish(publish));
+        bench.shard.submit(bench.now, &connection, RequestId(number), Command::Publish(publish));
         if number % a_drain == a_drain - 1 {
             bench.drain();
         }
@@ -163,7 +163,7 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
         "append {name}: {} ns a batch of {} bytes ({} spills, computed elsewhere {} ms, longest drain {} us)",
         took.as_nanos() / u128::from(count),
         plain.bytes().len(),
-        bench.shard.figures().spills,
+        bench.shard.stats().spills,
         bench.work.as_millis(),
         bench.longest.as_micros(),
     );
@@ -223,9 +223,9 @@ pub fn reading_the_tail() {
             origin: Origin::VERBATIM,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        bench.shard.submit(bench.now, &ctx(1), Ticket(number), Command::Publish(publish));
+        bench.shard.submit(bench.now, &ctx(1), RequestId(number), Command::Publish(publish));
         if number % 10 == 9 {
             bench.drain();
         }
@@ -242,12 +242,12 @@ pub fn reading_the_tail() {
             leader_epoch: None,
             watch: None,
         };
-        bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Read(read));
+        bench.shard.submit(bench.now, &ctx(1), RequestId(0), Command::Read(read));
         bench.shard.finish(bench.now);
         let Some(Effect::Reply { reply: Reply::Read(Ok(reply)), .. }) = bench.shard.poll_effect() else {
             panic!("a read is answered at once")
         };
-        from += reply.pieces.len() as u64;
+        from += reply.chunks.len() as u64;
         reads += 1;
     }
     let took = started.elapsed();
@@ -262,15 +262,14 @@ pub fn reading_the_tail() {
 pub fn subscribers() {
     const COUNT: u64 = 50_000;
     let mut bench = Bench::new(8 << 20);
-    let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
-    let topic =
-        DeclareRoutedTopic { id: TopicId([1; 16]), name: "r".into(), settings, by_policy: false, is_given: false };
-    bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::DeclareRoutedTopic(topic));
+    let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Pattern)));
+    let topic = DeclareExchange { id: TopicId([1; 16]), name: "r".into(), settings, by_policy: false, is_given: false };
+    bench.shard.submit(bench.now, &ctx(1), RequestId(0), Command::DeclareExchange(topic));
     bench.drain();
     let mut measure = |what: &str, command: fn(&str) -> Command| {
         let before = resident_bytes();
         for number in 0..COUNT {
-            bench.shard.submit(bench.now, &ctx(number), Ticket(0), command(&format!("device-{number}")));
+            bench.shard.submit(bench.now, &ctx(number), RequestId(0), command(&format!("device-{number}")));
             bench.drain();
         }
         println!("{what}: {} bytes", resident_bytes().saturating_sub(before) / COUNT);
@@ -292,8 +291,8 @@ pub fn subscribers() {
         let priority = 0;
         let no_ack = false;
         let exclusive = true;
-        let room_bytes = 1 << 16;
-        Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+        let available_bytes = 1 << 16;
+        Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, available_bytes })
     });
     measure("left by an acknowledged record", |name| {
         let origin = Origin::of_head(7);

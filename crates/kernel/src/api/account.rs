@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 /// The namespace and the user that some state counts against.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Payer {
+pub struct Account {
     pub namespace: NamespaceId,
     pub user: Option<Arc<str>>,
 }
 
-impl Payer {
-    pub fn of(ctx: &Ctx) -> Payer {
-        Payer { namespace: ctx.namespace, user: ctx.user().cloned() }
+impl Account {
+    pub fn of(ctx: &Ctx) -> Account {
+        Account { namespace: ctx.namespace, user: ctx.user().cloned() }
     }
 
-    /// Moves this payer's sum from `before_bytes` to `after_bytes`.
+    /// Moves this account's sum from `before_bytes` to `after_bytes`.
     pub(crate) fn resize(&self, tally: &mut Tally, before_bytes: u64, after_bytes: u64) {
         let change = Footprint { bytes: before_bytes.abs_diff(after_bytes), queue_count: 0 };
         if after_bytes > before_bytes {
@@ -35,9 +35,9 @@ impl Payer {
         [&self.namespace.0.to_le_bytes()[..], self.user.as_deref().unwrap_or_default().as_bytes()].concat().into()
     }
 
-    pub(crate) fn decode(value: &[u8]) -> Option<Payer> {
+    pub(crate) fn decode(value: &[u8]) -> Option<Account> {
         let (namespace, user) = value.split_first_chunk()?;
         let user = Some(str::from_utf8(user).ok()?).filter(|user| !user.is_empty());
-        Some(Payer { namespace: NamespaceId(u64::from_le_bytes(*namespace)), user: user.map(Arc::from) })
+        Some(Account { namespace: NamespaceId(u64::from_le_bytes(*namespace)), user: user.map(Arc::from) })
     }
 }

@@ -9,7 +9,7 @@ use crate::api::queue::Delivery;
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::sync::Arc;
 
-pub use crate::ledger::queue::Standing;
+pub use crate::ledger::queue::RecordStatus;
 
 /// One reply holds at most this many records.
 pub const RECORDS_MAX: u32 = 1_024;
@@ -41,7 +41,7 @@ pub struct Browsed {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct BrowsedRecord {
-    /// The lease is only a position. The consumer is the holder's consumer that has the record, if any.
+    /// The lease is only a position. The consumer is the connection's consumer that has the record, if any.
     pub delivery: Delivery,
-    pub standing: Standing,
+    pub status: RecordStatus,
 }

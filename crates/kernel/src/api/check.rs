@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The demand of a topic for valid records, and the contract with the validator that a driver supplies.
 //!
-//! Owns: the settings that make a check, the questions and the verdicts. Must not know: what a schema is.
+//! Owns: the settings that make a check, the requests and the validation results. Must not know: what a schema is.
 //!
 //! ```text
 //! records for a checked topic -> Validator::passes_at_once -> append
@@ -11,7 +11,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::batch::Batch;
-use model::{HolderId, NamespaceId, Now};
+use model::{ConnectionId, NamespaceId, Now};
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub const SUBJECT: &str = "schema.subject";
 pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";
 
-/// A verdict lists at most this many records. A full list also rejects all records behind its last record.
-pub const FLAWS_MAX: usize = 8_192;
+/// A validation result lists at most this many records. A full list also rejects all records behind its last record.
+pub const VIOLATIONS_MAX: usize = 8_192;
 
 /// The demand on one part of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, BorshSerialize, BorshDeserialize)]
@@ -59,7 +59,7 @@ impl Check {
     }
 }
 
-/// The check of a routed topic, for the records that clients publish there under some keys.
+/// The check of an exchange, for the records that clients publish there under some keys.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct KeyCheck {
     /// Words between dots, with `*` for one word and a final `#` for any number of words.
@@ -69,30 +69,30 @@ pub struct KeyCheck {
 
 /// Asks whether records may enter a topic.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct ValidationRequest {
     pub namespace: NamespaceId,
-    /// The topic or the routed topic that has the check.
+    /// The topic or the exchange that has the check.
     pub topic: Arc<str>,
     pub check: Arc<Check>,
     pub batch: Batch,
-    /// The asking shard is the namespace's cell, and so reports every change through [`Validator::forget`].
-    pub is_in_cell: bool,
+    /// The asking shard is the namespace's home shard, and so reports every change through [`Validator::forget`].
+    pub is_in_home_shard: bool,
 }
 
 /// One invalid record.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Flaw {
+pub struct Violation {
     /// The record's position in its batch.
     pub index: u32,
     pub reason: Arc<str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ValidationResult {
     Valid,
     /// At least one record, by ascending index.
-    Invalid(Arc<[Flaw]>),
-    /// The validator could not reach the schemas. A later question may succeed.
+    Invalid(Arc<[Violation]>),
+    /// The validator could not reach the schemas. A later request may succeed.
     Unavailable,
 }
 
@@ -102,7 +102,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Rejection {
     /// At least one record, by ascending index.
-    pub flaws: Arc<[Flaw]>,
+    pub violations: Arc<[Violation]>,
     /// [`crate::api::queue::Routed::queues`] for the other records.
     pub rest_queues: u32,
     /// [`crate::api::queue::Routed::refused`] for the other records.
@@ -110,57 +110,57 @@ pub struct Rejection {
 }
 
 impl Rejection {
-    pub fn new(flaws: Arc<[Flaw]>) -> Box<Rejection> {
-        Box::new(Rejection { flaws, rest_queues: 0, rest_refused: 0 })
+    pub fn new(violations: Arc<[Violation]>) -> Box<Rejection> {
+        Box::new(Rejection { violations, rest_queues: 0, rest_refused: 0 })
     }
 
     /// The reason why this record is invalid. `None` for a valid record.
     pub fn reason_of(&self, index: u32) -> Option<&Arc<str>> {
-        reason_of(&self.flaws, index)
+        reason_of(&self.violations, index)
     }
 }
 
 /// Shows the reason of the first invalid record.
 impl fmt::Display for Rejection {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(self.flaws.first().map_or("the record is invalid", |flaw| &flaw.reason))
+        out.write_str(self.violations.first().map_or("the record is invalid", |violation| &violation.reason))
     }
 }
 
-pub(crate) fn reason_of(flaws: &[Flaw], index: u32) -> Option<&Arc<str>> {
-    match flaws.binary_search_by_key(&index, |flaw| flaw.index) {
-        Ok(at) => Some(&flaws[at].reason),
-        Err(at) => flaws.last().filter(|_| at >= FLAWS_MAX).map(|flaw| &flaw.reason),
+pub(crate) fn reason_of(violations: &[Violation], index: u32) -> Option<&Arc<str>> {
+    match violations.binary_search_by_key(&index, |violation| violation.index) {
+        Ok(at) => Some(&violations[at].reason),
+        Err(at) => violations.last().filter(|_| at >= VIOLATIONS_MAX).map(|violation| &violation.reason),
     }
 }
 
-/// Questions for the driver, each under its [`Validator::fingerprint`]. All questions share a namespace.
+/// Requests for the driver, each under its [`Validator::fingerprint`]. All requests share a namespace.
 #[derive(Debug)]
 pub struct Deferral {
-    /// The holder whose command waits. `None` for records that have no publisher any more.
-    pub holder: Option<HolderId>,
+    /// The connection whose command waits. `None` for records that have no publisher any more.
+    pub connection: Option<ConnectionId>,
     /// The publishing user. The driver lets users take turns.
     pub user: Option<Arc<str>>,
-    pub questions: Vec<(u64, Question)>,
+    pub requests: Vec<(u64, ValidationRequest)>,
 }
 
-/// The answer to a [`Deferral`]: one verdict for each fingerprint.
+/// The answer to a [`Deferral`]: one validation result for each fingerprint.
 #[derive(Debug)]
-pub struct Verdicts {
-    pub holder: Option<HolderId>,
-    pub verdicts: Vec<(u64, Verdict)>,
+pub struct ValidationResults {
+    pub connection: Option<ConnectionId>,
+    pub verdicts: Vec<(u64, ValidationResult)>,
 }
 
 /// The part of a driver that knows schemas. The shard calls these methods, so none of them may block.
 pub trait Validator: fmt::Debug + Send + Sync {
     /// True if the validator knows at once that every record is valid. False leads to a [`Deferral`].
     ///
-    /// `steps` counts the work for the earlier questions of the same command, and grows with this question.
-    fn passes_at_once(&self, now: Now, question: &Question, steps: &mut u64) -> bool;
-    /// A hash of everything that the verdict depends on. A client must be unable to cause a collision.
-    fn fingerprint(&self, question: &Question) -> u64;
-    /// The number of the coordinator whose notes decide the verdicts.
+    /// `steps` counts the work for the earlier requests of the same command, and grows with this request.
+    fn passes_at_once(&self, now: Now, request: &ValidationRequest, steps: &mut u64) -> bool;
+    /// A hash of everything that the validation result depends on. A client must be unable to cause a collision.
+    fn fingerprint(&self, request: &ValidationRequest) -> u64;
+    /// The number of the coordinator whose key-value pairs decide the validation results.
     fn coordinator(&self) -> u8;
-    /// That coordinator's notes have changed in this namespace, or in any namespace.
+    /// That coordinator's key-value pairs have changed in this namespace, or in any namespace.
     fn forget(&self, namespace: Option<NamespaceId>);
 }

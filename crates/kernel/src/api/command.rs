@@ -7,20 +7,20 @@ pub use crate::api::topic_settings::{ACK_SETTING, Ack, Compaction, TopicSettings
 
 use crate::api::find::Find;
 use crate::api::lease::{Acquire, Manage, Resolve};
-use crate::api::query::Survey;
+use crate::api::query::QueueQuery;
 use crate::api::queue::{
-    Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
-    RoutedTopicSettings, Settle,
+    Alter, Atomic, Bind, Consume, Credit, DeclareExchange, DeclareQueue, ExchangeSettings, Handshake, QueueSettings,
+    Recall, Route, Settle,
 };
 use crate::api::transaction::{self, Identity, InTransaction};
-use crate::auth::{self, Action, Principal, Resource, Verdict};
+use crate::auth::{self, Action, AuthDecision, Principal, Resource};
 use crate::ledger::queue::ConsumerId;
 use crate::mirror::{self, logs, state};
 use crate::telemetry::refusal::Values;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
-use model::{HolderId, LeaderEpoch, NamespaceId, Offset, PartitionId, TopicId};
+use model::{ConnectionId, LeaderEpoch, NamespaceId, Offset, PartitionId, TopicId};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub struct Ctx {
     pub principal: Principal,
     pub namespace: NamespaceId,
     /// The recipient of replies and wakes.
-    pub holder: HolderId,
+    pub connection: ConnectionId,
 }
 
 impl Ctx {
@@ -59,7 +59,7 @@ impl Ctx {
     /// Like [`Ctx::may`] without a log line, where a denial refuses no request: to filter a list, or to try a second
     /// right.
     pub fn allows(&self, resource: Resource<'_>, action: Action) -> bool {
-        auth::decide(&self.principal, self.namespace, resource, action) == Verdict::Allow
+        auth::decide(&self.principal, self.namespace, resource, action) == AuthDecision::Allow
     }
 
     /// Like [`Ctx::may`] for a request that needs no grant. Only a rule that denies refuses such a request.
@@ -125,10 +125,10 @@ impl Ctx {
         Ctx { principal: self.principal.clone().unchecked(), ..*self }
     }
 
-    /// Returns the same holder without any check, for a head that has already asked on the client's behalf.
+    /// Returns the same connection without any check, for a head that has already asked on the client's behalf.
     pub fn as_system(&self) -> Ctx {
         // Unchecked: each caller gives its own reason.
-        Ctx { principal: Principal::System, namespace: self.namespace, holder: self.holder }
+        Ctx { principal: Principal::System, namespace: self.namespace, connection: self.connection }
     }
 }
 
@@ -145,12 +145,12 @@ pub enum Command {
     Locate(Locate),
     /// Advances a partition's start offset. Replies once the trim is durable.
     Trim(Trim),
-    /// Creates a topic in the namespace's cell. Replies once every partition is durable and usable.
+    /// Creates a topic in the namespace's home shard. Replies once every partition is durable and usable.
     DeclareTopic(DeclareTopic),
-    /// Changes a topic's settings or adds partitions, in the namespace's cell. Replies once every shard has applied the
-    /// change durably.
+    /// Changes a topic's settings or adds partitions, in the namespace's home shard. Replies once every shard has
+    /// applied the change durably.
     AlterTopic(AlterTopic),
-    /// Deletes a topic and its records, in the namespace's cell. Replies once the deletion is durable.
+    /// Deletes a topic and its records, in the namespace's home shard. Replies once the deletion is durable.
     DeleteTopic { topic: TopicId },
     /// Describes a partition.
     Describe(Describe),
@@ -159,13 +159,15 @@ pub enum Command {
     /// An opaque request to a head's coordinator. Replies once the coordinator's decision is durable.
     Coordinator { which: u8, input: Bytes },
     /// Like `Coordinator`, for a request that carries records. The request waits for room in line with publishes, so
-    /// the coordinator may get the request after the holder's `Gone`.
+    /// the coordinator may get the request after the connection's `Gone`.
     PublishVia { which: u8, input: Bytes },
-    /// Like `Coordinator`, but the coordinator stages its notes until this writer's transaction ends.
+    /// Like `Coordinator`, but the coordinator stages its key-value pairs until this writer's transaction ends.
     CoordinatorIn { transaction: Box<InTransaction>, producer: Identity, which: u8, input: Bytes },
-    /// Begins, joins, ends or lists transactions, in the namespace's cell. Replies with [`crate::Reply::Transaction`].
+    /// Begins, joins, ends or lists transactions, in the namespace's home shard.
+    /// Replies with [`crate::Reply::Transaction`].
     Transaction(Box<transaction::Request>),
-    /// The holder has disconnected: ends its watches, releases its leases and deletes its exclusive queues. No reply.
+    /// The connection has disconnected: ends its watches, releases its leases and deletes its exclusive queues.
+    /// No reply.
     Gone,
     /// Finds records by key or message id. Replies with [`crate::Reply::Found`].
     Find(Box<Find>),
@@ -173,20 +175,20 @@ pub enum Command {
     // These commands concern timed leases (`lease.rs`) and go to the shard of their partitions.
     /// Leases records to a group. Replies with [`crate::Reply::Acquired`].
     Acquire(Box<Acquire>),
-    /// Makes the holder's waiting polls with this number reply without records. No reply of its own.
+    /// Makes the connection's waiting polls with this number reply without records. No reply of its own.
     CancelPoll { poll: u64 },
     /// Ends or extends leases. Replies with [`crate::Reply::Resolved`].
     Resolve(Box<Resolve>),
     /// Creates, resets, deletes or describes groups' ledgers. Replies with [`crate::Reply::Ledgers`].
     Ledgers(Box<Manage>),
 
-    // The remaining commands concern queues (`queue.rs`) and go to the namespace's cell.
-    /// Creates or finds a routed topic. Replies with [`crate::Reply::RoutedTopic`].
-    DeclareRoutedTopic(DeclareRoutedTopic),
-    /// Changes a routed topic's settings. Replies with [`crate::Reply::Done`].
-    AlterRoutedTopic(Alter<RoutedTopicSettings>),
-    /// Deletes a routed topic and all bindings from and to it. Replies with [`crate::Reply::Done`].
-    DeleteRoutedTopic { name: Arc<str>, if_unused: bool },
+    // The remaining commands concern queues (`queue.rs`) and go to the namespace's home shard.
+    /// Creates or finds an exchange. Replies with [`crate::Reply::Exchange`].
+    DeclareExchange(DeclareExchange),
+    /// Changes an exchange's settings. Replies with [`crate::Reply::Done`].
+    AlterExchange(Alter<ExchangeSettings>),
+    /// Deletes an exchange and all bindings from and to it. Replies with [`crate::Reply::Done`].
+    DeleteExchange { name: Arc<str>, if_unused: bool },
     /// Creates or finds a queue. Replies with [`crate::Reply::Queue`].
     DeclareQueue(DeclareQueue),
     /// Changes a queue's settings. Replies with [`crate::Reply::Done`].
@@ -201,7 +203,7 @@ pub enum Command {
     Bind(Bind),
     /// Removes a binding. Replies with [`crate::Reply::Done`], even if the binding does not exist.
     Unbind(Bind),
-    /// Publishes a batch through a routed topic. Replies with [`crate::Reply::Routed`].
+    /// Publishes a batch through an exchange. Replies with [`crate::Reply::Routed`].
     Route(Box<Route>),
     /// Cancels delayed records. Replies with [`crate::Reply::Done`].
     Recall(Recall),
@@ -211,7 +213,7 @@ pub enum Command {
     Atomic(Box<Atomic>),
     /// Starts a consumer. Replies with [`crate::Reply::Done`] before the first delivery.
     Consume(Consume),
-    /// Stops a consumer; its unsettled records stay leased to its holder. Replies with [`crate::Reply::Done`].
+    /// Stops a consumer; its unsettled records stay leased to its connection. Replies with [`crate::Reply::Done`].
     ///
     /// A consumer that `is_listening` first gets the records that it can take now. A departed one would lose them.
     Cancel { consumer: ConsumerId, is_listening: bool },
@@ -225,17 +227,17 @@ pub enum Command {
     Browse(crate::api::browse::Browse),
     /// Acknowledges, releases or rejects leased records. No reply.
     Settle(Settle),
-    /// Lists objects for operators. Replies with [`crate::Reply::Surveyed`].
-    Survey(Survey),
+    /// Lists objects for operators. Replies with [`crate::Reply::QueuesDescribed`].
+    DescribeQueues(QueueQuery),
 
-    /// From a driver, never from a head: memory for the holder's [`crate::api::queue::Demand`] of this number is
+    /// From a driver, never from a head: memory for the connection's [`crate::api::queue::Demand`] of this number is
     /// reserved. Replies with [`crate::Reply::Done`] behind the answers that the memory was for.
     Reserved { demand: u64, bytes: u64 },
 
     // A driver sends these commands for its session (`limits/backpressure/senders.rs`).
-    /// The holder's driver obeys [`crate::api::queue::Notice::Pause`] from now on. No reply.
+    /// The connection's driver obeys [`crate::api::queue::Notice::Pause`] from now on. No reply.
     Pipeline,
-    /// Follows the last command of a paused holder. No reply, but [`crate::api::queue::Notice::Resume`].
+    /// Follows the last command of a paused connection. No reply, but [`crate::api::queue::Notice::Resume`].
     Barrier,
 
     /// A request of a link between sites. Replies with [`crate::Reply::Mirror`].
@@ -249,7 +251,7 @@ pub(crate) enum Owner {
     Addressee,
     /// The meta shard.
     Meta,
-    /// The cell of the asker's namespace.
+    /// The home shard of the requester's namespace.
     Cell,
 }
 
@@ -263,8 +265,8 @@ impl Owner {
                 | logs::Request::Append { .. }
                 | logs::Request::Orphans { .. }
                 | logs::Request::ForgetOrphans { .. } => Owner::Addressee,
-                logs::Request::Standing
-                | logs::Request::SetStanding { .. }
+                logs::Request::SiteStatus
+                | logs::Request::SetSiteStatus { .. }
                 | logs::Request::Recopy { .. }
                 | logs::Request::PutTopic { .. }
                 | logs::Request::PromoteTopic { .. }
@@ -306,7 +308,7 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Credit(_)
             | Command::Reserved { .. }
-            | Command::Survey(Survey::Traffic)
+            | Command::DescribeQueues(QueueQuery::Traffic)
             | Command::Settle(_) => Owner::Addressee,
             Command::InitProducer
             | Command::Coordinator { which: crate::auth::ACCESS, .. }
@@ -317,10 +319,10 @@ impl Command {
             | Command::Coordinator { .. }
             | Command::CoordinatorIn { .. }
             | Command::Transaction(_)
-            | Command::DeclareRoutedTopic(_)
+            | Command::DeclareExchange(_)
             | Command::DeclareQueue(_)
-            | Command::AlterRoutedTopic(_)
-            | Command::DeleteRoutedTopic { .. }
+            | Command::AlterExchange(_)
+            | Command::DeleteExchange { .. }
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
@@ -336,7 +338,7 @@ impl Command {
             | Command::Take { .. }
             | Command::Peek(_)
             | Command::Browse(_)
-            | Command::Survey(_) => Owner::Cell,
+            | Command::DescribeQueues(_) => Owner::Cell,
             Command::Mirror(request) => Owner::of_link(request),
         }
     }
@@ -375,7 +377,7 @@ pub struct Publish {
     #[borsh(skip)]
     pub needs_sync: bool,
     /// The writer of a transactional batch. The batch's header has the producer id and the epoch.
-    pub writer: Option<Box<InTransaction>>,
+    pub transaction: Option<Box<InTransaction>>,
 }
 
 /// A precondition of a publish that the head cannot check itself.
@@ -400,7 +402,7 @@ pub struct Read {
     pub bytes_max: u32,
     pub isolation: Isolation,
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Sets a one-shot watch if this read reaches the end of the partition. The holder gets [`crate::Effect::Wake`]
+    /// Sets a one-shot watch if this read reaches the end of the partition. The connection gets [`crate::Effect::Wake`]
     /// with this number when more records are readable, the start moves, or the partition is deleted. A pending watch
     /// is free, so a head asks about a caught-up partition once, not once per poll.
     pub watch: Option<u64>,

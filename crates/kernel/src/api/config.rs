@@ -72,7 +72,7 @@ pub struct ShardConfig {
     /// The random part of this cluster's producer ids (`catalog/meta.rs`).
     pub producer_prefix: u16,
     /// A writer without a transaction expires after this time.
-    pub writer_expiry_ms: u64,
+    pub transactional_id_expiry_ms: u64,
     /// Validates the records for topics with a check. Without a validator, as in offline tools, every record passes.
     pub validator: Option<Arc<dyn Validator>>,
 }
@@ -102,7 +102,7 @@ impl Default for ShardConfig {
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,
             producer_prefix: 0,
-            writer_expiry_ms: 7 * 24 * 60 * 60 * 1000,
+            transactional_id_expiry_ms: 7 * 24 * 60 * 60 * 1000,
             validator: None,
         }
     }
@@ -173,8 +173,8 @@ impl Drop for UsagePart {
 
 /// The node's memory for declared objects and for the coordinators' state. Each shard gets a clone of one budget.
 ///
-/// One cell can hold nearly all objects, so the shards share the budget instead of splitting it. Each shard reports its
-/// usage at the end of a drain. Concurrent drains can therefore overshoot by their own declarations.
+/// One home shard can hold nearly all objects, so the shards share the budget instead of splitting it. Each shard
+/// reports its usage at the end of a drain. Concurrent drains can therefore overshoot by their own declarations.
 #[derive(Clone, Debug)]
 pub struct DeclaredBudget {
     pub bytes_max: u64,

@@ -5,39 +5,39 @@
 //! Owns: the contract between the shard and a coordinator.
 //! Must not know: what the coordinator manages.
 //!
-//! A coordinator is deterministic and does no IO. It persists its state as *notes*: opaque records that share a frame
-//! with the shard's other decisions. `apply` folds notes, both live and during replay.
+//! A coordinator is deterministic and does no IO. It persists its state as *key-value pairs*: opaque records that share
+//! a frame with the shard's other decisions. `apply` folds pairs, both live and during replay.
 //!
-//! A decision may also *act*: publish, bind or delete in the frame of its notes. A crash then keeps both or neither.
+//! A decision may also *act*: publish, bind or delete in the frame of its pairs. A crash then keeps both or neither.
 //!
 //! A coordinator may *convert* records for its bindings, for example to give them another key.
 //!
-//! The shard charges every note to a user and a namespace (`tables/account_usage.rs`), and bounds each payer
+//! The shard charges every pair to a user and a namespace (`tables/account_usage.rs`), and bounds each account
 //! (`limits/capacity.rs`).
 
-pub use crate::api::kv_pair::Note;
+pub use crate::api::kv_pair::KvPair;
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::{Command, Ctx};
 use crate::api::lease::FilterOf;
-use crate::api::live_state::{Arrival, Parting};
+use crate::api::live_state::{Arrival, HandoverState};
 use crate::api::origin::Origin;
 use crate::api::queue::{Route, Shedding};
 use crate::api::reply::Reply;
 use crate::auth::{Access, Action, KeyWords, OriginalOf, Resource};
 use crate::catalog::Catalog;
-use crate::limits::capacity::Room;
+use crate::limits::capacity::Capacity;
 use crate::telemetry::drops::{DropReason, Dropped};
 use bytes::Bytes;
 use model::batch::{Batch, Marker};
-use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, Offset, ProducerId, RequestId, TopicId};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-/// The memory of a note beside its bytes: an entry in a map, and two allocations.
-const NOTE_BYTES: usize = 160;
+/// The memory of a key-value pair beside its bytes: an entry in a map, and two allocations.
+const PAIR_BYTES: usize = 160;
 
 /// A deterministic state machine whose durable state lives in a shard's WAL.
 pub trait Coordinator: Any + Send {
@@ -49,16 +49,24 @@ pub trait Coordinator: Any + Send {
     fn permits(&self, ctx: &Ctx, _input: &Bytes) -> bool {
         ctx.may(Resource::Node, Action::Write)
     }
-    /// Handles one request and changes only volatile state. Durable changes are returned as notes. The shard passes the
-    /// notes to `apply` before the next call and before it releases the replies. A rejected decision does not roll back
-    /// volatile state: see [`DECISION_BYTES_MAX`].
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision;
-    /// Like `handle`, for a request inside this producer's open transaction. The notes must keep the request without
-    /// effect until [`Coordinator::ended`], and stay within [`crate::api::transaction::STAGED_BYTES_MAX`].
-    fn stage(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _producer: ProducerId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// Handles one request and changes only volatile state. Durable changes are returned as key-value pairs. The shard
+    /// passes the pairs to `apply` before the next call and before it releases the replies. A rejected decision does
+    /// not roll back volatile state: see [`DECISION_BYTES_MAX`].
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision;
+    /// Like `handle`, for a request inside this producer's open transaction. The key-value pairs must keep the request
+    /// without effect until [`Coordinator::ended`], and stay within [`crate::api::transaction::STAGED_BYTES_MAX`].
+    fn stage(
+        &mut self,
+        _now: Now,
+        ctx: &Ctx,
+        request_id: RequestId,
+        _producer: ProducerId,
+        _input: &Bytes,
+    ) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
-    /// Gives the staged requests of a transaction their effect, or drops them. The notes share the outcome's frame.
+    /// Gives the staged requests of a transaction their effect, or drops them.
+    /// The key-value pairs share the outcome's frame.
     fn ended(&mut self, _now: Now, _producer: ProducerId, _marker: Marker) -> Decision {
         Decision::default()
     }
@@ -76,7 +84,7 @@ pub trait Coordinator: Any + Send {
     fn is_query(&self, _input: &Bytes) -> bool {
         false
     }
-    /// True if the coordinator also serves a namespace that is not at home here. Any coordinator serves its queries.
+    /// True if the coordinator also serves a namespace that is not primary here. Any coordinator serves its queries.
     fn serves_mirrors(&self) -> bool {
         false
     }
@@ -94,59 +102,62 @@ pub trait Coordinator: Any + Send {
         false
     }
     /// Tells each change of the room in the log.
-    fn set_log_room(&mut self, _room: LogRoom) {}
+    fn set_log_capacity(&mut self, _capacity: LogCapacity) {}
     /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
     fn poll_timeout(&self) -> Option<u64> {
         None
     }
-    /// Handles a holder's disconnect.
-    fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
+    /// Handles a connection's disconnect.
+    fn handle_gone(&mut self, _now: Now, _connection: ConnectionId) -> Decision {
         Decision::default()
     }
     /// Ends the coordinator's work for a planned move. Returns the volatile state that a client could miss.
     ///
     /// Each open request must be in that state or get its reply here, or else its sender waits for ever.
-    fn hand_over(&self) -> Parting;
+    fn hand_over(&self) -> HandoverState;
 
-    /// Tells whether a mirror at another site gets the note with this key, and to which namespace the note belongs.
+    /// Tells whether a mirror at another site gets the key-value pair with this key, and to which
+    /// namespace the pair belongs.
     ///
-    /// A mirrored note may name topics by id, and queues and users by name. Its value must hold no id of a namespace,
-    /// a partition or a queue. A mirror applies the notes in the order of their keys, and the notes of different
-    /// namespaces may come from different sites. A coordinator with timers also needs [`Coordinator::set_resting`].
+    /// A mirrored pair may name topics by id, and queues and users by name. Its value must hold no id of a namespace,
+    /// a partition or a queue. A mirror applies the pairs in the order of their keys, and the pairs of different
+    /// namespaces may come from different sites. A coordinator with timers also needs [`Coordinator::set_suspended`].
     ///
-    /// A note with a message that a client has published must be a [`Mirroring::Message`], or a failback loses it.
+    /// A pair with a message that a client has published must be a [`Mirroring::Message`], or a failback loses it.
     fn mirroring(&self, key: &[u8]) -> Mirroring;
 
-    /// True if a mirror needs the notes before the records that follow them, as with a schema. Other notes wait for
-    /// the records before them, because a note may say that a record has been dealt with.
+    /// True if a mirror needs the key-value pairs before the records that follow them, as with a schema. Other pairs
+    /// wait for the records before them, because a pair may say that a record has been dealt with.
     fn precedes_records(&self) -> bool {
         false
     }
 
-    /// False for a mirrored note that clashes with the state of another namespace. The mirror leaves that note out.
-    fn fits_mirrored(&self, _note: &Note) -> bool {
+    /// False for a mirrored key-value pair that clashes with the state of another namespace.
+    /// The mirror leaves that note out.
+    fn fits_mirrored(&self, _pair: &KvPair) -> bool {
         true
     }
 
-    /// The notes for a forced promotion, which skip the numbers that the old home may have issued unseen.
+    /// The key-value pairs for a forced promotion, which skip the numbers that the old primary may have issued unseen.
     ///
-    /// The namespace pays for these notes. A crash can repeat the call.
-    fn skip_unseen(&self, _: NamespaceId) -> Vec<Note> {
+    /// The namespace pays for these pairs. A crash can repeat the call.
+    fn skip_unseen(&self, _: NamespaceId) -> Vec<KvPair> {
         Vec::new()
     }
 
-    /// Tells that this site has stopped being the namespace's home, or has become the home. A start repeats the former.
+    /// Tells that this site has stopped being the namespace's primary, or has become the primary.
+    /// A start repeats the former.
     ///
-    /// A resting namespace gets no decision from a timer or a departure, and its volatile state ends as in a crash.
-    /// `apply` still folds its notes. On waking, the coordinator continues from the notes, as after a start.
-    fn set_resting(&mut self, _now: Now, _: NamespaceId, _is_resting: bool) -> Decision {
+    /// A suspended namespace gets no decision from a timer or a departure, and its volatile state ends as in a crash.
+    /// `apply` still folds its key-value pairs. On waking, the coordinator continues from the pairs, as after a start.
+    fn set_suspended(&mut self, _now: Now, _: NamespaceId, _is_suspended: bool) -> Decision {
         Decision::default()
     }
 
     /// Takes the nonempty state of the former owner's `hand_over`, after the replay and before any other input.
     ///
     /// # Errors
-    /// The state is malformed. Every holder is then gone.
+    /// The state is malformed. Every connection is then gone.
     fn take_over(&mut self, _arrival: Arrival, _state: &[u8]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -158,7 +169,7 @@ pub trait Coordinator: Any + Send {
     /// Gives the newest users and rules, for a decision about a user other than the caller. The first call may come
     /// after the first timeout.
     fn set_access(&mut self, _access: &Arc<Access>) {}
-    /// Gives the cell's catalog after the start and after each change. A session's copy may be older.
+    /// Gives the home shard's catalog after the start and after each change. A session's copy may be older.
     ///
     /// A coordinator that keeps the catalog returns true. Its replies then wait until the catalog is durable.
     fn topics_changed(&mut self, _catalog: &Catalog) -> bool {
@@ -166,7 +177,8 @@ pub trait Coordinator: Any + Send {
     }
     /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
     fn set_storage_bytes(&mut self, _bytes: u64) {}
-    /// Tells that a queue has dropped records, possibly during an act. The queue's maker returns the deciding setting.
+    /// Tells that a queue has dropped records, possibly during an inline command.
+    /// The queue's maker returns the deciding setting.
     fn dropped(&mut self, _: NamespaceId, _queue: &str, _: DropReason, _count: u64) -> Option<&'static str> {
         None
     }
@@ -176,7 +188,7 @@ pub trait Coordinator: Any + Send {
     }
     /// Visits every group's position in these topics: the topic, the partition's index, and the first unread offset.
     fn positions(&self, _topics: &BTreeSet<TopicId>, _visit: &mut dyn FnMut(TopicId, u32, Offset)) {}
-    /// The rule for expendable records, if the coordinator has made this queue. Other queues keep those records.
+    /// The rule for best-effort records, if the coordinator has made this queue. Other queues keep those records.
     fn shedding(&self, _queue: &str) -> Option<Shedding> {
         None
     }
@@ -186,17 +198,17 @@ pub trait Coordinator: Any + Send {
     fn convert(&self, _now: Now, _unconverted: &Unconverted<'_>) -> Converted {
         Converted::default()
     }
-    /// A filter that covers the routing keys of all records that a binding with these options sends to a routed topic.
+    /// A filter that covers the routing keys of all records that a binding with these options sends to an exchange.
     /// The binding's maker needs the right to write those keys. `None` stands for the whole topic.
     fn converted_keys(&self, _options: &[u8]) -> Option<Vec<u8>> {
         None
     }
-    /// True if the coordinator would bind a topic of this name. Such a topic stays in the cell, and so feeds the new
-    /// bindings from its first record on.
+    /// True if the coordinator would bind a topic of this name. Such a topic stays in the home shard, and so feeds the
+    /// new bindings from its first record on.
     fn awaits_topic(&self, _: NamespaceId, _name: &str) -> bool {
         false
     }
-    /// Handles the creation of a topic or of a routed topic, before any record can reach that topic.
+    /// Handles the creation of a topic or of an exchange, before any record can reach that topic.
     ///
     /// `position` starts as `None`. The shard calls again for as long as the coordinator leaves a position there.
     fn handle_new_topic(&mut self, _now: Now, _: NamespaceId, _name: &str, _position: &mut Option<Bytes>) -> Decision {
@@ -206,47 +218,48 @@ pub trait Coordinator: Any + Send {
     fn describe_key(&self, _ctx: &Ctx, _topic: &str, _key: &[u8]) -> Option<String> {
         None
     }
-    /// The memory that one note takes, for which the note's payer is charged.
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        (NOTE_BYTES + key.len() + value.len()) as u64
+    /// The memory that one key-value pair takes, for which the pair's account is charged.
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        (PAIR_BYTES + key.len() + value.len()) as u64
     }
-    /// Offers the caller's room for the next call of `handle`. By default the coordinator declines, and the shard
+    /// Offers the caller's capacity for the next call of `handle`. By default the coordinator declines, and the shard
     /// rejects a decision that needs more with [`crate::api::error::CoordinatorError::Full`].
     ///
     /// A rejection rolls no volatile state back. A coordinator with such state therefore returns true, and itself
     /// refuses a request that needs more. `apply` never refuses.
-    fn set_room(&mut self, _room: &Room) -> bool {
+    fn set_capacity(&mut self, _capacity: &Capacity) -> bool {
         false
     }
-    /// Takes the result of every act of the previous decision, in order, before any other decision.
+    /// Takes the result of every inline command of the previous decision, in order, before any other decision.
     ///
     /// The returned decision joins the same frame, so a coordinator can act first and note only a success.
     /// A chain has at most [`DECISION_CHAIN_MAX`] decisions; the last decision must not act.
-    fn acted(&mut self, _now: Now, _results: Vec<Acted>) -> Decision {
+    fn handle_inline_results(&mut self, _now: Now, _results: Vec<InlineResult>) -> Decision {
         Decision::default()
     }
-    /// False for a note that only a newer version writes. A start refuses such a note, which `apply` would misread.
-    /// A coordinator with several kinds of notes overrides this method, and begins each key with the kind.
+    /// False for a key-value pair that only a newer version writes. A start refuses such a pair, which `apply` would
+    /// misread. A coordinator with several kinds of pairs overrides this method, and begins each key with the kind.
     fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {
         true
     }
-    /// Folds one note. Must not fail, read a clock or use randomness.
-    fn apply(&mut self, note: &Note);
-    /// The number of another coordinator that reads this coordinator's notes through [`Coordinator::follow`].
+    /// Folds one key-value pair. Must not fail, read a clock or use randomness.
+    fn apply(&mut self, pair: &KvPair);
+    /// The number of another coordinator that reads this coordinator's key-value pairs through [`Coordinator::follow`].
     fn follower(&self) -> Option<u8> {
         None
     }
-    /// Folds a note of the followed coordinator, under the rules of `apply`. `snapshot` does not emit such a note.
-    fn follow(&mut self, _note: &Note) {}
-    /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not
-    /// fail and runs both live and during replay.
+    /// Folds a key-value pair of the followed coordinator, under the rules of `apply`.
+    /// `snapshot` does not emit such a pair.
+    fn follow(&mut self, _pair: &KvPair) {}
+    /// Drops all state about a deleted topic and returns the keys of the removed key-value pairs. Like `apply`, this
+    /// must not fail and runs both live and during replay.
     fn forget_topic(&mut self, _topic: TopicId) -> Vec<Bytes> {
         Vec::new()
     }
-    /// Emits all durable state as notes for a checkpoint, in any order that `apply` accepts. Keys are unique.
-    fn snapshot(&self, emit: &mut dyn FnMut(Note));
+    /// Emits all durable state as key-value pairs for a checkpoint, in any order that `apply` accepts. Keys are unique.
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
     /// The value that `snapshot` would emit for this key.
-    fn note(&self, key: &Bytes) -> Option<Bytes>;
+    fn pair(&self, key: &Bytes) -> Option<Bytes>;
     /// Tells the decision function which names hold the head's copies of other topics' records.
     fn original_of(&self) -> Option<OriginalOf> {
         None
@@ -265,10 +278,10 @@ pub trait Coordinator: Any + Send {
     }
 }
 
-/// The owner of a note, as far as mirrors are concerned.
+/// The owner of a key-value pair, as far as mirrors are concerned.
 #[derive(Clone, Copy, Debug)]
 pub enum Mirroring {
-    /// The note concerns only this site.
+    /// The key-value pair concerns only this site.
     Stays,
     /// The key holds the namespace's id at this position, big-endian. A mirror puts its own id there.
     Namespace { at: usize },
@@ -276,14 +289,15 @@ pub enum Mirroring {
     NamespaceLittleEndian { at: usize },
     /// The key names this topic and no namespace.
     Topic(TopicId),
-    /// The key names this topic and no namespace. The note lies on the shard of the partition with this index.
+    /// The key names this topic and no namespace.
+    /// The key-value pair lies on the shard of the partition with this index.
     Partition(TopicId, u32),
-    /// Like [`Mirroring::AFTER_KIND`], for a note that holds a client's message. A former home keeps the message as an
-    /// orphan if the new home has never had the note.
+    /// Like [`Mirroring::AFTER_KIND`], for a key-value pair that holds a client's message. A former primary keeps the
+    /// message as an orphan if the new primary has never had the pair.
     Message(RouteOf),
 }
 
-/// The publish that stands for a note's value at this wall-clock time. `None` if the message has expired.
+/// The publish that stands for a key-value pair's value at this wall-clock time. `None` if the message has expired.
 pub type RouteOf = fn(value: &Bytes, now_ms: u64) -> Option<Route>;
 
 impl Mirroring {
@@ -320,10 +334,10 @@ pub struct Unconverted<'a> {
     pub client: Option<&'a str>,
     /// The publishing user. A record from a log has none, and neither has a dead letter.
     pub user: Option<&'a str>,
-    /// Computes the room of the binding's maker, who pays for the notes.
-    pub room: &'a dyn Fn() -> Room,
-    /// The memory of earlier notes that `room` does not count yet.
-    pub noted_bytes: u64,
+    /// Computes the capacity of the binding's maker, who pays for the key-value pairs.
+    pub capacity: &'a dyn Fn() -> Capacity,
+    /// The memory of earlier key-value pairs that `capacity` does not count yet.
+    pub uncounted_bytes: u64,
 }
 
 /// The result of a conversion.
@@ -332,24 +346,24 @@ pub struct Converted {
     /// The new records, with their routing keys. They go to the binding's destination, whatever `topic` says.
     /// The records of one route have the same record key.
     pub routes: Vec<Route>,
-    pub notes: Vec<Note>,
+    pub pairs: Vec<KvPair>,
     /// One reason for each record that yields nothing.
     pub drops: Vec<DropReason>,
 }
 
-/// The room for notes and acts.
+/// The room for key-value pairs and acts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogRoom {
+pub enum LogCapacity {
     #[default]
     Ample,
-    /// The disk is full. A coordinator should write only the notes that a client cannot do without.
+    /// The disk is full. A coordinator should write only the key-value pairs that a client cannot do without.
     Scarce,
     /// The disk is full, and the remaining room belongs to the requests of [`Coordinator::serves_consumers`].
     ForConsumers,
 }
 
-/// Maximum encoded size of one decision's notes, together with the earlier decisions and acts of the same frame.
-/// The shard neither logs nor applies a larger decision, and replies with
+/// Maximum encoded size of one decision's key-value pairs, together with the earlier decisions and acts of the same
+/// frame. The shard neither logs nor applies a larger decision, and replies with
 /// [`crate::api::error::CoordinatorError::TooLarge`].
 ///
 /// This is a safety net: a coordinator must bound its state so that it never reaches the limit. The only other
@@ -358,59 +372,62 @@ pub const DECISION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(DECISION_BYTES_MAX < model::limits::FRAME_BODY_BYTES_MAX);
 
-/// Maximum decisions in one frame: the first decision, and the decisions that [`Coordinator::acted`] returns.
+/// Maximum decisions in one frame: the first decision, and the decisions that
+/// [`Coordinator::handle_inline_results`] returns.
 pub const DECISION_CHAIN_MAX: usize = 8;
 
-/// A command that the shard carries out for a coordinator. A refused act does not undo the decision's notes.
+/// A command that the shard carries out for a coordinator.
+/// A refused inline command does not undo the decision's key-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Act {
+pub struct InlineCommand {
     /// The identity whose permissions apply. The namespace must belong to the coordinator's shard.
     pub ctx: Ctx,
-    /// The coordinator's own number for the act, returned in [`Acted`].
-    pub ticket: Ticket,
+    /// The coordinator's own number for the inline command, returned in [`InlineResult`].
+    pub request_id: RequestId,
     /// `Route`, `Recall`, `Settle`, `Bind`, `Unbind`, `Purge`, `Survey`, or a declare, alter or delete of a queue or
-    /// routed topic. Other commands fail with [`crate::api::queue::QueueError::Unsupported`].
+    /// exchange. Other commands fail with [`crate::api::queue::QueueError::Unsupported`].
     ///
     /// An `Atomic` without settles stores every record of every route, or nothing. Its reply is one of these:
     /// - `Committed(Ok(_))`: all records are in the frame.
     /// - `Uncommitted(_)`: the listed routes fail. The coordinator may act again without those routes.
-    /// - `Committed(Err(_))`: the shard has no room, or awaits a verdict. `TooLarge` asks for a smaller act.
+    /// - `Committed(Err(_))`: the shard has no room, or awaits a validation result. `TooLarge` asks for a smaller act.
     pub command: Command,
 }
 
-/// The result of an [`Act`]. The result is not durable yet.
+/// The result of an [`InlineCommand`]. The result is not durable yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acted {
-    /// The holder in the act's `ctx`.
-    pub holder: HolderId,
-    pub ticket: Ticket,
-    /// The command's usual reply; `Done` for a `Settle`. An act never waits: a full shard answers `Overloaded`.
+pub struct InlineResult {
+    /// The connection in the inline command's `ctx`.
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
+    /// The command's usual reply; `Done` for a `Settle`. An inline command never waits:
+    /// a full shard answers `Overloaded`.
     pub reply: Reply,
-    /// The act has added to the frame, so its effect outlasts a crash.
+    /// The inline command has added to the frame, so its effect outlasts a crash.
     pub is_logged: bool,
 }
 
 /// A coordinator's decision. Notes and acts go into one frame, and the replies leave once that frame is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    pub notes: Vec<Note>,
-    /// Carried out in order, after the notes are applied.
-    pub acts: Vec<Act>,
-    /// Replies to any holder. A later decision may answer an earlier request.
-    pub replies: Vec<(HolderId, Ticket, Bytes)>,
-    /// The new size of each changed piece of volatile state, under a key of the coordinator's choice. 0 ends the piece.
+    pub pairs: Vec<KvPair>,
+    /// Carried out in order, after the key-value pairs are applied.
+    pub inline_commands: Vec<InlineCommand>,
+    /// Replies to any connection. A later decision may answer an earlier request.
+    pub replies: Vec<(ConnectionId, RequestId, Bytes)>,
+    /// The new size of each changed piece of volatile state, under a key of the coordinator's choice. 0 ends the chunk.
     pub volatile_bytes: BTreeMap<Bytes, u64>,
     /// The exceptions, by key, to the rule that the caller pays for a written note and for grown volatile state.
-    /// Without a caller, a key keeps its payer.
-    pub payers: BTreeMap<Bytes, PaidBy>,
-    /// The acts copy or release messages that the coordinator holds, and so pass a quota of stored bytes.
+    /// Without a caller, a key keeps its account.
+    pub accounts: BTreeMap<Bytes, PaidBy>,
+    /// The inline commands copy or release messages that the coordinator holds, and so pass a quota of stored bytes.
     pub moves_messages: bool,
 }
 
-/// The payer of a key.
+/// The account of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaidBy {
-    Payer(Payer),
-    /// The payer of this other key before the decision.
-    PayerOf(Bytes),
+    Account(Account),
+    /// The account of this other key before the decision.
+    AccountOf(Bytes),
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Fetch memory as a shard sees it: no record and no large reply leaves unless the node has memory for it.
 //!
-//! Owns: the words between a shard and its driver, and the price of an answer. Must not know: who waits, or how long.
+//! Owns: the words between a shard and its driver, and the memory charge of an answer. Must not know:
+//! who waits, or how long.
 //!
 //! ```text
 //! driver: set_spare_bytes ->  shard: the answer fits the spare bytes -> records
@@ -22,34 +23,36 @@ pub const FREE_REPLY_BYTES_MAX: u64 = 1024;
 pub(crate) const PORTION_BYTES_MAX: u64 = 256 * 1024;
 
 /// The fetch memory of one record of this size.
-pub fn record_price(record_bytes: usize) -> u64 {
+pub fn record_memory_bytes(record_bytes: usize) -> u64 {
     record_bytes as u64 + RECORD_OVERHEAD_BYTES
 }
 
 /// The fetch memory of these deliveries.
-pub fn deliveries_price(deliveries: &[Delivery]) -> u64 {
-    deliveries.iter().map(|delivery| record_price(delivery.record.len())).sum()
+pub fn deliveries_memory_bytes(deliveries: &[Delivery]) -> u64 {
+    deliveries.iter().map(|delivery| record_memory_bytes(delivery.record.len())).sum()
 }
 
 impl Reply {
     /// The fetch memory of this reply.
     #[inline]
-    pub fn price(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         match self {
             Reply::Read(read) => read.as_ref().map_or(0, |read| read.bytes as u64),
             Reply::Found(found) => {
-                found.iter().flat_map(|found| &found.records).map(|one| record_price(one.record.len())).sum()
+                found.iter().flat_map(|found| &found.records).map(|one| record_memory_bytes(one.record.len())).sum()
             }
-            Reply::Acquired(got) => got.iter().flat_map(|got| got.sizes()).map(record_price).sum(),
-            Reply::Taken(taken) => taken.iter().flatten().map(|taken| record_price(taken.delivery.record.len())).sum(),
+            Reply::Acquired(got) => got.iter().flat_map(|got| got.sizes()).map(record_memory_bytes).sum(),
+            Reply::Taken(taken) => {
+                taken.iter().flatten().map(|taken| record_memory_bytes(taken.delivery.record.len())).sum()
+            }
             Reply::Browsed(got) => {
-                got.iter().flat_map(|got| &got.records).map(|one| record_price(one.delivery.record.len())).sum()
+                got.iter().flat_map(|got| &got.records).map(|one| record_memory_bytes(one.delivery.record.len())).sum()
             }
             Reply::Coordinated(answer) => answer.as_ref().map_or(0, |answer| unless_free(answer.len())),
             Reply::Mirror(Ok(answer)) if answer.is_receipt() => 0,
             Reply::Described(_)
             | Reply::Ledgers(_)
-            | Reply::Surveyed(_)
+            | Reply::QueuesDescribed(_)
             | Reply::Mirror(_)
             | Reply::Received(_)
             | Reply::Transaction(_) => unless_free(borsh::object_length(self).unwrap_or(usize::MAX)),
@@ -62,7 +65,7 @@ impl Reply {
             | Reply::Altered(_)
             | Reply::Deleted(_)
             | Reply::Producer(_)
-            | Reply::RoutedTopic(_)
+            | Reply::Exchange(_)
             | Reply::Queue(_)
             | Reply::Done(_)
             | Reply::Routed(_)

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The outputs of a shard. The driver takes effects in order and must preserve the order per holder.
+//! The outputs of a shard. The driver takes effects in order and must preserve the order per connection.
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::check::Deferral;
 use crate::api::queue::{Delivery, Notice};
 use crate::api::reply::Reply;
 use crate::api::transaction::{Identity, TransactionError};
-use crate::auth::home_shards::Cells;
+use crate::auth::home_shards::HomeShards;
 use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
 use crate::mirror::table::{History, Order, Scope};
@@ -14,7 +14,7 @@ use crate::segments::Work;
 use crate::tables::outbox::Stage;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::storage::{BlobOp, BlobTag, StorageError, WalOp};
-use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, PartitionId, RequestId, ShardEpoch, ShardId};
 use std::sync::Arc;
 
 /// An action that the driver performs for a shard.
@@ -22,15 +22,15 @@ use std::sync::Arc;
 pub enum Effect {
     /// Answers a command. All state that the reply reflects is durable, except under
     /// [`crate::api::command::Ack::Written`].
-    Reply { holder: HolderId, ticket: Ticket, reply: Reply },
+    Reply { connection: ConnectionId, request_id: RequestId, reply: Reply },
     /// A one-shot watch fired. `watch` is the number from [`crate::api::command::Read::watch`].
-    Wake { holder: HolderId, watch: u64 },
-    /// Delivers records to this holder's consumers, in order. Records of durable queues are already durable.
-    Deliver { holder: HolderId, deliveries: Vec<Delivery> },
-    /// An unsolicited message to a holder.
-    Notice { holder: HolderId, notice: Notice },
-    /// This cell's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend on
-    /// it.
+    Wake { connection: ConnectionId, watch: u64 },
+    /// Delivers records to this connection's consumers, in order. Records of durable queues are already durable.
+    Deliver { connection: ConnectionId, deliveries: Vec<Delivery> },
+    /// An unsolicited message to a connection.
+    Notice { connection: ConnectionId, notice: Notice },
+    /// This home shard's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend
+    /// on it.
     Catalog(Catalog),
     /// An operation on the shard's WAL.
     Wal(WalOp),
@@ -42,8 +42,8 @@ pub enum Effect {
     /// Pure computation that would block the shard for too long. The driver calls `work.run()` in the background and
     /// passes the result to [`crate::Shard::handle_work`].
     Work(Work),
-    /// Questions for [`crate::shard::ShardConfig::validator`]. The driver must answer each question through
-    /// [`crate::Shard::handle_verdicts`].
+    /// Requests for [`crate::shard::ShardConfig::validator`]. The driver must answer each request through
+    /// [`crate::Shard::handle_validation`].
     Validate(Deferral),
     /// Sends a message to another shard, in order.
     Send { shard: ShardId, message: ShardMessage },
@@ -67,9 +67,9 @@ pub enum ShardMessage {
     Placed { epoch: ShardEpoch, number: u64, topic: model::TopicId },
     /// To every sibling: this shard has opened in this epoch.
     Epoch { epoch: ShardEpoch },
-    /// Meta shard to every sibling: the cell of each namespace. The sibling serves the namespaces whose rows name the
-    /// sibling.
-    Cells { epoch: ShardEpoch, cells: Cells },
+    /// Meta shard to every sibling: the home shard of each namespace. The sibling serves the namespaces whose rows name
+    /// the sibling.
+    HomeShards { epoch: ShardEpoch, home_shards: HomeShards },
     /// An encoded transfer (`tables/outbox.rs`). The receiver must have seen the transfer `previous` of this stage
     /// first.
     Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
@@ -79,15 +79,17 @@ pub enum ShardMessage {
     Resync { epoch: ShardEpoch },
     /// To every sibling: the sender's bytes in namespaces that have a quota of stored bytes.
     Stored { sums: Vec<(model::NamespaceId, u64)> },
-    /// Owner to cell: a batch waits until its partition, given by id and by topic and index, joins this transaction.
-    Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), payer: Payer },
-    /// Cell to owner: the partition has not joined.
+    /// Owner to home shard: a batch waits until its partition, given by id and by topic and index,
+    /// joins this transaction.
+    Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), account: Account },
+    /// Home shard to owner: the partition has not joined.
     JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
     /// To every sibling: the sender's declared bytes for each namespace and each owner that has such a quota.
     Declared { sums: Vec<(model::NamespaceId, Option<Arc<str>>, u64)> },
-    /// Cell to every sibling: the latest order about a role. A `question` asks for `Obeyed`.
-    Obey { epoch: ShardEpoch, scope: Scope, order: Order, question: Option<u64> },
-    /// Owner to cell: the owner has done its part of the order, durably. `asked` repeats the question with its epoch.
+    /// Home shard to every sibling: the latest order about a role. A `request` asks for `Obeyed`.
+    Obey { epoch: ShardEpoch, scope: Scope, order: Order, request: Option<u64> },
+    /// Owner to home shard: the owner has done its part of the order, durably.
+    /// `asked` repeats the request with its epoch.
     Obeyed { scope: Scope, asked: (ShardEpoch, u64), histories: Vec<(PartitionId, History)> },
 }
 
@@ -98,7 +100,7 @@ impl ShardMessage {
         match self {
             Self::Reconcile { epoch, .. }
             | Self::Place { epoch, .. }
-            | Self::Cells { epoch, .. }
+            | Self::HomeShards { epoch, .. }
             | Self::Obey { epoch, .. } => Some(*epoch),
             Self::Unplace { .. }
             | Self::Placed { .. }

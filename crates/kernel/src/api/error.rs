@@ -80,7 +80,7 @@ pub enum PublishError {
     /// No transaction is open on this partition.
     NotInTransaction,
     /// No writer has the publish's name together with the batch's producer id.
-    UnknownWriter,
+    UnknownTransactionalId,
     /// A bound is reached, and nothing was appended. Retry after the given time.
     Overloaded {
         retry_after_ms: u32,
@@ -157,7 +157,7 @@ pub enum DeclareError {
     },
     StorageFull,
     LogFailed,
-    /// Sent to a shard that is not the namespace's cell.
+    /// Sent to a shard that is not the namespace's home shard.
     NotOwner,
 }
 
@@ -218,7 +218,7 @@ pub enum CoordinatorError {
     /// This shard hosts no coordinator with that number.
     NotFound,
     /// The writer of a [`crate::Command::CoordinatorIn`] has no such transaction, so the coordinator was not called.
-    Writer(WriterError),
+    TransactionalId(TransactionalIdError),
     /// The decision exceeds [`crate::api::coordinator::DECISION_BYTES_MAX`].
     TooLarge,
     /// The caller has no room for the decision, which had no effect.
@@ -238,7 +238,7 @@ pub enum CoordinatorError {
 
 /// The reason why a writer may not use its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum WriterError {
+pub enum TransactionalIdError {
     /// The caller may not write the writer's name.
     Denied,
     /// No writer has this name, or the writer has another producer id.
@@ -247,7 +247,7 @@ pub enum WriterError {
     Fenced,
     /// No transaction is open, or the last transaction has the other outcome.
     NotOpen,
-    /// The request may be a delayed copy from an abandoned connection. The same holder's retry passes.
+    /// The request may be a delayed copy from an abandoned connection. The same connection's retry passes.
     Challenged,
 }
 
@@ -265,7 +265,7 @@ impl PublishError {
             | PublishError::Malformed
             | PublishError::Invalid(_)
             | PublishError::NotStored
-            | PublishError::UnknownWriter
+            | PublishError::UnknownTransactionalId
             | PublishError::NotInTransaction => ErrorKind::Invalid,
             PublishError::Overloaded { .. } | PublishError::KeysUnknown | PublishError::NotOwner => {
                 ErrorKind::Unavailable
@@ -331,6 +331,6 @@ pub(crate) mod flaw {
     /// Decodes the reason for which another node has refused a name or a setting.
     pub(super) fn read(reader: &mut impl io::Read) -> io::Result<&'static str> {
         let text = String::deserialize_reader(reader)?;
-        Ok(ALL.into_iter().find(|flaw| *flaw == text).unwrap_or("the topic's name or settings are invalid"))
+        Ok(ALL.into_iter().find(|violation| *violation == text).unwrap_or("the topic's name or settings are invalid"))
     }
 }

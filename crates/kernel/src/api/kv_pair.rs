@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// A durable key-value pair of a coordinator. The latest value wins, and `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Note {
+pub struct KvPair {
     pub key: Bytes,
     pub value: Option<Bytes>,
 }

@@ -63,7 +63,7 @@ pub struct Acquire {
     pub lease_ms: u64,
     /// The longest wait for a first record. Disk reads and filtering may add up to five seconds.
     pub wait_ms: u64,
-    /// A number of the holder's choice, for [`crate::Command::CancelPoll`].
+    /// A number of the connection's choice, for [`crate::Command::CancelPoll`].
     pub poll: u64,
     pub order: Order,
     /// The group settles every record that the filter refuses.
@@ -80,8 +80,8 @@ pub struct Acquire {
     pub alone_from: Option<u32>,
     /// A source with this many running leases of the group yields no further record.
     pub leased_max: Option<u32>,
-    /// The holder's [`crate::Command::Gone`] releases the leases, and the deliveries count. Excludes `attempt`.
-    pub ends_with_holder: bool,
+    /// The connection's [`crate::Command::Gone`] releases the leases, and the deliveries count. Excludes `attempt`.
+    pub ends_with_connection: bool,
     /// Also leases the records of open and aborted transactions. A poll with `dead_letters` never does, because every
     /// protocol can read a dead letter.
     pub reads_uncommitted: bool,
@@ -126,7 +126,7 @@ impl Acquire {
             form: Form::Records,
             alone_from: None,
             leased_max: None,
-            ends_with_holder: false,
+            ends_with_connection: false,
             reads_uncommitted: false,
         }
     }
@@ -137,7 +137,7 @@ impl Acquire {
 pub enum Source {
     /// A topic's partition, which keeps its records for other readers.
     Partition(PartitionId),
-    /// A durable queue in the namespace's cell, for [`QUEUE_GROUP`]. Settling a record removes the record.
+    /// A durable queue in the namespace's home shard, for [`QUEUE_GROUP`]. Settling a record removes the record.
     /// Records come in the order of their arrival, whatever their priorities. A poll counts as use of the queue.
     Queue(Arc<str>),
 }
@@ -426,7 +426,7 @@ pub enum ReceiptError {
     Unavailable,
 }
 
-/// Creates, resets, deletes or describes ledgers. The reply has the figures of each ledger that exists afterwards.
+/// Creates, resets, deletes or describes ledgers. The reply has the stats of each ledger that exists afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Manage {
     /// `None` selects every group of topics that the caller may describe. Only `Describe` and `Inspect` allow that.
@@ -446,7 +446,7 @@ pub enum LedgerAction {
     Delete,
     /// Lists up to `leases_max` leases in all, at most [`ITEMS_MAX`]. Needs `Describe` on group and topic.
     Describe { leases_max: u32 },
-    /// Like `Describe`, and fills [`LedgerFigures::record`]. `key` is the record's [`crate::ledger::group::key_of`].
+    /// Like `Describe`, and fills [`LedgerStats::record`]. `key` is the record's [`crate::ledger::group::key_of`].
     Inspect { offset: Offset, key: u64 },
 }
 
@@ -469,7 +469,7 @@ pub enum Progress {
 
 /// The state of one group on one partition.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct LedgerFigures {
+pub struct LedgerStats {
     pub group: Arc<str>,
     /// The name of the topic or queue.
     pub source: Arc<str>,
@@ -489,7 +489,7 @@ pub struct LedgerFigures {
     pub retried: u64,
     pub totals: Totals,
     /// Lowest offsets first.
-    pub leases: Vec<LeaseFigures>,
+    pub leases: Vec<LeaseStats>,
     /// Set only for [`LedgerAction::Inspect`].
     pub record: Option<Progress>,
 }
@@ -505,7 +505,7 @@ pub struct Totals {
 
 /// A leased or delayed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct LeaseFigures {
+pub struct LeaseStats {
     pub offset: Offset,
     pub deliveries: u32,
     pub until_ms: u64,

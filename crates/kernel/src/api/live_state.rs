@@ -23,7 +23,7 @@ use bytes::Bytes;
 use model::crc::crc32c;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobOp};
-use model::{HolderId, Lsn, NamespaceId, NodeId, ShardEpoch, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, NodeId, RequestId, ShardEpoch};
 use std::{fmt, io};
 
 /// Raise the version with every change of a type in the body, also in a coordinator's part.
@@ -34,7 +34,7 @@ pub(crate) const BYTES_MAX: usize = 1 << 30;
 const AGE_MS_MAX: u64 = 60_000;
 
 /// The sessions that a shard knows, each with its node.
-pub type Holders = Vec<(HolderId, NodeId)>;
+pub type ConnectionNodes = Vec<(ConnectionId, NodeId)>;
 
 /// The reason why a planned move keeps no live state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,16 +90,16 @@ impl fmt::Display for Fallback {
 
 /// A coordinator's part of a planned move.
 #[derive(Debug, Default)]
-pub struct Parting {
-    /// The input of [`crate::api::coordinator::Coordinator::take_over`]. Empty if the notes hold everything.
+pub struct HandoverState {
+    /// The input of [`crate::api::coordinator::Coordinator::take_over`]. Empty if the key-value pairs hold everything.
     pub state: Vec<u8>,
     /// Answers to the open requests that `state` does not carry.
-    pub replies: Vec<(HolderId, Ticket, Bytes)>,
+    pub replies: Vec<(ConnectionId, RequestId, Bytes)>,
 }
 
-impl Parting {
-    pub fn of(state: &impl BorshSerialize) -> Parting {
-        Parting { state: borsh::to_vec(state).expect("no list has 2^32 items"), replies: Vec::new() }
+impl HandoverState {
+    pub fn of(state: &impl BorshSerialize) -> HandoverState {
+        HandoverState { state: borsh::to_vec(state).expect("no list has 2^32 items"), replies: Vec::new() }
     }
 }
 
@@ -108,7 +108,7 @@ impl Parting {
 /// # Errors
 /// The writer fails.
 pub fn write_ctx(ctx: &Ctx, out: &mut impl io::Write) -> io::Result<()> {
-    (Caller::of(&ctx.principal), ctx.namespace, ctx.holder).serialize(out)
+    (Caller::of(&ctx.principal), ctx.namespace, ctx.connection).serialize(out)
 }
 
 /// Reads the output of [`write_ctx`]. A user has no right until [`renew_ctx`] or [`Access::renewed`].
@@ -116,8 +116,8 @@ pub fn write_ctx(ctx: &Ctx, out: &mut impl io::Write) -> io::Result<()> {
 /// # Errors
 /// The bytes are malformed.
 pub fn read_ctx(input: &mut impl io::Read) -> io::Result<Ctx> {
-    let (caller, namespace, holder) = <(Caller, NamespaceId, HolderId)>::deserialize_reader(input)?;
-    Ok(Ctx { principal: caller.principal(&Access::default(), namespace), namespace, holder })
+    let (caller, namespace, connection) = <(Caller, NamespaceId, ConnectionId)>::deserialize_reader(input)?;
+    Ok(Ctx { principal: caller.principal(&Access::default(), namespace), namespace, connection })
 }
 
 /// Gives a caller the rights that these tables grant.
@@ -127,9 +127,9 @@ pub fn renew_ctx(ctx: &mut Ctx, access: &Access) {
 
 /// True if the operation concerns the node's own disk, although the shard is in a bucket.
 pub fn is_local_scratch(op: &BlobOp) -> bool {
-    use BlobOp::{Delete, Get, List, Put, PutPiece, Reserve, UseReserve};
+    use BlobOp::{Delete, Get, List, Put, PutChunk, Reserve, UseReserve};
     match op {
-        Put { name, .. } | PutPiece { name, .. } | Get { name, .. } | Delete { name } => {
+        Put { name, .. } | PutChunk { name, .. } | Get { name, .. } | Delete { name } => {
             name.kind == BlobKind::Scratch && is_local_number(name.number)
         }
         List { .. } | Reserve { .. } | UseReserve { .. } => false,

@@ -1,44 +1,44 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Read-only operator queries about queues and routed topics. Results are paged, so that listing a million objects
+//! Read-only operator queries about queues and exchanges. Results are paged, so that listing a million objects
 //! never blocks the shard for long.
 //!
 //! Owns: the query and result types.
 //! Must not know: how results are presented.
 
-use crate::api::queue::{BindTo, Queue, Route, RoutedTopic};
+use crate::api::queue::{BindTo, Exchange, Queue, Route};
 use crate::ledger::queue::{ConsumerId, Depth};
 use crate::routing::BindingPosition;
 use crate::telemetry::drops::Drops;
 use crate::telemetry::traffic::Window;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{HolderId, PartitionId};
+use model::{ConnectionId, PartitionId};
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
-/// A query to a namespace's cell. Results include only objects that the caller may describe.
+/// A query to a namespace's home shard. Results include only objects that the caller may describe.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum Survey {
+pub enum QueueQuery {
     /// A page of queues in id order, starting at `from`. An empty page need not be the last.
     Queues { from: PartitionId },
     /// The same walk with only a name and one figure for each queue: enough to choose a page of a sorted list.
     QueueIndex { from: PartitionId, measure: Option<QueueMeasure> },
     /// One queue.
     Queue { name: Arc<str> },
-    /// One routed topic.
+    /// One exchange.
     Topic { name: Arc<str> },
-    /// A page of routed topics in name order, after the given name. The last page is empty.
+    /// A page of exchanges in name order, after the given name. The last page is empty.
     Topics { behind: Option<Arc<str>> },
-    /// The traffic counters of routed topics, in the order of `names`.
+    /// The traffic counters of exchanges, in the order of `names`.
     TopicFlows { names: Vec<Arc<str>> },
     /// A page of a topic's outgoing bindings, after the given position.
     Bindings { topic: Arc<str>, behind: Option<BindingPosition> },
     /// The bindings to a queue or a topic.
     BindingsTo { destination: BindTo },
     /// The queues and logs that a publish would reach after any delay. Nothing is stored. The answer's index has the
-    /// figure [`Survey::LOG`] for a log.
+    /// figure [`QueueQuery::LOG`] for a log.
     Destinations(Box<Route>),
-    /// The bindings that a coordinator converts, oldest first. No other survey shows these bindings.
+    /// The bindings that a coordinator converts, oldest first. No other query shows these bindings.
     Conversions { converter: u8 },
     /// The namespace's use of its quotas. Needs the right to describe the namespace.
     Usage,
@@ -49,7 +49,7 @@ pub enum Survey {
     Wait(Box<Probe>),
 }
 
-/// Asks a cell for the wait of a publish that a driver holds back.
+/// Asks a home shard for the wait of a publish that a driver holds back.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Probe {
     /// The routes without their records.
@@ -60,20 +60,20 @@ pub enum Probe {
     },
 }
 
-impl Survey {
+impl QueueQuery {
     pub const LOG: u64 = 1;
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Surveyed {
-    pub queues: Vec<QueueFigures>,
+pub struct QueueReport {
+    pub queues: Vec<QueueStats>,
     /// Boxed, because every [`crate::Reply`] is as large as the largest kind.
     pub index: Box<QueueIndex>,
     /// The start of the next page of queues. `None` on the last page.
     pub next: Option<PartitionId>,
-    pub topics: Vec<Arc<RoutedTopic>>,
+    pub topics: Vec<Arc<Exchange>>,
     pub flows: Box<[TopicFlow]>,
-    pub bindings: Vec<BindingFigures>,
+    pub bindings: Vec<BindingStats>,
     /// The cursor for the next page of bindings. `None` on the last page.
     pub bindings_behind: Option<BindingPosition>,
     pub usage: Option<Box<Usage>>,
@@ -90,7 +90,7 @@ pub struct Usage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct BindingFigures {
+pub struct BindingStats {
     pub source: Arc<str>,
     pub destination: BindTo,
     pub key: Arc<[u8]>,
@@ -99,7 +99,7 @@ pub struct BindingFigures {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct QueueFigures {
+pub struct QueueStats {
     pub queue: Arc<Queue>,
     /// A running timed lease counts as `leased`, and a record that was released with a delay counts as `held`.
     pub depth: Depth,
@@ -107,7 +107,7 @@ pub struct QueueFigures {
     pub delayed: u64,
     pub consumer_count: u64,
     /// The first consumers; the list may be truncated.
-    pub consumers: Vec<ConsumerFigures>,
+    pub consumers: Vec<ConsumerStats>,
     /// Time since the last consume, take or declare.
     pub unused_ms: u64,
     pub flow: Flow,
@@ -116,9 +116,9 @@ pub struct QueueFigures {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct ConsumerFigures {
-    pub holder: HolderId,
-    /// The holder's own id for the consumer.
+pub struct ConsumerStats {
+    pub connection: ConnectionId,
+    /// The connection's own id for the consumer.
     pub consumer: ConsumerId,
     pub priority: i32,
     pub no_ack: bool,
@@ -130,7 +130,7 @@ pub struct ConsumerFigures {
     pub is_active: bool,
 }
 
-/// The records that clients published to a routed topic since the node started.
+/// The records that clients published to an exchange since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TopicFlow {
     pub received: u64,
@@ -202,7 +202,7 @@ impl QueueMeasure {
     }
 }
 
-/// Queue names with one figure each. All names share one buffer, so a piece needs no allocation per queue.
+/// Queue names with one figure each. All names share one buffer, so a chunk needs no allocation per queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct QueueIndex {
     names: String,
@@ -210,13 +210,13 @@ pub struct QueueIndex {
 }
 
 impl QueueIndex {
-    pub(crate) fn push(&mut self, name: &str, figure: u64) {
+    pub(crate) fn push(&mut self, name: &str, stat: u64) {
         let start = self.names.len();
         self.names.push_str(name);
-        self.entries.push((start..self.names.len(), figure));
+        self.entries.push((start..self.names.len(), stat));
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, u64)> {
-        self.entries.iter().filter_map(|(name, figure)| Some((self.names.get(name.clone())?, *figure)))
+        self.entries.iter().filter_map(|(name, stat)| Some((self.names.get(name.clone())?, *stat)))
     }
 }

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The queue API between heads and a namespace's cell.
+//! The queue API between heads and a namespace's home shard.
 //!
-//! Owns: the commands, replies and deliveries for routed topics, bindings, queues and consumers.
+//! Owns: the commands, replies and deliveries for exchanges, bindings, queues and consumers.
 //! Must not know: how commands are decided (`shard/queues/`), or any protocol.
 //!
-//! All commands go to the namespace's cell ([`crate::Catalog::cell`]) in the holder's order, and the cell resolves the
-//! names. A client can therefore use an object right after declaring it, without waiting for the reply.
+//! All commands go to the namespace's home shard ([`crate::Catalog::cell`]) in the connection's order, and the home
+//! shard resolves the names. A client can therefore use an object right after declaring it, without
+//! waiting for the reply.
 //!
 //! Names are scoped to a namespace and have at most 255 bytes. Topics and queues have separate name tables. The default
 //! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
@@ -23,7 +24,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
 use model::cloud_event::{ATTRIBUTES_MAX, CloudEvent, Spelling};
-use model::{HolderId, PartitionId, ShardId, TopicId};
+use model::{ConnectionId, PartitionId, ShardId, TopicId};
 use std::io;
 use std::sync::Arc;
 
@@ -38,33 +39,33 @@ pub enum Lifetime {
     Durable,
     /// Lives until deleted or until the node stops. Nothing is logged, and records live in memory.
     Volatile,
-    /// Volatile and exclusive to the declaring holder. Deleted when that holder disconnects.
-    Holder(HolderId),
+    /// Volatile and exclusive to the declaring connection. Deleted when that connection disconnects.
+    Connection(ConnectionId),
 }
 
 impl Lifetime {
-    /// Expendable records fill at most this fraction of a queue's length limits, so the rest belongs to other records.
+    /// Best-effort records fill at most this fraction of a queue's length limits, so the rest belongs to other records.
     /// A durable queue has far higher limits, and needs a smaller fraction.
-    pub fn expendable_divisor(self) -> u64 {
+    pub fn best_effort_divisor(self) -> u64 {
         match self {
             Lifetime::Durable => 9,
-            Lifetime::Volatile | Lifetime::Holder(_) => 2,
+            Lifetime::Volatile | Lifetime::Connection(_) => 2,
         }
     }
 }
 
 /// A topic that routes records to queues and other topics through bindings.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct RoutedTopic {
+pub struct Exchange {
     pub id: TopicId,
     pub name: Arc<str>,
-    pub settings: Arc<RoutedTopicSettings>,
+    pub settings: Arc<ExchangeSettings>,
     /// The declaring user, whose quotas the topic counts against.
     pub owner: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct RoutedTopicSettings {
+pub struct ExchangeSettings {
     pub kind: Kind,
     pub life: Lifetime,
     /// Delete the topic when its last outgoing binding is removed.
@@ -81,10 +82,10 @@ pub struct RoutedTopicSettings {
     pub stored: Bytes,
 }
 
-impl RoutedTopicSettings {
+impl ExchangeSettings {
     /// Default settings for a durable topic of this kind.
-    pub fn plain(kind: Kind) -> RoutedTopicSettings {
-        RoutedTopicSettings {
+    pub fn plain(kind: Kind) -> ExchangeSettings {
+        ExchangeSettings {
             kind,
             life: Lifetime::Durable,
             auto_delete: false,
@@ -134,15 +135,15 @@ pub struct DeadLetter {
     pub key: Option<Arc<[u8]>>,
 }
 
-/// Creates a routed topic unless the name exists. The reply holds the actual topic, which the head compares with the
+/// Creates an exchange unless the name exists. The reply holds the actual topic, which the head compares with the
 /// request.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct DeclareRoutedTopic {
+pub struct DeclareExchange {
     /// The new topic's id: random bytes from the head's driver.
     pub id: TopicId,
     pub name: Arc<str>,
     /// `None` only looks the topic up, which needs no grant.
-    pub settings: Option<Arc<RoutedTopicSettings>>,
+    pub settings: Option<Arc<ExchangeSettings>>,
     /// A policy set the alternate, so the caller needs no write permission on it.
     pub by_policy: bool,
     /// The topic is predefined in every namespace, so creating it needs no permission.
@@ -174,7 +175,7 @@ pub struct Declared<T: Clone> {
     pub existed: bool,
     /// Number of ready records, for a queue.
     pub ready: u64,
-    /// Number of a queue's consumers, or of the bindings from a routed topic.
+    /// Number of a queue's consumers, or of the bindings from an exchange.
     pub consumers: u64,
 }
 
@@ -193,7 +194,7 @@ pub enum BindTo {
     Topic(Arc<str>),
 }
 
-/// Publishes records to a routed topic. The reply waits until all durable destinations have them durably.
+/// Publishes records to an exchange. The reply waits until all durable destinations have them durably.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Route {
     /// Empty for the default topic.
@@ -210,8 +211,8 @@ pub struct Route {
     pub ttl_ms: Option<u64>,
     /// Delay before routing, if the topic supports delays.
     pub delay_ms: Option<u64>,
-    /// `delay_ms` applies to any topic, whatever [`RoutedTopicSettings::delays`] says. Records for one durable queue
-    /// by its name count as [`crate::api::query::QueueFigures::delayed`], and end with a purge or deletion of that
+    /// `delay_ms` applies to any topic, whatever [`ExchangeSettings::delays`] says. Records for one durable queue
+    /// by its name count as [`crate::api::query::QueueStats::delayed`], and end with a purge or deletion of that
     /// queue.
     pub insists_on_delay: bool,
     /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
@@ -233,17 +234,17 @@ pub struct Route {
 pub enum Promise {
     /// The records wait for room as long as necessary.
     Storage,
-    /// The records are *expendable*. A queue with a [`Shedding`] rule stores such records only behind a small backlog
+    /// The records are *best-effort*. A queue with a [`Shedding`] rule stores such records only behind a small backlog
     /// or for an absent consumer. A full disk stores none.
     Nothing,
     /// The publisher learns of a refusal, so the destinations may limit the wait for room (`limits/overload.rs`).
     Answer,
 }
 
-/// The condition under which a coordinator's queue leaves out expendable records.
+/// The condition under which a coordinator's queue leaves out best-effort records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shedding {
-    /// The ready records fill the part of the length limits that [`Lifetime::expendable_divisor`] gives.
+    /// The ready records fill the part of the length limits that [`Lifetime::best_effort_divisor`] gives.
     WhenCrowded,
     /// Also while the queue has no consumer.
     WhenCrowdedOrIdle,
@@ -271,7 +272,7 @@ impl Route {
     }
 
     #[inline]
-    pub fn is_expendable(&self) -> bool {
+    pub fn is_best_effort(&self) -> bool {
         self.promise == Promise::Nothing
     }
 }
@@ -320,7 +321,7 @@ pub struct Moved {
     pub outcomes: Vec<MoveOutcome>,
 }
 
-/// The fate of one chosen record. Only `Done` changes anything.
+/// The outcome of one chosen record. Only `Done` changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum MoveOutcome {
     Done,
@@ -402,22 +403,22 @@ pub struct Routed {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Consume {
     pub queue: Arc<str>,
-    /// Chosen by the head and unique within the holder.
+    /// Chosen by the head and unique within the connection.
     pub consumer: ConsumerId,
     pub priority: i32,
     pub no_ack: bool,
     pub exclusive: bool,
     /// Prefetch limit: the most leases that the consumer may hold. `None` is unlimited.
     pub records_max: Option<u32>,
-    /// A prefetch limit shared with the holder's other consumers in the same pool.
+    /// A prefetch limit shared with the connection's other consumers in the same pool.
     pub pool: Option<Pool>,
     /// Initial byte credit. The last record may exceed it.
-    pub room_bytes: u64,
+    pub available_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Pool {
-    /// Chosen by the head and unique within the holder.
+    /// Chosen by the head and unique within the connection.
     pub id: u64,
     pub records_max: u32,
 }
@@ -426,7 +427,7 @@ pub struct Pool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Credit {
     /// Returns byte credit after deliveries have been sent.
-    Room { consumer: ConsumerId, bytes: u64 },
+    Capacity { consumer: ConsumerId, bytes: u64 },
     /// Sets the consumer's prefetch limit.
     Records { consumer: ConsumerId, records_max: Option<u32> },
     /// Sets a pool's prefetch limit.
@@ -434,17 +435,17 @@ pub enum Credit {
     /// Moves the consumer and its current leases into this pool.
     Join { consumer: ConsumerId, pool: Pool },
     /// Makes the consumer get batches, and adds byte credit. The consumer starts without byte credit for that purpose.
-    Batches { consumer: ConsumerId, batching: Batching, room_bytes: u64 },
+    Batches { consumer: ConsumerId, batching: Batching, available_bytes: u64 },
 }
 
-/// A holder's reference to an unsettled delivery.
+/// A connection's reference to an unsettled delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct Lease {
     pub queue: PartitionId,
     pub handle: Handle,
 }
 
-/// Ends leases of this holder.
+/// Ends leases of this connection.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Settle {
     pub leases: Vec<Lease>,
@@ -497,8 +498,8 @@ pub struct Delivery {
     pub timestamp_ms: i64,
     /// Encoded key, value and headers, for [`model::batch::Record::of`].
     pub record: Bytes,
-    /// Byte credit used. The head returns it with [`Credit::Room`] after sending the record.
-    pub room_bytes: u32,
+    /// Byte credit used. The head returns it with [`Credit::Capacity`] after sending the record.
+    pub available_bytes: u32,
     pub origin: Origin,
     /// The topic that the record was published to. Set for a record that was written to a topic's partition, or to a
     /// topic with a binding of another head ([`routing::Arguments::reader`]).
@@ -518,14 +519,14 @@ impl BorshSerialize for Delivery {
             failures,
             timestamp_ms,
             record,
-            room_bytes,
+            available_bytes,
             origin,
             topic,
             deaths,
             remaining,
         } = self;
         extension::write(*remaining, writer)?;
-        (consumer, lease, redelivered, failures, timestamp_ms, record, room_bytes, origin, topic, deaths)
+        (consumer, lease, redelivered, failures, timestamp_ms, record, available_bytes, origin, topic, deaths)
             .serialize(writer)
     }
 }
@@ -533,7 +534,7 @@ impl BorshSerialize for Delivery {
 impl BorshDeserialize for Delivery {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Delivery> {
         let (remaining, consumer) = extension::read(reader)?;
-        let (lease, redelivered, failures, timestamp_ms, record, room_bytes, origin, topic, deaths) =
+        let (lease, redelivered, failures, timestamp_ms, record, available_bytes, origin, topic, deaths) =
             BorshDeserialize::deserialize_reader(reader)?;
         Ok(Delivery {
             consumer,
@@ -542,7 +543,7 @@ impl BorshDeserialize for Delivery {
             failures,
             timestamp_ms,
             record,
-            room_bytes,
+            available_bytes,
             origin,
             topic,
             deaths,
@@ -589,7 +590,7 @@ pub struct TakenRecord {
     pub ready: u64,
 }
 
-/// An unsolicited message to a holder.
+/// An unsolicited message to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Notice {
     /// The consumer's queue was deleted.
@@ -597,7 +598,7 @@ pub enum Notice {
     /// A lease exceeded the queue's acknowledgement timeout.
     Late { consumer: Option<ConsumerId>, lease: Lease, lease_ms_max: u64 },
     /// For the driver: read nothing from the client, and send [`crate::Command::Barrier`] after the ready commands.
-    /// A repeated notice only updates the size of the holder's parked commands.
+    /// A repeated notice only updates the size of the connection's parked commands.
     Pause { shard: ShardId, parked_bytes: u64 },
     /// For the driver: the shard has admitted or refused every command before the barrier.
     Resume { shard: ShardId },
@@ -605,7 +606,7 @@ pub enum Notice {
     Demand(Demand),
 }
 
-/// Work for a holder waits in a shard until the holder's driver has reserved `bytes` (`demand.rs`).
+/// Work for a connection waits in a shard until the connection's driver has reserved `bytes` (`demand.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Demand {
     pub shard: ShardId,
@@ -647,7 +648,7 @@ pub enum RouteFailure {
     /// A compacted topic would refuse a record without a key.
     NoKey,
     /// For example `NoTopic`, `Denied`, `Invalid` or `TooLarge`. A key of the default topic that names nothing gives
-    /// `NoQueue`. A routed topic without a matching binding is no failure.
+    /// `NoQueue`. An exchange without a matching binding is no failure.
     Error(QueueError),
 }
 
@@ -662,7 +663,7 @@ pub enum QueueError {
     Denied {
         what: Denied,
     },
-    /// The queue is exclusive to another holder.
+    /// The queue is exclusive to another connection.
     Locked,
     /// Timed leases on the queue are running, so no consumer can start and no take can succeed.
     Leased,
@@ -691,7 +692,7 @@ pub enum QueueError {
     LogFailed,
     /// The next record cannot be read from storage.
     Unreadable,
-    /// Sent to a shard that is not the namespace's cell.
+    /// Sent to a shard that is not the namespace's home shard.
     NotOwner,
     /// An atomic group settles a lease that its sender no longer holds. The group has no effect.
     LeaseEnded,

@@ -7,9 +7,9 @@ use crate::api::error::{
     ReadError, TrimError,
 };
 use crate::api::find::{FindError, Found};
-use crate::api::lease::{Acquired, LeaseError, LedgerFigures, Resolved};
-use crate::api::query::Surveyed;
-use crate::api::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
+use crate::api::lease::{Acquired, LeaseError, LedgerStats, Resolved};
+use crate::api::query::QueueReport;
+use crate::api::queue::{self, Exchange, Queue, QueueError, Routed, TakenRecord};
 use crate::api::transaction::{self, TransactionError};
 use crate::mirror::{self, MirrorError};
 use crate::telemetry::drops::Drops;
@@ -26,7 +26,7 @@ pub enum Reply {
     Found(Result<Found, FindError>),
     Acquired(Result<Acquired, LeaseError>),
     Resolved(Result<Resolved, LeaseError>),
-    Ledgers(Result<Vec<LedgerFigures>, LeaseError>),
+    Ledgers(Result<Vec<LedgerStats>, LeaseError>),
     Trimmed(Result<Trimmed, TrimError>),
     Declared(Result<Declared, DeclareError>),
     Altered(Result<Altered, AlterError>),
@@ -35,7 +35,7 @@ pub enum Reply {
     Producer(Result<ProducerReady, ProducerError>),
     Coordinated(Result<Bytes, CoordinatorError>),
     Transaction(Result<transaction::Answer, TransactionError>),
-    RoutedTopic(Result<queue::Declared<RoutedTopic>, QueueError>),
+    Exchange(Result<queue::Declared<Exchange>, QueueError>),
     Queue(Result<queue::Declared<Queue>, QueueError>),
     /// The number of records settled or removed, where that applies.
     Done(Result<u64, QueueError>),
@@ -50,7 +50,7 @@ pub enum Reply {
     /// `None`: nothing is ready.
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
     Browsed(Result<crate::api::browse::Browsed, QueueError>),
-    Surveyed(Result<Box<Surveyed>, QueueError>),
+    QueuesDescribed(Result<Box<QueueReport>, QueueError>),
     Mirror(Result<Box<mirror::Answer>, MirrorError>),
 }
 
@@ -78,10 +78,10 @@ impl Reply {
             Command::Coordinator { .. } | Command::CoordinatorIn { .. } | Command::PublishVia { .. } => {
                 Reply::Coordinated(Err(CoordinatorError::NotOwner))
             }
-            Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::NotOwner)),
+            Command::DeclareExchange(_) => Reply::Exchange(Err(QueueError::NotOwner)),
             Command::DeclareQueue(_) => Reply::Queue(Err(QueueError::NotOwner)),
-            Command::AlterRoutedTopic(_)
-            | Command::DeleteRoutedTopic { .. }
+            Command::AlterExchange(_)
+            | Command::DeleteExchange { .. }
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
@@ -97,7 +97,7 @@ impl Reply {
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Browse(_) => Reply::Browsed(Err(QueueError::NotOwner)),
-            Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
+            Command::DescribeQueues(_) => Reply::QueuesDescribed(Err(QueueError::NotOwner)),
             Command::Mirror(_) => Reply::Mirror(Err(MirrorError::NotOwner)),
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
             Command::Pipeline | Command::Barrier => return None,
@@ -121,11 +121,11 @@ pub struct Published {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ReadReply {
-    /// Whole batches in offset order, one or more per piece. The first batch may start before the requested offset.
-    pub pieces: Vec<Bytes>,
-    /// Total size of `pieces`.
+    /// Whole batches in offset order, one or more per chunk. The first batch may start before the requested offset.
+    pub chunks: Vec<Bytes>,
+    /// Total size of `chunks`.
     pub bytes: usize,
-    /// The offset of the next read. A reply without pieces can still advance, past markers and aborted batches.
+    /// The offset of the next read. A reply without chunks can still advance, past markers and aborted batches.
     pub next: Offset,
     pub start: Offset,
     pub stable: Offset,
@@ -214,7 +214,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Producer(_) => Reply::Producer(Err(ProducerError::LogFailed)),
         Reply::Coordinated(_) => Reply::Coordinated(Err(CoordinatorError::LogFailed)),
         Reply::Transaction(_) => Reply::Transaction(Err(TransactionError::LogFailed)),
-        Reply::RoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::LogFailed)),
+        Reply::Exchange(_) => Reply::Exchange(Err(QueueError::LogFailed)),
         Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
         Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
@@ -223,7 +223,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Committed(_) | Reply::Uncommitted(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Browsed(_) => Reply::Browsed(Err(QueueError::LogFailed)),
-        Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),
+        Reply::QueuesDescribed(_) => Reply::QueuesDescribed(Err(QueueError::LogFailed)),
         Reply::Mirror(_) => Reply::Mirror(Err(MirrorError::LogFailed)),
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One long poll over the partitions of several shards, as a state machine that a head drives.
 //!
-//! Owns: which shard is asked next. Must not know: tickets, connections or any protocol.
+//! Owns: which shard is asked next. Must not know: request ids, connections or any protocol.
 //!
 //! A *sweep* asks the shards one after another, in the sources' order and without waiting. After an empty sweep, a
 //! probe waits on every shard, and a ready probe starts the next sweep. A poll on one shard is a single command.
@@ -28,7 +28,7 @@ pub struct SpreadPoll {
 }
 
 impl SpreadPoll {
-    /// Starts a poll. `sources` replaces `acquire.sources`, and `acquire.poll` must be unique within the holder.
+    /// Starts a poll. `sources` replaces `acquire.sources`, and `acquire.poll` must be unique within the connection.
     ///
     /// A repeated attempt finds its records first only if `sources` has the same order as before.
     pub fn new(now: Now, acquire: Acquire, sources: Vec<(ShardId, Source)>) -> SpreadPoll {

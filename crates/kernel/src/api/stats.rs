@@ -7,7 +7,7 @@ use model::Lsn;
 
 /// Counters and gauges for `/metrics` and tests, all cheap to compute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardFigures {
+pub struct ShardStats {
     pub partitions: u64,
     pub topics: u64,
     pub producers: u64,
@@ -65,7 +65,7 @@ pub struct ShardFigures {
     /// Number of times that a connection had to stop reading, behind a long line or a refusal.
     pub paused_senders: u64,
     pub duplicate_publishes: u64,
-    /// The topics of this cell that acknowledge before the sync.
+    /// The topics of this home shard that acknowledge before the sync.
     pub written_topics: u64,
     /// Publishes that got their reply before the sync.
     pub early_acks: u64,
@@ -89,13 +89,13 @@ pub struct ShardFigures {
     pub queue_churn: Churn,
     /// Totals over all queues and topics, including deleted ones.
     pub drops: Drops,
-    pub transactions: TransactionFigures,
+    pub transactions: TransactionStats,
 }
 
-/// The transactions that a shard decides as a cell.
+/// The transactions that a shard decides as a home shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TransactionFigures {
-    pub writers: u64,
+pub struct TransactionStats {
+    pub transactional_ids: u64,
     pub open: u64,
     /// Wall-clock start of the oldest open transaction.
     pub oldest_since_ms: Option<u64>,

@@ -4,7 +4,7 @@
 //! Owns: the names. Must not know: what the records hold, or when the node writes them.
 //!
 //! Invariants:
-//! - The namespace has no row in the registry, so no list of namespaces shows the namespace. Its cell is shard 0.
+//! - The namespace has no row in the registry, so no list of namespaces shows the namespace. Its home shard is shard 0.
 //! - Only [`crate::auth::Principal::writer`] creates, writes or changes the two topics (`auth::decide`).
 //! - The two topics count in no figure, no history and no trace. Each appears with its first record.
 

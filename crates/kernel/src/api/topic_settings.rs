@@ -29,7 +29,7 @@ impl Ack {
     }
 
     /// The value of [`ACK_SETTING`].
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Ack::Synced => "synced",
             Ack::Written => "written",
@@ -48,8 +48,8 @@ pub struct TopicSettings {
     pub batch_bytes_max: u32,
     /// Compaction keeps only the last record of each key. `None`: no compaction.
     pub compaction: Option<Compaction>,
-    /// The topic was declared as a stream: a queue that retains its records. A stream is bound to routed topics like a
-    /// queue. Any other topic joins the routed topic of the same name.
+    /// The topic was declared as a stream: a queue that retains its records. A stream is bound to exchanges like a
+    /// queue. Any other topic joins the exchange of the same name.
     pub is_queue: bool,
     /// New segments index the keys and message ids of the records, which makes [`crate::Command::Find`] cheap.
     pub is_indexed: bool,

@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Transactions: the requests of a writer, their answers and their errors.
+//! Transactions: the requests of a transactional id, their answers and their errors.
 //!
-//! A *writer* is a name with a producer id, an epoch and a timeout. A writer has at most one open transaction, which
-//! spans partitions on any shards, and notes of coordinators. Source: `docs/internals/transactions.md`.
+//! A *transactional id* is a name with a producer id, an epoch and a timeout. A transactional id has at most one open
+//! transaction, which spans partitions on any shards, and key-value pairs of coordinators. Source:
+//! `docs/internals/transactions.md`.
 //!
 //! ```text
-//! Begin -> { Publish with a writer | Join | Command::CoordinatorIn } ... -> every reply has come -> End
+//! Begin -> { Publish with a transactional id | Join | Command::CoordinatorIn } ... -> every reply has come -> End
 //! ```
 //! An `End` that leaves before those replies can overtake a publish that waits for room.
 
 pub use model::batch::Marker;
 
-use crate::api::error::{Full, WriterError};
+use crate::api::error::{Full, TransactionalIdError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::batch::Header;
 use model::{ProducerEpoch, ProducerId, TopicId};
 use std::sync::Arc;
 
-/// The longest name of a writer. Each joined partition stores the name.
+/// The longest name of a transactional id. Each joined partition stores the name.
 pub const NAME_BYTES_MAX: usize = 1_024;
 /// The markers and the removals of this many partitions take 1.6 MB, so an `End` fits one frame.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// A coordinator stages at most this size of notes for one transaction, including every further note that the
+/// A coordinator stages at most this size of key-value pairs for one transaction, including every further note that the
 /// transaction's end can remove. An `End` therefore fits one frame.
 pub const STAGED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -38,21 +39,22 @@ impl Identity {
     }
 }
 
-/// The writer of a publish or of staged notes.
+/// The transactional id of a publish or of staged key-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct InTransaction {
     pub name: Arc<str>,
     /// The command joins the transaction by itself, and opens the transaction if necessary.
     ///
-    /// Such a writer must end with `bumps`. Otherwise a delayed command could join the next transaction.
+    /// Such a transactional id must end with `bumps`. Otherwise a delayed command could join the next transaction.
     pub joins: bool,
 }
 
-/// A request to the namespace's cell. Each request but `Abort`, `List` and `Purge` needs the right to write the name.
+/// A request to the namespace's home shard. Each request but `Abort`, `List` and `Purge` needs the
+/// right to write the name.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
-    /// Creates a writer, or aborts its open transaction and raises its epoch. Answers with the writer's identity,
-    /// once every partition holds the writer's last marker.
+    /// Creates a transactional id, or aborts its open transaction and raises its epoch. Answers with the transactional
+    /// id's identity, once every partition holds the transactional id's last marker.
     ///
     /// `seen` is the caller's own identity. Such a request fails if a successor has begun, and is safe to repeat.
     Begin { name: Arc<str>, timeout_ms: u32, seen: Option<Identity> },
@@ -66,9 +68,10 @@ pub enum Request {
     ///
     /// The caller needs the right to alter the namespace, or the right to write the name.
     Abort(Target),
-    /// Describes the writers that the caller may describe, sorted by name.
+    /// Describes the transactional ids that the caller may describe, sorted by name.
     List(Selection),
-    /// Aborts and forgets some of the namespace's writers, and lists them. An empty list means that none is left.
+    /// Aborts and forgets some of the namespace's transactional ids, and lists them.
+    /// An empty list means that none is left.
     ///
     /// The caller needs the right to alter the namespace.
     Purge,
@@ -91,27 +94,27 @@ pub enum Selection {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Answer {
-    /// The writer's identity after the request.
+    /// The transactional id's identity after the request.
     Done(Identity),
-    Listed(Vec<WriterRow>),
+    Listed(Vec<TransactionDescription>),
 }
 
-/// The state of a writer's latest transaction.
+/// The state of a transactional id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Status {
-    /// The writer has had no transaction since its `Begin`.
+    /// The transactional id has had no transaction since its `Begin`.
     Fresh,
     Open,
     Ended(Marker),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct WriterRow {
+pub struct TransactionDescription {
     pub name: Arc<str>,
     pub producer: Identity,
     pub timeout_ms: u32,
     pub status: Status,
-    /// Wall-clock time at which the writer got its status.
+    /// Wall-clock time at which the transactional id got its status.
     pub since_ms: u64,
     /// The age of the open transaction by the monotonic clock, or else 0.
     pub open_us: u64,
@@ -123,7 +126,7 @@ pub struct WriterRow {
 /// Only `LogFailed` and `Unconfirmed` can follow an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TransactionError {
-    Writer(WriterError),
+    TransactionalId(TransactionalIdError),
     /// The name is empty, or longer than [`NAME_BYTES_MAX`].
     Name,
     /// A partition does not exist, or the caller may not write that partition's topic.
@@ -140,8 +143,8 @@ pub enum TransactionError {
     NotOwner,
 }
 
-impl From<WriterError> for TransactionError {
-    fn from(error: WriterError) -> TransactionError {
-        TransactionError::Writer(error)
+impl From<TransactionalIdError> for TransactionError {
+    fn from(error: TransactionalIdError) -> TransactionError {
+        TransactionError::TransactionalId(error)
     }
 }

@@ -8,12 +8,12 @@
 //! client from its next command.
 
 use super::documents::Documents;
-use super::entries::{Account, Fact, FactKey, Grant, Namespace};
-use super::home_shards::Cells;
+use super::entries::{AuthEntry, AuthEntryKey, Grant, Namespace, UserDefinition};
+use super::home_shards::HomeShards;
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
-use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender, Verdict};
+use super::{AuthDecision, EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender};
 use crate::api::system;
 use crate::collections::trail::Trail;
 use model::NamespaceId;
@@ -39,15 +39,15 @@ pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
     pub quotas: Quotas,
     pub documents: Documents,
-    cells: Cells,
-    users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
+    home_shards: HomeShards,
+    users: RedBlackTreeMapSync<Arc<str>, Arc<UserDefinition>>,
     rules: RuleSets,
     /// The rules that deny one named user a topic, from every address.
     denials: Arc<RuleSets>,
     pub(crate) originals: Arc<[OriginalOf]>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
     namespace_next: u64,
-    pub(crate) trail: Trail<FactKey>,
+    pub(crate) trail: Trail<AuthEntryKey>,
 }
 
 /// A grant and the rights compiled from it.
@@ -81,16 +81,16 @@ impl Access {
     }
 
     /// Returns the shard of every namespace, by namespace id.
-    pub fn cells(&self) -> &Cells {
-        &self.cells
+    pub fn home_shards(&self) -> &HomeShards {
+        &self.home_shards
     }
 
-    pub fn user(&self, name: &str) -> Option<&Arc<Account>> {
+    pub fn user(&self, name: &str) -> Option<&Arc<UserDefinition>> {
         self.users.get(name)
     }
 
     /// All users, sorted by name.
-    pub fn users(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Account>)> {
+    pub fn users(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<UserDefinition>)> {
         self.users.iter()
     }
 
@@ -246,54 +246,58 @@ impl Access {
             client,
         };
         let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some()) || user.has_allowing_rule();
-        let needs_none = (user.is_superuser || user.client.is_visitor) && self.cells.get(namespace).is_some();
+        let needs_none = (user.is_superuser || user.client.is_visitor) && self.home_shards.get(namespace).is_some();
         (has_rights || needs_none).then(|| Principal::User(Arc::new(user)))
     }
 
     fn apply_rule(&mut self, namespace: NamespaceId, rule: Arc<Rule>, exists: bool) {
-        if (rule.verdict, rule.kind) == (Verdict::Deny, Kind::Topic) && rule.source.is_none() && *rule.user != *EVERYONE
+        if (rule.verdict, rule.kind) == (AuthDecision::Deny, Kind::Topic)
+            && rule.source.is_none()
+            && *rule.user != *EVERYONE
         {
             change_set(Arc::make_mut(&mut self.denials), namespace, rule.clone(), exists);
         }
         change_set(&mut self.rules, namespace, rule, exists);
     }
 
-    /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
-    pub fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
+    /// Stores or removes an entry. Never fails: an entry that does not match its key is ignored.
+    pub fn apply(&mut self, key: AuthEntryKey, entry: Option<AuthEntry>) {
         self.trail.push(key.clone());
-        match (key, fact) {
-            (FactKey::Namespace(name), Some(Fact::Namespace(namespace))) => {
+        match (key, entry) {
+            (AuthEntryKey::Namespace(name), Some(AuthEntry::Namespace(namespace))) => {
                 // A replica may see the removal and the new creation of a name as one change.
                 if let Some(before) = self.namespaces.get(&name).filter(|before| before.id != namespace.id) {
-                    self.cells.remove(before.id);
+                    self.home_shards.remove(before.id);
                 }
-                self.cells.insert(namespace.id, namespace.shard);
+                self.home_shards.insert(namespace.id, namespace.shard);
                 self.namespaces.insert_mut(name, Arc::new(namespace));
             }
-            (FactKey::User(name), Some(Fact::User(account))) => {
+            (AuthEntryKey::User(name), Some(AuthEntry::User(account))) => {
                 self.users.insert_mut(name, Arc::new(account));
             }
-            (FactKey::Grant(namespace, user), Some(Fact::Grant(grant))) => {
+            (AuthEntryKey::Grant(namespace, user), Some(AuthEntry::Grant(grant))) => {
                 // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
                 let expressions = Arc::new(Expressions::compile(&user, &grant).unwrap_or_default());
                 self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, expressions }));
             }
-            (FactKey::Rule(namespace, rule), fact) => self.apply_rule(namespace, rule, fact.is_some()),
-            (FactKey::NamespaceNext, Some(Fact::NamespaceNext(id))) => self.namespace_next = id,
-            (FactKey::Quota(subject, measure), Some(Fact::Quota(amount))) => {
+            (AuthEntryKey::Rule(namespace, rule), entry) => self.apply_rule(namespace, rule, entry.is_some()),
+            (AuthEntryKey::NamespaceNext, Some(AuthEntry::NamespaceNext(id))) => self.namespace_next = id,
+            (AuthEntryKey::Quota(subject, measure), Some(AuthEntry::Quota(amount))) => {
                 self.quotas.set(subject, measure, Some(amount))
             }
-            (FactKey::Quota(subject, measure), None) => self.quotas.set(subject, measure, None),
-            (FactKey::Document(kind, name), Some(Fact::Document(text))) => self.documents.put(kind, name, text),
-            (FactKey::Document(kind, name), None) => self.documents.remove(kind, name),
-            (FactKey::Namespace(name), None) => {
+            (AuthEntryKey::Quota(subject, measure), None) => self.quotas.set(subject, measure, None),
+            (AuthEntryKey::Document(kind, name), Some(AuthEntry::Document(text))) => {
+                self.documents.put(kind, name, text)
+            }
+            (AuthEntryKey::Document(kind, name), None) => self.documents.remove(kind, name),
+            (AuthEntryKey::Namespace(name), None) => {
                 if let Some(namespace) = self.namespaces.get(&name) {
-                    self.cells.remove(namespace.id);
+                    self.home_shards.remove(namespace.id);
                 }
                 self.namespaces.remove_mut(&name);
             }
-            (FactKey::User(name), None) => drop(self.users.remove_mut(&name)),
-            (FactKey::Grant(namespace, user), None) => drop(self.grants.remove_mut(&(namespace, user))),
+            (AuthEntryKey::User(name), None) => drop(self.users.remove_mut(&name)),
+            (AuthEntryKey::Grant(namespace, user), None) => drop(self.grants.remove_mut(&(namespace, user))),
             _ => {}
         }
     }
@@ -303,32 +307,35 @@ impl Access {
         self.namespace_next.max(NamespaceId::DEFAULT.0 + 1)
     }
 
-    /// The keys of all facts.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = FactKey> {
-        let keys = self.fact(&FactKey::NamespaceNext).map(|_| FactKey::NamespaceNext).into_iter();
-        let keys = keys.chain(self.namespaces().map(|(name, _)| FactKey::Namespace(name.clone())));
-        let keys =
-            keys.chain(self.quotas.all().flat_map(|(subject, amounts)| {
-                amounts.keys().map(|measure| FactKey::Quota(subject.clone(), *measure))
-            }));
+    /// The keys of all entries.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = AuthEntryKey> {
+        let keys = self.entry(&AuthEntryKey::NamespaceNext).map(|_| AuthEntryKey::NamespaceNext).into_iter();
+        let keys = keys.chain(self.namespaces().map(|(name, _)| AuthEntryKey::Namespace(name.clone())));
+        let keys = keys.chain(self.quotas.all().flat_map(|(subject, amounts)| {
+            amounts.keys().map(|measure| AuthEntryKey::Quota(subject.clone(), *measure))
+        }));
         let keys = keys.chain(self.documents.keys());
-        let keys = keys.chain(self.users().map(|(name, _)| FactKey::User(name.clone())));
-        let keys = keys.chain(self.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
-        keys.chain(self.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())))
+        let keys = keys.chain(self.users().map(|(name, _)| AuthEntryKey::User(name.clone())));
+        let keys = keys.chain(self.all_rules().map(|(there, rule)| AuthEntryKey::Rule(there, rule.clone())));
+        keys.chain(self.grants().map(|(there, user, _)| AuthEntryKey::Grant(there, user.clone())))
     }
 
-    pub fn fact(&self, key: &FactKey) -> Option<Fact> {
+    pub fn entry(&self, key: &AuthEntryKey) -> Option<AuthEntry> {
         match key {
-            FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
-            FactKey::Quota(subject, measure) => self.quotas.get(subject, *measure).map(Fact::Quota),
-            FactKey::Document(kind, name) => self.documents.get(kind, name).cloned().map(Fact::Document),
-            FactKey::Namespace(name) => self.namespaces.get(name).map(|found| Fact::Namespace((**found).clone())),
-            FactKey::User(name) => self.users.get(name).map(|found| Fact::User((**found).clone())),
-            FactKey::Rule(namespace, rule) => {
-                self.rule_set(*namespace, &rule.user)?.contains(rule).then_some(Fact::Rule)
+            AuthEntryKey::NamespaceNext => {
+                (self.namespace_next > 0).then_some(AuthEntry::NamespaceNext(self.namespace_next))
             }
-            FactKey::Grant(namespace, user) => {
-                self.grants.get(&(*namespace, user.clone())).map(|found| Fact::Grant(found.grant.clone()))
+            AuthEntryKey::Quota(subject, measure) => self.quotas.get(subject, *measure).map(AuthEntry::Quota),
+            AuthEntryKey::Document(kind, name) => self.documents.get(kind, name).cloned().map(AuthEntry::Document),
+            AuthEntryKey::Namespace(name) => {
+                self.namespaces.get(name).map(|found| AuthEntry::Namespace((**found).clone()))
+            }
+            AuthEntryKey::User(name) => self.users.get(name).map(|found| AuthEntry::User((**found).clone())),
+            AuthEntryKey::Rule(namespace, rule) => {
+                self.rule_set(*namespace, &rule.user)?.contains(rule).then_some(AuthEntry::Rule)
+            }
+            AuthEntryKey::Grant(namespace, user) => {
+                self.grants.get(&(*namespace, user.clone())).map(|found| AuthEntry::Grant(found.grant.clone()))
             }
         }
     }
@@ -343,15 +350,15 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-pub fn is_administrator(account: &Account) -> bool {
+pub fn is_administrator(account: &UserDefinition) -> bool {
     account.tags.iter().any(|tag| [ADMINISTRATOR, SUPERUSER].contains(&&**tag))
 }
 
-pub fn is_disabled(account: &Account) -> bool {
+pub fn is_disabled(account: &UserDefinition) -> bool {
     account.tags.iter().any(|tag| **tag == *DISABLED)
 }
 
-fn is_superuser(account: &Account) -> bool {
+fn is_superuser(account: &UserDefinition) -> bool {
     account.tags.iter().any(|tag| **tag == *SUPERUSER)
 }
 

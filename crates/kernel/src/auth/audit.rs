@@ -4,7 +4,7 @@
 //! Must not know: who asked for the change. Invariant: no credential and no value of a setting reaches the words.
 
 use super::access::Access;
-use super::entries::{Account, Fact, FactKey, Grant, Settings};
+use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings, UserDefinition};
 use super::rule::{Names, Rule};
 use crate::telemetry::refusal::Values;
 use model::NamespaceId;
@@ -14,47 +14,49 @@ use std::sync::Arc;
 /// Words a topic and a filter of its keys as a head's users know them. `None` if the keys are not the head's.
 pub type KeyWords = fn(&str, &str) -> Option<String>;
 
-/// Returns the changed object, a sentence about the change, and both values. `access` still holds the old fact.
+/// Returns the changed object, a sentence about the change, and both values. `access` still holds the old entry.
 pub(super) fn describe(
     access: &Access,
     words: &[KeyWords],
-    key: &FactKey,
-    after: Option<&Fact>,
+    key: &AuthEntryKey,
+    after: Option<&AuthEntry>,
 ) -> (String, String, Values) {
     let vhost = |id: &NamespaceId| access.namespace_name(*id).map_or_else(|| id.0.to_string(), Arc::to_string);
     let object = match key {
-        FactKey::NamespaceNext => "the vhost counter".to_owned(),
-        FactKey::Namespace(name) => format!("vhost {name}"),
-        FactKey::User(name) => format!("user {name}"),
-        FactKey::Grant(id, user) => format!("permission of {user} in {}", vhost(id)),
-        FactKey::Rule(id, rule) => format!("rule in {}: {}", vhost(id), rule_words(rule, words)),
-        FactKey::Quota(subject, measure) => format!("quota {measure:?} of {subject}"),
-        FactKey::Document(kind, name) => format!("{kind} {name}"),
+        AuthEntryKey::NamespaceNext => "the vhost counter".to_owned(),
+        AuthEntryKey::Namespace(name) => format!("vhost {name}"),
+        AuthEntryKey::User(name) => format!("user {name}"),
+        AuthEntryKey::Grant(id, user) => format!("permission of {user} in {}", vhost(id)),
+        AuthEntryKey::Rule(id, rule) => format!("rule in {}: {}", vhost(id), rule_words(rule, words)),
+        AuthEntryKey::Quota(subject, measure) => format!("quota {measure:?} of {subject}"),
+        AuthEntryKey::Document(kind, name) => format!("{kind} {name}"),
     };
-    let before = access.fact(key);
+    let before = access.entry(key);
     let values = Values { old: before.as_ref().and_then(value_words), new: after.and_then(value_words) };
     let values = if values.old == values.new { Values::default() } else { values };
     let details = match (&before, after) {
         (_, None) => return (object, "deleted".to_owned(), values),
-        (Some(Fact::User(old)), Some(Fact::User(new))) => account_words(old, new),
-        (_, Some(Fact::User(new))) => account_words(&Account::default(), new),
-        (Some(Fact::Namespace(old)), Some(Fact::Namespace(new))) => settings_words(&old.settings, &new.settings),
+        (Some(AuthEntry::User(old)), Some(AuthEntry::User(new))) => account_words(old, new),
+        (_, Some(AuthEntry::User(new))) => account_words(&UserDefinition::default(), new),
+        (Some(AuthEntry::Namespace(old)), Some(AuthEntry::Namespace(new))) => {
+            settings_words(&old.settings, &new.settings)
+        }
         (_, Some(_)) => String::new(),
     };
     (object, format!("{}{details}", if before.is_some() { "changed" } else { "created" }), values)
 }
 
-fn value_words(fact: &Fact) -> Option<String> {
-    match fact {
-        Fact::User(account) => Some(format!("tags {:?}", account.tags)),
-        Fact::Grant(grant) => Some(grant_words(grant)),
-        Fact::Quota(amount) => Some(amount.get().to_string()),
-        Fact::Namespace(_) | Fact::NamespaceNext(_) | Fact::Rule | Fact::Document(_) => None,
+fn value_words(entry: &AuthEntry) -> Option<String> {
+    match entry {
+        AuthEntry::User(account) => Some(format!("tags {:?}", account.tags)),
+        AuthEntry::Grant(grant) => Some(grant_words(grant)),
+        AuthEntry::Quota(amount) => Some(amount.get().to_string()),
+        AuthEntry::Namespace(_) | AuthEntry::NamespaceNext(_) | AuthEntry::Rule | AuthEntry::Document(_) => None,
     }
 }
 
-fn account_words(old: &Account, new: &Account) -> String {
-    let only_in = |one: &Account, other: &Account| {
+fn account_words(old: &UserDefinition, new: &UserDefinition) -> String {
+    let only_in = |one: &UserDefinition, other: &UserDefinition| {
         one.credentials.iter().filter(|credential| !other.credentials.contains(credential)).count()
     };
     let added = only_in(new, old);

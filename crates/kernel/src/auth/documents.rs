@@ -4,11 +4,11 @@
 //! Owns: the table and its bound. Must not know: what a text means. The writer of a kind validates its texts, and logs
 //! its changes; the registry does neither.
 //!
-//! To compare and set, pass [`Documents::seen`] among the `seen` facts of a request, and [`change`] among its changes.
-//! A text has at most the registry's `FACT_BYTES_MAX`, which is 64 KiB.
+//! To compare and set, pass [`Documents::seen`] among the `seen` entries of a request, and [`change`] among its
+//! changes. A text has at most the registry's `ENTRY_BYTES_MAX`, which is 64 KiB.
 
 use super::access::check_name;
-use super::entries::{Fact, FactKey};
+use super::entries::{AuthEntry, AuthEntryKey};
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ type Key = (Arc<str>, Arc<str>);
 pub struct Documents(RedBlackTreeMapSync<Key, Arc<str>>);
 
 /// Returns the change that stores a document. Without a `text`, the change removes the document.
-pub fn change(kind: &str, name: &str, text: Option<&str>) -> (FactKey, Option<Fact>) {
-    (FactKey::Document(kind.into(), name.into()), text.map(|text| Fact::Document(text.into())))
+pub fn change(kind: &str, name: &str, text: Option<&str>) -> (AuthEntryKey, Option<AuthEntry>) {
+    (AuthEntryKey::Document(kind.into(), name.into()), text.map(|text| AuthEntry::Document(text.into())))
 }
 
 impl Documents {
@@ -41,12 +41,12 @@ impl Documents {
     }
 
     /// Returns the precondition that a document is still as in this snapshot, or still absent.
-    pub fn seen(&self, kind: &str, name: &str) -> (FactKey, Option<Fact>) {
-        (FactKey::Document(kind.into(), name.into()), self.get(kind, name).cloned().map(Fact::Document))
+    pub fn seen(&self, kind: &str, name: &str) -> (AuthEntryKey, Option<AuthEntry>) {
+        (AuthEntryKey::Document(kind.into(), name.into()), self.get(kind, name).cloned().map(AuthEntry::Document))
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = FactKey> {
-        self.0.keys().map(|(kind, name)| FactKey::Document(kind.clone(), name.clone()))
+    pub(super) fn keys(&self) -> impl Iterator<Item = AuthEntryKey> {
+        self.0.keys().map(|(kind, name)| AuthEntryKey::Document(kind.clone(), name.clone()))
     }
 
     pub(super) fn put(&mut self, kind: Arc<str>, name: Arc<str>, text: Arc<str>) {

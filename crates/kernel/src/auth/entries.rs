@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Durable access-control state: one fact per namespace, per user, per grant of a user in a namespace, and per rule.
+//! Durable access-control state: one entry per namespace, per user, per grant of a user in a namespace, and per rule.
 //!
-//! Owns: the facts and their layout as notes.
-//! Must not know: how facts are changed or looked up (`registry.rs`, `access.rs`), or how a credential is checked.
+//! Owns: the entries and their layout as key-value pairs.
+//! Must not know: how entries are changed or looked up (`registry.rs`, `access.rs`), or how a credential is checked.
 //! Credentials and settings are opaque text here.
 //!
-//! Layout of a note (little-endian; text = varint length, then UTF-8; list = varint count, then the items):
+//! Layout of a pair (little-endian; text = varint length, then UTF-8; list = varint count, then the items):
 //! ```text
 //! key                                          value
 //! 0                                            first namespace id that was never assigned, u64
@@ -41,16 +41,16 @@ pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     pub id: NamespaceId,
-    /// The namespace's cell. The registry chooses `id` and `shard` once and ignores both fields in a request. A request
-    /// states its wish as the setting [`crate::catalog::pools::SHARD`] or [`crate::catalog::pools::POOL`], which is not
-    /// stored.
+    /// The namespace's home shard. The registry chooses `id` and `shard` once and ignores both fields in a request. A
+    /// request states its wish as the setting [`crate::catalog::pools::SHARD`] or [`crate::catalog::pools::POOL`],
+    /// which is not stored.
     pub shard: ShardId,
     pub settings: Settings,
 }
 
 /// A user account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct UserDefinition {
     /// Any one credential authenticates the user. A user without credentials cannot log in.
     pub credentials: Vec<Arc<str>>,
     pub tags: Vec<Arc<str>>,
@@ -84,9 +84,9 @@ pub struct KeyGrant {
     pub read: Arc<str>,
 }
 
-/// Identifies a fact.
+/// Identifies an entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FactKey {
+pub enum AuthEntryKey {
     /// The namespace id counter. Only the registry changes it.
     NamespaceNext,
     Namespace(Arc<str>),
@@ -99,11 +99,11 @@ pub enum FactKey {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub enum AuthEntry {
     NamespaceNext(u64),
     Namespace(Namespace),
     Quota(Amount),
-    User(Account),
+    User(UserDefinition),
     Grant(Grant),
     /// The key holds the whole rule.
     Rule,
@@ -112,44 +112,44 @@ pub enum Fact {
 
 impl Rule {
     /// Returns the change that adds this rule to a namespace.
-    pub fn put(&self, namespace: NamespaceId) -> (FactKey, Option<Fact>) {
-        (FactKey::Rule(namespace, Arc::new(self.clone())), Some(Fact::Rule))
+    pub fn put(&self, namespace: NamespaceId) -> (AuthEntryKey, Option<AuthEntry>) {
+        (AuthEntryKey::Rule(namespace, Arc::new(self.clone())), Some(AuthEntry::Rule))
     }
 
     /// Returns the change that removes this rule from a namespace.
-    pub fn remove(&self, namespace: NamespaceId) -> (FactKey, Option<Fact>) {
+    pub fn remove(&self, namespace: NamespaceId) -> (AuthEntryKey, Option<AuthEntry>) {
         (self.put(namespace).0, None)
     }
 }
 
-impl FactKey {
+impl AuthEntryKey {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         match self {
-            FactKey::NamespaceNext => out.push(NAMESPACE_NEXT),
-            FactKey::Namespace(name) => {
+            AuthEntryKey::NamespaceNext => out.push(NAMESPACE_NEXT),
+            AuthEntryKey::Namespace(name) => {
                 out.push(NAMESPACE);
                 put_text(&mut out, name);
             }
-            FactKey::Quota(subject, measure) => {
+            AuthEntryKey::Quota(subject, measure) => {
                 out.push(QUOTA);
                 quotas::put_key(&mut out, subject, *measure);
             }
-            FactKey::User(name) => {
+            AuthEntryKey::User(name) => {
                 out.push(USER);
                 put_text(&mut out, name);
             }
-            FactKey::Rule(namespace, rule) => {
+            AuthEntryKey::Rule(namespace, rule) => {
                 out.push(RULE);
                 out.extend_from_slice(&namespace.0.to_be_bytes());
                 rule.encode(&mut out);
             }
-            FactKey::Grant(namespace, user) => {
+            AuthEntryKey::Grant(namespace, user) => {
                 out.push(GRANT);
                 out.extend_from_slice(&namespace.0.to_be_bytes());
                 put_text(&mut out, user);
             }
-            FactKey::Document(kind, name) => {
+            AuthEntryKey::Document(kind, name) => {
                 out.push(DOCUMENT);
                 put_text(&mut out, kind);
                 put_text(&mut out, name);
@@ -159,41 +159,41 @@ impl FactKey {
     }
 
     /// Returns `None` if the key is malformed.
-    pub fn decode(key: &[u8]) -> Option<FactKey> {
+    pub fn decode(key: &[u8]) -> Option<AuthEntryKey> {
         let mut fields = Fields::of(key);
         let key = match fields.u8() {
-            NAMESPACE_NEXT => FactKey::NamespaceNext,
-            NAMESPACE => FactKey::Namespace(fields.text()),
-            QUOTA => quotas::read_key(&mut fields).map(|(subject, measure)| FactKey::Quota(subject, measure))?,
-            USER => FactKey::User(fields.text()),
-            RULE => FactKey::Rule(NamespaceId(fields.u64().swap_bytes()), Arc::new(Rule::decode(&mut fields)?)),
-            GRANT => FactKey::Grant(NamespaceId(fields.u64().swap_bytes()), fields.text()),
-            DOCUMENT => FactKey::Document(fields.text(), fields.text()),
+            NAMESPACE_NEXT => AuthEntryKey::NamespaceNext,
+            NAMESPACE => AuthEntryKey::Namespace(fields.text()),
+            QUOTA => quotas::read_key(&mut fields).map(|(subject, measure)| AuthEntryKey::Quota(subject, measure))?,
+            USER => AuthEntryKey::User(fields.text()),
+            RULE => AuthEntryKey::Rule(NamespaceId(fields.u64().swap_bytes()), Arc::new(Rule::decode(&mut fields)?)),
+            GRANT => AuthEntryKey::Grant(NamespaceId(fields.u64().swap_bytes()), fields.text()),
+            DOCUMENT => AuthEntryKey::Document(fields.text(), fields.text()),
             _ => return None,
         };
         fields.end().ok().map(|()| key)
     }
 }
 
-impl Fact {
+impl AuthEntry {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         match self {
-            Fact::NamespaceNext(id) => out.extend_from_slice(&id.to_le_bytes()),
-            Fact::Namespace(namespace) => {
+            AuthEntry::NamespaceNext(id) => out.extend_from_slice(&id.to_le_bytes()),
+            AuthEntry::Namespace(namespace) => {
                 out.extend_from_slice(&namespace.id.0.to_le_bytes());
                 out.extend_from_slice(&namespace.shard.0.to_le_bytes());
                 put_settings(&mut out, &namespace.settings);
             }
-            Fact::Quota(amount) => out.extend_from_slice(&amount.0.to_le_bytes()),
-            Fact::User(account) => {
+            AuthEntry::Quota(amount) => out.extend_from_slice(&amount.0.to_le_bytes()),
+            AuthEntry::User(account) => {
                 put_texts(&mut out, &account.credentials);
                 put_texts(&mut out, &account.tags);
                 put_settings(&mut out, &account.settings);
             }
-            Fact::Rule => {}
-            Fact::Document(text) => put_text(&mut out, text),
-            Fact::Grant(Grant { names, keys }) => {
+            AuthEntry::Rule => {}
+            AuthEntry::Document(text) => put_text(&mut out, text),
+            AuthEntry::Grant(Grant { names, keys }) => {
                 out.push(u8::from(names.is_some()));
                 if let Some(names) = names {
                     [&names.change, &names.write, &names.read, &names.nameless_topic]
@@ -210,24 +210,24 @@ impl Fact {
     }
 
     /// Decodes the value stored under `key`. Returns `None` if the value is malformed.
-    pub fn decode(key: &FactKey, value: &[u8]) -> Option<Fact> {
+    pub fn decode(key: &AuthEntryKey, value: &[u8]) -> Option<AuthEntry> {
         let mut fields = Fields::of(value);
-        let fact = match key {
-            FactKey::NamespaceNext => Fact::NamespaceNext(fields.u64()),
-            FactKey::Namespace(_) => Fact::Namespace(Namespace {
+        let entry = match key {
+            AuthEntryKey::NamespaceNext => AuthEntry::NamespaceNext(fields.u64()),
+            AuthEntryKey::Namespace(_) => AuthEntry::Namespace(Namespace {
                 id: NamespaceId(fields.u64()),
                 shard: ShardId(fields.u32()),
                 settings: read_settings(&mut fields),
             }),
-            FactKey::Quota(..) => Fact::Quota(Amount(fields.u64())),
-            FactKey::User(_) => Fact::User(Account {
+            AuthEntryKey::Quota(..) => AuthEntry::Quota(Amount(fields.u64())),
+            AuthEntryKey::User(_) => AuthEntry::User(UserDefinition {
                 credentials: read_texts(&mut fields),
                 tags: read_texts(&mut fields),
                 settings: read_settings(&mut fields),
             }),
-            FactKey::Rule(..) => Fact::Rule,
-            FactKey::Document(..) => Fact::Document(fields.text()),
-            FactKey::Grant(..) => {
+            AuthEntryKey::Rule(..) => AuthEntry::Rule,
+            AuthEntryKey::Document(..) => AuthEntry::Document(fields.text()),
+            AuthEntryKey::Grant(..) => {
                 let names = match fields.u8() {
                     0 => None,
                     _ => Some(NameGrant {
@@ -240,10 +240,10 @@ impl Fact {
                 let keys = (0..fields.count(3))
                     .map(|_| KeyGrant { topic: fields.text(), write: fields.text(), read: fields.text() })
                     .collect();
-                Fact::Grant(Grant { names, keys })
+                AuthEntry::Grant(Grant { names, keys })
             }
         };
-        fields.end().ok().map(|()| fact)
+        fields.end().ok().map(|()| entry)
     }
 }
 
@@ -274,35 +274,41 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn facts_are_read_as_they_were_written() {
+    fn entries_are_read_as_they_were_written() {
         let settings: Settings = [("tracing".into(), "false".into()), ("a".into(), "ä".into())].into();
         let names =
             NameGrant { change: "".into(), write: ".*".into(), read: "^a".into(), nameless_topic: "default".into() };
         let keys = vec![KeyGrant { topic: "t".into(), write: "^{username}".into(), read: ".*".into() }];
-        let account =
-            Account { credentials: vec!["$x$1".into(), "y".into()], tags: vec!["administrator".into()], settings };
+        let account = UserDefinition {
+            credentials: vec!["$x$1".into(), "y".into()],
+            tags: vec!["administrator".into()],
+            settings,
+        };
         let namespace = Namespace { id: NamespaceId(258), shard: ShardId(3), settings: account.settings.clone() };
-        for (key, fact) in [
-            (FactKey::NamespaceNext, Fact::NamespaceNext(5)),
-            (FactKey::Namespace("/".into()), Fact::Namespace(namespace)),
-            (FactKey::User("guest".into()), Fact::User(account)),
-            (FactKey::Document("kind".into(), "name".into()), Fact::Document("{}".into())),
-            (FactKey::Grant(NamespaceId(258), "guest".into()), Fact::Grant(Grant { names: Some(names), keys })),
-            (FactKey::Grant(NamespaceId(0), "".into()), Fact::Grant(Grant::default())),
+        for (key, entry) in [
+            (AuthEntryKey::NamespaceNext, AuthEntry::NamespaceNext(5)),
+            (AuthEntryKey::Namespace("/".into()), AuthEntry::Namespace(namespace)),
+            (AuthEntryKey::User("guest".into()), AuthEntry::User(account)),
+            (AuthEntryKey::Document("kind".into(), "name".into()), AuthEntry::Document("{}".into())),
+            (
+                AuthEntryKey::Grant(NamespaceId(258), "guest".into()),
+                AuthEntry::Grant(Grant { names: Some(names), keys }),
+            ),
+            (AuthEntryKey::Grant(NamespaceId(0), "".into()), AuthEntry::Grant(Grant::default())),
         ] {
-            assert_eq!(FactKey::decode(&key.encode()), Some(key.clone()));
-            assert_eq!(Fact::decode(&key, &fact.encode()), Some(fact));
+            assert_eq!(AuthEntryKey::decode(&key.encode()), Some(key.clone()));
+            assert_eq!(AuthEntry::decode(&key, &entry.encode()), Some(entry));
         }
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
-            FactKey::decode(&bytes);
+            AuthEntryKey::decode(&bytes);
             for key in
-                [FactKey::User("".into()), FactKey::Namespace("".into()), FactKey::Grant(NamespaceId(0), "".into())]
+                [AuthEntryKey::User("".into()), AuthEntryKey::Namespace("".into()), AuthEntryKey::Grant(NamespaceId(0), "".into())]
             {
-                Fact::decode(&key, &bytes);
+                AuthEntry::decode(&key, &bytes);
             }
         }
     }

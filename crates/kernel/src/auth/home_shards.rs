@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The table that maps each namespace to its cell: the shard that holds the namespace's queues, routes and topic names.
+//! The table that maps each namespace to its home shard:
+//! the shard that holds the namespace's queues, routes and topic names.
 //!
 //! Owns: the lookup. Must not know: how a row is chosen or stored (`registry.rs`, `entries.rs`).
 //!
@@ -14,10 +15,10 @@ use std::io;
 
 /// A persistent map from namespace to shard. A clone takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cells(RedBlackTreeMapSync<NamespaceId, ShardId>);
+pub struct HomeShards(RedBlackTreeMapSync<NamespaceId, ShardId>);
 
-impl Cells {
-    /// Returns the namespace's cell, or `None` if the namespace does not exist.
+impl HomeShards {
+    /// Returns the namespace's home shard, or `None` if the namespace does not exist.
     pub fn get(&self, namespace: NamespaceId) -> Option<ShardId> {
         match namespace {
             NamespaceId::DEFAULT | crate::api::system::NAMESPACE => Some(ShardId::META),
@@ -26,7 +27,7 @@ impl Cells {
     }
 
     /// Tells in constant time whether one table is an unchanged clone of the other.
-    pub(crate) fn is_clone_of(&self, other: &Cells) -> bool {
+    pub(crate) fn is_clone_of(&self, other: &HomeShards) -> bool {
         self.0.ptr_eq(&other.0)
     }
 
@@ -41,14 +42,14 @@ impl Cells {
     }
 }
 
-impl BorshSerialize for Cells {
+impl BorshSerialize for HomeShards {
     fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
         self.0.iter().collect::<Vec<_>>().serialize(writer)
     }
 }
 
-impl BorshDeserialize for Cells {
-    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Cells> {
-        Ok(Cells(Vec::<(NamespaceId, ShardId)>::deserialize_reader(reader)?.into_iter().collect()))
+impl BorshDeserialize for HomeShards {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<HomeShards> {
+        Ok(HomeShards(Vec::<(NamespaceId, ShardId)>::deserialize_reader(reader)?.into_iter().collect()))
     }
 }

@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Brings a namespace's users, grants, rules, quotas and settings from its home site to a mirror.
+//! Brings a namespace's users, grants, rules, quotas and settings from its primary site to a mirror.
 //!
-//! Owns: the pieces, and which facts of the mirror a piece may change. Must not know: the wire, or a site's role.
+//! Owns: the chunks, and which entries of the mirror a chunk may change. Must not know: the wire, or a site's role.
 //!
-//! A piece holds everything about a range of names, so a name that the piece lacks has left the namespace. Both
+//! A chunk holds everything about a range of names, so a name that the chunk lacks has left the namespace. Both
 //! functions only read the access tables. The registry makes each change, under the rights of the link's user.
 //!
 //! An account that a link has carried has the setting [`FIRST_SITE`]: the site that made the account. Two accounts of
 //! one name are the same user only if their first sites agree. A change after a switch therefore finds its way back.
 //!
 //! Invariants:
-//! 1. A piece changes nothing of an administrator, or of another user who only has the same name.
+//! 1. A chunk changes nothing of an administrator, or of another user who only has the same name.
 //! 2. No account gains the tag `administrator` or `superuser`.
 //! 3. An account stays at its first site. That site also keeps the credentials while other namespaces rely on them.
 //!
 //! ```text
-//! piece: version u8 | first name text | 0, or 1 and the last name text | the namespace's name text
-//!        | facts to the end, each { key, value }, both as varint length and bytes of `entries.rs`, with namespace id 0
+//! chunk: version u8 | first name text | 0, or 1 and the last name text | the namespace's name text
+//!        | entries to the end, each { key, value }, both as varint length and bytes of `entries.rs`, with namespace id 0
 //! ```
-//! The namespace's own facts belong to the empty name, like the rules for everyone.
+//! The namespace's own entries belong to the empty name, like the rules for everyone.
 
 use super::access::{ADMINISTRATOR, Access, SUPERUSER, is_administrator};
-use super::entries::{Account, Fact, FactKey, Namespace};
+use super::entries::{AuthEntry, AuthEntryKey, Namespace, UserDefinition};
 use super::quotas::{Party, Subject};
 use super::registry::{self, Change, DEFAULT_NAMESPACE};
 use super::{Action, EVERYONE, Resource};
@@ -40,14 +40,14 @@ pub const FIRST_SITE: &str = "first_site";
 pub const NAMESPACE_SETTING: &str = "namespace";
 
 const VERSION: u8 = 1;
-/// A piece ends with the name that takes the piece beyond this size.
-const PIECE_BYTES_TARGET: usize = 128 * 1024;
+/// A chunk ends with the name that takes the chunk beyond this size.
+const CHUNK_BYTES_TARGET: usize = 128 * 1024;
 /// One user's 10,000 rules fit, unless they average more than 400 bytes. The export of a larger user fails.
-const PIECE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The namespace id in a piece.
+const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The namespace id in a chunk.
 const ANYWHERE: NamespaceId = NamespaceId(0);
 
-type Facts = BTreeMap<FactKey, Fact>;
+type AuthEntries = BTreeMap<AuthEntryKey, AuthEntry>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
@@ -57,7 +57,7 @@ pub enum Error {
     TooLarge {
         user: Arc<str>,
     },
-    /// The piece is malformed from this byte on, or holds a fact of a newer version.
+    /// The chunk is malformed from this byte on, or holds an entry of a newer version.
     Malformed {
         at: usize,
     },
@@ -69,7 +69,7 @@ impl fmt::Display for Error {
             Error::Denied => out.write_str("users are not mirrored. Give the link's user the tag administrator"),
             Error::NoNamespace => out.write_str("the link's namespace does not exist"),
             Error::TooLarge { user } => {
-                write!(out, "the rules of the user {user:?} exceed {PIECE_BYTES_MAX} bytes. Remove some rules")
+                write!(out, "the rules of the user {user:?} exceed {CHUNK_BYTES_MAX} bytes. Remove some rules")
             }
             Error::Malformed { at } => {
                 write!(out, "this site cannot read the other site's users (byte {at}). Upgrade this site")
@@ -78,7 +78,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// One connection's progress at the home site. A new export sends every name once, and then the changed names.
+/// One connection's progress at the primary site. A new export sends every name once, and then the changed names.
 #[derive(Debug, Default)]
 pub struct Export {
     /// The tables whose changes are in `pass` and `changed`.
@@ -89,26 +89,26 @@ pub struct Export {
     changed: BTreeSet<Arc<str>>,
 }
 
-/// One piece, with a change for the sender's own registry.
+/// One chunk, with a change for the sender's own registry.
 #[derive(Debug)]
 pub struct Exported {
-    pub piece: Bytes,
-    /// The registry's input that gives the piece's accounts their [`FIRST_SITE`]. A refusal needs no handling, because
+    pub chunk: Bytes,
+    /// The registry's input that gives the chunk's accounts their [`FIRST_SITE`]. A refusal needs no handling, because
     /// the change that has caused the refusal exports the accounts again.
     pub marking: Option<Bytes>,
 }
 
-/// The effect of one piece at the mirror.
+/// The effect of one chunk at the mirror.
 #[derive(Debug)]
 pub struct Imported {
-    /// The registry's input, or `None` if the mirror is up to date. After a refusal, import the piece again.
+    /// The registry's input, or `None` if the mirror is up to date. After a refusal, import the chunk again.
     pub input: Option<Bytes>,
     /// The mirror has users of its own under these names. Those users, their grants and their rules stay as they are.
     pub kept: Vec<Arc<str>>,
 }
 
 impl Export {
-    /// The next piece about the caller's namespace, or `None` if nothing has changed. `site` is this site's id.
+    /// The next chunk about the caller's namespace, or `None` if nothing has changed. `site` is this site's id.
     ///
     /// # Errors
     /// The next call meets the same error, until the cause ends.
@@ -117,7 +117,7 @@ impl Export {
             return Ok(None);
         }
         let view = View::of(ctx, access, site)?;
-        self.note_changes(&view, access);
+        self.track_changes(&view, access);
         if let Some(first) = self.pass.clone() {
             let (exported, last) = view.export(&first, None)?;
             // No name lies between a name and that name with one more zero byte.
@@ -134,7 +134,7 @@ impl Export {
         self.pass.is_none() && self.changed.is_empty()
     }
 
-    fn note_changes(&mut self, view: &View<'_>, access: &Arc<Access>) {
+    fn track_changes(&mut self, view: &View<'_>, access: &Arc<Access>) {
         let before = self.seen.replace(access.clone());
         if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, access)) {
             return;
@@ -149,13 +149,13 @@ impl Export {
     }
 }
 
-/// Compares one piece with the tables of the caller's namespace. `site` is this site's id.
+/// Compares one chunk with the tables of the caller's namespace. `site` is this site's id.
 ///
 /// # Errors
-/// The caller is no administrator, or the piece is malformed.
-pub fn import(ctx: &Ctx, access: &Access, site: &[u8], piece: &[u8]) -> Result<Imported, Error> {
+/// The caller is no administrator, or the chunk is malformed.
+pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<Imported, Error> {
     let view = View::of(ctx, access, site)?;
-    let Piece { first, last, mut by_name } = view.decode(piece)?;
+    let AuthChunk { first, last, mut by_name } = view.decode(chunk)?;
     for name in view.names_from(&first).take_while(|name| last.as_ref().is_none_or(|last| name <= last)) {
         by_name.entry(name).or_default();
     }
@@ -163,11 +163,11 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], piece: &[u8]) -> Result<I
     let mut kept = Vec::new();
     let mut shared_names = None;
     for (name, mut wanted) in by_name {
-        let key = FactKey::User(name.clone());
-        let mut present = view.facts_of(&name);
+        let key = AuthEntryKey::User(name.clone());
+        let mut present = view.entries_of(&name);
         let here = access.user(&name);
         let there = account_in(&wanted, &key);
-        let is_same_user = |here: &Account| match there {
+        let is_same_user = |here: &UserDefinition| match there {
             Some(there) => there.settings.get(FIRST_SITE) == Some(view.first_site(here)),
             None => here.settings.contains_key(FIRST_SITE),
         };
@@ -182,28 +182,28 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], piece: &[u8]) -> Result<I
         let mut is_shared = || shared_names.get_or_insert_with(|| view.names_elsewhere()).contains(&name);
         let stays = if there.is_none() { here.is_some() && (is_own || is_shared()) } else { is_own && is_shared() };
         if stays || (here.is_none() && there.is_none() && *name != *EVERYONE) {
-            for facts in [&mut wanted, &mut present] {
-                facts.retain(|key, _| matches!(key, FactKey::Grant(..) | FactKey::Rule(..)));
+            for entries in [&mut wanted, &mut present] {
+                entries.retain(|key, _| matches!(key, AuthEntryKey::Grant(..) | AuthEntryKey::Rule(..)));
             }
         }
         // The removals come first, because the removal of an account takes all rules of its name along.
         let is_removed = present.contains_key(&key) && !wanted.contains_key(&key);
         changes.extend(present.keys().filter(|key| !wanted.contains_key(key)).map(|key| (key.clone(), None)));
-        let differing = wanted.into_iter().filter(|(key, fact)| is_removed || present.get(key) != Some(fact));
-        changes.extend(differing.map(|(key, fact)| (key, Some(fact))));
+        let differing = wanted.into_iter().filter(|(key, entry)| is_removed || present.get(key) != Some(entry));
+        changes.extend(differing.map(|(key, entry)| (key, Some(entry))));
     }
     Ok(Imported { input: view.ask(&changes), kept })
 }
 
-fn account_in<'a>(facts: &'a Facts, key: &FactKey) -> Option<&'a Account> {
-    if let Fact::User(account) = facts.get(key)? { Some(account) } else { None }
+fn account_in<'a>(entries: &'a AuthEntries, key: &AuthEntryKey) -> Option<&'a UserDefinition> {
+    if let AuthEntry::User(account) = entries.get(key)? { Some(account) } else { None }
 }
 
-struct Piece {
+struct AuthChunk {
     first: Arc<str>,
     last: Option<Arc<str>>,
-    /// The facts as this site would store them.
-    by_name: BTreeMap<Arc<str>, Facts>,
+    /// The entries as this site would store them.
+    by_name: BTreeMap<Arc<str>, AuthEntries>,
 }
 
 /// The access tables from the side of one namespace.
@@ -224,7 +224,7 @@ impl<'a> View<'a> {
         Ok(View { access, id: ctx.namespace, name, site: base64::write_id(site).into() })
     }
 
-    fn first_site<'b>(&'b self, account: &'b Account) -> &'b Arc<str> {
+    fn first_site<'b>(&'b self, account: &'b UserDefinition) -> &'b Arc<str> {
         account.settings.get(FIRST_SITE).unwrap_or(&self.site)
     }
 
@@ -248,147 +248,153 @@ impl<'a> View<'a> {
         all.filter(|(there, _)| *there != self.id).map(|(_, user)| user.clone()).collect()
     }
 
-    /// The name to which a fact belongs. `None` for a fact of the node or of another namespace.
-    fn name_of(&self, key: &FactKey) -> Option<Arc<str>> {
+    /// The name to which an entry belongs. `None` for an entry of the node or of another namespace.
+    fn name_of(&self, key: &AuthEntryKey) -> Option<Arc<str>> {
         match key {
-            FactKey::Namespace(name) => (*name == self.name).then(|| EVERYONE.into()),
-            FactKey::Quota(subject, _) => match subject.parts().first()? {
+            AuthEntryKey::Namespace(name) => (*name == self.name).then(|| EVERYONE.into()),
+            AuthEntryKey::Quota(subject, _) => match subject.parts().first()? {
                 (Party::Namespace, Some(name)) if *name == self.name => Some(EVERYONE.into()),
                 (Party::User, Some(name)) if **name != *EVERYONE => Some(name.clone()),
                 _ => None,
             },
-            FactKey::User(name) => Some(name.clone()),
-            FactKey::Grant(there, user) => (*there == self.id).then(|| user.clone()),
-            FactKey::Rule(there, rule) => (*there == self.id).then(|| rule.user.clone()),
-            FactKey::NamespaceNext | FactKey::Document(..) => None,
+            AuthEntryKey::User(name) => Some(name.clone()),
+            AuthEntryKey::Grant(there, user) => (*there == self.id).then(|| user.clone()),
+            AuthEntryKey::Rule(there, rule) => (*there == self.id).then(|| rule.user.clone()),
+            AuthEntryKey::NamespaceNext | AuthEntryKey::Document(..) => None,
         }
     }
 
     /// Like `name_of`, but keeps the names of other namespaces' users at this site.
-    fn concerned_name(&self, key: &FactKey) -> Option<Arc<str>> {
-        let is_of_namespace = matches!(key, FactKey::Grant(..) | FactKey::Rule(..));
+    fn concerned_name(&self, key: &AuthEntryKey) -> Option<Arc<str>> {
+        let is_of_namespace = matches!(key, AuthEntryKey::Grant(..) | AuthEntryKey::Rule(..));
         self.name_of(key).filter(|name| is_of_namespace || self.is_member(name))
     }
 
-    fn facts_of(&self, name: &Arc<str>) -> Facts {
+    fn entries_of(&self, name: &Arc<str>) -> AuthEntries {
         let (own, subject) = match **name == *EVERYONE {
-            true => (FactKey::Namespace(self.name.clone()), Subject::named(Party::Namespace, &self.name)),
-            false => (FactKey::User(name.clone()), Subject::named(Party::User, name)),
+            true => (AuthEntryKey::Namespace(self.name.clone()), Subject::named(Party::Namespace, &self.name)),
+            false => (AuthEntryKey::User(name.clone()), Subject::named(Party::User, name)),
         };
         let quotas = self.access.quotas.beginning_with(&subject).flat_map(|(subject, amounts)| {
-            amounts.keys().map(move |measure| FactKey::Quota(subject.clone(), *measure))
+            amounts.keys().map(move |measure| AuthEntryKey::Quota(subject.clone(), *measure))
         });
-        let rules = self.access.rules_of(self.id, name).map(|rule| FactKey::Rule(self.id, rule.clone()));
-        let keys = [own, FactKey::Grant(self.id, name.clone())].into_iter().chain(quotas).chain(rules);
-        keys.filter_map(|key| self.access.fact(&key).map(|fact| (key, fact))).collect()
+        let rules = self.access.rules_of(self.id, name).map(|rule| AuthEntryKey::Rule(self.id, rule.clone()));
+        let keys = [own, AuthEntryKey::Grant(self.id, name.clone())].into_iter().chain(quotas).chain(rules);
+        keys.filter_map(|key| self.access.entry(&key).map(|entry| (key, entry))).collect()
     }
 
-    /// The registry's input for these changes, which fails if any of their facts has changed meanwhile.
+    /// The registry's input for these changes, which fails if any of their entries has changed meanwhile.
     fn ask(&self, changes: &[Change]) -> Option<Bytes> {
-        let seen: Vec<Change> = changes.iter().map(|(key, _)| (key.clone(), self.access.fact(key))).collect();
+        let seen: Vec<Change> = changes.iter().map(|(key, _)| (key.clone(), self.access.entry(key))).collect();
         (!changes.is_empty()).then(|| registry::ask(&seen, changes))
     }
 
-    /// Encodes the names from `first` to `last`, as far as one piece goes. Also returns the last name of the piece.
+    /// Encodes the names from `first` to `last`, as far as one chunk goes. Also returns the last name of the chunk.
     fn export(&self, first: &Arc<str>, last: Option<&Arc<str>>) -> Result<(Exported, Option<Arc<str>>), Error> {
         let mut body = Vec::new();
         let mut marks = Vec::new();
         let mut end = last.cloned();
         for name in self.names_from(first).take_while(|name| last.is_none_or(|last| name <= last)) {
-            for (key, mut fact) in self.facts_of(&name) {
-                if let Fact::User(account) = &mut fact {
+            for (key, mut entry) in self.entries_of(&name) {
+                if let AuthEntry::User(account) = &mut entry {
                     let is_new = !account.settings.contains_key(FIRST_SITE);
                     account.settings.entry(FIRST_SITE.into()).or_insert_with(|| self.site.clone());
                     if is_new && !is_administrator(account) {
-                        marks.push((key.clone(), Some(Fact::User(account.clone()))));
+                        marks.push((key.clone(), Some(AuthEntry::User(account.clone()))));
                     }
                 }
-                put_fact(&mut body, key, fact);
+                put_entry(&mut body, key, entry);
             }
-            if body.len() > PIECE_BYTES_MAX {
+            if body.len() > CHUNK_BYTES_MAX {
                 return Err(Error::TooLarge { user: name });
             }
-            if body.len() > PIECE_BYTES_TARGET {
+            if body.len() > CHUNK_BYTES_TARGET {
                 end = Some(name);
                 break;
             }
         }
-        let mut piece = vec![VERSION];
-        put_text(&mut piece, first);
-        piece.push(u8::from(end.is_some()));
-        end.iter().chain([&self.name]).for_each(|text| put_text(&mut piece, text));
-        piece.append(&mut body);
-        Ok((Exported { piece: piece.into(), marking: self.ask(&marks) }, end))
+        let mut chunk = vec![VERSION];
+        put_text(&mut chunk, first);
+        chunk.push(u8::from(end.is_some()));
+        end.iter().chain([&self.name]).for_each(|text| put_text(&mut chunk, text));
+        chunk.append(&mut body);
+        Ok((Exported { chunk: chunk.into(), marking: self.ask(&marks) }, end))
     }
 
-    fn decode(&self, piece: &[u8]) -> Result<Piece, Error> {
-        let mut fields = Fields::of(piece);
+    fn decode(&self, chunk: &[u8]) -> Result<AuthChunk, Error> {
+        let mut fields = Fields::of(chunk);
         let version = fields.u8();
         fields.require(version == VERSION);
         let first = fields.text();
         let last = (fields.u8() != 0).then(|| fields.text());
-        let home_name = fields.text();
-        let mut by_name = BTreeMap::<_, Facts>::new();
+        let primary_name = fields.text();
+        let mut by_name = BTreeMap::<_, AuthEntries>::new();
         while !fields.is_empty() {
             let [key, value] = [(); 2].map(|()| {
                 let bytes = fields.count(1);
                 fields.bytes(bytes)
             });
-            let fact = FactKey::decode(key).and_then(|key| Some((Fact::decode(&key, value)?, key)));
-            let fact = fact.and_then(|(fact, key)| self.translated(&home_name, key, fact));
-            let named = fact.and_then(|fact| Some((self.name_of(&fact.0)?, fact)));
+            let entry = AuthEntryKey::decode(key).and_then(|key| Some((AuthEntry::decode(&key, value)?, key)));
+            let entry = entry.and_then(|(entry, key)| self.translated(&primary_name, key, entry));
+            let named = entry.and_then(|entry| Some((self.name_of(&entry.0)?, entry)));
             match named.filter(|(name, _)| first <= *name && last.as_ref().is_none_or(|last| name <= last)) {
-                Some((name, (key, fact))) => drop(by_name.entry(name).or_default().insert(key, fact)),
+                Some((name, (key, entry))) => drop(by_name.entry(name).or_default().insert(key, entry)),
                 None => fields.require(false),
             }
         }
         fields.end().map_err(|at| Error::Malformed { at })?;
-        // The default namespace may lack its row at the home site, but no piece removes a namespace.
-        let row = FactKey::Namespace(self.name.clone());
-        if let Some(fact) = self.access.fact(&row).filter(|_| *first == *EVERYONE) {
-            by_name.entry(first.clone()).or_default().entry(row).or_insert(fact);
+        // The default namespace may lack its row at the primary site, but no chunk removes a namespace.
+        let row = AuthEntryKey::Namespace(self.name.clone());
+        if let Some(entry) = self.access.entry(&row).filter(|_| *first == *EVERYONE) {
+            by_name.entry(first.clone()).or_default().entry(row).or_insert(entry);
         }
-        Ok(Piece { first, last, by_name })
+        Ok(AuthChunk { first, last, by_name })
     }
 
-    /// Moves a fact from the home site's namespace into this site's namespace. `None` for a fact that no piece holds.
-    fn translated(&self, home_name: &str, key: FactKey, fact: Fact) -> Option<(FactKey, Fact)> {
-        Some(match (key, fact) {
-            (FactKey::Namespace(_), Fact::Namespace(Namespace { settings, .. })) => {
-                let shard = self.access.cells().get(self.id).unwrap_or_default();
-                (FactKey::Namespace(self.name.clone()), Fact::Namespace(Namespace { id: self.id, shard, settings }))
+    /// Moves an entry from the primary site's namespace into this site's namespace.
+    /// `None` for an entry that no chunk holds.
+    fn translated(&self, primary_name: &str, key: AuthEntryKey, entry: AuthEntry) -> Option<(AuthEntryKey, AuthEntry)> {
+        Some(match (key, entry) {
+            (AuthEntryKey::Namespace(_), AuthEntry::Namespace(Namespace { settings, .. })) => {
+                let shard = self.access.home_shards().get(self.id).unwrap_or_default();
+                (
+                    AuthEntryKey::Namespace(self.name.clone()),
+                    AuthEntry::Namespace(Namespace { id: self.id, shard, settings }),
+                )
             }
-            (FactKey::Quota(subject, measure), fact) if matches!(subject.parts(), [(Party::Namespace, _)]) => {
-                (FactKey::Quota(Subject::named(Party::Namespace, &self.name), measure), fact)
+            (AuthEntryKey::Quota(subject, measure), entry) if matches!(subject.parts(), [(Party::Namespace, _)]) => {
+                (AuthEntryKey::Quota(Subject::named(Party::Namespace, &self.name), measure), entry)
             }
-            (key @ FactKey::User(_), Fact::User(mut account)) => {
+            (key @ AuthEntryKey::User(_), AuthEntry::User(mut account)) => {
                 account.settings.get(FIRST_SITE)?;
                 account.tags.retain(|tag| ![ADMINISTRATOR, SUPERUSER].contains(&&**tag));
                 let default = account.settings.get(NAMESPACE_SETTING).map_or(DEFAULT_NAMESPACE, |name| &**name);
-                if default == home_name && *home_name != *self.name {
+                if default == primary_name && *primary_name != *self.name {
                     account.settings.insert(NAMESPACE_SETTING.into(), self.name.clone());
                 }
-                (key, Fact::User(account))
+                (key, AuthEntry::User(account))
             }
-            (FactKey::Grant(_, user), fact) => (FactKey::Grant(self.id, user), fact),
-            (FactKey::Rule(_, rule), fact) => (FactKey::Rule(self.id, rule), fact),
+            (AuthEntryKey::Grant(_, user), entry) => (AuthEntryKey::Grant(self.id, user), entry),
+            (AuthEntryKey::Rule(_, rule), entry) => (AuthEntryKey::Rule(self.id, rule), entry),
             other => other,
         })
     }
 }
 
-/// Appends a fact without the ids that only this site knows.
-fn put_fact(out: &mut Vec<u8>, key: FactKey, fact: Fact) {
+/// Appends an entry without the ids that only this site knows.
+fn put_entry(out: &mut Vec<u8>, key: AuthEntryKey, entry: AuthEntry) {
     let key = match key {
-        FactKey::Grant(_, user) => FactKey::Grant(ANYWHERE, user),
-        FactKey::Rule(_, rule) => FactKey::Rule(ANYWHERE, rule),
+        AuthEntryKey::Grant(_, user) => AuthEntryKey::Grant(ANYWHERE, user),
+        AuthEntryKey::Rule(_, rule) => AuthEntryKey::Rule(ANYWHERE, rule),
         key => key,
     };
-    let fact = match fact {
-        Fact::Namespace(Namespace { settings, .. }) => Fact::Namespace(Namespace { settings, ..Namespace::default() }),
-        fact => fact,
+    let entry = match entry {
+        AuthEntry::Namespace(Namespace { settings, .. }) => {
+            AuthEntry::Namespace(Namespace { settings, ..Namespace::default() })
+        }
+        entry => entry,
     };
-    for bytes in [key.encode(), fact.encode()] {
+    for bytes in [key.encode(), entry.encode()] {
         varint::write_u64(out, bytes.len() as u64);
         out.extend_from_slice(&bytes);
     }
@@ -402,7 +408,7 @@ mod tests {
     use crate::auth::quotas::{Amount, Measure};
     use crate::auth::registry::{Registry, read_answer};
     use crate::auth::{Kind, Names, Principal, Rule};
-    use model::{HolderId, Now, Ticket};
+    use model::{ConnectionId, Now, RequestId};
     use proptest::prelude::*;
 
     struct Site {
@@ -416,9 +422,11 @@ mod tests {
         /// The last namespace is the linked one.
         fn new(id: u8, namespaces: &[&str]) -> Site {
             let namespace = NamespaceId(namespaces.len() as u64 - 1);
-            let ctx = Ctx { principal: Principal::System, namespace, holder: HolderId(1) };
+            let ctx = Ctx { principal: Principal::System, namespace, connection: ConnectionId(1) };
             let mut site = Site { id: [id], registry: Registry::new(2), ctx, export: Export::default() };
-            let row = |name: &&str| (FactKey::Namespace((*name).into()), Some(Fact::Namespace(Namespace::default())));
+            let row = |name: &&str| {
+                (AuthEntryKey::Namespace((*name).into()), Some(AuthEntry::Namespace(Namespace::default())))
+            };
             site.change(namespaces.iter().map(row));
             site
         }
@@ -428,8 +436,8 @@ mod tests {
         }
 
         fn submit(&mut self, input: &Bytes) {
-            let decision = self.registry.handle(Now::default(), &self.ctx, Ticket(1), input);
-            decision.notes.iter().for_each(|note| self.registry.apply(note));
+            let decision = self.registry.handle(Now::default(), &self.ctx, RequestId(1), input);
+            decision.pairs.iter().for_each(|pair| self.registry.apply(pair));
             read_answer(&decision.replies[0].2).unwrap();
         }
 
@@ -440,8 +448,11 @@ mod tests {
         fn add(&mut self, name: &str, password: &str, tags: &[&str]) {
             let tags = tags.iter().map(|tag| Arc::from(*tag)).collect();
             let before = self.access().user(name).map(|account| (**account).clone()).unwrap_or_default();
-            let account = Account { credentials: vec![password.into()], tags, ..before };
-            self.change([(FactKey::User(name.into()), Some(Fact::User(account))), grant(self.ctx.namespace, name)]);
+            let account = UserDefinition { credentials: vec![password.into()], tags, ..before };
+            self.change([
+                (AuthEntryKey::User(name.into()), Some(AuthEntry::User(account))),
+                grant(self.ctx.namespace, name),
+            ]);
         }
 
         fn password(&self, name: &str) -> Option<String> {
@@ -452,15 +463,15 @@ mod tests {
             self.access().principal(self.ctx.namespace, name).is_some()
         }
 
-        /// Returns the number of pieces, and the names that the mirror has kept.
+        /// Returns the number of chunks, and the names that the mirror has kept.
         fn send_to(&mut self, mirror: &mut Site) -> (usize, BTreeSet<Arc<str>>) {
             let mut count = 0;
             let mut kept = BTreeSet::new();
             while let Some(exported) = self.export.next(&self.ctx, &self.access(), &self.id).unwrap() {
                 exported.marking.iter().for_each(|input| self.submit(input));
-                let imported = import(&mirror.ctx, &mirror.access(), &mirror.id, &exported.piece).unwrap();
+                let imported = import(&mirror.ctx, &mirror.access(), &mirror.id, &exported.chunk).unwrap();
                 imported.input.iter().for_each(|input| mirror.submit(input));
-                assert!(import(&mirror.ctx, &mirror.access(), &mirror.id, &exported.piece).unwrap().input.is_none());
+                assert!(import(&mirror.ctx, &mirror.access(), &mirror.id, &exported.chunk).unwrap().input.is_none());
                 kept.extend(imported.kept);
                 count += 1;
             }
@@ -470,15 +481,18 @@ mod tests {
 
     fn grant(namespace: NamespaceId, user: &str) -> Change {
         let names = NameGrant { change: "".into(), write: ".*".into(), read: "".into(), nameless_topic: "".into() };
-        (FactKey::Grant(namespace, user.into()), Some(Fact::Grant(Grant { names: Some(names), keys: Vec::new() })))
+        (
+            AuthEntryKey::Grant(namespace, user.into()),
+            Some(AuthEntry::Grant(Grant { names: Some(names), keys: Vec::new() })),
+        )
     }
 
     fn quota(party: Party, name: &str) -> Change {
-        (FactKey::Quota(Subject::named(party, name), Measure::BytesIn), Some(Fact::Quota(Amount::of(5.0))))
+        (AuthEntryKey::Quota(Subject::named(party, name), Measure::BytesIn), Some(AuthEntry::Quota(Amount::of(5.0))))
     }
 
     fn removal(name: &str) -> Change {
-        (FactKey::User(name.into()), None)
+        (AuthEntryKey::User(name.into()), None)
     }
 
     fn pair() -> (Site, Site) {
@@ -487,41 +501,44 @@ mod tests {
 
     #[test]
     fn users_rules_quotas_and_policies_follow_into_a_namespace_of_another_name() {
-        let (mut home, mut mirror) = pair();
+        let (mut primary, mut mirror) = pair();
         let rule = Rule::allow(EVERYONE, Action::Read, Kind::Topic, Names::Any);
         let row = Namespace { settings: [("policy".into(), "x".into())].into(), ..Namespace::default() };
         let settings = [(NAMESPACE_SETTING.into(), "shop".into())].into();
-        home.change([(FactKey::User("ann".into()), Some(Fact::User(Account { settings, ..Account::default() })))]);
-        home.add("ann", "1", &["administrator", "management", "superuser"]);
-        home.change([(FactKey::User("stranger".into()), Some(Fact::User(Account::default())))]);
-        home.change([rule.put(home.ctx.namespace), quota(Party::User, "ann"), quota(Party::Namespace, "shop")]);
-        home.change([(FactKey::Namespace("shop".into()), Some(Fact::Namespace(row.clone())))]);
-        home.send_to(&mut mirror);
+        primary.change([(
+            AuthEntryKey::User("ann".into()),
+            Some(AuthEntry::User(UserDefinition { settings, ..UserDefinition::default() })),
+        )]);
+        primary.add("ann", "1", &["administrator", "management", "superuser"]);
+        primary.change([(AuthEntryKey::User("stranger".into()), Some(AuthEntry::User(UserDefinition::default())))]);
+        primary.change([rule.put(primary.ctx.namespace), quota(Party::User, "ann"), quota(Party::Namespace, "shop")]);
+        primary.change([(AuthEntryKey::Namespace("shop".into()), Some(AuthEntry::Namespace(row.clone())))]);
+        primary.send_to(&mut mirror);
         let access = mirror.access();
         let ann = access.user("ann").unwrap();
         assert_eq!((&ann.tags[..], &*ann.settings[NAMESPACE_SETTING]), (&["management".into()][..], "standby"));
         assert_eq!(access.namespace("standby").unwrap().settings, row.settings);
         assert!(access.user("stranger").is_none());
-        for (key, fact) in [rule.put(NamespaceId(2)), quota(Party::User, "ann"), quota(Party::Namespace, "standby")] {
-            assert_eq!(access.fact(&key), fact, "{key:?}");
+        for (key, entry) in [rule.put(NamespaceId(2)), quota(Party::User, "ann"), quota(Party::Namespace, "standby")] {
+            assert_eq!(access.entry(&key), entry, "{key:?}");
         }
-        home.change([removal("stranger")]);
-        assert_eq!(home.send_to(&mut mirror).0, 0, "the mirror learns no foreign name");
-        home.change([removal("ann"), rule.remove(home.ctx.namespace)]);
-        assert_eq!(home.send_to(&mut mirror).0, 2);
+        primary.change([removal("stranger")]);
+        assert_eq!(primary.send_to(&mut mirror).0, 0, "the mirror learns no foreign name");
+        primary.change([removal("ann"), rule.remove(primary.ctx.namespace)]);
+        assert_eq!(primary.send_to(&mut mirror).0, 2);
         let access = mirror.access();
         assert_eq!((access.user("ann"), access.rules(NamespaceId(2)).count()), (None, 0));
-        assert_eq!(access.fact(&quota(Party::User, "ann").0), None);
+        assert_eq!(access.entry(&quota(Party::User, "ann").0), None);
     }
 
     #[test]
     fn a_local_user_is_neither_overwritten_nor_granted_nor_removed() {
-        let (mut home, mut mirror) = pair();
-        home.add("ann", "home", &[]);
+        let (mut primary, mut mirror) = pair();
+        primary.add("ann", "home", &[]);
         mirror.add("ann", "local", &[]);
         mirror.change([(grant(mirror.ctx.namespace, "ann").0, None)]);
         mirror.add("monitor", "local", &[]);
-        assert_eq!(home.send_to(&mut mirror).1, ["ann".into()].into());
+        assert_eq!(primary.send_to(&mut mirror).1, ["ann".into()].into());
         assert_eq!((mirror.password("ann"), mirror.admits("ann")), (Some("local".into()), false));
         assert!(mirror.admits("monitor"));
     }
@@ -541,38 +558,38 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_of_several_pieces_removes_the_users_that_left_while_the_link_was_down() {
-        let (mut home, mut mirror) = pair();
+    fn a_pass_of_several_chunks_removes_the_users_that_left_while_the_link_was_down() {
+        let (mut primary, mut mirror) = pair();
         let names: Vec<String> = (0..40).map(|number| format!("device {number}")).collect();
-        names.iter().for_each(|name| home.add(name, &"x".repeat(10_000), &[]));
-        home.send_to(&mut mirror);
-        home.change(names.iter().step_by(3).map(|name| removal(name)));
-        home.export = Export::default();
-        assert_eq!(home.send_to(&mut mirror).0, 2);
-        assert!(names.iter().all(|name| mirror.password(name) == home.password(name)));
+        names.iter().for_each(|name| primary.add(name, &"x".repeat(10_000), &[]));
+        primary.send_to(&mut mirror);
+        primary.change(names.iter().step_by(3).map(|name| removal(name)));
+        primary.export = Export::default();
+        assert_eq!(primary.send_to(&mut mirror).0, 2);
+        assert!(names.iter().all(|name| mirror.password(name) == primary.password(name)));
     }
 
     #[test]
     fn only_an_administrator_exports_or_imports() {
-        let (mut home, _) = pair();
-        home.add("ann", "1", &[]);
-        let access = home.access();
-        let principal = home.access().principal(home.ctx.namespace, "ann").unwrap();
-        let ctx = Ctx { principal, ..home.ctx };
-        assert_eq!(home.export.next(&ctx, &access, &[1]).unwrap_err(), Error::Denied);
+        let (mut primary, _) = pair();
+        primary.add("ann", "1", &[]);
+        let access = primary.access();
+        let principal = primary.access().principal(primary.ctx.namespace, "ann").unwrap();
+        let ctx = Ctx { principal, ..primary.ctx };
+        assert_eq!(primary.export.next(&ctx, &access, &[1]).unwrap_err(), Error::Denied);
         assert_eq!(import(&ctx, &access, &[1], &[]).unwrap_err(), Error::Denied);
     }
 
     proptest! {
         #[test]
-        fn any_change_of_a_piece_is_read_or_refused(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-            let (mut home, mirror) = pair();
-            home.add("ann", "1", &[]);
-            let access = home.access();
-            let mut piece = home.export.next(&home.ctx, &access, &[1]).unwrap().unwrap().piece.to_vec();
-            let at = at.index(piece.len());
-            piece[at] = byte;
-            let _ = import(&mirror.ctx, &mirror.access(), &[2], &piece);
+        fn any_change_of_a_chunk_is_read_or_refused(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+            let (mut primary, mirror) = pair();
+            primary.add("ann", "1", &[]);
+            let access = primary.access();
+            let mut chunk = primary.export.next(&primary.ctx, &access, &[1]).unwrap().unwrap().chunk.to_vec();
+            let at = at.index(chunk.len());
+            chunk[at] = byte;
+            let _ = import(&mirror.ctx, &mirror.access(), &[2], &chunk);
         }
     }
 }

@@ -33,7 +33,7 @@ pub use key_filter::key_matches;
 pub use network::Network;
 pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
-pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
+pub use rule::{Action, AuthDecision, EVERYONE, Kind, Names, Rule};
 pub use sender::Sender;
 
 use crate::api::system;
@@ -176,7 +176,7 @@ impl Principal {
 }
 
 /// Decides whether `principal`, connected to `namespace`, may perform `action` on `resource`.
-pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<'_>, action: Action) -> Verdict {
+pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<'_>, action: Action) -> AuthDecision {
     let there = resource.namespace().unwrap_or(namespace);
     let is_here = there == namespace;
     let is_allowed = match principal {
@@ -185,7 +185,7 @@ pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<
         Principal::Anonymous => is_here,
         Principal::User(user) => is_here && user.may(resource, action),
     };
-    if is_allowed { Verdict::Allow } else { Verdict::Deny }
+    if is_allowed { AuthDecision::Allow } else { AuthDecision::Deny }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! Owns: the measures, the valid subjects and amounts, and which quota applies to a client.
 //! Must not know: how the node enforces a quota, or a protocol's name for a measure.
 //!
-//! Each pair of subject and measure is one fact, so concurrent changes of two measures never overwrite each other.
+//! Each pair of subject and measure is one entry, so concurrent changes of two measures never overwrite each other.
 //! ```text
 //! key    12 | measure u8 | list { party u8, 0 for the default or 1 and name text }
 //! value  amount f64
@@ -35,7 +35,7 @@ pub enum Measure {
     BusyPercent = 3,
     /// New connections a second.
     Connects = 4,
-    /// Declared partitions, queues, routed topics and bindings a second.
+    /// Declared partitions, queues, exchanges and bindings a second.
     Declarations = 5,
     Connections = 6,
     Channels = 7,
@@ -251,7 +251,7 @@ pub struct Allowance {
     /// The subject for which an operator has set the quota.
     pub subject: Subject,
     /// The quota's subject, with the client's names in place of defaults.
-    pub holder: Subject,
+    pub applies_to: Subject,
     pub measure: Measure,
     pub amount: Amount,
 }
@@ -323,8 +323,8 @@ impl Quotas {
                 for (measure, amount) in self.of(&subject).filter(|(measure, _)| *measure != Measure::Burst) {
                     let parts = subject.0.iter().map(|(party, _)| (*party, Some(name(*party).into())));
                     let subject = subject.clone();
-                    let holder = Subject(parts.collect());
-                    winners.entry(measure).or_insert(Allowance { subject, holder, measure, amount });
+                    let applies_to = Subject(parts.collect());
+                    winners.entry(measure).or_insert(Allowance { subject, applies_to, measure, amount });
                 }
             }
             allowances.extend(winners.into_values());
@@ -365,9 +365,9 @@ mod tests {
     #[test]
     fn the_most_specific_personal_quota_applies_beside_the_quota_of_the_namespace() {
         let client = Client { user: "ann", client_id: "app", namespace: "/", address: [10, 0, 0, 1].into() };
-        let allowance = |set_for, holder, amount| Allowance {
+        let allowance = |set_for, applies_to, amount| Allowance {
             subject: subject(set_for).unwrap(),
-            holder: subject(holder).unwrap(),
+            applies_to: subject(applies_to).unwrap(),
             measure: Measure::BytesIn,
             amount,
         };
@@ -386,12 +386,12 @@ mod tests {
             ("u=ann c", both),
             (both, both),
         ];
-        for (number, (set_for, holder)) in (1u8..).zip(weakest_first) {
+        for (number, (set_for, applies_to)) in (1u8..).zip(weakest_first) {
             let amount = Amount::of(number.into());
             quotas.set(subject(set_for).unwrap(), Measure::BytesIn, Some(amount));
             assert_eq!(
                 quotas.allowances(&client),
-                [allowance(set_for, holder, amount), allowance("n", "n=/", Amount::of(99.0))]
+                [allowance(set_for, applies_to, amount), allowance("n", "n=/", Amount::of(99.0))]
             );
         }
     }

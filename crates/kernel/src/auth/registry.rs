@@ -4,27 +4,27 @@
 //! Owns: validation of these changes, and the encoding of requests and replies.
 //! Must not know: the HTTP API or CLI that requests a change, or how credentials are created and checked.
 //!
-//! A request lists facts to put or remove, plus preconditions: facts that must still equal what the caller saw. All
-//! changes commit in one frame, or none does. The reply says for each change whether the fact existed before.
+//! A request lists entries to put or remove, plus preconditions: entries that must still equal what the caller saw. All
+//! changes commit in one frame, or none does. The reply says for each change whether the entry existed before.
 //!
 //! The registry assigns namespace ids and never reuses them. The namespace `/` serves clients that name no namespace.
 //! Removing a namespace or a user also removes its grants and rules.
 //!
-//! Bounds: `FACTS_MAX` facts of `FACT_BYTES_MAX` each.
+//! Bounds: `ENTRIES_MAX` entries of `ENTRY_BYTES_MAX` each.
 
 use super::access::{Access, check_name};
-use super::entries::{Fact, FactKey, Grant, Settings};
+use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::api::system;
 use crate::catalog::pools::{self, Fill, ShardTable};
 use crate::format::v1::fields::{Fields, put_text};
-use crate::limits::capacity::Room;
+use crate::limits::capacity::Capacity;
 use bytes::Bytes;
-use model::{NamespaceId, Now, ShardId, Ticket, varint};
+use model::{NamespaceId, Now, RequestId, ShardId, varint};
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ pub use crate::auth::ACCESS;
 /// The namespace of clients that specify no namespace.
 pub const DEFAULT_NAMESPACE: &str = "/";
 
-const FACTS_MAX: usize = 1_000_000;
-const FACT_BYTES_MAX: usize = 64 * 1024;
+const ENTRIES_MAX: usize = 1_000_000;
+const ENTRY_BYTES_MAX: usize = 64 * 1024;
 /// Further rules of one user in one namespace are refused, because each change rebuilds the user's index.
 const RULES_PER_USER_MAX: usize = 10_000;
 /// The estimated memory of a rule beside its texts: 400 bytes for rule, tree node and index entry, and its user's set.
@@ -43,18 +43,18 @@ const ROW_BYTES: u64 = 384;
 /// The estimated memory of a short compiled expression.
 const EXPRESSION_BYTES: u64 = 6 * 1024;
 
-/// The new value of one fact. `None` removes the fact.
-pub type Change = (FactKey, Option<Fact>);
+/// The new value of one entry. `None` removes the entry.
+pub type Change = (AuthEntryKey, Option<AuthEntry>);
 
 /// The result of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// The fact did not exist before.
+    /// The entry did not exist before.
     Made,
-    /// The fact existed before.
+    /// The entry existed before.
     Replaced,
     Removed,
-    /// The fact to remove did not exist.
+    /// The entry to remove did not exist.
     Missing,
 }
 
@@ -62,17 +62,17 @@ pub enum Changed {
 #[derive(Clone, Debug)]
 pub struct Registry {
     access: Arc<Access>,
-    facts: usize,
-    /// The prices of all facts, which count as declared memory.
+    entries: usize,
+    /// The prices of all entries, which count as declared memory.
     bytes: u64,
-    room: Room,
+    capacity: Capacity,
     shards: Arc<ShardTable>,
     /// The number of namespaces on each shard, without the default namespace.
-    cell_counts: RedBlackTreeMapSync<ShardId, u64>,
+    home_shard_counts: RedBlackTreeMapSync<ShardId, u64>,
     key_words: Arc<[KeyWords]>,
 }
 
-/// Encodes a request that applies `changes` if every fact in `seen` is unchanged.
+/// Encodes a request that applies `changes` if every entry in `seen` is unchanged.
 pub fn ask(seen: &[Change], changes: &[Change]) -> Bytes {
     let mut out = Vec::new();
     put_changes(&mut out, seen);
@@ -82,11 +82,11 @@ pub fn ask(seen: &[Change], changes: &[Change]) -> Bytes {
 
 fn put_changes(out: &mut Vec<u8>, changes: &[Change]) {
     varint::write_u64(out, changes.len() as u64);
-    for (key, fact) in changes {
+    for (key, entry) in changes {
         put_bytes(out, &key.encode());
-        out.push(u8::from(fact.is_some()));
-        if let Some(fact) = fact {
-            put_bytes(out, &fact.encode());
+        out.push(u8::from(entry.is_some()));
+        if let Some(entry) = entry {
+            put_bytes(out, &entry.encode());
         }
     }
 }
@@ -125,15 +125,15 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     for _ in 0..fields.count(2) {
         let length = fields.count(1);
-        let key = FactKey::decode(fields.bytes(length))?;
-        let fact = match fields.u8() {
+        let key = AuthEntryKey::decode(fields.bytes(length))?;
+        let entry = match fields.u8() {
             0 => None,
             _ => {
                 let length = fields.count(1);
-                Some(Fact::decode(&key, fields.bytes(length))?)
+                Some(AuthEntry::decode(&key, fields.bytes(length))?)
             }
         };
-        changes.push((key, fact));
+        changes.push((key, entry));
     }
     Some(changes)
 }
@@ -141,9 +141,9 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places each new namespace on the emptiest of `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        let (access, room, cell_counts, key_words) = Default::default();
+        let (access, capacity, home_shard_counts, key_words) = Default::default();
         let shards = Arc::new(ShardTable::new(shard_count.max(1)));
-        Registry { access, facts: 0, bytes: 0, room, shards, cell_counts, key_words }
+        Registry { access, entries: 0, bytes: 0, capacity, shards, home_shard_counts, key_words }
     }
 
     pub(crate) fn set_shards(&mut self, shards: ShardTable) {
@@ -164,87 +164,91 @@ impl Registry {
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
-    fn decide(&self, ctx: &Ctx, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
+    fn decide(&self, ctx: &Ctx, changes: Vec<Change>) -> Result<(Vec<KvPair>, Vec<Changed>), String> {
         let mut after = self.clone();
-        let mut notes = Vec::new();
+        let mut pairs = Vec::new();
         let mut outcomes = Vec::new();
         let mut audit_lines = Vec::new();
-        for (key, fact) in changes {
-            let before = after.access.fact(&key);
-            outcomes.push(match (&before, &fact) {
+        for (key, entry) in changes {
+            let before = after.access.entry(&key);
+            outcomes.push(match (&before, &entry) {
                 (None, Some(_)) => Changed::Made,
                 (Some(_), Some(_)) => Changed::Replaced,
                 (Some(_), None) => Changed::Removed,
                 (None, None) => Changed::Missing,
             });
-            let fact = match fact {
-                Some(fact) => Some(after.checked(&key, before.as_ref(), fact)?),
+            let entry = match entry {
+                Some(entry) => Some(after.checked(&key, before.as_ref(), entry)?),
                 None => {
                     after.check_removal(&key)?;
                     None
                 }
             };
-            if before == fact {
+            if before == entry {
                 continue;
             }
             // Only a document's writer knows what the text means, so that writer logs the change.
-            if !matches!(key, FactKey::Document(..)) {
-                audit_lines.push(audit::describe(&after.access, &self.key_words, &key, fact.as_ref()));
+            if !matches!(key, AuthEntryKey::Document(..)) {
+                audit_lines.push(audit::describe(&after.access, &self.key_words, &key, entry.as_ref()));
             }
-            if fact.is_none() {
+            if entry.is_none() {
                 for grant in after.grants_of(&key) {
-                    notes.push(after.note_of(grant, None));
+                    pairs.push(after.pair_of(grant, None));
                 }
             }
-            if let Some(Fact::Namespace(namespace)) = &fact
+            if let Some(AuthEntry::Namespace(namespace)) = &entry
                 && namespace.id.0 >= after.access.namespace_next()
             {
-                notes.push(after.note_of(FactKey::NamespaceNext, Some(Fact::NamespaceNext(namespace.id.0 + 1))));
+                pairs.push(
+                    after.pair_of(AuthEntryKey::NamespaceNext, Some(AuthEntry::NamespaceNext(namespace.id.0 + 1))),
+                );
             }
-            notes.push(after.note_of(key, fact));
+            pairs.push(after.pair_of(key, entry));
         }
         // A full node still takes a new password or a narrower grant.
-        if after.facts > self.facts
+        if after.entries > self.entries
             && after.bytes > self.bytes
-            && self.room.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
+            && self.capacity.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
         {
             return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
         }
-        if after.facts > FACTS_MAX && after.facts > self.facts {
-            return Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached"));
+        if after.entries > ENTRIES_MAX && after.entries > self.entries {
+            return Err(format!("the limit of {ENTRIES_MAX} users, namespaces and grants is reached"));
         }
         for (object, change, values) in audit_lines {
             ctx.principal.requester().changed_values(object, change, &values);
         }
-        Ok((notes, outcomes))
+        Ok((pairs, outcomes))
     }
 
-    /// Applies a change to this working copy and returns its note.
-    fn note_of(&mut self, key: FactKey, fact: Option<Fact>) -> Note {
-        let note = Note { key: key.encode(), value: fact.as_ref().map(Fact::encode) };
-        self.take(key, fact);
-        note
+    /// Applies a change to this working copy and returns its key-value pair.
+    fn pair_of(&mut self, key: AuthEntryKey, entry: Option<AuthEntry>) -> KvPair {
+        let pair = KvPair { key: key.encode(), value: entry.as_ref().map(AuthEntry::encode) };
+        self.take(key, entry);
+        pair
     }
 
-    fn take(&mut self, key: FactKey, fact: Option<Fact>) {
-        let before = self.access.fact(&key);
-        self.facts = self.facts + usize::from(fact.is_some()) - usize::from(before.is_some());
-        self.bytes = self.bytes + price(&key, fact.as_ref()) - price(&key, before.as_ref());
-        for (row, change) in [(&before, -1), (&fact, 1)] {
-            if let Some(Fact::Namespace(row)) = row
+    fn take(&mut self, key: AuthEntryKey, entry: Option<AuthEntry>) {
+        let before = self.access.entry(&key);
+        self.entries = self.entries + usize::from(entry.is_some()) - usize::from(before.is_some());
+        self.bytes = self.bytes + memory_bytes(&key, entry.as_ref()) - memory_bytes(&key, before.as_ref());
+        for (row, change) in [(&before, -1), (&entry, 1)] {
+            if let Some(AuthEntry::Namespace(row)) = row
                 && row.id != NamespaceId::DEFAULT
             {
-                self.cell_counts.insert_mut(row.shard, self.cell_count(row.shard).saturating_add_signed(change));
+                self.home_shard_counts
+                    .insert_mut(row.shard, self.home_shard_count(row.shard).saturating_add_signed(change));
             }
         }
-        Arc::make_mut(&mut self.access).apply(key, fact);
+        Arc::make_mut(&mut self.access).apply(key, entry);
     }
 
-    fn cell_count(&self, shard: ShardId) -> u64 {
-        self.cell_counts.get(&shard).copied().unwrap_or(0)
+    fn home_shard_count(&self, shard: ShardId) -> u64 {
+        self.home_shard_counts.get(&shard).copied().unwrap_or(0)
     }
 
-    /// Returns the id and the cell of a row, and removes the wishes for a shard and a pool from the row's settings.
+    /// Returns the id and the home shard of a row, and removes the wishes for a shard and a pool
+    /// from the row's settings.
     fn settle(
         &self,
         fixed: Option<(NamespaceId, ShardId)>,
@@ -259,25 +263,26 @@ impl Registry {
         });
         let wished = wished.transpose()?;
         let id = fixed.map_or(NamespaceId(self.access.namespace_next()), |(id, _)| id);
-        let cell = match fixed.map(|(_, cell)| cell).or(wished) {
-            Some(cell) => cell,
-            None => self.emptiest_cell(pool.as_deref(), id)?,
+        let home_shard = match fixed.map(|(_, home_shard)| home_shard).or(wished) {
+            Some(home_shard) => home_shard,
+            None => self.emptiest_home_shard(pool.as_deref(), id)?,
         };
-        let is_in_pool = pool.is_none() || pool.as_deref() == self.shards.pool_of(cell);
-        if fixed.is_some() && (!is_in_pool || wished.is_some_and(|wished| wished != cell)) {
+        let is_in_pool = pool.is_none() || pool.as_deref() == self.shards.pool_of(home_shard);
+        if fixed.is_some() && (!is_in_pool || wished.is_some_and(|wished| wished != home_shard)) {
             return Err(format!(
-                "the namespace lives on shard {cell} and cannot move. Only its shard can change the pool"
+                "the namespace lives on shard {home_shard} and cannot move. Only its shard can change the pool"
             ));
         }
         if !is_in_pool {
-            return Err(format!("shard {cell} does not belong to the pool {:?}", pool.unwrap_or_default()));
+            return Err(format!("shard {home_shard} does not belong to the pool {:?}", pool.unwrap_or_default()));
         }
-        Ok((id, cell))
+        Ok((id, home_shard))
     }
 
-    fn emptiest_cell(&self, pool: Option<&str>, id: NamespaceId) -> Result<ShardId, String> {
+    fn emptiest_home_shard(&self, pool: Option<&str>, id: NamespaceId) -> Result<ShardId, String> {
         // The default namespace counts with or without its row.
-        let fill = |shard| Fill { of_topic: 0, in_all: self.cell_count(shard) + u64::from(shard == ShardId::META) };
+        let fill =
+            |shard| Fill { of_topic: 0, in_all: self.home_shard_count(shard) + u64::from(shard == ShardId::META) };
         pools::emptiest(&self.shards.members(pool), id.0, fill).next().ok_or_else(|| match pool {
             Some(pool) => {
                 format!("no shard belongs to the pool {pool:?}. Run `polylog shard add N --pool {pool}` first")
@@ -286,25 +291,32 @@ impl Registry {
         })
     }
 
-    /// Validates a fact and returns its normalized form.
-    fn checked(&self, key: &FactKey, before: Option<&Fact>, mut fact: Fact) -> Result<Fact, String> {
-        match (key, &mut fact) {
-            (FactKey::Namespace(name), Fact::Namespace(namespace)) => {
+    /// Validates an entry and returns its normalized form.
+    fn checked(
+        &self,
+        key: &AuthEntryKey,
+        before: Option<&AuthEntry>,
+        mut entry: AuthEntry,
+    ) -> Result<AuthEntry, String> {
+        match (key, &mut entry) {
+            (AuthEntryKey::Namespace(name), AuthEntry::Namespace(namespace)) => {
                 check_name(name)?;
                 let fixed = match before {
-                    Some(Fact::Namespace(before)) => Some((before.id, before.shard)),
+                    Some(AuthEntry::Namespace(before)) => Some((before.id, before.shard)),
                     _ if **name == *system::NAME => return Err(format!("the name {name:?} belongs to the broker")),
                     _ if **name == *DEFAULT_NAMESPACE => Some((NamespaceId::DEFAULT, ShardId::META)),
                     _ => None,
                 };
                 (namespace.id, namespace.shard) = self.settle(fixed, &mut namespace.settings)?;
             }
-            (FactKey::Quota(subject, measure), Fact::Quota(amount)) => {
+            (AuthEntryKey::Quota(subject, measure), AuthEntry::Quota(amount)) => {
                 subject.check(*measure, *amount).map_err(|error| error.to_string())?;
             }
-            (FactKey::Document(kind, name), Fact::Document(text)) => self.access.documents.check(kind, name, text)?,
-            (FactKey::User(name), Fact::User(_)) => check_name(name)?,
-            (FactKey::Grant(namespace, user), Fact::Grant(grant)) => {
+            (AuthEntryKey::Document(kind, name), AuthEntry::Document(text)) => {
+                self.access.documents.check(kind, name, text)?
+            }
+            (AuthEntryKey::User(name), AuthEntry::User(_)) => check_name(name)?,
+            (AuthEntryKey::Grant(namespace, user), AuthEntry::Grant(grant)) => {
                 if !self.access.namespaces().any(|(_, there)| there.id == *namespace) {
                     return Err("there is no such namespace".to_owned());
                 }
@@ -314,19 +326,19 @@ impl Registry {
                 grant.keys.sort_by(|one, other| one.topic.cmp(&other.topic));
                 check_grant(user, grant)?;
             }
-            (FactKey::Rule(..), Fact::Rule) if before.is_some() => {}
-            (FactKey::Rule(namespace, rule), Fact::Rule) => self.check_new_rule(*namespace, rule)?,
+            (AuthEntryKey::Rule(..), AuthEntry::Rule) if before.is_some() => {}
+            (AuthEntryKey::Rule(namespace, rule), AuthEntry::Rule) => self.check_new_rule(*namespace, rule)?,
             _ => return Err("the value does not match the kind of its key".to_owned()),
         }
-        match fact.encode().len() > FACT_BYTES_MAX {
-            true => Err(format!("more than {FACT_BYTES_MAX} bytes in one user, namespace, grant or document")),
-            false => Ok(fact),
+        match entry.encode().len() > ENTRY_BYTES_MAX {
+            true => Err(format!("more than {ENTRY_BYTES_MAX} bytes in one user, namespace, grant or document")),
+            false => Ok(entry),
         }
     }
 
     fn check_new_rule(&self, namespace: NamespaceId, rule: &Rule) -> Result<(), String> {
         self.access
-            .cells()
+            .home_shards()
             .get(namespace)
             .filter(|_| namespace != system::NAMESPACE)
             .ok_or("there is no such namespace")?;
@@ -336,10 +348,10 @@ impl Registry {
         rule.check()
     }
 
-    fn check_removal(&self, key: &FactKey) -> Result<(), String> {
+    fn check_removal(&self, key: &AuthEntryKey) -> Result<(), String> {
         match key {
-            FactKey::NamespaceNext => Err("the namespace counter is read-only".to_owned()),
-            FactKey::Namespace(name) if **name == *DEFAULT_NAMESPACE => {
+            AuthEntryKey::NamespaceNext => Err("the namespace counter is read-only".to_owned()),
+            AuthEntryKey::Namespace(name) if **name == *DEFAULT_NAMESPACE => {
                 Err(format!("{DEFAULT_NAMESPACE:?} cannot be removed: clients of other protocols use it"))
             }
             _ => Ok(()),
@@ -347,32 +359,32 @@ impl Registry {
     }
 
     /// The grants and rules that must be removed together with `key`.
-    fn grants_of(&self, key: &FactKey) -> Vec<FactKey> {
+    fn grants_of(&self, key: &AuthEntryKey) -> Vec<AuthEntryKey> {
         let (namespace, name) = match key {
-            FactKey::Namespace(name) => (self.access.namespace(name).map(|namespace| namespace.id), None),
-            FactKey::User(name) => (None, Some(name)),
+            AuthEntryKey::Namespace(name) => (self.access.namespace(name).map(|namespace| namespace.id), None),
+            AuthEntryKey::User(name) => (None, Some(name)),
             _ => return Vec::new(),
         };
         let goes = |there: NamespaceId, user: &Arc<str>| namespace == Some(there) || name == Some(user);
         let grants = self.access.grants().filter(|(there, user, _)| goes(*there, user));
         let rules = self.access.all_rules().filter(|(there, rule)| goes(*there, &rule.user));
-        let grants = grants.map(|(there, user, _)| FactKey::Grant(there, user.clone()));
-        grants.chain(rules.map(|(there, rule)| FactKey::Rule(there, rule.clone()))).collect()
+        let grants = grants.map(|(there, user, _)| AuthEntryKey::Grant(there, user.clone()));
+        grants.chain(rules.map(|(there, rule)| AuthEntryKey::Rule(there, rule.clone()))).collect()
     }
 }
 
-/// The estimated memory of a fact. Quotas and documents are free, because an operator needs them most when the memory
+/// The estimated memory of an entry. Quotas and documents are free, because an operator needs them most when the memory
 /// is full. Documents have a bound of their own.
-fn price(key: &FactKey, fact: Option<&Fact>) -> u64 {
-    let fixed_bytes = match fact {
-        None | Some(Fact::Quota(_) | Fact::NamespaceNext(_) | Fact::Document(_)) => return 0,
-        Some(Fact::Rule) => RULE_BYTES,
-        Some(Fact::User(_) | Fact::Namespace(_)) => ROW_BYTES,
-        Some(Fact::Grant(grant)) => {
+fn memory_bytes(key: &AuthEntryKey, entry: Option<&AuthEntry>) -> u64 {
+    let fixed_bytes = match entry {
+        None | Some(AuthEntry::Quota(_) | AuthEntry::NamespaceNext(_) | AuthEntry::Document(_)) => return 0,
+        Some(AuthEntry::Rule) => RULE_BYTES,
+        Some(AuthEntry::User(_) | AuthEntry::Namespace(_)) => ROW_BYTES,
+        Some(AuthEntry::Grant(grant)) => {
             ROW_BYTES + EXPRESSION_BYTES * expressions(grant).filter(|text| Pattern::is_compiled(text)).count() as u64
         }
     };
-    fixed_bytes + (key.encode().len() + fact.map_or(0, |fact| fact.encode().len())) as u64
+    fixed_bytes + (key.encode().len() + entry.map_or(0, |entry| entry.encode().len())) as u64
 }
 
 fn expressions(grant: &Grant) -> impl Iterator<Item = &Arc<str>> {
@@ -397,58 +409,58 @@ impl Coordinator for Registry {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The right to alter a namespace covers the rules of that namespace. Every other fact belongs to the node.
+    /// The right to alter a namespace covers the rules of that namespace. Every other entry belongs to the node.
     fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
-        let is_own_rule = |(key, _): &Change| matches!(key, FactKey::Rule(there, _) if *there == ctx.namespace);
+        let is_own_rule = |(key, _): &Change| matches!(key, AuthEntryKey::Rule(there, _) if *there == ctx.namespace);
         let has_only_own_rules =
             || read_ask(input).is_some_and(|(seen, changes)| seen.iter().chain(&changes).all(is_own_rule));
         (ctx.allows(Resource::Namespace, Action::Alter) && has_only_own_rules())
             || ctx.may(Resource::Node, Action::Alter)
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         let decided = match read_ask(input) {
             None => Err("malformed request".to_owned()),
-            Some((seen, _)) if seen.iter().any(|(key, fact)| self.access.fact(key) != *fact) => {
+            Some((seen, _)) if seen.iter().any(|(key, entry)| self.access.entry(key) != *entry) => {
                 Err("a concurrent request changed the object".to_owned())
             }
             Some((_, changes)) => self.decide(ctx, changes),
         };
         let mut answer = vec![u8::from(decided.is_err())];
-        let notes = match decided {
-            Ok((notes, outcomes)) => {
+        let pairs = match decided {
+            Ok((pairs, outcomes)) => {
                 varint::write_u64(&mut answer, outcomes.len() as u64);
                 answer.extend(outcomes.iter().map(|outcome| *outcome as u8));
-                notes
+                pairs
             }
             Err(why) => {
                 put_text(&mut answer, &why);
                 Vec::new()
             }
         };
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer.into())], ..Decision::default() }
+        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.into())], ..Decision::default() }
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        FactKey::decode(key).is_some_and(|key| value.is_none_or(|value| Fact::decode(&key, value).is_some()))
+        AuthEntryKey::decode(key).is_some_and(|key| value.is_none_or(|value| AuthEntry::decode(&key, value).is_some()))
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some(key) = FactKey::decode(&note.key) else { return };
-        let fact = note.value.as_ref().and_then(|value| Fact::decode(&key, value));
-        self.take(key, fact);
+    fn apply(&mut self, pair: &KvPair) {
+        let Some(key) = AuthEntryKey::decode(&pair.key) else { return };
+        let entry = pair.value.as_ref().and_then(|value| AuthEntry::decode(&key, value));
+        self.take(key, entry);
     }
 
     fn held_bytes(&self) -> u64 {
         self.bytes
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -456,48 +468,48 @@ impl Coordinator for Registry {
         Some(self.access.clone())
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         let access = &self.access;
         for key in access.keys() {
-            let value = access.fact(&key).map(|fact| fact.encode());
-            emit(Note { key: key.encode(), value });
+            let value = access.entry(&key).map(|entry| entry.encode());
+            emit(KvPair { key: key.encode(), value });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.access.fact(&FactKey::decode(key)?).map(|fact| fact.encode())
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.access.entry(&AuthEntryKey::decode(key)?).map(|entry| entry.encode())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::entries::{Account, NameGrant, Namespace};
-    use crate::auth::{Kind, Names, Principal, Verdict, decide, documents};
+    use crate::auth::entries::{NameGrant, Namespace, UserDefinition};
+    use crate::auth::{AuthDecision, Kind, Names, Principal, decide, documents};
     use crate::limits::capacity::Bound;
-    use model::HolderId;
+    use model::ConnectionId;
 
-    fn user(name: &str) -> FactKey {
-        FactKey::User(name.into())
+    fn user(name: &str) -> AuthEntryKey {
+        AuthEntryKey::User(name.into())
     }
 
     fn namespace(name: &str) -> Change {
-        (FactKey::Namespace(name.into()), Some(Fact::Namespace(Namespace::default())))
+        (AuthEntryKey::Namespace(name.into()), Some(AuthEntry::Namespace(Namespace::default())))
     }
 
     fn grant(namespace: u64, user: &str, write: &str) -> Change {
         let names = NameGrant { change: "".into(), write: write.into(), read: "".into(), nameless_topic: "".into() };
         let grant = Grant { names: Some(names), keys: Vec::new() };
-        (FactKey::Grant(NamespaceId(namespace), user.into()), Some(Fact::Grant(grant)))
+        (AuthEntryKey::Grant(NamespaceId(namespace), user.into()), Some(AuthEntry::Grant(grant)))
     }
 
     fn change_as(registry: &mut Registry, principal: Principal, changes: &[Change]) -> Result<Vec<Changed>, String> {
-        let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+        let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
         if !registry.permits(&ctx, &ask(&[], changes)) {
             return Err("not allowed".into());
         }
-        let decision = registry.handle(Now::default(), &ctx, Ticket(1), &ask(&[], changes));
-        decision.notes.iter().for_each(|note| registry.apply(note));
+        let decision = registry.handle(Now::default(), &ctx, RequestId(1), &ask(&[], changes));
+        decision.pairs.iter().for_each(|pair| registry.apply(pair));
         read_answer(&decision.replies[0].2)
     }
 
@@ -506,13 +518,13 @@ mod tests {
     }
 
     fn snapshot(registry: &Registry) -> Vec<(Bytes, Option<Bytes>)> {
-        let mut notes = Vec::new();
-        registry.snapshot(&mut |note| notes.push((note.key, note.value)));
-        notes
+        let mut pairs = Vec::new();
+        registry.snapshot(&mut |pair| pairs.push((pair.key, pair.value)));
+        pairs
     }
 
-    fn no_room() -> Room {
-        Room::default().within(Bound { setting: "", bytes_max: 0, used_bytes: 0 })
+    fn no_capacity() -> Capacity {
+        Capacity::default().within(Bound { setting: "", bytes_max: 0, used_bytes: 0 })
     }
 
     #[test]
@@ -520,21 +532,21 @@ mod tests {
         let mut registry = Registry::new(1);
         let made = change(&mut registry, &[namespace("/"), namespace("a"), namespace("b")]);
         assert_eq!(made, Ok(vec![Changed::Made; 3]));
-        assert_eq!(change(&mut registry, &[(FactKey::Namespace("b".into()), None)]), Ok(vec![Changed::Removed]));
+        assert_eq!(change(&mut registry, &[(AuthEntryKey::Namespace("b".into()), None)]), Ok(vec![Changed::Removed]));
         let mut again = Registry::new(1);
-        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&KvPair { key, value }));
         assert_eq!(snapshot(&again), snapshot(&registry));
         change(&mut again, &[namespace("b")]).unwrap();
         let ids: Vec<u64> = again.access.namespaces().map(|(_, namespace)| namespace.id.0).collect();
         assert_eq!(ids, [0, 1, 3]);
-        assert!(change(&mut again, &[(FactKey::Namespace("/".into()), None)]).is_err());
+        assert!(change(&mut again, &[(AuthEntryKey::Namespace("/".into()), None)]).is_err());
     }
 
     #[test]
     fn a_grant_admits_a_user_and_is_removed_with_the_user() {
         let mut registry = Registry::new(1);
-        let account = Account { credentials: vec!["secret".into()], ..Account::default() };
-        let made = (user("ann"), Some(Fact::User(account)));
+        let account = UserDefinition { credentials: vec!["secret".into()], ..UserDefinition::default() };
+        let made = (user("ann"), Some(AuthEntry::User(account)));
         assert_eq!(
             change(&mut registry, &[namespace("/"), grant(0, "ann", ".*")]),
             Err("there is no user \"ann\"".into())
@@ -544,7 +556,7 @@ mod tests {
         let Some(Principal::User(ann)) = registry.access.principal(NamespaceId(0), "ann") else { panic!() };
         let queue = |name| Resource::Queue { namespace: NamespaceId(0), name };
         let may = |name, action| decide(&Principal::User(ann.clone()), NamespaceId(0), queue(name), action);
-        assert_eq!((may("mail", Action::Write), may("mail", Action::Read)), (Verdict::Allow, Verdict::Deny));
+        assert_eq!((may("mail", Action::Write), may("mail", Action::Read)), (AuthDecision::Allow, AuthDecision::Deny));
         assert_eq!(registry.access.principal(NamespaceId(1), "ann"), None);
         assert_eq!(registry.access.principal(NamespaceId(0), "bob"), None);
         assert_eq!(
@@ -560,10 +572,10 @@ mod tests {
         let mut registry = Registry::new(3);
         change(&mut registry, &["/", "a", "b", "c"].map(namespace)).unwrap();
         let mut again = Registry::new(5);
-        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&KvPair { key, value }));
         change(&mut again, &["b", "c", "d"].map(namespace)).unwrap();
-        change(&mut again, &[(FactKey::Namespace("a".into()), None)]).unwrap();
-        let shards = [0, 1, 2, 3, 4].map(|id| again.access.cells().get(NamespaceId(id)).map(|shard| shard.0));
+        change(&mut again, &[(AuthEntryKey::Namespace("a".into()), None)]).unwrap();
+        let shards = [0, 1, 2, 3, 4].map(|id| again.access.home_shards().get(NamespaceId(id)).map(|shard| shard.0));
         assert_eq!(shards, [Some(0), None, Some(2), Some(0), Some(4)]);
     }
 
@@ -571,7 +583,10 @@ mod tests {
     fn only_administrators_change_anything() {
         let mut registry = Registry::new(1);
         let account = |tags: &[&str]| {
-            Some(Fact::User(Account { tags: tags.iter().map(|tag| Arc::from(*tag)).collect(), ..Account::default() }))
+            Some(AuthEntry::User(UserDefinition {
+                tags: tags.iter().map(|tag| Arc::from(*tag)).collect(),
+                ..UserDefinition::default()
+            }))
         };
         let users = [(user("ann"), account(&["administrator"])), (user("bob"), account(&["management"]))];
         change(&mut registry, &[namespace("/"), users[0].clone(), users[1].clone()]).unwrap();
@@ -587,10 +602,10 @@ mod tests {
         let mut registry = Registry::new(1);
         let here = NamespaceId::DEFAULT;
         let rule = Rule::allow("ann", Action::Alter, Kind::Namespace, Names::Any);
-        let made = (user("ann"), Some(Fact::User(Account::default())));
+        let made = (user("ann"), Some(AuthEntry::User(UserDefinition::default())));
         change(&mut registry, &[namespace("/"), namespace("a"), rule.put(here), made.clone()]).unwrap();
         let mut again = Registry::new(1);
-        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&KvPair { key, value }));
         let ann = again.access.principal(here, "ann").unwrap();
         assert_eq!(change_as(&mut again, ann.clone(), &[rule.put(here)]), Ok(vec![Changed::Replaced]));
         for foreign in [rule.put(NamespaceId(1)), made, grant(0, "ann", ".*")] {
@@ -606,7 +621,7 @@ mod tests {
         let here = NamespaceId::DEFAULT;
         let [first, second] = ["ann", "bob"].map(|user| Rule::allow(user, Action::Read, Kind::Topic, Names::Any));
         change(&mut registry, &[first.put(here)]).unwrap();
-        registry.set_room(&no_room());
+        registry.set_capacity(&no_capacity());
         assert!(change(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
         change(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
         assert_eq!(registry.held_bytes(), 0);
@@ -615,11 +630,11 @@ mod tests {
     #[test]
     fn without_memory_a_grant_can_be_narrowed_but_no_user_can_be_added() {
         let mut registry = Registry::new(1);
-        let [ann, bob] = ["ann", "bob"].map(|name| (user(name), Some(Fact::User(Account::default()))));
+        let [ann, bob] = ["ann", "bob"].map(|name| (user(name), Some(AuthEntry::User(UserDefinition::default()))));
         change(&mut registry, &[namespace("/")]).unwrap();
         let bytes_before = registry.held_bytes();
         change(&mut registry, &[ann, grant(0, "ann", ".*")]).unwrap();
-        registry.set_room(&no_room());
+        registry.set_capacity(&no_capacity());
         assert!(change(&mut registry, &[bob]).unwrap_err().contains("no memory"));
         change(&mut registry, &[grant(0, "ann", "^mail")]).unwrap();
         assert!(registry.held_bytes() > EXPRESSION_BYTES);
@@ -628,22 +643,23 @@ mod tests {
     }
 
     #[test]
-    fn documents_need_no_room_but_each_kind_has_a_bound() {
+    fn documents_need_no_capacity_but_each_kind_has_a_bound() {
         let mut registry = Registry::new(1);
-        registry.set_room(&no_room());
+        registry.set_capacity(&no_capacity());
         let put = |kind, number: usize| documents::change(kind, &number.to_string(), Some(&"x".repeat(60_000)));
         let stored = (0..100).take_while(|number| change(&mut registry, &[put("a", *number)]).is_ok()).count();
         assert_eq!(stored, 69);
         assert_eq!(change(&mut registry, &[put("a", 0), put("b", 0)]), Ok(vec![Changed::Replaced, Changed::Made]));
         let mut again = Registry::new(1);
-        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&KvPair { key, value }));
         assert_eq!(["a", "b", "c"].map(|kind| again.access.documents.of_kind(kind).count()), [69, 1, 0]);
     }
 
     #[test]
     fn an_invalid_expression_is_rejected() {
         let mut registry = Registry::new(1);
-        change(&mut registry, &[namespace("/"), (user("ann"), Some(Fact::User(Account::default())))]).unwrap();
+        change(&mut registry, &[namespace("/"), (user("ann"), Some(AuthEntry::User(UserDefinition::default())))])
+            .unwrap();
         assert!(change(&mut registry, &[grant(0, "ann", "(")]).unwrap_err().contains('('));
         assert_eq!(registry.access.grant(NamespaceId(0), "ann"), None);
     }

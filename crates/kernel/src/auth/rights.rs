@@ -16,7 +16,7 @@
 use super::entries::Grant;
 use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
-use super::rule::{Action, Kind, Names, Rule, Verdict};
+use super::rule::{Action, AuthDecision, Kind, Names, Rule};
 use super::rule_set::{ALLOWED_BY_NAME, RuleSet, Strength};
 use borsh::{BorshDeserialize, BorshSerialize};
 use core::fmt;
@@ -33,7 +33,7 @@ pub enum Resource<'a> {
         namespace: NamespaceId,
         name: &'a str,
     },
-    /// A routed topic, regardless of the key expressions in the user's grant. The default topic has the empty name.
+    /// An exchange, regardless of the key expressions in the user's grant. The default topic has the empty name.
     Route {
         namespace: NamespaceId,
         name: &'a str,
@@ -131,8 +131,8 @@ enum Denials {
 }
 
 impl Denials {
-    fn include(self, verdict: Verdict) -> bool {
-        matches!((self, verdict), (_, Verdict::Deny) | (Denials::All, Verdict::DenyByDefault))
+    fn include(self, verdict: AuthDecision) -> bool {
+        matches!((self, verdict), (_, AuthDecision::Deny) | (Denials::All, AuthDecision::DenyByDefault))
     }
 }
 
@@ -389,14 +389,14 @@ impl User {
     /// True if the user may configure, write and read every name and key of its namespace.
     pub(super) fn has_every_right(&self) -> bool {
         let Expressions { change, write, read, keys, .. } = &*self.expressions;
-        let has_denial = self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict != Verdict::Allow);
+        let has_denial = self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict != AuthDecision::Allow);
         let is_granted = [change, write, read].iter().all(|pattern| **pattern == Pattern::Any) && keys.is_empty();
         self.is_superuser || (is_granted && !has_denial)
     }
 
     /// True if a rule allows anything at all.
     pub(super) fn has_allowing_rule(&self) -> bool {
-        self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == Verdict::Allow)
+        self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == AuthDecision::Allow)
     }
 
     fn original_of<'a>(&self, name: &'a str) -> Option<Original<'a>> {
@@ -436,16 +436,17 @@ impl User {
     /// A first use creates a topic, so a rule that allows the use outweighs a wider denial by default of the creation.
     fn may_create_by_use(&self, name: &str) -> bool {
         let Some((denied_rank, verdict)) = self.strongest(Kind::Topic, name, Action::Create) else { return true };
-        let allowing = |action| self.strongest(Kind::Topic, name, action).filter(|(_, one)| *one == Verdict::Allow);
+        let allowing =
+            |action| self.strongest(Kind::Topic, name, action).filter(|(_, one)| *one == AuthDecision::Allow);
         let is_narrower = |action| allowing(action).is_some_and(|(rank, _)| rank > denied_rank);
-        verdict == Verdict::Allow || is_narrower(Action::Write) || is_narrower(Action::Read)
+        verdict == AuthDecision::Allow || is_narrower(Action::Write) || is_narrower(Action::Read)
     }
 
     fn is_limited_anywhere(&self, action: Action, denials: Denials) -> bool {
         let limits = |rule: &Rule| match (rule.verdict, &rule.names) {
-            (Verdict::Deny | Verdict::DenyByDefault, _) => denials.include(rule.verdict),
-            (Verdict::Allow, Names::Keys { topic, .. }) => !self.may_use_topic(topic, action),
-            (Verdict::Allow, _) => false,
+            (AuthDecision::Deny | AuthDecision::DenyByDefault, _) => denials.include(rule.verdict),
+            (AuthDecision::Allow, Names::Keys { topic, .. }) => !self.may_use_topic(topic, action),
+            (AuthDecision::Allow, _) => false,
         };
         self.topic_rules(action).any(limits)
             || self.expressions.keys.iter().any(|keys| self.is_limited_on(&keys.topic, action, denials))
@@ -454,13 +455,13 @@ impl User {
     /// True if a denial or a key expression withholds any record of the topic.
     fn is_limited_on(&self, topic: &str, action: Action, denials: Denials) -> bool {
         self.strongest(Kind::Topic, topic, action).is_some_and(|(_, verdict)| denials.include(verdict))
-            || self.has_key_rule(Verdict::Deny, topic, Wanted::Some(b"#"), action)
+            || self.has_key_rule(AuthDecision::Deny, topic, Wanted::Some(b"#"), action)
             || *self.expressions.permitted_keys(topic, action) != Pattern::Any
     }
 
-    /// Both kinds of denial yield [`Verdict::Deny`].
-    fn ruled(&self, kind: Kind, name: &str, action: Action) -> Option<Verdict> {
-        self.strongest(kind, name, action).map(|(_, verdict)| verdict.min(Verdict::Deny))
+    /// Both kinds of denial yield [`AuthDecision::Deny`].
+    fn ruled(&self, kind: Kind, name: &str, action: Action) -> Option<AuthDecision> {
+        self.strongest(kind, name, action).map(|(_, verdict)| verdict.min(AuthDecision::Deny))
     }
 
     fn strongest(&self, kind: Kind, name: &str, action: Action) -> Option<Strength> {
@@ -471,7 +472,7 @@ impl User {
     /// Follows the rules for `name`. Without such a rule, the expressions decide about `matched_name`.
     fn unless_ruled(&self, kind: Kind, name: &str, action: Action, matched_name: &str) -> bool {
         match self.ruled(kind, name, action) {
-            Some(verdict) => verdict == Verdict::Allow,
+            Some(verdict) => verdict == AuthDecision::Allow,
             None => {
                 self.expressions.allow(matched_name, action) || (action == Action::Describe && self.client.is_observer)
             }
@@ -483,7 +484,7 @@ impl User {
     }
 
     fn has_namespace_rule(&self, action: Action) -> bool {
-        self.ruled(Kind::Namespace, "", action) == Some(Verdict::Allow)
+        self.ruled(Kind::Namespace, "", action) == Some(AuthDecision::Allow)
     }
 
     fn may_use_topic(&self, name: &str, action: Action) -> bool {
@@ -495,13 +496,13 @@ impl User {
     fn may_use_route(&self, name: &str, action: Action) -> bool {
         let moves_records = matches!(action, Action::Read | Action::Write);
         self.may_use(Kind::Topic, name, action)
-            && !(moves_records && self.has_key_rule(Verdict::Deny, name, Wanted::Some(b"#"), action))
+            && !(moves_records && self.has_key_rule(AuthDecision::Deny, name, Wanted::Some(b"#"), action))
     }
 
     /// The default topic reaches every queue, so a rule that protects any name also protects the default topic.
     fn may_use_default_topic(&self, action: Action) -> bool {
         self.unless_ruled(Kind::Topic, "", action, &self.expressions.nameless_topic)
-            && (action != Action::Write || self.topic_rules(action).all(|rule| rule.verdict == Verdict::Allow))
+            && (action != Action::Write || self.topic_rules(action).all(|rule| rule.verdict == AuthDecision::Allow))
     }
 
     fn may_use_keys(&self, topic: &str, wanted: Wanted<'_>, action: Action) -> bool {
@@ -512,42 +513,43 @@ impl User {
             Wanted::Some(filter) => (filter, Wanted::Every(filter)),
         };
         let whole_topic = self.strongest(Kind::Topic, topic, action).map(|(_, verdict)| verdict);
-        if whole_topic == Some(Verdict::Deny) || self.has_key_rule(Verdict::Deny, topic, refuted_by, action) {
+        if whole_topic == Some(AuthDecision::Deny) || self.has_key_rule(AuthDecision::Deny, topic, refuted_by, action) {
             return false;
         }
-        let has_topic = whole_topic.map_or_else(|| self.expressions.allow(topic, action), |one| one == Verdict::Allow);
+        let has_topic =
+            whole_topic.map_or_else(|| self.expressions.allow(topic, action), |one| one == AuthDecision::Allow);
         (has_topic && self.expressions.permitted_keys(topic, action).matches(text))
-            || self.has_key_rule(Verdict::Allow, topic, wanted, action)
+            || self.has_key_rule(AuthDecision::Allow, topic, wanted, action)
     }
 
     /// True if a denial or a key expression refuses every key that matches the filter.
     fn withholds(&self, topic: &str, filter: &[u8], action: Action) -> bool {
-        self.ruled(Kind::Topic, topic, action) == Some(Verdict::Deny)
-            || self.has_key_rule(Verdict::Deny, topic, Wanted::Every(filter), action)
+        self.ruled(Kind::Topic, topic, action) == Some(AuthDecision::Deny)
+            || self.has_key_rule(AuthDecision::Deny, topic, Wanted::Every(filter), action)
             || !self.expressions.permitted_keys(topic, action).matches(filter)
     }
 
     /// True if a rule allows some keys of `wanted`, and has neither a wildcard nor a variable as its first word.
     fn has_rule_for_first_word(&self, topic: &str, wanted: &[u8], action: Action) -> bool {
         let is_dot = |byte: &u8| *byte == b'.';
-        self.matching_filters(Verdict::Allow, topic, Wanted::Some(wanted), action)
+        self.matching_filters(AuthDecision::Allow, topic, Wanted::Some(wanted), action)
             .any(|filter| filter.as_bytes().split(is_dot).next() == wanted.split(is_dot).next())
     }
 
-    fn has_key_rule(&self, verdict: Verdict, topic: &str, wanted: Wanted<'_>, action: Action) -> bool {
+    fn has_key_rule(&self, verdict: AuthDecision, topic: &str, wanted: Wanted<'_>, action: Action) -> bool {
         self.matching_filters(verdict, topic, wanted, action).next().is_some()
     }
 
     /// The filters of the key rules that apply to the wanted keys.
     fn matching_filters(
         &self,
-        verdict: Verdict,
+        verdict: AuthDecision,
         topic: &str,
         wanted: Wanted<'_>,
         action: Action,
     ) -> impl Iterator<Item = &str> {
         let client_id = self.client.id.as_deref();
-        let variables = Variables { username: &self.name, client_id, unknown_matches: verdict == Verdict::Deny };
+        let variables = Variables { username: &self.name, client_id, unknown_matches: verdict == AuthDecision::Deny };
         self.rules.iter().flat_map(move |set| set.key_rules(topic)).filter_map(move |rule| {
             let Names::Keys { filter, .. } = &rule.names else { return None };
             let applies = rule.verdict == verdict && rule.applies(action, self.client.address);
@@ -558,7 +560,8 @@ impl User {
     /// Source: KIP-679. An allowed name or prefix counts unless a denial covers all of its topics.
     fn may_use_some_topic(&self, action: Action) -> bool {
         // No rule contains a control character, so only prefixes and wildcards match this name.
-        let is_open = |prefix: &str| self.ruled(Kind::Topic, &format!("{prefix}\0"), action) != Some(Verdict::Deny);
+        let is_open =
+            |prefix: &str| self.ruled(Kind::Topic, &format!("{prefix}\0"), action) != Some(AuthDecision::Deny);
         let counts = |rule: &Rule| match &rule.names {
             Names::Any => is_open(""),
             Names::Prefix(prefix) => is_open(prefix),

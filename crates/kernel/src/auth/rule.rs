@@ -3,7 +3,7 @@
 //!
 //! Owns: the parts of a rule, their validation and their layout. Must not know: how rules combine (`rights.rs`).
 //!
-//! A rule is the whole key of its fact, so requests add and remove rules without reading other rules. Layout:
+//! A rule is the whole key of its entry, so requests add and remove rules without reading other rules. Layout:
 //! ```text
 //! user text | kind u8 | names | action u8 (255: all) | verdict u8 | source text (empty: anywhere)
 //! names: 0 any, 1 and a literal text, 2 and a prefix text, or 3 and the texts of a topic and a key filter
@@ -70,15 +70,15 @@ impl Action {
 
 /// The result of an authorization check, or the effect of a rule. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum AuthDecision {
     Allow = 0,
     Deny = 1,
     /// A denial that yields to a rule which allows a narrower name. Only rules have this verdict, never a check.
     DenyByDefault = 2,
 }
 
-impl Verdict {
-    pub const ALL: [Verdict; 3] = [Verdict::Allow, Verdict::Deny, Verdict::DenyByDefault];
+impl AuthDecision {
+    pub const ALL: [AuthDecision; 3] = [AuthDecision::Allow, AuthDecision::Deny, AuthDecision::DenyByDefault];
 }
 
 /// The kind of object that a rule names. The numbers are stored.
@@ -118,7 +118,7 @@ pub struct Rule {
     pub names: Names,
     /// `None` stands for all actions.
     pub action: Option<Action>,
-    pub verdict: Verdict,
+    pub verdict: AuthDecision,
     /// The client addresses to which the rule applies. `None` stands for all addresses.
     pub source: Option<Network>,
 }
@@ -126,7 +126,7 @@ pub struct Rule {
 impl Rule {
     /// Creates a rule that allows one action from any address.
     pub fn allow(user: &str, action: Action, kind: Kind, names: Names) -> Rule {
-        Rule { user: user.into(), kind, names, action: Some(action), verdict: Verdict::Allow, source: None }
+        Rule { user: user.into(), kind, names, action: Some(action), verdict: AuthDecision::Allow, source: None }
     }
 
     /// Checks that the registry would accept the rule.
@@ -140,7 +140,7 @@ impl Rule {
         match (&self.names, self.kind, self.action) {
             (Names::Any, ..) => Ok(()),
             (_, Kind::Namespace, _) => Err("a rule for the namespace takes no name".to_owned()),
-            (Names::Literal(_) | Names::Keys { .. }, ..) if self.verdict == Verdict::DenyByDefault => {
+            (Names::Literal(_) | Names::Keys { .. }, ..) if self.verdict == AuthDecision::DenyByDefault => {
                 Err("a denial by default covers a prefix or all names".to_owned())
             }
             (Names::Literal(name) | Names::Prefix(name), ..) => check_text("name", name),
@@ -156,7 +156,7 @@ impl Rule {
 
     /// True if the rule speaks about `action` by a client at `address`. An unknown address counts against the client.
     pub(super) fn applies(&self, action: Action, address: Option<IpAddr>) -> bool {
-        let allows = self.verdict == Verdict::Allow;
+        let allows = self.verdict == AuthDecision::Allow;
         self.action.is_none_or(|own| own == action || (allows && own.implies(action)))
             && self.source.as_ref().is_none_or(|source| address.map_or(!allows, |address| source.contains(address)))
     }
@@ -189,7 +189,7 @@ impl Rule {
             ALL_ACTIONS => None,
             number => Some(*Action::ALL.get(usize::from(number))?),
         };
-        let verdict = *Verdict::ALL.get(usize::from(fields.u8()))?;
+        let verdict = *AuthDecision::ALL.get(usize::from(fields.u8()))?;
         let source = match &*fields.text() {
             "" => None,
             text => Some(text.parse().ok()?),

@@ -6,7 +6,7 @@
 //! A lookup costs one hash for the name and one for each distinct prefix length, however many rules exist. The first
 //! lookup builds the index, so loading a set rule by rule does not take quadratic time.
 
-use super::rule::{Kind, Names, Rule, Verdict};
+use super::rule::{AuthDecision, Kind, Names, Rule};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use rpds::RedBlackTreeSetSync;
@@ -14,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 
 type ByName = HashMap<Arc<str>, Vec<Arc<Rule>>, FixedState>;
 /// Orders the rules that cover one name: first a denial, then the narrowest rule, then a denial by default.
-pub(super) type Strength = (u16, Verdict);
+pub(super) type Strength = (u16, AuthDecision);
 /// A rule allows exactly this name, and no rule denies the name.
-pub(super) const ALLOWED_BY_NAME: Strength = (u16::MAX - 1, Verdict::Allow);
+pub(super) const ALLOWED_BY_NAME: Strength = (u16::MAX - 1, AuthDecision::Allow);
 
 #[derive(Debug, Default)]
 pub(super) struct RuleSet {
@@ -101,7 +101,7 @@ impl RuleSet {
 
 fn strength(rule: &Rule) -> Strength {
     let rank = match (&rule.names, rule.verdict) {
-        (_, Verdict::Deny) => u16::MAX,
+        (_, AuthDecision::Deny) => u16::MAX,
         (Names::Literal(_) | Names::Keys { .. }, _) => ALLOWED_BY_NAME.0,
         // `Rule::check` bounds a prefix to 1,024 bytes.
         (Names::Prefix(prefix), _) => prefix.len() as u16,

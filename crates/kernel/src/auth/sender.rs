@@ -41,7 +41,7 @@ impl Sender {
         &self.user
     }
 
-    /// The stored form, for a coordinator's note.
+    /// The stored form, for a coordinator's key-value pair.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put(&mut out);

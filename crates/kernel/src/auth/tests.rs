@@ -2,7 +2,7 @@
 //! The decision function, on principals from the access tables.
 
 use super::Action::{Alter, AlterSettings, Create, Delete, Describe, DescribeSettings, Read, Write};
-use super::entries::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use super::entries::{AuthEntry, AuthEntryKey, Grant, KeyGrant, NameGrant, UserDefinition};
 use super::*;
 
 const HERE: NamespaceId = NamespaceId::DEFAULT;
@@ -10,17 +10,18 @@ const HERE: NamespaceId = NamespaceId::DEFAULT;
 /// Builds the tables for the user `ann`. One expression serves for change, write and read.
 fn tables(tags: &[&str], expression: Option<&str>, rules: &[Rule]) -> Access {
     let mut access = Access::default();
-    let account = Account { tags: tags.iter().map(|tag| Arc::from(*tag)).collect(), ..Account::default() };
-    access.apply(FactKey::User("ann".into()), Some(Fact::User(account)));
+    let account =
+        UserDefinition { tags: tags.iter().map(|tag| Arc::from(*tag)).collect(), ..UserDefinition::default() };
+    access.apply(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(account)));
     let names = expression.map(|text| {
         let [change, write, read] = [text; 3].map(Arc::from);
         NameGrant { change, write, read, nameless_topic: "the.default".into() }
     });
     let keys = vec![KeyGrant { topic: "events".into(), write: r"^{username}\.".into(), read: ".*".into() }];
-    access.apply(FactKey::Grant(HERE, "ann".into()), Some(Fact::Grant(Grant { names, keys })));
-    for (key, fact) in rules.iter().map(|rule| rule.put(HERE)) {
-        assert_eq!(FactKey::decode(&key.encode()), Some(key.clone()));
-        access.apply(key, fact);
+    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, keys })));
+    for (key, entry) in rules.iter().map(|rule| rule.put(HERE)) {
+        assert_eq!(AuthEntryKey::decode(&key.encode()), Some(key.clone()));
+        access.apply(key, entry);
     }
     access
 }
@@ -41,7 +42,7 @@ fn allow(action: Action, names: &str) -> Rule {
 }
 
 fn deny(action: Action, names: &str) -> Rule {
-    Rule { verdict: Verdict::Deny, ..allow(action, names) }
+    Rule { verdict: AuthDecision::Deny, ..allow(action, names) }
 }
 
 fn topic(name: &str) -> Resource<'_> {
@@ -53,7 +54,7 @@ fn key<'a>(topic: &'a str, key: &'a str) -> Resource<'a> {
 }
 
 fn may(who: &Principal, resource: Resource<'_>, action: Action) -> bool {
-    decide(who, HERE, resource, action) == Verdict::Allow
+    decide(who, HERE, resource, action) == AuthDecision::Allow
 }
 
 fn allowed(who: &Principal, resource: Resource<'_>) -> Vec<Action> {
@@ -64,8 +65,8 @@ fn allowed(who: &Principal, resource: Resource<'_>) -> Vec<Action> {
 fn nobody_reaches_into_another_namespace() {
     let there = Resource::Topic { namespace: NamespaceId(1), name: "t" };
     for principal in [Principal::Anonymous, ann(".*", &[])] {
-        assert_eq!(decide(&principal, NamespaceId(1), there, Read), Verdict::Allow);
-        assert_eq!(decide(&principal, HERE, there, Read), Verdict::Deny);
+        assert_eq!(decide(&principal, NamespaceId(1), there, Read), AuthDecision::Allow);
+        assert_eq!(decide(&principal, HERE, there, Read), AuthDecision::Deny);
     }
 }
 
@@ -83,7 +84,7 @@ fn a_denial_wins_over_rules_and_expressions_and_implies_nothing() {
 
 #[test]
 fn a_denial_by_default_yields_only_to_a_rule_for_a_narrower_name() {
-    let by_default = |names| Rule { verdict: Verdict::DenyByDefault, ..allow(Read, names) };
+    let by_default = |names| Rule { verdict: AuthDecision::DenyByDefault, ..allow(Read, names) };
     let allowing = ["*", "a*", "ab*", "abc", "abcd*", "ax", "b"].map(|names| allow(Read, names));
     let denying = [by_default("*"), by_default("ab*"), deny(Read, "ax*"), deny(Read, "y*")];
     let who = ann(".*", &[&allowing[..], &denying].concat());
@@ -104,7 +105,7 @@ fn a_denial_by_default_yields_only_to_a_rule_for_a_narrower_name() {
 
 #[test]
 fn a_narrower_use_or_a_rule_on_keys_outweighs_a_denial_by_default() {
-    let by_default = |action| Rule { verdict: Verdict::DenyByDefault, ..allow(action, "*") };
+    let by_default = |action| Rule { verdict: AuthDecision::DenyByDefault, ..allow(action, "*") };
     let who = ann(".*", &[by_default(Create), allow(Write, "*"), allow(Write, "app*"), deny(Create, "app-x")]);
     let creates = |name| may(&who, Resource::Attached { namespace: HERE, name }, Create);
     assert_eq!(["app-1", "app-x", "other"].map(creates), [true, false, false]);
@@ -181,8 +182,9 @@ fn a_key_rule_opens_only_its_keys() {
         let namespace = HERE;
         let topic = "t";
         let filter = text.as_bytes();
-        let wishes = [Resource::EveryKey { namespace, topic, filter }, Resource::SomeKey { namespace, topic, filter }];
-        assert_eq!(wishes.map(|wish| may(&who, wish, Read)), expected, "{text}");
+        let constraints =
+            [Resource::EveryKey { namespace, topic, filter }, Resource::SomeKey { namespace, topic, filter }];
+        assert_eq!(constraints.map(|wish| may(&who, wish, Read)), expected, "{text}");
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::entries::{Grant, KeyGrant, NameGrant};
 use super::pattern::Pattern;
-use super::rule::{Action, Kind, Names, Rule, Verdict};
+use super::rule::{Action, AuthDecision, Kind, Names, Rule};
 
 /// The actions that the expression `change` allows. These actions imply the two describing actions.
 const CHANGE: &[Action] = &[Action::Create, Action::Delete, Action::Alter, Action::AlterSettings];
@@ -36,7 +36,7 @@ pub fn rules_of(user: &str, grant: &Grant) -> Vec<Rule> {
 fn denials_of(user: &str, keys: &KeyGrant) -> impl Iterator<Item = Rule> {
     let parts = [(&keys.write, Action::Write), (&keys.read, Action::Read)];
     parts.into_iter().filter(|(text, _)| !Pattern::is_any(text)).map(|(_, action)| Rule {
-        verdict: Verdict::Deny,
+        verdict: AuthDecision::Deny,
         ..Rule::allow(user, action, Kind::Topic, Names::Literal(keys.topic.clone()))
     })
 }
@@ -86,7 +86,7 @@ fn anchored(text: &str) -> Option<Names> {
 
 /// Translates a rule into the expressions `[change, write, read]`, if expressions can say the same.
 pub fn expressions_of(rule: &Rule) -> Option<[String; 3]> {
-    if rule.verdict != Verdict::Allow || rule.source.is_some() || rule.kind != Kind::Topic {
+    if rule.verdict != AuthDecision::Allow || rule.source.is_some() || rule.kind != Kind::Topic {
         return None;
     }
     let expression = match &rule.names {

@@ -3,8 +3,8 @@
 //!
 //! Owns: which pool a topic uses, and who may name a pool. Must not know: how the partitions reach their shards.
 //!
-//! A topic uses the pool in its settings, and otherwise the pool of its cell. A cell counts only its own partitions on
-//! each shard. All cells level their own counts, and so level the sum without a message.
+//! A topic uses the pool in its settings, and otherwise the pool of its home shard. A home shard counts only its own
+//! partitions on each shard. All home shards level their own counts, and so level the sum without a message.
 
 use super::Placement;
 use crate::api::command::{Ctx, TopicSettings};
@@ -20,11 +20,11 @@ pub(crate) type Counts = BTreeMap<ShardId, u64>;
 /// The circumstances of one declaration or change.
 pub(crate) struct Choice<'a> {
     pub shards: &'a ShardTable,
-    pub cell: ShardId,
+    pub home_shard: ShardId,
     /// The id of the first new partition.
     pub partition_next: u64,
-    /// The topic stays in the cell, unless the topic names another pool.
-    pub prefers_cell: bool,
+    /// The topic stays in the home shard, unless the topic names another pool.
+    pub prefers_home_shard: bool,
     /// The stored format allows pools.
     pub has_pools: bool,
     /// See [`Placement::epoch_base`].
@@ -51,12 +51,12 @@ impl Choice<'_> {
             None => Ok(()),
             Some(_) if !self.has_pools => Err(flaw::POOL_FORMAT),
             Some(_) if self.shards.members(pool).is_empty() => Err(flaw::POOL_UNKNOWN),
-            Some(_) if after.is_queue && pool != self.shards.pool_of(self.cell) => Err(flaw::POOL_OF_STREAM),
+            Some(_) if after.is_queue && pool != self.shards.pool_of(self.home_shard) => Err(flaw::POOL_OF_STREAM),
             Some(_) => Ok(()),
         }
     }
 
-    /// Returns the `present` placements and `count` new placements. `in_all` counts all partitions of the cell.
+    /// Returns the `present` placements and `count` new placements. `in_all` counts all partitions of the home shard.
     pub(super) fn extended(
         &self,
         present: &[Placement],
@@ -68,9 +68,9 @@ impl Choice<'_> {
         let shards = self.candidates(settings, &of_topic);
         let count_in = |counts: &Counts, shard| counts.get(&shard).copied().unwrap_or(0);
         let fill = |shard| Fill { of_topic: count_in(&of_topic, shard), in_all: count_in(in_all, shard) };
-        // Each cell begins with itself, so that the first topics of many cells do not meet on one shard.
-        let own_position = shards.binary_search(&self.cell).unwrap_or(self.cell.0 as usize) as u64;
-        let turn = self.partition_next - PartitionId::first_of(self.cell).0 + own_position;
+        // Each home shard begins with itself, so that the first topics of many home shards do not meet on one shard.
+        let own_position = shards.binary_search(&self.home_shard).unwrap_or(self.home_shard.0 as usize) as u64;
+        let turn = self.partition_next - PartitionId::first_of(self.home_shard).0 + own_position;
         let new = pools::emptiest(&shards, turn, fill).zip(self.partition_next..).take(count as usize);
         let new = new.map(|(shard, id)| Placement { partition: PartitionId(id), shard, epoch_base: self.epoch_base });
         present.iter().copied().chain(new).collect()
@@ -78,14 +78,15 @@ impl Choice<'_> {
 
     /// Never empty.
     fn candidates(&self, settings: &TopicSettings, of_topic: &Counts) -> Vec<ShardId> {
-        let of_cell = self.shards.pool_of(self.cell);
-        let pool = pools::named_in(&settings.stored).filter(|_| self.has_pools && !settings.is_queue).or(of_cell);
-        let mut shards = if self.prefers_cell && pool == of_cell { Vec::new() } else { self.shards.members(pool) };
+        let of_home_shard = self.shards.pool_of(self.home_shard);
+        let pool = pools::named_in(&settings.stored).filter(|_| self.has_pools && !settings.is_queue).or(of_home_shard);
+        let mut shards =
+            if self.prefers_home_shard && pool == of_home_shard { Vec::new() } else { self.shards.members(pool) };
         // A topic whose pool has lost its last shard grows where the topic is.
-        if shards.is_empty() && pool != of_cell {
+        if shards.is_empty() && pool != of_home_shard {
             shards.extend(of_topic.keys());
         }
-        if shards.is_empty() { vec![self.cell] } else { shards }
+        if shards.is_empty() { vec![self.home_shard] } else { shards }
     }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The cell catalog: the one place where a namespace's topics are created and deleted.
+//! The home shard catalog: the one place where a namespace's topics are created and deleted.
 //!
 //! Owns: validation of names and settings, and the decided topics. `choice.rs` places new partitions.
 //! Must not know: records, offsets, or when a topic becomes visible (`shard/placements/`).
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// Maximum size of the settings that a head stores with a topic.
 const STORED_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of partitions in a cell. At the limit, declares fail until topics are deleted.
+/// Maximum number of partitions in a home shard. At the limit, declares fail until topics are deleted.
 const PARTITIONS_MAX: u64 = 4_000_000;
 
 /// All decided topics, whether durable yet or not.
@@ -111,7 +111,7 @@ impl Topics {
         self.checks.get(&namespace)?.get(&first)
     }
 
-    /// The highest shard that has had a partition of this cell.
+    /// The highest shard that has had a partition of this home shard.
     pub(crate) fn shard_last(&self) -> Option<ShardId> {
         self.on_shards.keys().next_back().copied()
     }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Catalogs record which topics exist and where their partitions live.
 //!
-//! Owns: the *cell catalog* (a namespace's topics, in its home shard) and the *meta catalog* (system-wide state, in
-//! shard 0).
+//! Owns: the *home shard catalog* (a namespace's topics, in its home shard) and the *meta catalog* (system-wide state,
+//! in shard 0).
 //! Must not know: records, offsets.
 //!
 //! The catalog is a persistent map. The shard changes its own copy and publishes an O(1) clone once a change is
@@ -18,12 +18,12 @@ pub mod update;
 pub use placement::Placement;
 
 use crate::api::command::{Ctx, TopicSettings};
-use crate::api::coordinator::Note;
+use crate::api::coordinator::KvPair;
 use crate::api::system;
-use crate::auth::{self, Access, Action, Resource, Verdict};
+use crate::auth::{self, Access, Action, AuthDecision, Resource};
 use crate::collections::trail::Trail;
 use crate::mirror::table::{Scope, SiteTable, visible};
-use crate::mirror::{GapList, SiteRole, Standing};
+use crate::mirror::{GapList, SiteRole, SiteStatus};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::format::FormatGate;
 use model::nodes::NodeTable;
@@ -46,7 +46,7 @@ impl PartialEq for Edition {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     edition: Edition,
-    /// The cell whose topics fill the four maps below.
+    /// The home shard whose topics fill the four maps below.
     shard: ShardId,
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Topic>>,
     by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
@@ -57,8 +57,8 @@ pub struct Catalog {
     trail: Trail<TopicId>,
     /// The number of the broker's own topics in `by_name`.
     own_count: usize,
-    /// The catalogs of the other cells. Only [`Catalog::merged`] fills this map.
-    other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
+    /// The catalogs of the other home shards. Only [`Catalog::merged`] fills this map.
+    other_home_shards: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
     shard_epochs: Arc<[ShardEpoch]>,
     /// Only [`Catalog::with_nodes`] fills this table.
@@ -89,16 +89,16 @@ impl Topic {
     }
 
     /// True if every partition is on the same shard as the namespace's queues.
-    pub(crate) fn is_beside_queues(&self, cell: ShardId) -> bool {
-        self.partitions.iter().all(|placement| placement.shard == cell)
+    pub(crate) fn is_beside_queues(&self, home_shard: ShardId) -> bool {
+        self.partitions.iter().all(|placement| placement.shard == home_shard)
     }
 
-    /// The shards with a partition of this topic, without the cell, in ascending order.
-    pub(crate) fn owners_beside(&self, cell: ShardId) -> Vec<ShardId> {
-        choice::counts(&self.partitions).into_keys().filter(|shard| *shard != cell).collect()
+    /// The shards with a partition of this topic, without the home shard, in ascending order.
+    pub(crate) fn owners_beside(&self, home_shard: ShardId) -> Vec<ShardId> {
+        choice::counts(&self.partitions).into_keys().filter(|shard| *shard != home_shard).collect()
     }
 
-    /// The first partition, which identifies this topic in routes. `None` if the topic cannot join the routed topic of
+    /// The first partition, which identifies this topic in routes. `None` if the topic cannot join the exchange of
     /// its name.
     pub(crate) fn routed_log(&self) -> Option<PartitionId> {
         let first = self.partitions.first().filter(|_| !self.settings.is_queue);
@@ -112,23 +112,23 @@ impl Catalog {
         Catalog { shard_epochs, ..Catalog::default() }
     }
 
-    /// Creates the empty catalog of one cell.
-    pub fn of_cell(shard: ShardId) -> Catalog {
+    /// Creates the empty catalog of one home shard.
+    pub fn of_home_shard(shard: ShardId) -> Catalog {
         Catalog { shard, ..Catalog::default() }
     }
 
-    /// Returns the heads' view after one cell has published its part with [`crate::Effect::Catalog`].
+    /// Returns the heads' view after one home shard has published its part with [`crate::Effect::Catalog`].
     ///
-    /// Each cell contributes its topics. The meta shard also contributes the access rules and the shard epochs.
+    /// Each home shard contributes its topics. The meta shard also contributes the access rules and the shard epochs.
     #[must_use]
     pub fn merged(&self, published: &Catalog) -> Catalog {
-        let (meta, other_cells) = match published.shard {
-            ShardId::META => (published, self.other_cells.clone()),
-            shard => (self, self.other_cells.insert(shard, Arc::new(published.clone()))),
+        let (meta, other_home_shards) = match published.shard {
+            ShardId::META => (published, self.other_home_shards.clone()),
+            shard => (self, self.other_home_shards.insert(shard, Arc::new(published.clone()))),
         };
         let nodes = self.nodes.clone();
         let format = self.format.clone();
-        Catalog { edition: Edition::default(), other_cells, nodes, format, ..meta.clone() }
+        Catalog { edition: Edition::default(), other_home_shards, nodes, format, ..meta.clone() }
     }
 
     /// Returns the heads' view with the node's gate. [`Catalog::merged`] keeps the gate.
@@ -153,14 +153,14 @@ impl Catalog {
         &self.nodes
     }
 
-    /// Returns the cell that keeps this catalog.
+    /// Returns the home shard that keeps this catalog.
     pub(crate) fn shard(&self) -> ShardId {
         self.shard
     }
 
     /// Returns the part of the view that holds a namespace's topics.
     fn part(&self, namespace: NamespaceId) -> &Catalog {
-        self.other_cells.get(&self.cell(namespace)).map_or(self, |part| part)
+        self.other_home_shards.get(&self.home_shard(namespace)).map_or(self, |part| part)
     }
 
     /// Looks up a topic by name, if the caller may describe it.
@@ -203,7 +203,7 @@ impl Catalog {
         &self.edition
     }
 
-    /// The ids of at least all topics that differ from an earlier catalog of the same cell, without a scan.
+    /// The ids of at least all topics that differ from an earlier catalog of the same home shard, without a scan.
     ///
     /// `None` after a few hundred changes: the caller must then look at every topic.
     pub fn changed_since(&self, earlier: &Catalog) -> Option<Vec<TopicId>> {
@@ -216,28 +216,32 @@ impl Catalog {
 
     /// Number of topics in all namespaces, without the broker's own topics.
     pub fn topic_count(&self) -> usize {
-        self.by_name.size() - self.own_count + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()
+        self.by_name.size() - self.own_count
+            + self.other_home_shards.values().map(|part| part.topic_count()).sum::<usize>()
     }
 
     /// Returns the shard that holds a namespace's queues, routes, topic names and coordinators.
     ///
     /// A deleted namespace maps to the meta shard, which answers that namespace's commands with `NotOwner`.
-    pub fn cell(&self, namespace: NamespaceId) -> ShardId {
-        self.access.cells().get(namespace).unwrap_or(ShardId::META)
+    pub fn home_shard(&self, namespace: NamespaceId) -> ShardId {
+        self.access.home_shards().get(namespace).unwrap_or(ShardId::META)
     }
 
-    /// The cell, and every other shard with a partition of the namespace's topics. No other shard knows the namespace.
+    /// The home shard, and every other shard with a partition of the namespace's topics.
+    /// No other shard knows the namespace.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = ShardId> {
-        let cell = self.cell(namespace);
-        [cell].into_iter().chain(self.part(namespace).hosts_of(namespace).filter(move |shard| *shard != cell))
+        let home_shard = self.home_shard(namespace);
+        [home_shard]
+            .into_iter()
+            .chain(self.part(namespace).hosts_of(namespace).filter(move |shard| *shard != home_shard))
     }
 
-    /// The shards with a partition of the namespace, in a cell's own catalog. Kept topics count too.
+    /// The shards with a partition of the namespace, in a home shard's own catalog. Kept topics count too.
     pub(crate) fn hosts_of(&self, namespace: NamespaceId) -> impl Iterator<Item = ShardId> {
         self.on_shards.range((namespace, ShardId(0))..=(namespace, ShardId(u32::MAX))).map(|((_, shard), _)| *shard)
     }
 
-    /// A namespace's topics in a cell's own catalog, sorted by name, without a permission check.
+    /// A namespace's topics in a home shard's own catalog, sorted by name, without a permission check.
     pub(crate) fn all_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Topic>> {
         let topics = self.by_name.range((namespace, Arc::from(""))..).map(|(_, topic)| topic);
         topics.take_while(move |topic| topic.namespace == namespace)
@@ -253,21 +257,30 @@ impl Catalog {
     ///
     /// Until then, a client may still get answers to records that a shard has accepted.
     pub fn site_refusal(&self, namespace: NamespaceId) -> Option<&'static str> {
-        self.part(namespace).sites.order(Scope::of(namespace)).filter(|order| order.is_settled)?.standing.role.refusal()
+        self.part(namespace)
+            .sites
+            .order(Scope::of(namespace))
+            .filter(|order| order.is_settled)?
+            .site_status
+            .role
+            .refusal()
     }
 
-    /// The namespaces for which [`Catalog::site_refusal`] begins when a cell's new `part` joins this view.
+    /// The namespaces for which [`Catalog::site_refusal`] begins when a home shard's new `part` joins this view.
     pub fn namespaces_left_in(&self, part: &Catalog) -> Vec<NamespaceId> {
-        let before =
-            if part.shard == ShardId::META { Some(self) } else { self.other_cells.get(&part.shard).map(|it| &**it) };
+        let before = if part.shard == ShardId::META {
+            Some(self)
+        } else {
+            self.other_home_shards.get(&part.shard).map(|it| &**it)
+        };
         let mut left = before.map_or_else(Vec::new, |before| part.sites.left_since(&before.sites));
-        left.retain(|namespace| self.cell(*namespace) == part.shard);
+        left.retain(|namespace| self.home_shard(*namespace) == part.shard);
         left
     }
 
-    /// The namespace's standing, with the role of [`Catalog::site_role`].
-    pub fn standing(&self, namespace: NamespaceId) -> Standing {
-        self.part(namespace).sites.standing(namespace)
+    /// The namespace's site status, with the role of [`Catalog::site_role`].
+    pub fn site_status(&self, namespace: NamespaceId) -> SiteStatus {
+        self.part(namespace).sites.site_status(namespace)
     }
 
     /// Moves an offset inside the gap of a forced promotion to the gap's end. No record lies in between.
@@ -297,8 +310,8 @@ impl Catalog {
         &self.sites
     }
 
-    pub(crate) fn fold_site_note(&mut self, note: &Note) {
-        self.sites.fold(note);
+    pub(crate) fn fold_site_pair(&mut self, pair: &KvPair) {
+        self.sites.fold(pair);
     }
 
     /// The number of shards, as the meta shard has published it last. The number never falls.
@@ -412,5 +425,5 @@ fn with_dots(name: &str) -> Option<Arc<str>> {
 
 fn describable(ctx: &Ctx, topic: &Topic) -> bool {
     let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
-    auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == Verdict::Allow
+    auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == AuthDecision::Allow
 }

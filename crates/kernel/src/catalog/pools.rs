@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The shards as one shard knows them, and the choice of shards for new partitions and new cells.
+//! The shards as one shard knows them, and the choice of shards for new partitions and new home shards.
 //!
 //! Owns: the pool and the epoch of each shard, and the rule "emptiest first".
 //! Must not know: how a layout is stored, which node owns a shard, or who may name a pool.
@@ -12,9 +12,9 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-/// The setting that names the pool of a topic's new partitions. In a new namespace's row, the pool of its cell.
+/// The setting that names the pool of a topic's new partitions. In a new namespace's row, the pool of its home shard.
 pub const POOL: &str = "placement.pool";
-/// In a new namespace's row, the number of the shard that becomes its cell.
+/// In a new namespace's row, the number of the shard that becomes its home shard.
 pub const SHARD: &str = "placement.shard";
 
 /// Reads [`POOL`] from [`crate::api::command::TopicSettings::stored`]. An empty value names no pool.

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The difference between two versions of a cell's catalog, from which another node keeps a replica.
+//! The difference between two versions of a home shard's catalog, from which another node keeps a replica.
 //!
 //! Owns: computing and applying the difference. Must not know: how updates travel, or their order.
-//! Invariant: an update that changes no fact keeps the replica's access tables, so that sessions renew nothing.
+//! Invariant: an update that changes no entry keeps the replica's access tables, so that sessions renew nothing.
 
 use super::{Catalog, Topic};
-use crate::api::coordinator::Note;
-use crate::auth::entries::{Fact, FactKey};
+use crate::api::coordinator::KvPair;
+use crate::auth::entries::{AuthEntry, AuthEntryKey};
 use crate::auth::{Access, OriginalOf};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The changed topics and access facts of one cell. The facts include credentials, so never log an update.
+/// The changed topics and access entries of one home shard. The entries include credentials, so never log an update.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Update {
     /// The update lists the whole catalog, so the replica drops everything else.
@@ -22,13 +22,13 @@ pub struct Update {
     pub topics: Vec<Arc<Topic>>,
     pub deleted: Vec<TopicId>,
     /// In the layouts of `auth/entries.rs` and `mirror/table.rs`, whose keys differ in their first byte.
-    pub facts: Vec<Note>,
+    pub entries: Vec<KvPair>,
 }
 
 impl Catalog {
-    /// Creates the empty replica of a cell's catalog.
+    /// Creates the empty replica of a home shard's catalog.
     pub fn replica(shard: ShardId, originals: Arc<[OriginalOf]>) -> Catalog {
-        let mut replica = Catalog::of_cell(shard);
+        let mut replica = Catalog::of_home_shard(shard);
         Arc::make_mut(&mut replica.access).originals = originals;
         replica
     }
@@ -48,7 +48,7 @@ impl Catalog {
             shard_epochs: self.shard_epochs.clone(),
             topics: ids.iter().filter_map(|id| self.get(*id).cloned()).collect(),
             deleted: ids.into_iter().filter(|id| self.get(*id).is_none()).collect(),
-            facts: changed_facts(&self.access, &before.access)
+            entries: changed_entries(&self.access, &before.access)
                 .into_iter()
                 .chain(self.sites.since(&before.sites))
                 .collect(),
@@ -58,10 +58,10 @@ impl Catalog {
     /// Applies an update to a replica.
     pub fn apply(&mut self, update: &Update) {
         let mut deleted = update.deleted.clone();
-        let mut facts: BTreeMap<FactKey, Option<Fact>> = BTreeMap::new();
+        let mut entries: BTreeMap<AuthEntryKey, Option<AuthEntry>> = BTreeMap::new();
         if update.is_snapshot {
             deleted.extend(self.all().map(|topic| topic.id));
-            facts.extend(self.access.keys().map(|key| (key, None)));
+            entries.extend(self.access.keys().map(|key| (key, None)));
             self.sites = Default::default();
         }
         // Deletions come first, because a new topic may take a deleted topic's name.
@@ -71,26 +71,26 @@ impl Catalog {
         deleted.into_iter().for_each(|id| drop(self.remove(id)));
         update.topics.iter().for_each(|topic| self.insert(topic.clone()));
         self.set_shard_epochs(update.shard_epochs.clone());
-        update.facts.iter().for_each(|note| self.sites.fold(note));
-        facts.extend(update.facts.iter().filter_map(read_fact));
-        for (key, fact) in facts {
-            if self.access.fact(&key) != fact {
-                Arc::make_mut(&mut self.access).apply(key, fact);
+        update.entries.iter().for_each(|pair| self.sites.fold(pair));
+        entries.extend(update.entries.iter().filter_map(read_entry));
+        for (key, entry) in entries {
+            if self.access.entry(&key) != entry {
+                Arc::make_mut(&mut self.access).apply(key, entry);
             }
         }
     }
 }
 
-fn changed_facts(access: &Access, before: &Access) -> Vec<Note> {
+fn changed_entries(access: &Access, before: &Access) -> Vec<KvPair> {
     let every_key = || access.keys().chain(before.keys()).collect();
     let keys = BTreeSet::from_iter(access.trail.difference(&before.trail).unwrap_or_else(every_key));
-    let changed = keys.iter().map(|key| (key, access.fact(key))).filter(|(key, fact)| *fact != before.fact(key));
-    changed.map(|(key, fact)| Note { key: key.encode(), value: fact.as_ref().map(Fact::encode) }).collect()
+    let changed = keys.iter().map(|key| (key, access.entry(key))).filter(|(key, entry)| *entry != before.entry(key));
+    changed.map(|(key, entry)| KvPair { key: key.encode(), value: entry.as_ref().map(AuthEntry::encode) }).collect()
 }
 
-/// Reads a note as the registry does during a replay.
-fn read_fact(note: &Note) -> Option<(FactKey, Option<Fact>)> {
-    let key = FactKey::decode(&note.key)?;
-    let fact = note.value.as_ref().and_then(|value| Fact::decode(&key, value));
-    Some((key, fact))
+/// Reads a key-value pair as the registry does during a replay.
+fn read_entry(pair: &KvPair) -> Option<(AuthEntryKey, Option<AuthEntry>)> {
+    let key = AuthEntryKey::decode(&pair.key)?;
+    let entry = pair.value.as_ref().and_then(|value| AuthEntry::decode(&key, value));
+    Some((key, entry))
 }

@@ -3,7 +3,8 @@
 //!
 //! Owns: the container. Must not know: its users.
 //!
-//! The smallest `BTreeMap` has room for eleven entries. Most queues have one consumer, and most holders have one queue.
+//! The smallest `BTreeMap` has room for eleven entries.
+//! Most queues have one consumer, and most connections have one queue.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::collections::BTreeMap;

@@ -66,7 +66,7 @@ impl Journal {
         self.state.queue_settings.shared(settings)
     }
 
-    /// A coordinator that is about to decide. The caller logs the notes of the decision.
+    /// A coordinator that is about to decide. The caller logs the key-value pairs of the decision.
     pub(crate) fn coordinator(&mut self, which: u8) -> Option<&mut dyn Coordinator> {
         Some(&mut *self.state.coordinators.get_mut(&which)?.machine)
     }

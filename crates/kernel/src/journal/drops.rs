@@ -26,7 +26,7 @@ impl Journal {
     pub(crate) fn count_partition_drop(&mut self, id: PartitionId, reason: DropReason, count: u64) {
         let Some(partition) = self.state.partitions.get(id) else {
             self.drops.total.add(reason, count);
-            return refusal::dropped(format_args!("partition {}", id.0), reason.word(), reason.setting(), count);
+            return refusal::dropped(format_args!("partition {}", id.0), reason.as_str(), reason.setting(), count);
         };
         if let Some(live) = &partition.queue {
             let namespace = live.namespace;
@@ -66,8 +66,8 @@ impl Journal {
         self.drops.total.add(reason, count);
         if count > 0 && id.is_none_or(|id| self.drops.add(id, reason, count)) {
             match self.state.published_access.namespace_name(namespace) {
-                Some(vhost) => refusal::dropped(format_args!("{object} in {vhost}"), reason.word(), setting, count),
-                None => refusal::dropped(object, reason.word(), setting, count),
+                Some(vhost) => refusal::dropped(format_args!("{object} in {vhost}"), reason.as_str(), setting, count),
+                None => refusal::dropped(object, reason.as_str(), setting, count),
             }
         }
     }
@@ -98,8 +98,8 @@ impl Journal {
             let unread_from = committed.map(|position| Offset(position).max(removed.start));
             let unread = unread_from.map(|from| self.state.sites().offsets_between(*id, from, removed.end));
             let unsettled = ledgers.map(|hosted| hosted.ledger.unsettled_within(removed.start.0..removed.end.0));
-            let owed = partition.owed_from().map(|from| removed.end.0.saturating_sub(from.0));
-            if let Some(count) = unsettled.chain(unread).chain(owed).max() {
+            let pending_feed = partition.pending_feed_from().map(|from| removed.end.0.saturating_sub(from.0));
+            if let Some(count) = unsettled.chain(unread).chain(pending_feed).max() {
                 let count_max = self.state.sites().offsets_between(*id, removed.start, removed.end);
                 self.count_partition_drop(*id, DropReason::Retention, count.min(count_max));
             }

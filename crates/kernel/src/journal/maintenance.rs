@@ -4,7 +4,7 @@
 //! Owns: the schedule.
 //! Must not know: the rules, which are in `log/` and `limits/backpressure/`.
 //!
-//! Bounds: one slice checks `PARTITIONS_A_SLICE` partitions and removes at most `PIECES_A_SLICE` blocks and batches.
+//! Bounds: one slice checks `PARTITIONS_A_SLICE` partitions and removes at most `CHUNKS_A_SLICE` blocks and batches.
 //! The next slice follows 1 ms later. Expired data is thus removed within `retention_check_ms` plus one pass; 100,000
 //! partitions take 50 slices.
 
@@ -22,7 +22,7 @@ use model::{Now, Offset, PartitionId};
 /// Partitions checked per retention slice.
 const PARTITIONS_A_SLICE: usize = 2_000;
 /// Blocks and batches removed per retention slice.
-const PIECES_A_SLICE: usize = 8_192;
+const CHUNKS_A_SLICE: usize = 8_192;
 /// Dead segments of at least this total size justify a checkpoint.
 const UNREFERRED_BYTES_MIN: u64 = 1024 * 1024;
 /// Producers evicted per slice.
@@ -51,7 +51,7 @@ pub(crate) enum Alarm {
 
 /// The progress and timers of periodic maintenance.
 #[derive(Debug, Default)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     /// Where the next slice of retention begins.
     retention_from: Option<PartitionId>,
     /// The number of finished retention passes.
@@ -64,9 +64,9 @@ pub(super) struct Upkeep {
 }
 
 impl Journal {
-    pub(super) fn start_upkeep(&mut self, now: Now) {
-        self.upkeep.jump_guard.read(now);
-        self.upkeep.frames_seen = self.tail.next().0;
+    pub(super) fn start_maintenance(&mut self, now: Now) {
+        self.maintenance.jump_guard.read(now);
+        self.maintenance.frames_seen = self.tail.next().0;
         self.timers.set(now.mono_us_after_ms(self.config.retention_check_ms), Timer::Retention);
     }
 
@@ -91,26 +91,28 @@ impl Journal {
     }
 
     fn retention_slice(&mut self, now: Now) {
-        let now = self.upkeep.jump_guard.read(now);
-        let from = self.upkeep.retention_from.take().unwrap_or(PartitionId(0));
+        let now = self.maintenance.jump_guard.read(now);
+        let from = self.maintenance.retention_from.take().unwrap_or(PartitionId(0));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
-        let mut pieces = PIECES_A_SLICE;
+        let mut chunks = CHUNKS_A_SLICE;
         let mut removals = Vec::new();
         for id in &ids {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             // Retention waits for the bound queues, unless only retention can free the disk.
-            let owed_from = partition.owed_from().filter(|_| !self.is_storage_full() && !planted(Bug::OwedExpired));
-            let kept_from = owed_from.into_iter().chain(self.spared_from(partition)).fold(partition.high, Offset::min);
-            let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut pieces);
+            let pending_feed_from =
+                partition.pending_feed_from().filter(|_| !self.is_storage_full() && !planted(Bug::PendingFeedExpired));
+            let kept_from =
+                pending_feed_from.into_iter().chain(self.spared_from(partition)).fold(partition.high, Offset::min);
+            let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut chunks);
             // This check repeats a failed read of owed records.
-            self.state.transactions.due.extend(partition.owed_from().map(|_| *id));
+            self.state.transactions.due.extend(partition.pending_feed_from().map(|_| *id));
             if let Some(Removal { before, bytes }) = removal {
                 removals.push((*id, partition.start..before));
-                self.figures.retention_bytes += bytes;
+                self.stats.retention_bytes += bytes;
             }
-            if pieces == 0 {
-                self.upkeep.retention_from = Some(*id);
+            if chunks == 0 {
+                self.maintenance.retention_from = Some(*id);
                 break;
             }
         }
@@ -120,18 +122,18 @@ impl Journal {
         }
         self.recount_stored(ids.iter().copied());
         let more_producers = self.forget_idle(now);
-        if ids.len() == PARTITIONS_A_SLICE && pieces > 0 {
-            self.upkeep.retention_from = ids.last().map(|id| PartitionId(id.0 + 1));
+        if ids.len() == PARTITIONS_A_SLICE && chunks > 0 {
+            self.maintenance.retention_from = ids.last().map(|id| PartitionId(id.0 + 1));
         }
-        if self.upkeep.retention_from.is_none() {
+        if self.maintenance.retention_from.is_none() {
             self.free_space();
             self.cold.cache.expire(now);
-            self.upkeep.pass_count += 1;
-            let siblings = self.siblings_in_turn(self.upkeep.pass_count);
+            self.maintenance.pass_count += 1;
+            let siblings = self.siblings_in_turn(self.maintenance.pass_count);
             self.repeat_stored(&siblings);
             self.report_declared_sums(&siblings);
         }
-        let more = more_producers || self.upkeep.retention_from.is_some();
+        let more = more_producers || self.maintenance.retention_from.is_some();
         let wait_ms = if more { 1 } else { self.config.retention_check_ms.max(1) };
         self.timers.set(now.mono_us_after_ms(wait_ms), Timer::Retention);
     }
@@ -145,8 +147,8 @@ impl Journal {
         if sites.has_no_orders() || (self.is_storage_full() && !namespace.is_hidden()) {
             return None;
         }
-        let is_resting = namespace.is_hidden() || sites.role(namespace) != SiteRole::Home;
-        if is_resting { Some(Offset(0)) } else { sites.orphans_from(partition.id) }
+        let is_suspended = namespace.is_hidden() || sites.role(namespace) != SiteRole::Primary;
+        if is_suspended { Some(Offset(0)) } else { sites.orphans_from(partition.id) }
     }
 
     /// Requests a checkpoint to free dead segments and a merge check. An idle shard has no other trigger for them.
@@ -202,22 +204,22 @@ impl Journal {
     }
 
     pub(super) fn set_settle_timer(&mut self, now: Now) {
-        if self.upkeep.frames_seen != self.tail.next().0 {
-            self.upkeep.frames_seen = self.tail.next().0;
-            self.upkeep.last_frame_us = now.mono_us;
-            if !self.upkeep.settle_set {
-                self.upkeep.settle_set = true;
+        if self.maintenance.frames_seen != self.tail.next().0 {
+            self.maintenance.frames_seen = self.tail.next().0;
+            self.maintenance.last_frame_us = now.mono_us;
+            if !self.maintenance.settle_set {
+                self.maintenance.settle_set = true;
                 self.timers.set(now.mono_us_after_ms(SETTLE_MS), Timer::Settle);
             }
         }
     }
 
     fn settle(&mut self, now: Now) {
-        let quiet_us = self.upkeep.last_frame_us + SETTLE_MS * 1000;
+        let quiet_us = self.maintenance.last_frame_us + SETTLE_MS * 1000;
         if now.mono_us < quiet_us {
             self.timers.set(quiet_us, Timer::Settle);
         } else {
-            self.upkeep.settle_set = false;
+            self.maintenance.settle_set = false;
             self.effects.push_back(Effect::Wal(WalOp::Settle));
         }
     }

@@ -48,7 +48,7 @@ pub(crate) use write::markers::step_bytes;
 
 use crate::api::config::ShardConfig;
 use crate::api::effect::Effect;
-use crate::api::stats::ShardFigures;
+use crate::api::stats::ShardStats;
 use crate::collections::timer::Wheel;
 use crate::limits::backpressure::Refusal;
 use crate::log::tail::Tail;
@@ -78,13 +78,13 @@ pub(crate) struct Journal {
     watches: read::watches::Watches,
     cold: read::cold::Cold,
     searches: read::searches::Searches,
-    finds: read::find_queue::FindLine,
+    finds: read::find_queue::FindQueue,
     ledger_events: VecDeque<LedgerEvent>,
     spill: spill::Spill,
     merge: spill::merge::Merge,
     compaction: spill::compaction::Compaction,
     timers: Wheel<maintenance::Timer>,
-    upkeep: maintenance::Upkeep,
+    maintenance: maintenance::Maintenance,
     stored: Stored,
     /// By shard: that shard's last report of its declared bytes.
     declared_elsewhere: std::collections::BTreeMap<model::ShardId, crate::limits::footprint::Sums<u64>>,
@@ -102,7 +102,7 @@ pub(crate) struct Journal {
     pub(crate) tracer: crate::telemetry::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.
     refusal: Cell<Option<Refusal>>,
-    figures: ShardFigures,
+    stats: ShardStats,
 }
 
 impl Journal {
@@ -147,7 +147,7 @@ impl Journal {
     }
 
     /// True if there is space for a small metadata entry.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         !self.is_log_short && self.tail_fill_bytes() < self.config.tail_bytes_max.max(1)
     }
 
@@ -162,15 +162,15 @@ impl Journal {
         self.spill.no_space() || self.takes_no_publishes()
     }
 
-    /// True if coordinators' notes and ledgers' outcomes have room. These small entries get an extra eighth of the
-    /// tail, so that publishers cannot keep consumers from committing.
-    pub(crate) fn has_room_for_notes(&self) -> bool {
+    /// True if coordinators' key-value pairs and ledgers' outcomes have room. These small entries get an extra eighth
+    /// of the tail, so that publishers cannot keep consumers from committing.
+    pub(crate) fn has_capacity_for_pairs(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
         !self.is_log_short && self.tail_fill_bytes() < bytes_max + bytes_max / 8
     }
 
     /// Notes that the current command has met a refusal that its sender may repeat. The shard logs the refusal.
-    pub(crate) fn note_refusal(&self, refusal: Refusal) {
+    pub(crate) fn track_refusal(&self, refusal: Refusal) {
         self.refusal.set(self.refusal.get().or(Some(refusal)));
     }
 
@@ -179,9 +179,9 @@ impl Journal {
     }
 
     /// Notes a refusal for lack of room in the tail. Returns true if the cause is a full disk.
-    pub(crate) fn note_no_room(&self) -> bool {
+    pub(crate) fn track_no_capacity(&self) -> bool {
         let is_full = self.is_storage_full();
-        self.note_refusal(if is_full { Refusal::StorageFull } else { Refusal::BUSY });
+        self.track_refusal(if is_full { Refusal::StorageFull } else { Refusal::BUSY });
         is_full
     }
 
@@ -190,7 +190,7 @@ impl Journal {
             WalDone::Durable { through } => self.durable(through),
             WalDone::Written { through } => self.frames_written(through),
             WalDone::Failed(error) => self.fail(error),
-            WalDone::Room { is_there, left_bytes } => self.set_log_room(is_there, left_bytes),
+            WalDone::Capacity { is_there, left_bytes } => self.set_log_capacity(is_there, left_bytes),
             WalDone::Lent { slots } => self.slots_lent(&slots),
             WalDone::Free => self.frame.is_awaited = true,
             WalDone::SpillWanted => self.spill.request(),
@@ -198,12 +198,12 @@ impl Journal {
     }
 
     /// Ends a drain: closes the open frame unless the log is busy, and starts a spill or merge that is due.
-    /// `is_room_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
-    pub(crate) fn finish(&mut self, now: Now, is_room_wanted: bool) {
+    /// `is_capacity_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
+    pub(crate) fn finish(&mut self, now: Now, is_capacity_wanted: bool) {
         self.begin_waiting_searches();
         self.begin_waiting_finds();
         // A spill also trims the log, which frees log space on a full disk.
-        let is_wanted = self.is_log_short || is_room_wanted;
+        let is_wanted = self.is_log_short || is_capacity_wanted;
         // A spill cuts at the last closed frame.
         if !(self.may_hold_frame() || self.gathers_frame(now)) || self.spill_is_due(is_wanted) {
             self.close_frame();
@@ -226,7 +226,7 @@ impl Journal {
 
     pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
         let effect = self.effects.pop_front()?;
-        self.note_leaving(&effect);
+        self.track_leaving(&effect);
         Some(effect)
     }
 
@@ -256,8 +256,8 @@ impl Journal {
             && self.spill.is_idle()
     }
 
-    pub(crate) fn figures(&self) -> ShardFigures {
-        ShardFigures {
+    pub(crate) fn stats(&self) -> ShardStats {
+        ShardStats {
             partitions: self.state.partitions.len().saturating_sub(self.state.topics.catalog.own_count()) as u64,
             topics: self.state.topics.catalog.topic_count() as u64,
             written_topics: self.state.topics.written_count,
@@ -280,7 +280,7 @@ impl Journal {
             reserve_in_use: self.spill.reserve.is_in_use(),
             block_cache_bytes: self.cold.cache.bytes(),
             drops: self.drops.total,
-            ..self.figures
+            ..self.stats
         }
     }
 }

@@ -1,24 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The open deferrals and the fresh verdicts of a shard.
+//! The open deferrals and the fresh validation results of a shard.
 //!
-//! Owns: the end of the verdicts without a holder. Must not know: the journal, which asks in `validation.rs`.
+//! Owns: the end of the validation results without a connection. Must not know:
+//! the journal, which asks in `validation.rs`.
 
-use crate::api::check::Verdict;
-use model::{HolderId, Now};
+use crate::api::check::ValidationResult;
+use model::{ConnectionId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-pub(super) type Key = (Option<HolderId>, u64);
+pub(super) type Key = (Option<ConnectionId>, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct OpenChecks {
     /// `None` while the deferral lasts.
-    pub verdicts: BTreeMap<Key, Option<Verdict>>,
+    pub verdicts: BTreeMap<Key, Option<ValidationResult>>,
     /// The sender of the current command, and its user.
-    pub asker: (Option<HolderId>, Option<Arc<str>>),
-    /// The fingerprints without a holder that this drain has used.
+    pub requester: (Option<ConnectionId>, Option<Arc<str>>),
+    /// The fingerprints without a connection that this drain has used.
     pub used: Vec<u64>,
-    /// The ends of the verdicts without a holder, in order.
+    /// The ends of the validation results without a connection, in order.
     pub ends: VecDeque<(u64, u64)>,
 }
 
@@ -31,8 +32,8 @@ pub(crate) enum Asked {
 }
 
 impl OpenChecks {
-    pub(super) fn of(&self, holder: Option<HolderId>) -> impl Iterator<Item = &Key> {
-        self.verdicts.range((holder, 0)..=(holder, u64::MAX)).map(|(key, _)| key)
+    pub(super) fn of(&self, connection: Option<ConnectionId>) -> impl Iterator<Item = &Key> {
+        self.verdicts.range((connection, 0)..=(connection, u64::MAX)).map(|(key, _)| key)
     }
 
     pub(super) fn end_drain(&mut self, now: Now) {

@@ -11,7 +11,7 @@ use crate::log::read;
 use crate::tests::system::System;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::{HolderId, LeaderEpoch, Lsn, Now, Offset, PartitionId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, LeaderEpoch, Lsn, Now, Offset, PartitionId, RequestId, ShardId, TopicId};
 
 const PARTITION: PartitionId = PartitionId(0);
 
@@ -47,9 +47,9 @@ fn a_read_that_passes_the_high_watermark_panics() {
             isolation: Isolation::High,
             watch: None,
         };
-        let pieces = journal.tail.batch(&partition.tail[0]).into_iter().collect();
-        let reply = read::reply(partition, &read, pieces, partition.next);
-        journal.answer_read(HolderId(1), Ticket(2), &read, reply);
+        let chunks = journal.tail.batch(&partition.tail[0]).into_iter().collect();
+        let reply = read::reply(partition, &read, chunks, partition.next);
+        journal.answer_read(ConnectionId(1), RequestId(2), &read, reply);
     });
 }
 
@@ -70,14 +70,14 @@ fn a_delivery_that_does_not_wait_for_its_record_panics() {
             failures: 0,
             timestamp_ms: 0,
             record: Bytes::new(),
-            room_bytes: 0,
+            available_bytes: 0,
             origin: Origin::VERBATIM,
             topic: None,
             deaths: None,
             remaining: None,
         };
         let place = RecordPlace { fields: RecordBytes::Open(0..1), lsn, has_record_meta: false };
-        journal.pack(HolderId(1), journal.durable_lsn(), delivery, place);
+        journal.pack(ConnectionId(1), journal.durable_lsn(), delivery, place);
         journal.send_deliveries();
     });
 }
@@ -87,7 +87,7 @@ fn a_delivery_that_does_not_wait_for_its_record_panics() {
 fn an_acknowledgement_that_waits_for_an_earlier_frame_panics() {
     with_undurable_batch(|journal, lsn| {
         let published = Published { base_offset: Offset(0), start: Offset(0), duplicate: false };
-        journal.published_after(Lsn(lsn.0 - 1), HolderId(1), Ticket(2), published);
+        journal.published_after(Lsn(lsn.0 - 1), ConnectionId(1), RequestId(2), published);
     });
 }
 

@@ -14,7 +14,7 @@ impl Journal {
         if self.tracer.is_on
             && let Some(partition) = self.state.partitions.get(partition)
         {
-            self.tracer.note(partition.traced(), step, offsets, id);
+            self.tracer.record(partition.traced(), step, offsets, id);
         }
     }
 }

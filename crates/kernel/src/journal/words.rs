@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Names a routing key in a log line as the clients of its head know the key.
 //!
-//! Owns: the question to the coordinators. Must not know: any head's words.
+//! Owns: the request to the coordinators. Must not know: any head's words.
 
 use crate::api::command::Ctx;
 use crate::api::queue::Route;

@@ -40,9 +40,9 @@ pub(crate) struct Left {
     setting: &'static str,
 }
 
-/// The room of one request. The default has no limit and no shares.
+/// The capacity of one request. The default has no limit and no shares.
 #[derive(Clone, Debug)]
-pub struct Room {
+pub struct Capacity {
     pub(crate) principal: Principal,
     /// The owners' state in the coordinator that has this room.
     pub(crate) owned: Owned,
@@ -87,16 +87,16 @@ impl Left {
     }
 }
 
-impl Default for Room {
-    fn default() -> Room {
+impl Default for Capacity {
+    fn default() -> Capacity {
         // Unchecked: a room's principal only names the client in log lines.
         let principal = Principal::System;
         let owned = Owned::default();
-        Room { principal, owned, left: Left::ALL, left_for_messages: Left::ALL, stored: None }
+        Capacity { principal, owned, left: Left::ALL, left_for_messages: Left::ALL, stored: None }
     }
 }
 
-impl Room {
+impl Capacity {
     pub fn bytes(&self) -> u64 {
         self.left.bytes
     }
@@ -108,14 +108,14 @@ impl Room {
 
     /// The smaller room for a stored message, which leaves memory to logins, acknowledgements and commits.
     #[must_use]
-    pub fn for_messages(&self) -> Room {
-        Room { left: self.left.or(self.left_for_messages), ..self.clone() }
+    pub fn for_messages(&self) -> Capacity {
+        Capacity { left: self.left.or(self.left_for_messages), ..self.clone() }
     }
 
     /// The room under a further bound of the coordinator's own. That bound gets the same shares as every bound.
     #[must_use]
-    pub fn within(&self, bound: Bound) -> Room {
-        Room { left: self.left.within(bound, self.owned, Full::Limit), ..self.clone() }
+    pub fn within(&self, bound: Bound) -> Capacity {
+        Capacity { left: self.left.within(bound, self.owned, Full::Limit), ..self.clone() }
     }
 
     /// Checks that `object`, such as `group billing`, may grow by `bytes`.
@@ -126,7 +126,7 @@ impl Room {
         self.left.check(&self.principal, object, bytes)
     }
 
-    /// Like [`Room::check`], and leaves less room for the rest of the request.
+    /// Like [`Capacity::check`], and leaves less room for the rest of the request.
     ///
     /// # Errors
     /// The tightest bound. The refusal goes to the log.

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The memory that declared objects take: a price for each kind of object, and the sums by namespace.
+//! The memory that declared objects take: a memory charge for each kind of object, and the sums by namespace.
 //!
 //! Owns: the prices. Must not know: the budget (`journal/limits/capacity.rs`).
 //!
-//! A price covers an object's peak, which comes during a checkpoint or a start. A node that accepted a set of objects
-//! can therefore load that set within the same memory limit.
-//! Invariant: a price depends on the object alone, so a restarted node arrives at the same sums.
+//! A memory charge covers an object's peak, which comes during a checkpoint or a start. A node that accepted a set of
+//! objects can therefore load that set within the same memory limit.
+//! Invariant: a memory charge depends on the object alone, so a restarted node arrives at the same sums.
 
-use crate::api::queue::{QueueSettings, RoutedTopic};
+use crate::api::queue::{Exchange, QueueSettings};
 use crate::catalog::Topic;
 use crate::routing::Binding;
 use model::NamespaceId;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const COPIES: usize = 3;
 /// A partition with its catalog row, its index entries and its checkpoint object.
 const PARTITION_BYTES: usize = 768;
-/// A topic, a queue or a routed topic with its entries in the name tables.
+/// A topic, a queue or an exchange with its entries in the name tables.
 const OBJECT_BYTES: usize = 1024;
 const BINDING_BYTES: usize = 640;
 /// One word of a pattern or one header condition adds a node to a routing index.
@@ -45,7 +45,7 @@ impl Footprint {
         Footprint { queue_count: 1, ..Footprint::of(OBJECT_BYTES, name.len() + settings.stored.len()) }
     }
 
-    pub fn of_routed_topic(topic: &RoutedTopic) -> Footprint {
+    pub fn of_exchange(topic: &Exchange) -> Footprint {
         let subjects = topic.settings.checks.iter().flat_map(|own| own.check.rules()).map(|rule| rule.subject.len());
         let filters = topic.settings.checks.iter().map(|own| INDEX_NODE_BYTES + own.filter.len());
         let check_bytes: usize = subjects.chain(filters).sum();
@@ -107,8 +107,8 @@ impl Tally {
 
     pub(crate) fn add(&mut self, namespace: NamespaceId, owner: Option<&Arc<str>>, footprint: Footprint) {
         self.bytes += footprint.bytes;
-        for payer in payers(owner) {
-            let sum = self.sums.entry((namespace, payer.cloned())).or_default();
+        for account in accounts(owner) {
+            let sum = self.sums.entry((namespace, account.cloned())).or_default();
             *sum = sum.plus(footprint);
         }
     }
@@ -116,16 +116,16 @@ impl Tally {
     pub(crate) fn remove(&mut self, namespace: NamespaceId, owner: Option<&Arc<str>>, footprint: Footprint) {
         debug_assert!(footprint.bytes <= self.of(namespace, owner).bytes, "the object was never added");
         self.bytes = self.bytes.saturating_sub(footprint.bytes);
-        for payer in payers(owner) {
-            match self.of(namespace, payer).beyond(footprint) {
-                Footprint { bytes: 0, .. } => self.sums.remove(&(namespace, payer.cloned())),
-                left => self.sums.insert((namespace, payer.cloned()), left),
+        for account in accounts(owner) {
+            match self.of(namespace, account).beyond(footprint) {
+                Footprint { bytes: 0, .. } => self.sums.remove(&(namespace, account.cloned())),
+                left => self.sums.insert((namespace, account.cloned()), left),
             };
         }
     }
 }
 
 /// An object counts for its namespace, and for its owner if the object has one.
-fn payers(owner: Option<&Arc<str>>) -> impl Iterator<Item = Option<&Arc<str>>> {
+fn accounts(owner: Option<&Arc<str>>) -> impl Iterator<Item = Option<&Arc<str>>> {
     [None].into_iter().chain(owner.map(Some))
 }

@@ -5,7 +5,7 @@
 //!
 //! A publish has a limit only if its publisher would learn of a refusal, and if every destination has a wait. The
 //! longest wait counts. A head puts a topic's wait into the command, and marks a route with [`Promise::Answer`].
-//! The cell then finds the route's destinations.
+//! The home shard then finds the route's destinations.
 //!
 //! Invariant: a refused publish is never stored. Source: `docs/user/overload.md`.
 
@@ -62,7 +62,7 @@ pub fn is_refusal(reply: &Reply) -> bool {
 }
 
 impl Probe {
-    /// True if only the cell knows the command's wait.
+    /// True if only the home shard knows the command's wait.
     pub fn is_needed(command: &Command) -> bool {
         matches!(command, Command::PublishVia { .. }) || are_answered(routes_of(command))
     }

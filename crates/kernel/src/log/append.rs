@@ -36,8 +36,8 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
         return Decision::Refuse(PublishError::Epoch(mismatch));
     }
     let header = publish.batch.header();
-    if let Some(writer) = &publish.writer
-        && !ctx.may(Resource::Transaction { namespace: ctx.namespace, name: &writer.name }, Action::Write)
+    if let Some(transaction) = &publish.transaction
+        && !ctx.may(Resource::Transaction { namespace: ctx.namespace, name: &transaction.name }, Action::Write)
     {
         return Decision::Refuse(PublishError::Denied);
     }
@@ -48,15 +48,15 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
         return Decision::Refuse(PublishError::TooLarge { bytes_max });
     }
     match producers::decide(&partition.producers, header) {
-        producers::Verdict::Append if partition.hosted.compaction.is_some() && !publish.has_keys => {
+        producers::SequenceCheck::Append if partition.hosted.compaction.is_some() && !publish.has_keys => {
             Decision::Refuse(PublishError::KeysUnknown)
         }
-        producers::Verdict::Append => match check_transaction(partition, publish) {
+        producers::SequenceCheck::Append => match check_transaction(partition, publish) {
             Ok(()) => Decision::Append(partition.next, leader_epoch),
             Err(error) => Decision::Refuse(error),
         },
-        producers::Verdict::Repeat(offset) => Decision::Repeat(offset),
-        producers::Verdict::Refuse(error) => Decision::Refuse(error),
+        producers::SequenceCheck::Repeat(offset) => Decision::Repeat(offset),
+        producers::SequenceCheck::Refuse(error) => Decision::Refuse(error),
     }
 }
 
@@ -75,8 +75,8 @@ fn check_transaction(partition: &Partition, publish: &Publish) -> Result<(), Pub
     let Some(open) = open else {
         return if header.transactional() { Err(PublishError::NotInTransaction) } else { Ok(()) };
     };
-    match publish.writer.as_ref().filter(|_| header.transactional()) {
-        Some(writer) if writer.name != open.name => Err(PublishError::UnknownWriter),
+    match publish.transaction.as_ref().filter(|_| header.transactional()) {
+        Some(transaction) if transaction.name != open.name => Err(PublishError::UnknownTransactionalId),
         _ if header.producer_epoch < open.epoch => Err(PublishError::ProducerFenced),
         Some(_) if header.producer_epoch == open.epoch => Ok(()),
         _ => Err(PublishError::NotInTransaction),

@@ -51,8 +51,8 @@ impl BlockRange {
     }
 
     /// Truncates the range to the leading blocks that are contiguous in one file.
-    pub fn one_piece(mut self) -> BlockRange {
-        let count = self.blocks.chunk_by(follows).next().map_or(0, <[Block]>::len);
+    pub fn one_chunk(mut self) -> BlockRange {
+        let count = self.blocks.chunk_by(continues).next().map_or(0, <[Block]>::len);
         self.end = self.blocks.get(count).map_or(self.end, |next| next.first_offset);
         self.blocks.truncate(count);
         self
@@ -64,8 +64,8 @@ impl BlockRange {
     }
 }
 
-fn follows(before: &Block, next: &Block) -> bool {
-    next.follows(before)
+fn continues(before: &Block, next: &Block) -> bool {
+    next.continues(before)
 }
 
 /// True if `next` follows `before` in the same file with at most a small gap.
@@ -94,7 +94,7 @@ pub struct BlockRead {
     retry_count: u8,
     refusal: Option<Box<Corrupt>>,
     /// The parts that need neither a read nor a check, in order.
-    cached: Vec<Stretch>,
+    cached: Vec<StoredBlocks>,
     checked: VerifiedBlocks,
 }
 
@@ -102,16 +102,16 @@ pub struct BlockRead {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct VerifiedBlocks {
     /// The verified prefix of the requested blocks.
-    pub pieces: Vec<Piece>,
+    pub chunks: Vec<BlockChunk>,
     /// The error that ended the read early.
     pub stopped: Option<StorageError>,
-    /// The verified blocks that came from storage, for the cache. Each stretch has the whole result of one operation.
-    pub fresh: Vec<Stretch>,
+    /// The verified blocks that came from storage, for the cache. Each stored has the whole result of one operation.
+    pub fresh: Vec<StoredBlocks>,
 }
 
 /// Verified blocks as their file stores them, with the gaps between them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stretch {
+pub struct StoredBlocks {
     /// Indexes into [`BlockRange::blocks`].
     pub blocks: Range<usize>,
     /// Starts with the first of these blocks.
@@ -120,7 +120,7 @@ pub struct Stretch {
 
 /// Contiguous verified blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct BlockChunk {
     pub file: BlobName,
     pub at: u64,
     pub bytes: Bytes,
@@ -128,19 +128,19 @@ pub struct Piece {
 
 impl VerifiedBlocks {
     pub fn bytes(&self) -> usize {
-        self.pieces.iter().map(|piece| piece.bytes.len()).sum()
+        self.chunks.iter().map(|chunk| chunk.bytes.len()).sum()
     }
 
-    /// Appends the blocks of a stretch, without the gaps.
-    fn push(&mut self, segment: BlobName, range: &BlockRange, stretch: &Stretch) {
-        let blocks = &range.blocks[stretch.blocks.clone()];
-        for piece in blocks.chunk_by(follows) {
-            let file = piece[0].file(segment);
-            let at = piece[0].pos();
+    /// Appends the blocks of a stored, without the gaps.
+    fn push(&mut self, segment: BlobName, range: &BlockRange, stored: &StoredBlocks) {
+        let blocks = &range.blocks[stored.blocks.clone()];
+        for chunk in blocks.chunk_by(continues) {
+            let file = chunk[0].file(segment);
+            let at = chunk[0].pos();
             let from = (at - blocks[0].pos()) as usize;
-            let bytes = stretch.bytes.slice(from..from + span(piece) as usize);
+            let bytes = stored.bytes.slice(from..from + span(chunk) as usize);
             let bytes = range.shift.map_or_else(|| bytes.clone(), |shift| shift.apply(&bytes));
-            self.pieces.push(Piece { file, at, bytes });
+            self.chunks.push(BlockChunk { file, at, bytes });
         }
     }
 }
@@ -161,7 +161,7 @@ impl BlockRead {
     }
 
     /// A read that skips the `cached` parts of its range. The read is complete at once if those parts are all.
-    pub fn around(shard: ShardId, range: BlockRange, cached: Vec<Stretch>) -> BlockRead {
+    pub fn around(shard: ShardId, range: BlockRange, cached: Vec<StoredBlocks>) -> BlockRead {
         let mut read = BlockRead { cached, ..BlockRead::new(shard, range) };
         read.take_cached();
         read
@@ -173,15 +173,15 @@ impl BlockRead {
     }
 
     /// The cached parts that the read has not reached yet.
-    fn cached_ahead(&self) -> &[Stretch] {
-        &self.cached[self.cached.partition_point(|stretch| stretch.blocks.start < self.count)..]
+    fn cached_ahead(&self) -> &[StoredBlocks] {
+        &self.cached[self.cached.partition_point(|stored| stored.blocks.start < self.count)..]
     }
 
     /// Takes the cached blocks up to the next block that storage must supply.
     fn take_cached(&mut self) {
-        while let Some(stretch) = self.cached_ahead().first().filter(|next| next.blocks.start == self.count).cloned() {
-            self.checked.push(self.segment, &self.range, &stretch);
-            self.count = stretch.blocks.end;
+        while let Some(stored) = self.cached_ahead().first().filter(|next| next.blocks.start == self.count).cloned() {
+            self.checked.push(self.segment, &self.range, &stored);
+            self.count = stored.blocks.end;
         }
     }
 
@@ -198,9 +198,9 @@ impl BlockRead {
             self.count += 1;
         }
         if self.count > first {
-            let stretch = Stretch { blocks: first..self.count, bytes };
-            self.checked.push(self.segment, &self.range, &stretch);
-            self.checked.fresh.push(stretch);
+            let stored = StoredBlocks { blocks: first..self.count, bytes };
+            self.checked.push(self.segment, &self.range, &stored);
+            self.checked.fresh.push(stored);
         }
         self.take_cached();
     }
@@ -345,7 +345,7 @@ mod tests {
 
         fn read_around(
             &self,
-            cached: Vec<Stretch>,
+            cached: Vec<StoredBlocks>,
             lost: Option<(&str, u64)>,
         ) -> (Vec<(String, u64, u32)>, VerifiedBlocks) {
             let mut asked = Vec::new();
@@ -363,18 +363,18 @@ mod tests {
     }
 
     fn served(checked: &VerifiedBlocks, from: u64, bytes_max: usize) -> (Vec<u8>, u64) {
-        let (pieces, next) = trim_to(&checked.pieces, Offset(from), Offset(u64::MAX), bytes_max).unwrap();
-        (pieces.concat(), next.0)
+        let (chunks, next) = trim_to(&checked.chunks, Offset(from), Offset(u64::MAX), bytes_max).unwrap();
+        (chunks.concat(), next.0)
     }
 
     #[test]
-    fn one_piece_ends_where_the_next_block_does_not_follow() {
+    fn one_chunk_ends_where_the_next_block_does_not_follow() {
         let stored = stored();
         let mut at = 0;
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         while at < 7 {
-            let range = stored.range(at).one_piece();
-            pieces.push((range.file(ShardId(0)).to_string(), range.at(), range.bytes(), range.end.0));
+            let range = stored.range(at).one_chunk();
+            chunks.push((range.file(ShardId(0)).to_string(), range.at(), range.bytes(), range.end.0));
             at = range.end.0;
         }
         let expected = [
@@ -385,7 +385,7 @@ mod tests {
             ("wal/00/0004", 1_300, 100, 6),
             ("wal/00/0005", 1_400, 100, 7),
         ];
-        assert_eq!(pieces, expected.map(|(file, at, bytes, end)| (file.to_owned(), at, bytes, end)));
+        assert_eq!(chunks, expected.map(|(file, at, bytes, end)| (file.to_owned(), at, bytes, end)));
     }
 
     #[test]
@@ -414,7 +414,7 @@ mod tests {
         let all = stored.read(None).1.fresh;
         for chosen in 0..1 << all.len() {
             let cached = (0..all.len()).filter(|at| chosen >> at & 1 == 1).map(|at| all[at].clone());
-            let cached: Vec<Stretch> = cached.collect();
+            let cached: Vec<StoredBlocks> = cached.collect();
             let (asked, checked) = stored.read_around(cached.clone(), None);
             assert_eq!(served(&checked, 0, 700), (stored.batches.concat(), 7));
             assert_eq!([asked.len(), checked.fresh.len()], [all.len() - cached.len(); 2]);

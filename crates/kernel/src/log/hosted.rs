@@ -25,7 +25,7 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    /// The cell that keeps the topic of this partition. A cell issues the ids of its partitions.
+    /// The home shard that keeps the topic of this partition. A home shard issues the ids of its partitions.
     ///
     /// Only a salvage breaks that rule: the default namespace adopts nameless partitions of any issuer.
     pub fn home(&self, partition: PartitionId) -> ShardId {

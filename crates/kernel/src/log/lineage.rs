@@ -4,8 +4,8 @@
 //! Owns: the comparison, as a pure function. Must not know: how a mirror acts on the result.
 //!
 //! ```text
-//! new home   shared records | gap ..................... | new records
-//! old home   shared records | orphans | shortened gap   | new records
+//! new primary   shared records | gap ..................... | new records
+//! old primary   shared records | orphans | shortened gap   | new records
 //! ```
 //! Two witnesses can show a divergence. A gap that only one site knows marks a forced promotion. A later leader epoch
 //! that begins before the mirror's end marks everything else, such as a source that was restored from a backup.
@@ -42,7 +42,7 @@ pub(crate) struct Fork {
 
 /// Compares a mirror with its source. `None` if the mirror is a prefix of the source.
 pub(crate) fn fork(own: &Lineage, source: &Lineage) -> Option<Fork> {
-    // The promotion of a single topic has no old home that could return.
+    // The promotion of a single topic has no old primary that could return.
     let is_reached = |gap: &&Gap| gap.term > 0 && gap.from < own.end;
     let is_in = |gap: &Gap, gaps: &[Gap]| gaps.iter().any(|known| known.is_same(gap));
     let is_forgotten = |gap: &Gap| source.gaps.len() == GAPS_MAX && gap.from < source.gaps[0].from;
@@ -50,7 +50,7 @@ pub(crate) fn fork(own: &Lineage, source: &Lineage) -> Option<Fork> {
 
     let epoch = own.epochs.last().map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
     // A mirror of a mirror can get a term's records before it hears of the term's gap.
-    // A home that was promoted into the same term has such epochs too, but they begin inside the gap.
+    // A primary that was promoted into the same term has such epochs too, but they begin inside the gap.
     let has_followed = |gap: &Gap| {
         let in_term = own.epochs.iter().find(|(epoch, _)| epoch.0 >= epoch_base(gap.term));
         own_gap.is_none() && in_term.is_some_and(|(_, first)| *first >= gap.to)

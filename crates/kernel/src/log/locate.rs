@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds an offset by timestamp, narrowing from runs to blocks to batches to records.
 //!
-//! Owns: the choice of candidate pieces, and the search inside a batch.
+//! Owns: the choice of candidate chunks, and the search inside a batch.
 //! Must not know: who asked, or how operations reach storage.
 //!
-//! A search for the first record at or after a time scans pieces in offset order. A search for the maximum scans pieces
-//! by their stated maximum, and stops at the first piece that really holds it. A piece can overstate its maximum when
-//! that record was trimmed or the producer's header is wrong. The search then tries the next piece, up to `PIECES_MAX`.
+//! A search for the first record at or after a time scans chunks in offset order. A search for the maximum scans chunks
+//! by their stated maximum, and stops at the first chunk that really holds it. A chunk can overstate its maximum when
+//! that record was trimmed or the producer's header is wrong. The search then tries the next chunk, up to `CHUNKS_MAX`.
 //!
 //! Batches are scanned outside the shard (`scan.rs`). A batch with malformed records is counted and skipped. A search
 //! for the maximum instead trusts that batch's checksummed header and returns its last offset.
@@ -23,15 +23,15 @@ use model::batch::{Header, scan};
 use model::{Corrupt, LeaderEpoch, Offset};
 use std::ops::ControlFlow;
 
-/// Maximum number of pieces that a search for the largest timestamp scans.
-const PIECES_MAX: usize = 32;
+/// Maximum number of chunks that a search for the largest timestamp scans.
+const CHUNKS_MAX: usize = 32;
 
 /// The state of a search by timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimeSearch {
     /// Finds the first record at or after this time.
     AtLeast(i64),
-    /// Finds the first record with the largest timestamp. `seen` holds the first offsets of the scanned pieces.
+    /// Finds the first record with the largest timestamp. `seen` holds the first offsets of the scanned chunks.
     Largest { best: Option<TimeMatch>, seen: Vec<Offset> },
 }
 
@@ -82,7 +82,7 @@ pub fn epoch_end(partition: &Partition, current: LeaderEpoch, epoch: LeaderEpoch
     end_of(found, partition.epochs.get(after).map_or(partition.high, |(_, first)| *first))
 }
 
-/// Chooses the next piece to scan, starting at `from`.
+/// Chooses the next chunk to scan, starting at `from`.
 pub fn step(partition: &Partition, tail: &Tail, segments: &Segments, time: &mut TimeSearch, from: Offset) -> Step {
     match time {
         TimeSearch::AtLeast(timestamp_ms) => step_at_least(partition, tail, segments, *timestamp_ms, from),
@@ -117,7 +117,7 @@ fn step_at_least(partition: &Partition, tail: &Tail, segments: &Segments, timest
 }
 
 /// A candidate in the search for the largest timestamp.
-enum Piece {
+enum TimeCandidate {
     Block(u64, Block, Offset),
     Batch(TailEntry),
 }
@@ -129,19 +129,19 @@ fn step_largest(
     best: &Option<TimeMatch>,
     seen: &mut Vec<Offset>,
 ) -> Step {
-    if seen.len() < PIECES_MAX
-        && let Some((largest_ms, first, piece)) = most_promising(partition, tail, segments, seen)
+    if seen.len() < CHUNKS_MAX
+        && let Some((largest_ms, first, chunk)) = most_promising(partition, tail, segments, seen)
         && best.is_none_or(|best| (largest_ms, best.offset) > (best.timestamp_ms, first))
     {
         seen.push(first);
-        match piece {
-            Piece::Block(segment, block, end) => {
+        match chunk {
+            TimeCandidate::Block(segment, block, end) => {
                 // Only queues have shared runs, so no shift applies.
                 let partition = partition.id;
                 let blocks = vec![block];
                 return Step::Block(BlockRange { partition, segment, blocks, end, shift: None });
             }
-            Piece::Batch(entry) => {
+            TimeCandidate::Batch(entry) => {
                 if let Some(batch) = tail.batch(&entry)
                     && let Some(header) = Header::read(&batch)
                 {
@@ -153,20 +153,22 @@ fn step_largest(
     Step::Done(*best)
 }
 
-/// The first unscanned piece with the largest stated timestamp.
+/// The first unscanned chunk with the largest stated timestamp.
 fn most_promising(
     partition: &Partition,
     tail: &Tail,
     segments: &Segments,
     seen: &[Offset],
-) -> Option<(i64, Offset, Piece)> {
-    let mut found: Option<(i64, Offset, Piece)> = None;
-    let offer = |found: &mut Option<(i64, Offset, Piece)>, largest_ms: i64, first: Offset, piece: Piece| {
-        let beats = found.as_ref().is_none_or(|(best_ms, best_first, _)| (largest_ms, *best_first) > (*best_ms, first));
-        if largest_ms >= 0 && beats && !seen.contains(&first) {
-            *found = Some((largest_ms, first, piece));
-        }
-    };
+) -> Option<(i64, Offset, TimeCandidate)> {
+    let mut found: Option<(i64, Offset, TimeCandidate)> = None;
+    let offer =
+        |found: &mut Option<(i64, Offset, TimeCandidate)>, largest_ms: i64, first: Offset, chunk: TimeCandidate| {
+            let beats =
+                found.as_ref().is_none_or(|(best_ms, best_first, _)| (largest_ms, *best_first) > (*best_ms, first));
+            if largest_ms >= 0 && beats && !seen.contains(&first) {
+                *found = Some((largest_ms, first, chunk));
+            }
+        };
     // The newest runs usually win, and the indexes of the other runs then stay packed.
     for run_ref in partition.runs.iter().rev() {
         let best_ms = found.as_ref().map_or(0, |(best_ms, ..)| *best_ms);
@@ -181,7 +183,7 @@ fn most_promising(
                     &mut found,
                     block.max_timestamp_ms,
                     block.first_offset,
-                    Piece::Block(run_ref.segment, *block, end),
+                    TimeCandidate::Block(run_ref.segment, *block, end),
                 );
             }
         }
@@ -190,7 +192,7 @@ fn most_promising(
         if entry.end() > partition.visible_start
             && let Some(header) = tail.peek(entry).and_then(Header::read)
         {
-            offer(&mut found, header.max_timestamp_ms, entry.base, Piece::Batch(*entry));
+            offer(&mut found, header.max_timestamp_ms, entry.base, TimeCandidate::Batch(*entry));
         }
     }
     found
@@ -206,13 +208,13 @@ fn better(best: &mut Option<TimeMatch>, found: Option<TimeMatch>) {
 }
 
 /// The batches in verified blocks that end after `from`.
-pub fn batches(pieces: &[read::Piece], from: Offset) -> Result<Vec<(Bytes, Header)>, Corrupt> {
+pub fn batches(chunks: &[read::BlockChunk], from: Offset) -> Result<Vec<(Bytes, Header)>, Corrupt> {
     let mut found = Vec::new();
-    for piece in pieces {
-        for batch in read::batches(piece.at, piece.file, &piece.bytes) {
+    for chunk in chunks {
+        for batch in read::batches(chunk.at, chunk.file, &chunk.bytes) {
             let (pos, header) = batch?;
             if header.next_offset() > from {
-                found.push((piece.bytes.slice(pos..pos + header.bytes), header));
+                found.push((chunk.bytes.slice(pos..pos + header.bytes), header));
             }
         }
     }

@@ -16,7 +16,7 @@
 //!      between runs, and reads skip those gaps.
 //!   3. A batch leaves the runs or the tail only once the trim that removed it is durable.
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::format::v1::segment::Run;
 use crate::ledger::group::GroupLedger;
 use crate::ledger::live_queue::LiveQueue;
@@ -27,11 +27,11 @@ use crate::log::transactions::Transactions;
 use crate::telemetry::trace;
 use model::batch::Header;
 use model::planted::{Bug, planted};
-use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
+use model::{ConnectionId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// A contiguous piece of the partition in a segment.
+/// A contiguous chunk of the partition in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunRef {
     pub segment: u64,
@@ -58,7 +58,7 @@ pub struct HostedLedger {
     /// The ledger's share of the shard's count of ledger memory.
     pub counted_bytes: u64,
     /// The latest reader. A start knows only the namespace, until the next poll.
-    pub payer: Option<Payer>,
+    pub account: Option<Account>,
 }
 
 /// Ledgers by group name. The box keeps the map's nodes small.
@@ -97,7 +97,7 @@ pub struct Partition {
     pub last_lsn: Lsn,
     pub visible_start: Offset,
     pub high: Offset,
-    pub watches: Option<Box<BTreeSet<(HolderId, u64)>>>,
+    pub watches: Option<Box<BTreeSet<(ConnectionId, u64)>>>,
     /// Changed since the last checkpoint's cut.
     pub dirty: bool,
     /// The latest checkpoint cut that has captured this partition or that predates it.
@@ -159,8 +159,8 @@ impl Partition {
     }
 
     /// The first offset that the bound queues still lack.
-    pub fn owed_from(&self) -> Option<Offset> {
-        Some(self.transactions.as_ref()?.owed.front()?.start)
+    pub fn pending_feed_from(&self) -> Option<Offset> {
+        Some(self.transactions.as_ref()?.pending_feed.front()?.start)
     }
 
     /// False for a marker and for an aborted batch. The batch must end at or below the stable offset.

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn one_producer_takes_the_room_of_one() {
+    fn one_producer_takes_the_capacity_of_one() {
         let mut kept = PartitionProducers::default();
         kept.insert(ProducerId(1), producer(0));
         assert!(matches!(&kept.0, Representation::Few(few) if few.capacity() == 1));

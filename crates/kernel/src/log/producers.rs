@@ -81,7 +81,7 @@ impl Producer {
 
 /// The result of the sequence check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceCheck {
     Append,
     /// The batch is already in the log at this offset.
     Repeat(Offset),
@@ -89,15 +89,15 @@ pub enum Verdict {
 }
 
 /// Applies the sequence rules to a batch.
-pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
+pub fn decide(producers: &PartitionProducers, header: &Header) -> SequenceCheck {
     if !header.idempotent() {
-        return Verdict::Append;
+        return SequenceCheck::Append;
     }
     let Some(producer) = producers.get(header.producer_id) else {
-        return Verdict::Append;
+        return SequenceCheck::Append;
     };
     if header.producer_epoch < producer.epoch {
-        return Verdict::Refuse(PublishError::ProducerFenced);
+        return SequenceCheck::Refuse(PublishError::ProducerFenced);
     }
     let first = header.base_sequence;
     let last = header.last_sequence();
@@ -108,23 +108,23 @@ pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
         return starts_epoch(first);
     };
     if let Some(repeat) = producer.sequenced().iter().find(|batch| (batch.first, batch.last) == (first, last)) {
-        return Verdict::Repeat(repeat.base_offset);
+        return SequenceCheck::Repeat(repeat.base_offset);
     }
     let expected = sequence_plus(newest.last, 1);
     if first == expected || (planted(Bug::SequenceGapAccepted) && behind(expected, first)) {
-        return Verdict::Append;
+        return SequenceCheck::Append;
     }
     let accepted = distance(first, expected) as u64 <= producer.accepted;
     if accepted && behind(last, oldest.first) && behind(first, oldest.first) {
-        return Verdict::Refuse(PublishError::DuplicateForgotten);
+        return SequenceCheck::Refuse(PublishError::DuplicateForgotten);
     }
-    Verdict::Refuse(PublishError::OutOfSequence { expected })
+    SequenceCheck::Refuse(PublishError::OutOfSequence { expected })
 }
 
-fn starts_epoch(sequence: i32) -> Verdict {
+fn starts_epoch(sequence: i32) -> SequenceCheck {
     match sequence {
-        0 => Verdict::Append,
-        _ => Verdict::Refuse(PublishError::OutOfSequence { expected: 0 }),
+        0 => SequenceCheck::Append,
+        _ => SequenceCheck::Refuse(PublishError::OutOfSequence { expected: 0 }),
     }
 }
 
@@ -197,8 +197,8 @@ impl Gaps {
     /// Records the rejection of a valid sequenced batch. `here` is the partition, if it is already placed.
     pub fn refused(&mut self, partition: PartitionId, here: Option<&Partition>, header: &Header) {
         let known = here.and_then(|here| here.producers.get(header.producer_id));
-        let follows = known.is_some_and(|known| known.epoch >= header.producer_epoch);
-        if !header.idempotent() || follows || self.by_producer.len() >= GAPS_MAX {
+        let continues = known.is_some_and(|known| known.epoch >= header.producer_epoch);
+        if !header.idempotent() || continues || self.by_producer.len() >= GAPS_MAX {
             return;
         }
         let refused = (header.producer_epoch, header.base_sequence);
@@ -257,12 +257,12 @@ mod tests {
             Log { producers: PartitionProducers::default(), next: 0 }
         }
 
-        fn offer(&mut self, epoch: i16, base_sequence: i32, count: usize) -> Verdict {
+        fn offer(&mut self, epoch: i16, base_sequence: i32, count: usize) -> SequenceCheck {
             let numbering =
                 Numbering { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(epoch), base_sequence };
             let batch = build(&vec![NewRecord::default(); count], numbering);
             let verdict = decide(&self.producers, batch.header());
-            if verdict == Verdict::Append {
+            if verdict == SequenceCheck::Append {
                 let header = Header { base_offset: Offset(self.next), ..*batch.header() };
                 record(&mut self.producers, &header, 0);
                 self.next += count as u64;
@@ -271,34 +271,34 @@ mod tests {
         }
     }
 
-    fn gap(expected: i32) -> Verdict {
-        Verdict::Refuse(PublishError::OutOfSequence { expected })
+    fn gap(expected: i32) -> SequenceCheck {
+        SequenceCheck::Refuse(PublishError::OutOfSequence { expected })
     }
 
     #[test]
     fn an_unknown_producer_may_start_anywhere() {
-        assert_eq!(Log::new().offer(3, 17, 1), Verdict::Append);
+        assert_eq!(Log::new().offer(3, 17, 1), SequenceCheck::Append);
     }
 
     #[test]
     fn a_gap_is_refused_and_says_what_was_expected() {
         let mut log = Log::new();
-        assert_eq!(log.offer(0, 0, 3), Verdict::Append);
+        assert_eq!(log.offer(0, 0, 3), SequenceCheck::Append);
         assert_eq!(log.offer(0, 4, 1), gap(3));
-        assert_eq!(log.offer(0, 3, 1), Verdict::Append);
+        assert_eq!(log.offer(0, 3, 1), SequenceCheck::Append);
     }
 
     #[test]
     fn the_last_five_batches_are_known_again_and_older_ones_are_forgotten() {
         let mut log = Log::new();
         for sequence in 0..7 {
-            assert_eq!(log.offer(0, sequence, 1), Verdict::Append);
+            assert_eq!(log.offer(0, sequence, 1), SequenceCheck::Append);
         }
         for sequence in 2..7 {
-            assert_eq!(log.offer(0, sequence, 1), Verdict::Repeat(Offset(sequence as u64)));
+            assert_eq!(log.offer(0, sequence, 1), SequenceCheck::Repeat(Offset(sequence as u64)));
         }
         for sequence in 0..2 {
-            assert_eq!(log.offer(0, sequence, 1), Verdict::Refuse(PublishError::DuplicateForgotten));
+            assert_eq!(log.offer(0, sequence, 1), SequenceCheck::Refuse(PublishError::DuplicateForgotten));
         }
         assert_eq!(log.offer(0, 5, 2), gap(7), "overlaps the window without being one of its batches");
     }
@@ -306,11 +306,11 @@ mod tests {
     #[test]
     fn a_newer_epoch_starts_at_zero_and_fences_the_older() {
         let mut log = Log::new();
-        assert_eq!(log.offer(1, 0, 2), Verdict::Append);
+        assert_eq!(log.offer(1, 0, 2), SequenceCheck::Append);
         assert_eq!(log.offer(2, 2, 1), gap(0));
-        assert_eq!(log.offer(2, 0, 1), Verdict::Append);
-        assert_eq!(log.offer(1, 2, 1), Verdict::Refuse(PublishError::ProducerFenced));
-        assert_eq!(log.offer(2, 0, 1), Verdict::Repeat(Offset(2)), "not the batch of epoch 1 with that sequence");
+        assert_eq!(log.offer(2, 0, 1), SequenceCheck::Append);
+        assert_eq!(log.offer(1, 2, 1), SequenceCheck::Refuse(PublishError::ProducerFenced));
+        assert_eq!(log.offer(2, 0, 1), SequenceCheck::Repeat(Offset(2)), "not the batch of epoch 1 with that sequence");
     }
 
     #[test]
@@ -358,9 +358,9 @@ mod tests {
     fn a_batch_that_was_never_accepted_is_not_a_duplicate() {
         let mut log = Log::new();
         for sequence in 10..20 {
-            assert_eq!(log.offer(0, sequence, 1), Verdict::Append);
+            assert_eq!(log.offer(0, sequence, 1), SequenceCheck::Append);
         }
-        assert_eq!(log.offer(0, 10, 1), Verdict::Refuse(PublishError::DuplicateForgotten));
+        assert_eq!(log.offer(0, 10, 1), SequenceCheck::Refuse(PublishError::DuplicateForgotten));
         assert_eq!(log.offer(0, 9, 1), gap(20));
         assert_eq!(log.offer(0, 0, 1), gap(20));
     }
@@ -368,11 +368,11 @@ mod tests {
     #[test]
     fn sequences_wrap_after_the_largest() {
         let mut log = Log::new();
-        assert_eq!(log.offer(0, i32::MAX - 1, 3), Verdict::Append);
-        assert_eq!(log.offer(0, 1, 1), Verdict::Append);
-        assert_eq!(log.offer(0, i32::MAX - 1, 3), Verdict::Repeat(Offset(0)));
+        assert_eq!(log.offer(0, i32::MAX - 1, 3), SequenceCheck::Append);
+        assert_eq!(log.offer(0, 1, 1), SequenceCheck::Append);
+        assert_eq!(log.offer(0, i32::MAX - 1, 3), SequenceCheck::Repeat(Offset(0)));
         assert_eq!(log.offer(0, i32::MAX - 2, 1), gap(2), "nothing before the first batch was ever taken");
-        assert_eq!(log.offer(0, 1, 1), Verdict::Repeat(Offset(3)));
+        assert_eq!(log.offer(0, 1, 1), SequenceCheck::Repeat(Offset(3)));
         assert_eq!(log.offer(0, 3, 1), gap(2));
     }
 }

@@ -25,7 +25,7 @@ use model::planted::{Bug, planted};
 use model::storage::BlobName;
 use model::{Corrupt, Offset, PartitionId, ShardEpoch};
 
-pub use crate::log::block_read::{BlockRange, BlockRead, Piece, Stretch, VerifiedBlocks};
+pub use crate::log::block_read::{BlockChunk, BlockRange, BlockRead, StoredBlocks, VerifiedBlocks};
 
 /// Size limit of one segment read, regardless of the reader's limit. A single block may exceed it.
 pub const COLD_READ_BYTES_MAX: u64 = 1024 * 1024;
@@ -88,18 +88,18 @@ pub fn plan(
 /// Serves a read from the tail.
 pub fn from_tail(partition: &Partition, tail: &Tail, read: &Read) -> ReadReply {
     let end = end_of(partition, read.isolation);
-    let pieces = tail_batches(partition, tail, read.from, end, read.bytes_max as usize);
+    let chunks = tail_batches(partition, tail, read.from, end, read.bytes_max as usize);
     // A slice of the tail is one batch.
-    let last = pieces.last().and_then(|piece| Header::read(piece));
-    reply(partition, read, pieces, last.map_or(read.from, |header| header.next_offset()))
+    let last = chunks.last().and_then(|chunk| Header::read(chunk));
+    reply(partition, read, chunks, last.map_or(read.from, |header| header.next_offset()))
 }
 
-/// Builds a reply from the current watermarks, and from the pieces that hold the offsets up to `next`.
-pub fn reply(partition: &Partition, read: &Read, mut pieces: Vec<Bytes>, next: Offset) -> ReadReply {
+/// Builds a reply from the current watermarks, and from the chunks that hold the offsets up to `next`.
+pub fn reply(partition: &Partition, read: &Read, mut chunks: Vec<Bytes>, next: Offset) -> ReadReply {
     let mut aborted = Vec::new();
     match (read.isolation, &partition.transactions) {
-        (Isolation::Committed, _) => pieces = committed(partition, pieces),
-        (Isolation::Stable, Some(transactions)) if !pieces.is_empty() => {
+        (Isolation::Committed, _) => chunks = committed(partition, chunks),
+        (Isolation::Stable, Some(transactions)) if !chunks.is_empty() => {
             aborted.extend(transactions.aborted_within(read.from..next).map(|one| (one.producer, one.first)));
             // Some clients expect this order for each producer, and others sort the list themselves.
             aborted.sort_unstable_by_key(|(_, first)| *first);
@@ -107,8 +107,8 @@ pub fn reply(partition: &Partition, read: &Read, mut pieces: Vec<Bytes>, next: O
         (Isolation::Stable | Isolation::High, _) => {}
     }
     ReadReply {
-        bytes: pieces.iter().map(Bytes::len).sum(),
-        pieces,
+        bytes: chunks.iter().map(Bytes::len).sum(),
+        chunks,
         next,
         start: partition.visible_start,
         stable: partition.stable(),
@@ -117,38 +117,38 @@ pub fn reply(partition: &Partition, read: &Read, mut pieces: Vec<Bytes>, next: O
     }
 }
 
-/// Removes markers and aborted batches from pieces of whole batches.
-pub fn committed(partition: &Partition, pieces: Vec<Bytes>) -> Vec<Bytes> {
-    if !has_transactions(&pieces) {
-        return pieces;
+/// Removes markers and aborted batches from chunks of whole batches.
+pub fn committed(partition: &Partition, chunks: Vec<Bytes>) -> Vec<Bytes> {
+    if !has_transactions(&chunks) {
+        return chunks;
     }
     let stays = |header: &Header| partition.is_committed(header) || (planted(Bug::AbortedRead) && !header.control());
-    let kept = pieces.iter().flat_map(|piece| {
-        let batches = Walk::of(piece).map_while(Result::ok).filter(|(_, header)| stays(header));
-        batches.map(|(pos, header)| piece.slice(pos..pos + header.bytes))
+    let kept = chunks.iter().flat_map(|chunk| {
+        let batches = Walk::of(chunk).map_while(Result::ok).filter(|(_, header)| stays(header));
+        batches.map(|(pos, header)| chunk.slice(pos..pos + header.bytes))
     });
     kept.collect()
 }
 
-/// True if the pieces hold a transactional batch or a marker.
-pub fn has_transactions(pieces: &[Bytes]) -> bool {
-    pieces.iter().flat_map(|piece| Walk::of(piece).map_while(Result::ok)).any(|(_, header)| header.transactional())
+/// True if the chunks hold a transactional batch or a marker.
+pub fn has_transactions(chunks: &[Bytes]) -> bool {
+    chunks.iter().flat_map(|chunk| Walk::of(chunk).map_while(Result::ok)).any(|(_, header)| header.transactional())
 }
 
 fn tail_batches(partition: &Partition, tail: &Tail, from: Offset, end: Offset, bytes_max: usize) -> Vec<Bytes> {
-    let mut pieces = Vec::with_capacity(4);
+    let mut chunks = Vec::with_capacity(4);
     let mut bytes = 0;
     for entry in partition.tail.range(partition.tail_index(from)..) {
-        let over = !pieces.is_empty() && bytes + entry.bytes as usize > bytes_max;
+        let over = !chunks.is_empty() && bytes + entry.bytes as usize > bytes_max;
         if entry.end() > end || over {
             break;
         }
         // A batch below `high` is durable, so its frame is closed and in the tail.
         let Some(batch) = tail.batch(entry) else { break };
         bytes += batch.len();
-        pieces.push(batch);
+        chunks.push(batch);
     }
-    pieces
+    chunks
 }
 
 /// The blocks to fetch for a read at `from`, taken from the first run that ends after `from`.
@@ -202,14 +202,19 @@ pub fn batches(at: u64, name: BlobName, bytes: &[u8]) -> impl Iterator<Item = Re
 /// Trims verified blocks to the whole batches that answer a read, and that end at or below `end`.
 ///
 /// Also returns the offset after the last batch, or `end` if the next batch lies beyond.
-pub fn trim_to(pieces: &[Piece], from: Offset, end: Offset, bytes_max: usize) -> Result<(Vec<Bytes>, Offset), Corrupt> {
+pub fn trim_to(
+    chunks: &[BlockChunk],
+    from: Offset,
+    end: Offset,
+    bytes_max: usize,
+) -> Result<(Vec<Bytes>, Offset), Corrupt> {
     let mut trimmed = Vec::new();
     let mut bytes = 0;
     let mut next = from;
-    for piece in pieces {
+    for chunk in chunks {
         let mut taken = None;
         let mut is_full = false;
-        for batch in batches(piece.at, piece.file, &piece.bytes) {
+        for batch in batches(chunk.at, chunk.file, &chunk.bytes) {
             let (pos, header) = batch?;
             if header.next_offset() <= from {
                 continue;
@@ -226,7 +231,7 @@ pub fn trim_to(pieces: &[Piece], from: Offset, end: Offset, bytes_max: usize) ->
             bytes += header.bytes;
             next = header.next_offset();
         }
-        trimmed.extend(taken.map(|(start, end)| piece.bytes.slice(start..end)));
+        trimmed.extend(taken.map(|(start, end)| chunk.bytes.slice(start..end)));
         if is_full {
             break;
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Hides released orphans, so that a former home reads like the site that made the gap.
+//! Hides released orphans, so that a former primary reads like the site that made the gap.
 //!
 //! Owns: which stored records count as absent. Must not know: how orphans are found or released.
 //!
@@ -55,38 +55,38 @@ impl<'a> Released<'a> {
         let gap_of = |header: &Header| self.gap_at(Offset(header.next_offset().0 - 1));
         let is_hidden =
             |header: &Header| header.record_count > 0 && (gap_of(header).is_some() || self.is_late_commit(header));
-        let mut stored = reply.pieces.iter().flat_map(|piece| Walk::of(piece).map_while(Result::ok));
+        let mut stored = reply.chunks.iter().flat_map(|chunk| Walk::of(chunk).map_while(Result::ok));
         if !stored.any(|(_, header)| is_hidden(&header)) {
             return;
         }
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let mut covered = Offset(0);
-        for piece in &reply.pieces {
-            for (pos, header) in Walk::of(piece).map_while(Result::ok) {
-                let batch = piece.slice(pos..pos + header.bytes);
+        for chunk in &reply.chunks {
+            for (pos, header) in Walk::of(chunk).map_while(Result::ok) {
+                let batch = chunk.slice(pos..pos + header.bytes);
                 match gap_of(&header) {
                     _ if header.next_offset() <= covered => {}
                     Some(gap) => {
                         if header.base_offset < gap.from {
                             let Some(front) = front_of(&batch, &header, gap.from) else {
-                                pieces.push(batch);
+                                chunks.push(batch);
                                 continue;
                             };
-                            pieces.push(front);
+                            chunks.push(front);
                         }
-                        pieces.push(empty(gap.from..gap.to, header.leader_epoch));
+                        chunks.push(empty(gap.from..gap.to, header.leader_epoch));
                         covered = gap.to;
                     }
                     None if self.is_late_commit(&header) => {
-                        pieces.push(empty(header.base_offset..header.next_offset(), header.leader_epoch));
+                        chunks.push(empty(header.base_offset..header.next_offset(), header.leader_epoch));
                     }
-                    None => pieces.push(batch),
+                    None => chunks.push(batch),
                 }
             }
         }
-        reply.bytes = pieces.iter().map(Bytes::len).sum();
+        reply.bytes = chunks.iter().map(Bytes::len).sum();
         reply.next = reply.next.max(covered);
-        reply.pieces = pieces;
+        reply.chunks = chunks;
     }
 }
 

@@ -23,7 +23,7 @@ pub enum ScanFor {
     /// Checks that every record of a batch has a key.
     Keys(Batch),
     /// Finds records by key or message id in whole batches that start at `first`.
-    Term { search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset },
+    Term { search: Box<TermSearch>, chunks: Vec<Bytes>, first: Offset },
     /// Finds a record by timestamp in whole batches, starting at an offset.
     Time { batches: Vec<(Bytes, Header)>, time: TimeSearch, from: Offset },
 }
@@ -50,8 +50,8 @@ pub enum Findings {
 impl Scan {
     pub fn run(self) -> Scanned {
         let findings = match self.task {
-            ScanFor::Term { mut search, pieces, first } => {
-                search.scan(&pieces, first);
+            ScanFor::Term { mut search, chunks, first } => {
+                search.scan(&chunks, first);
                 Findings::Term(search)
             }
             ScanFor::Keys(batch) => {

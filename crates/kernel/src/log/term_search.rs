@@ -135,16 +135,16 @@ impl TermSearch {
     /// Takes the result of [`Step::Pages`]. After a failed read, the search scans every block of that table.
     pub(crate) fn take_pages(&mut self, table: TableId, pages: &VerifiedBlocks) {
         self.read_bytes += pages.bytes();
-        let listed = pages.pieces.iter().flat_map(|piece| blocks_with(&piece.bytes, self.hash));
+        let listed = pages.chunks.iter().flat_map(|chunk| blocks_with(&chunk.bytes, self.hash));
         self.table = Some((table, pages.stopped.is_none().then(|| listed.collect())));
     }
 
-    /// Collects the matches in ascending pieces of committed batches: all unsearched records from `first` on.
-    pub(crate) fn scan(&mut self, pieces: &[Bytes], first: Offset) {
-        for piece in pieces.iter().rev() {
-            let batches: Vec<_> = Walk::of(piece).map_while(Result::ok).collect();
+    /// Collects the matches in ascending chunks of committed batches: all unsearched records from `first` on.
+    pub(crate) fn scan(&mut self, chunks: &[Bytes], first: Offset) {
+        for chunk in chunks.iter().rev() {
+            let batches: Vec<_> = Walk::of(chunk).map_while(Result::ok).collect();
             for (pos, header) in batches.into_iter().rev() {
-                self.scan_batch(&piece.slice(pos..pos + header.bytes), &header);
+                self.scan_batch(&chunk.slice(pos..pos + header.bytes), &header);
                 if self.is_full() {
                     return;
                 }

@@ -28,7 +28,7 @@ pub enum Change {
     /// The partition takes this producer's transactional batches until the next marker.
     Open { producer: ProducerId, epoch: ProducerEpoch, name: Arc<str> },
     /// The bound queues lack the records from this offset to the partition's end.
-    Owed { from: Offset },
+    PendingFeed { from: Offset },
     /// The bound queues have received all owed records before this offset.
     Fed { before: Offset },
     /// A compaction has removed the batches of all aborted transactions that ended before this offset.
@@ -65,7 +65,7 @@ pub struct Transactions {
     /// The first offsets of `aborted`, by producer and marker.
     aborted_firsts: BTreeMap<(ProducerId, Offset), Offset>,
     /// Ascending, and apart from each other.
-    pub owed: VecDeque<Range<Offset>>,
+    pub pending_feed: VecDeque<Range<Offset>>,
 
     // Volatile.
     /// The stable offset as of the last durable frame.
@@ -81,17 +81,17 @@ pub struct Transactions {
 
 impl Transactions {
     pub fn is_empty(&self) -> bool {
-        self.open.is_empty() && self.aborted.is_empty() && self.owed.is_empty()
+        self.open.is_empty() && self.aborted.is_empty() && self.pending_feed.is_empty()
     }
 
     pub(crate) fn bytes(&self) -> u64 {
         (LISTS_BYTES + self.open.len() * OPEN_BYTES + self.name_bytes) as u64 + self.lasting_bytes()
     }
 
-    /// The memory that outlasts a transaction. The writer's cell charges the rest at the join.
+    /// The memory that outlasts a transaction. The writer's home shard charges the rest at the join.
     pub(crate) fn lasting_bytes(&self) -> u64 {
         // A list doubles its capacity as it grows.
-        (self.aborted.len() * ABORTED_BYTES + 2 * self.owed.len() * size_of::<Range<Offset>>()) as u64
+        (self.aborted.len() * ABORTED_BYTES + 2 * self.pending_feed.len() * size_of::<Range<Offset>>()) as u64
     }
 
     /// Sorted by marker.
@@ -139,9 +139,9 @@ impl Transactions {
             Change::Open { producer, epoch, name } => {
                 self.put_open(*producer, Open { epoch: *epoch, name: name.clone(), first: None });
             }
-            Change::Owed { from } => match self.owed.back_mut() {
+            Change::PendingFeed { from } => match self.pending_feed.back_mut() {
                 Some(last) if last.end >= *from => last.end = next,
-                _ => self.owed.push_back(*from..next),
+                _ => self.pending_feed.push_back(*from..next),
             },
             Change::Fed { before } => self.owe_nothing_before(*before),
             Change::Compacted { before } => self.forget_aborted_before(*before),
@@ -162,7 +162,7 @@ impl Transactions {
             return;
         };
         // A marker inside a range keeps consecutive transactions in one range.
-        if let Some(last) = self.owed.back_mut().filter(|last| last.end == offset) {
+        if let Some(last) = self.pending_feed.back_mut().filter(|last| last.end == offset) {
             last.end = next;
         }
         if let Some(Open { first: Some(first), .. }) = self.remove_open(producer)
@@ -174,8 +174,8 @@ impl Transactions {
     }
 
     pub(crate) fn owe_nothing_before(&mut self, before: Offset) {
-        while self.owed.pop_front_if(|range| range.end <= before).is_some() {}
-        if let Some(first) = self.owed.front_mut() {
+        while self.pending_feed.pop_front_if(|range| range.end <= before).is_some() {}
+        if let Some(first) = self.pending_feed.front_mut() {
             first.start = first.start.max(before);
         }
     }

@@ -4,7 +4,7 @@
 //! Owns: how far a partition's start may move.
 //! Must not know: who asked, or when retention runs.
 //!
-//! Retention removes whole pieces, oldest first: tail batches and segment blocks. A record with a future timestamp
+//! Retention removes whole chunks, oldest first: tail batches and segment blocks. A record with a future timestamp
 //! delays its own removal and that of all later records. A batch without timestamps (Kafka's -1) ages from its append
 //! time.
 
@@ -31,7 +31,7 @@ pub struct Removal {
     pub bytes: u64,
 }
 
-/// Computes the prefix that retention removes now, if any. Each removed piece decrements the budget `pieces`; at zero,
+/// Computes the prefix that retention removes now, if any. Each removed chunk decrements the budget `chunks`; at zero,
 /// more may be due. Records from `kept_from` on stay.
 pub fn retention(
     partition: &Partition,
@@ -39,7 +39,7 @@ pub fn retention(
     segments: &Segments,
     wall_ms: u64,
     kept_from: Offset,
-    pieces: &mut usize,
+    chunks: &mut usize,
 ) -> Option<Removal> {
     let hosted = &partition.hosted;
     if (hosted.retention_ms.is_none() && hosted.retention_bytes.is_none()) || planted(Bug::RetentionNeverDue) {
@@ -56,15 +56,15 @@ pub fn retention(
         if whole <= bytes_max { 0 } else { stored_bytes(partition, segments).saturating_sub(bytes_max) }
     });
     let mut removal = Removal { before: partition.start, bytes: 0 };
-    // Removes the next piece if it is too old or the partition is too large.
+    // Removes the next chunk if it is too old or the partition is too large.
     let mut removes = |max_timestamp_ms: i64, bytes: u32, end: Offset| {
         let bytes = u64::from(bytes);
         let is_old = oldest_kept_ms.is_some_and(|oldest_ms| max_timestamp_ms < oldest_ms);
         let is_surplus = surplus.is_some_and(|surplus| surplus >= bytes);
-        if *pieces == 0 || end > kept_from || !(is_old || is_surplus) {
+        if *chunks == 0 || end > kept_from || !(is_old || is_surplus) {
             return false;
         }
-        *pieces -= 1;
+        *chunks -= 1;
         surplus = surplus.map(|surplus| surplus.saturating_sub(bytes));
         removal = Removal { before: end, bytes: removal.bytes + bytes };
         true

@@ -43,7 +43,7 @@ impl copies::Append {
             origin,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         })
     }
 }

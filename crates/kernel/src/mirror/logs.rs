@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The requests that change a namespace's standing, and that mirror the records of topics at their own offsets.
+//! The requests that change a namespace's site status, and that mirror the records of topics at their own offsets.
 //!
 //! Owns: the requests, their answers, and the order in which a link sends them. Must not know: the wire between sites.
 //!
 //! ```text
-//! a connection  home: Ends without a cursor -> mirror: Align, [Recopy, Align] -> the offsets to read from
-//! a round       home: Ends with the cursor, then Command::Read at Isolation::High -> mirror: Append
-//! a switch      old home: Stopped, drain, Mirror in the next term -> mirror: Home in that term, without gaps
-//! a failover    mirror: Home in the next term, with gaps -> old home, later: Mirror; Align finds its orphans
+//! a connection  primary: Ends without a cursor -> mirror: Align, [Recopy, Align] -> the offsets to read from
+//! a round       primary: Ends with the cursor, then Command::Read at Isolation::High -> mirror: Append
+//! a switch      old primary: Stopped, drain, Mirror in the next term -> mirror: Primary in that term, without gaps
+//! a failover    mirror: Primary in the next term, with gaps -> old primary, later: Mirror; Align finds its orphans
 //! an import     PutTopic -> Append of foreign batches -> PromoteTopic
 //! ```
 //! A link aligns each partition before its first append, on every connection and in every term.
@@ -21,7 +21,7 @@ use crate::api::origin::Origin;
 use crate::api::topic_settings::TopicSettings;
 use crate::catalog::Placement;
 use crate::log::read::Walk;
-use crate::mirror::{SiteId, Standing};
+use crate::mirror::{SiteId, SiteStatus};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, BatchError, Header};
@@ -37,7 +37,7 @@ pub const GAP_OFFSETS: Range<u32> = 1_024..1 << 30;
 /// An answer lists at most this many partitions.
 pub const ROWS_MAX: usize = 16_384;
 
-/// The size of a gap that exceeds ten times the records that the old home may have added to one partition.
+/// The size of a gap that exceeds ten times the records that the old primary may have added to one partition.
 pub fn gap_offsets(unseen_records_max: u64) -> u32 {
     unseen_records_max.saturating_mul(11).clamp(GAP_OFFSETS.start.into(), GAP_OFFSETS.end.into()) as u32
 }
@@ -48,51 +48,51 @@ pub fn gap_offsets(unseen_records_max: u64) -> u32 {
 /// alone allows no `Align`, `Append` or `Recopy`. A single mirror topic needs only the usual rights on that topic.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
-    /// In the cell. Answered with `Standing`.
-    Standing,
-    /// In the cell: changes the standing if the standing is `seen`. Answered with `Standing` once every shard with a
-    /// partition obeys durably, and the catalog shows the role. A repeat waits again.
+    /// In the home shard. Answered with `SiteStatus`.
+    SiteStatus,
+    /// In the home shard: changes the site status if the site status is `seen`. Answered with `SiteStatus` once every
+    /// shard with a partition obeys durably, and the catalog shows the role. A repeat waits again.
     ///
     /// After the answer to `Stopped`, no transaction is open, and no record of the namespace travels between shards.
     ///
     /// A promotion with `gap_offsets` is *forced*: each partition gets a [`Gap`] of that size, and open transactions
     /// abort.
-    SetStanding { seen: Standing, to: Standing, gap_offsets: Option<u32> },
+    SetSiteStatus { seen: SiteStatus, to: SiteStatus, gap_offsets: Option<u32> },
     /// On each of [`crate::Catalog::shards_of`]: lists the shard's partitions of the namespace, in any role. With
     /// `since`, lists only the partitions that have changed. Answered with `Ends`.
     Ends { since: Option<Cursor>, after: Option<PartitionId> },
     /// On the shard of the partitions: compares each partition with its source. Answered with `Aligned`.
     Align { term: u64, partitions: Vec<(PartitionId, Lineage)> },
-    /// In the cell: after [`Aligned::Recopy`], sets a partition aside and puts an empty one in its place. Answered with
-    /// `Done` once the catalog shows the new partition.
+    /// In the home shard: after [`Aligned::Recopy`], sets a partition aside and puts an empty one in its place.
+    /// Answered with `Done` once the catalog shows the new partition.
     Recopy { topic: TopicId, partition: PartitionId, has_orphans: bool },
     /// On the shard of the partitions. Answered with `Appended` once the records are durable. Requests may be
     /// pipelined, and a repeat changes nothing. A single mirror topic ignores `term`.
     Append { term: u64, appends: Vec<Append> },
-    /// In the cell of a home namespace: creates a topic that is a mirror, or changes such a topic. Answered with `Done`
-    /// once the catalog shows the result. The topic refuses only clients' records, trims and changes.
+    /// In the home shard of a primary namespace: creates a topic that is a mirror, or changes such a topic. Answered
+    /// with `Done` once the catalog shows the result. The topic refuses only clients' records, trims and changes.
     PutTopic { topic: TopicId, name: Arc<str>, partition_count: u32, settings: TopicSettings },
-    /// In the cell: makes a single mirror topic an ordinary topic. Answered with `Done`, also for a repeat.
+    /// In the home shard: makes a single mirror topic an ordinary topic. Answered with `Done`, also for a repeat.
     PromoteTopic { topic: TopicId, gap_offsets: Option<u32> },
     /// On each of [`crate::Catalog::shards_of`]. Answered with `Orphans`.
     Orphans { after: Option<PartitionId> },
     /// On the partition's shard: releases all orphans of a partition that is not set aside. Retention may then remove
     /// those records. Answered with `Done`.
     ForgetOrphans { partition: PartitionId },
-    /// In the cell: lists the topics that are set aside. Answered with `Kept`.
+    /// In the home shard: lists the topics that are set aside. Answered with `Kept`.
     Kept,
-    /// In the cell of a home namespace: brings a topic of `Kept` back, under its own name by default. Answered with
-    /// `Done`.
+    /// In the home shard of a primary namespace: brings a topic of `Kept` back, under its own name by default. Answered
+    /// with `Done`.
     Restore { topic: TopicId, name: Option<Arc<str>> },
-    /// In the cell: deletes a topic of `Kept` with its records. Answered with `Done`.
+    /// In the home shard: deletes a topic of `Kept` with its records. Answered with `Done`.
     Discard { topic: TopicId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Answer {
     Done,
-    Standing {
-        standing: Standing,
+    SiteStatus {
+        site_status: SiteStatus,
         /// False while a change is under way. The namespace takes records from nobody until then.
         is_settled: bool,
         /// The random part of this site's producer ids. Two linked sites must differ in this number.
@@ -141,7 +141,7 @@ pub struct Lineage {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// The offsets that a forced promotion has skipped, because the old home may have given them to records.
+/// The offsets that a forced promotion has skipped, because the old primary may have given them to records.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Gap {
     /// The term that the promotion began, or 0 for the promotion of a single topic.
@@ -150,7 +150,7 @@ pub struct Gap {
     pub site: SiteId,
     pub from: Offset,
     pub to: Offset,
-    /// The transactions that the promotion has aborted, each with its first offset. The old home may have committed
+    /// The transactions that the promotion has aborted, each with its first offset. The old primary may have committed
     /// them.
     pub aborted: Vec<(ProducerId, Offset)>,
 }
@@ -222,19 +222,19 @@ pub struct Appended {
 pub struct Batches(Vec<Batch>);
 
 impl Batches {
-    /// Splits pieces of whole batches, without a copy, and verifies every checksum.
+    /// Splits chunks of whole batches, without a copy, and verifies every checksum.
     ///
     /// # Errors
     /// A batch is malformed, too large, or overlaps the batch before it.
-    pub fn check(pieces: impl IntoIterator<Item = Bytes>) -> Result<Batches, BatchError> {
+    pub fn check(chunks: impl IntoIterator<Item = Bytes>) -> Result<Batches, BatchError> {
         let mut batches: Vec<Batch> = Vec::new();
-        for piece in pieces {
-            for walked in Walk::of(&piece) {
+        for chunk in chunks {
+            for walked in Walk::of(&chunk) {
                 let (pos, header) = walked.map_err(|_| BatchError::Length)?;
                 if batches.last().is_some_and(|last| last.header().next_offset() > header.base_offset) {
                     return Err(BatchError::Count);
                 }
-                batches.push(Batch::check_stored(piece.slice(pos..pos + header.bytes))?);
+                batches.push(Batch::check_stored(chunk.slice(pos..pos + header.bytes))?);
             }
         }
         Ok(Batches(batches))
@@ -267,7 +267,7 @@ impl BorshDeserialize for Batches {
     }
 }
 
-/// Records of one partition that a former home has accepted, and that the new home lacks.
+/// Records of one partition that a former primary has accepted, and that the new primary lacks.
 ///
 /// An administrator reads `offsets` with [`crate::Command::Read`] at [`crate::api::command::Isolation::Committed`], and
 /// keeps the records that [`Orphans::holds`]. Retention spares orphans until their release, unless the disk is full.
@@ -280,19 +280,19 @@ pub struct Orphans {
     pub index: u32,
     /// Set if the partition is set aside. [`Request::Discard`] then deletes all partitions of this topic.
     pub kept: Option<TopicId>,
-    pub stretch: Stretch,
+    pub range: OrphanRange,
 }
 
 impl Orphans {
     /// The offsets that contain every orphan.
     pub fn offsets(&self) -> Range<Offset> {
-        self.stretch.first()..self.stretch.to
+        self.range.first()..self.range.to
     }
 
     /// True if the record at `header.base_offset` is an orphan. A spill can pack orphans and other records into one
     /// batch, so ask for each record with that record's offset.
     pub fn holds(&self, header: &Header) -> bool {
-        let Stretch { from, to, aborted } = &self.stretch;
+        let OrphanRange { from, to, aborted } = &self.range;
         let began = |(producer, first): &(ProducerId, Offset)| {
             header.transactional() && *producer == header.producer_id && *first <= header.base_offset
         };
@@ -302,15 +302,15 @@ impl Orphans {
 
 /// The place of orphans in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Stretch {
-    /// The new home has none of the offsets `from..to`.
+pub struct OrphanRange {
+    /// The new primary has none of the offsets `from..to`.
     pub from: Offset,
     pub to: Offset,
     /// The transactions that began before `from` and that only this site has committed, with their first offsets.
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
-impl Stretch {
+impl OrphanRange {
     pub fn first(&self) -> Offset {
         self.aborted.iter().map(|(_, first)| *first).fold(self.from, Offset::min)
     }
@@ -341,8 +341,8 @@ pub enum KeptFor {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Error {
-    /// The namespace's standing is not the one that the request needs. Nothing has changed.
-    Standing(Standing),
+    /// The namespace's site status is not the one that the request needs. Nothing has changed.
+    SiteStatus(SiteStatus),
     /// A promotion is under way. Repeat that promotion, or wait.
     Unsettled,
     /// A shard has not confirmed the change in time. The change goes on, and a repeat waits again.
@@ -368,8 +368,12 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Standing(Standing { role, term, .. }) => {
-                write!(f, "the vhost has the role {} in term {term} here, which does not allow this step", role.word())
+            Error::SiteStatus(SiteStatus { role, term, .. }) => {
+                write!(
+                    f,
+                    "the vhost has the role {} in term {term} here, which does not allow this step",
+                    role.as_str()
+                )
             }
             Error::Unsettled => f.write_str("a promotion is under way; try again"),
             Error::Unconfirmed => f.write_str("a shard has not confirmed the change yet; repeat the command"),
@@ -392,7 +396,7 @@ impl std::error::Error for Error {}
 
 impl Request {
     pub(super) fn batch_bytes(&self) -> Option<usize> {
-        // An empty batch, or a partition's note, with its entry.
+        // An empty batch, or a partition's key-value pair, with its entry.
         const ROW_BYTES: usize = 96;
         match self {
             Request::Append { appends, .. } => Some(appends.iter().map(|one| ROW_BYTES + one.batches.bytes()).sum()),

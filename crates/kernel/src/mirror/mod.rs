@@ -15,7 +15,7 @@ pub mod table;
 mod table_storage;
 
 pub use gap_list::GapList;
-pub use site_status::{SiteId, SiteRole, Standing};
+pub use site_status::{SiteId, SiteRole, SiteStatus};
 
 use crate::api::error::Full;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -48,7 +48,7 @@ impl Answer {
 }
 
 impl Request {
-    /// False for a request that only the home site serves, like a client's command.
+    /// False for a request that only the primary site serves, like a client's command.
     pub(crate) fn is_served_away(&self) -> bool {
         !matches!(self, Request::Copy(_))
     }
@@ -75,7 +75,7 @@ pub enum MirrorError {
     },
     StorageFull,
     LogFailed,
-    /// The shard is not on this node, or is not the namespace's cell.
+    /// The shard is not on this node, or is not the namespace's home shard.
     NotOwner,
 }
 

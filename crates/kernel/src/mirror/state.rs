@@ -3,30 +3,31 @@
 //!
 //! Owns: the requests, their answers, and the order in which a link sends them. Must not know: the wire between sites.
 //!
-//! Topics, routes, durable queues with their records, group ledgers and notes travel as [`Piece`]s. A link reads only
-//! a piece's [`Place`], and gives the piece to that place's shard at the other site. "Each shard" below means the
-//! namespace's cell and each shard with a partition of the namespace. One holder sends all requests of one end.
+//! Topics, routes, durable queues with their records, group ledgers and key-value pairs travel as [`ChangeChunk`]s. A
+//! link reads only a chunk's [`TargetShard`], and gives the chunk to that place's shard at the other site. "Each shard"
+//! below means the namespace's home shard and each shard with a partition of the namespace.
+//! One connection sends all requests of one end.
 //!
-//! A connection begins with a comparison, so that the home sends nothing that the mirror has:
+//! A connection begins with a comparison, so that the primary sends nothing that the mirror has:
 //! ```text
-//! home    each shard: Begin
-//! mirror  each shard: Inventory, until `is_last`   -- pieces -->   home: Compare, in any order
+//! primary    each shard: Begin
+//! mirror  each shard: Inventory, until `is_last`   -- chunks -->   primary: Compare, in any order
 //! ```
-//! The home drops a piece whose partition it lacks. A shard that gets its first partition later needs only `Begin`.
+//! The primary drops a chunk whose partition it lacks. A shard that gets its first partition later needs only `Begin`.
 //!
 //! Rounds follow, one at a time. An idle round costs each shard one cheap command, and writes nothing.
 //! ```text
-//! 1 home    each shard, the cell last: Follow, until a page has an `end`
-//! 2 mirror  Apply each page's `pieces` at once, in order
-//! 3 home    after the last page: note the end of every partition of the namespace
+//! 1 primary    each shard, the home shard last: Follow, until a page has an `end`
+//! 2 mirror  Apply each page's `chunks` at once, in order
+//! 3 primary    after the last page: note the end of every partition of the namespace
 //! 4 mirror  append the topics' records up to those ends
-//! 5 mirror  Apply the `closing` pieces of every `end`, in order, the cell first
+//! 5 mirror  Apply the `closing` chunks of every `end`, in order, the home shard first
 //! ```
-//! The home may begin the next round at once, but the mirror finishes step 5 before the next step 2. The closing pieces
-//! hold every settlement, position and deletion. **Removals therefore follow records.** A mirror that has finished
-//! step 5 of a complete round holds all that the home held at the start of that round.
+//! The primary may begin the next round at once, but the mirror finishes step 5 before the next step 2. The closing
+//! chunks hold every settlement, position and deletion. **Removals therefore follow records.** A mirror that has
+//! finished step 5 of a complete round holds all that the primary held at the start of that round.
 //!
-//! A home that has stopped is drained after two complete rounds in a row. The first round empties the outboxes.
+//! A primary that has stopped is drained after two complete rounds in a row. The first round empties the outboxes.
 //!
 //! After [`Error::Busy`] a link repeats the request. After any other error, both ends begin again with a comparison.
 
@@ -38,37 +39,38 @@ use model::{PartitionId, TopicId};
 use std::fmt;
 use std::sync::Arc;
 
-/// A list of pieces ends once it has this size. One `Apply` or `Compare` should take one such list.
+/// A list of chunks ends once it has this size. One `Apply` or `Compare` should take one such list.
 pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
-/// The largest piece: one record, one note or one ledger. A page can exceed [`PAGE_BYTES`] by one piece.
-pub const PIECE_BYTES_MAX: usize = model::limits::BATCH_BYTES_MAX + 256 * 1024;
-/// The first byte of a piece that holds records.
+/// The largest chunk: one record, one key-value pair or one ledger. A page can exceed [`PAGE_BYTES`] by one chunk.
+pub const CHUNK_BYTES_MAX: usize = model::limits::BATCH_BYTES_MAX + 256 * 1024;
+/// The first byte of a chunk that holds records.
 pub(crate) const RECORDS_KIND: u8 = 9;
 
-pub(crate) fn has_records(piece: &[u8]) -> bool {
-    piece.first() == Some(&RECORDS_KIND)
+pub(crate) fn has_records(chunk: &[u8]) -> bool {
+    chunk.first() == Some(&RECORDS_KIND)
 }
 
 /// A request about the caller's namespace. The caller must configure, write and read the whole namespace.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
-    /// At the home: the shard tracks changes for this holder, until the holder is gone. Answered with `Done`.
+    /// At the primary: the shard tracks changes for this connection, until the connection is gone.
+    /// Answered with `Done`.
     Begin,
-    /// At the mirror: lists what the shard has. The first request also fences every other holder's `Apply`.
+    /// At the mirror: lists what the shard has. The first request also fences every other connection's `Apply`.
     Inventory { is_first: bool },
-    /// At the home: takes pieces of the mirror's inventory, before the first `Follow`. Answered with `Done`.
+    /// At the primary: takes chunks of the mirror's inventory, before the first `Follow`. Answered with `Done`.
     Compare(Vec<Bytes>),
-    /// At the home: asks for the next page. One request at a time. The page holds only durable facts.
+    /// At the primary: asks for the next page. One request at a time. The page holds only durable changes.
     Follow,
-    /// At the mirror: stores pieces. One request at a time. `Done` follows once the pieces are durable, and the
+    /// At the mirror: stores chunks. One request at a time. `Done` follows once the chunks are durable, and the
     /// catalog shows their topics.
     Apply(Vec<Bytes>),
-    /// In the cell: lists the queues' orphans, from this id on.
+    /// In the home shard: lists the queues' orphans, from this id on.
     ListOrphans { from: PartitionId },
-    /// In the cell: reads about a page of one queue's orphans, from this offset on.
+    /// In the home shard: reads about a page of one queue's orphans, from this offset on.
     ReadOrphans { id: PartitionId, from: u64 },
-    /// In the cell: deletes one queue's orphans below this offset, such as after their republishing. Answered with
-    /// `Done`. `u64::MAX` deletes all.
+    /// In the home shard: deletes one queue's orphans below this offset, such as after their republishing. Answered
+    /// with `Done`. `u64::MAX` deletes all.
     DropOrphans { id: PartitionId, before: u64 },
 }
 
@@ -76,7 +78,7 @@ pub enum Request {
 pub enum Answer {
     Done,
     Inventory {
-        pieces: Vec<Piece>,
+        chunks: Vec<ChangeChunk>,
         is_last: bool,
     },
     Page(Page),
@@ -86,35 +88,35 @@ pub enum Answer {
     Orphans(Vec<Orphan>),
 }
 
-/// The shard that takes a piece at the other site.
+/// The shard that takes a chunk at the other site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum Place {
+pub enum TargetShard {
     Cell,
     /// The shard of the topic's partition with this index.
     Partition(TopicId, u32),
 }
 
-/// One opaque fact. The bytes carry their own version (`format/v1/change.rs`), and depend on no site's ids.
+/// One opaque change. The bytes carry their own version (`format/v1/change.rs`), and depend on no site's ids.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Piece {
-    pub place: Place,
+pub struct ChangeChunk {
+    pub place: TargetShard,
     pub bytes: Bytes,
 }
 
 /// A part of one shard's round. A page can be empty before the round's end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Page {
-    /// Definitions and the records of queues. All of them go to [`Place::Cell`].
-    pub pieces: Vec<Piece>,
-    /// The number of queue records in `pieces`.
+    /// Definitions and the records of queues. All of them go to [`TargetShard::Cell`].
+    pub chunks: Vec<ChangeChunk>,
+    /// The number of queue records in `chunks`.
     pub record_count: u64,
     pub end: Option<RoundEnd>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct RoundEnd {
-    /// The pieces for step 5.
-    pub closing: Vec<Piece>,
+    /// The chunks for step 5.
+    pub closing: Vec<ChangeChunk>,
     /// The round has left nothing out. Otherwise the next round should follow without a pause, unless there is an
     /// obstacle.
     pub is_complete: bool,
@@ -122,11 +124,11 @@ pub struct RoundEnd {
     pub obstacle: Option<String>,
 }
 
-/// The unsettled records of one queue that a former home accepted, and that the new home has never seen.
+/// The unsettled records of one queue that a former primary accepted, and that the new primary has never seen.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct OrphanQueue {
     pub id: PartitionId,
-    /// `None` for delayed records and for the messages of notes, which name their own destinations.
+    /// `None` for delayed records and for the messages of key-value pairs, which name their own destinations.
     pub queue: Option<Arc<str>>,
     pub record_count: u64,
 }
@@ -146,16 +148,16 @@ pub enum Error {
     StorageFull,
     /// The mirror has no memory or no quota for an object.
     Full(Full),
-    /// The shard has restarted or moved, another holder has begun, or the piece does not fit the mirror's state.
+    /// The shard has restarted or moved, another connection has begun, or the chunk does not fit the mirror's state.
     OutOfStep(String),
     /// Too many links follow the namespace.
     TooManyLinks,
     /// `Apply` needs a namespace that is a mirror.
     NotMirror,
     Malformed,
-    /// A newer version has made the piece, using this feature.
+    /// A newer version has made the chunk, using this feature.
     Newer(String),
-    /// Another namespace of the mirror's cell has a topic with the id of this topic.
+    /// Another namespace of the mirror's home shard has a topic with the id of this topic.
     TopicIdTaken(Arc<str>),
     /// The mirror cannot hold an object, for this reason.
     Unfit(String),
@@ -165,10 +167,10 @@ pub enum Error {
 }
 
 impl Request {
-    /// Pieces without records pass a full disk and a quota, because they may free space.
+    /// Chunks without records pass a full disk and a quota, because they may free space.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
-        let Request::Apply(pieces) = self else { return None };
-        pieces.iter().any(|piece| has_records(piece)).then(|| pieces.iter().map(Bytes::len).sum())
+        let Request::Apply(chunks) = self else { return None };
+        chunks.iter().any(|chunk| has_records(chunk)).then(|| chunks.iter().map(Bytes::len).sum())
     }
 }
 

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The durable facts of mirrors on one shard: the orders about roles, and each partition's gaps and orphans.
 //!
-//! Owns: the notes, and the table that the catalog carries to every node. Must not know: who writes the notes.
+//! Owns: the key-value pairs, and the table that the catalog carries to every node. Must not know:
+//! who writes the pairs.
 //!
 //! ```text
 //! key (big-endian)                      value (little-endian)
-//! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | home site 16 B | cell u32 | number u64
+//! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | primary site 16 B | home shard u32 | number u64
 //!                                       | is settled u8 | promotion u8: 0 none, 1 planned, 2 forced | gap offsets u32
-//! 0x81 | partition u64                  topic id 16 B | index u32 | heard ms u64 | list of gaps | list of stretches
+//! 0x81 | partition u64                  topic id 16 B | index u32 | heard ms u64 | list of gaps | list of ranges
 //! ```
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
 
-use crate::api::kv_pair::Note;
+use crate::api::kv_pair::KvPair;
 use crate::format::v1::fields::Fields;
-use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
-use crate::mirror::logs::{Gap, Stretch};
-use crate::mirror::{GapList, SiteId, SiteRole, Standing};
+use crate::format::v1::history::{put_gaps, put_range, read_gaps, read_range};
+use crate::mirror::logs::{Gap, OrphanRange};
+use crate::mirror::{GapList, SiteId, SiteRole, SiteStatus};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{NamespaceId, Offset, PartitionId, ShardId, TopicId, varint};
@@ -35,14 +36,14 @@ pub struct Scope {
     pub topic: TopicId,
 }
 
-/// A cell's latest order about a scope.
+/// A home shard's latest order about a scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Order {
-    pub standing: Standing,
-    pub cell: ShardId,
+    pub site_status: SiteStatus,
+    pub home_shard: ShardId,
     /// Grows with each order of the scope, so that a shard ignores a repeat.
     pub number: u64,
-    /// Set if the order makes a mirror the home.
+    /// Set if the order makes a mirror the primary.
     pub promotion: Option<Promotion>,
     /// False until every shard has done its part of the change (`shard/mirror/roles.rs`).
     pub is_settled: bool,
@@ -50,23 +51,23 @@ pub struct Order {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Promotion {
-    /// The mirror holds everything that the old home had.
+    /// The mirror holds everything that the old primary had.
     Planned,
     Forced {
         gap_offsets: u32,
     },
 }
 
-/// The marks that promotions have left on one partition. The partition's cell keeps a copy of the gaps.
+/// The marks that promotions have left on one partition. The partition's home shard keeps a copy of the gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct History {
     pub topic: TopicId,
     pub index: u32,
     /// For a compacted partition of a mirror: a wall-clock time at which the link still worked, or 0.
-    pub heard_ms: u64,
+    pub last_seen_ms: u64,
     /// Ascending. A mirror also knows the gaps that it has not reached yet.
     pub gaps: Vec<Gap>,
-    pub orphans: Vec<Stretch>,
+    pub orphans: Vec<OrphanRange>,
 }
 
 /// Persistent maps, so a clone takes constant time.
@@ -86,16 +87,16 @@ impl Scope {
         Scope { namespace, topic: TopicId::NONE }
     }
 
-    pub(crate) fn note(self, order: Option<&Order>) -> Note {
+    pub(crate) fn pair(self, order: Option<&Order>) -> KvPair {
         let key = [&[ORDER][..], &self.namespace.0.to_be_bytes(), &self.topic.0].concat();
-        Note { key: key.into(), value: order.map(Order::encode) }
+        KvPair { key: key.into(), value: order.map(Order::encode) }
     }
 }
 
 impl Order {
     /// A change takes effect only once it is settled.
     fn role(&self) -> SiteRole {
-        if self.is_settled { self.standing.role } else { SiteRole::Stopped }
+        if self.is_settled { self.site_status.role } else { SiteRole::Stopped }
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -104,20 +105,28 @@ impl Order {
             Some(Promotion::Planned) => (1, 0),
             Some(Promotion::Forced { gap_offsets }) => (2, gap_offsets),
         };
-        let Standing { role, term, home } = self.standing;
+        let SiteStatus { role, term, primary } = self.site_status;
         let term = term.to_le_bytes();
         let number = self.number.to_le_bytes();
         let flags = [self.is_settled.into(), promotion];
-        [&[role as u8][..], &term, &home.0, &self.cell.0.to_le_bytes(), &number, &flags, &gap_offsets.to_le_bytes()]
-            .concat()
-            .into()
+        [
+            &[role as u8][..],
+            &term,
+            &primary.0,
+            &self.home_shard.0.to_le_bytes(),
+            &number,
+            &flags,
+            &gap_offsets.to_le_bytes(),
+        ]
+        .concat()
+        .into()
     }
 
     pub(super) fn decode(value: &[u8]) -> Option<Order> {
         let mut fields = Fields::of(value);
-        let role = *[SiteRole::Home, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
-        let standing = Standing { role, term: fields.u64(), home: SiteId(fields.id()) };
-        let cell = ShardId(fields.u32());
+        let role = *[SiteRole::Primary, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
+        let site_status = SiteStatus { role, term: fields.u64(), primary: SiteId(fields.id()) };
+        let home_shard = ShardId(fields.u32());
         let number = fields.u64();
         let is_settled = fields.u8() == 1;
         let promotion = match (fields.u8(), fields.u32()) {
@@ -126,20 +135,23 @@ impl Order {
             (2, gap_offsets) => Some(Promotion::Forced { gap_offsets }),
             _ => return None,
         };
-        fields.end().ok().map(|()| Order { standing, cell, number, promotion, is_settled })
+        fields.end().ok().map(|()| Order { site_status, home_shard, number, promotion, is_settled })
     }
 }
 
 impl History {
-    pub(crate) fn note(partition: PartitionId, history: Option<&History>) -> Note {
-        Note { key: [&[HISTORY][..], &partition.0.to_be_bytes()].concat().into(), value: history.map(History::encode) }
+    pub(crate) fn pair(partition: PartitionId, history: Option<&History>) -> KvPair {
+        KvPair {
+            key: [&[HISTORY][..], &partition.0.to_be_bytes()].concat().into(),
+            value: history.map(History::encode),
+        }
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let mut out = [&self.topic.0[..], &self.index.to_le_bytes(), &self.heard_ms.to_le_bytes()].concat();
+        let mut out = [&self.topic.0[..], &self.index.to_le_bytes(), &self.last_seen_ms.to_le_bytes()].concat();
         put_gaps(&mut out, &self.gaps);
         varint::write_u64(&mut out, self.orphans.len() as u64);
-        self.orphans.iter().for_each(|one| put_stretch(&mut out, (one.from, one.to), &one.aborted));
+        self.orphans.iter().for_each(|one| put_range(&mut out, (one.from, one.to), &one.aborted));
         out.into()
     }
 
@@ -147,10 +159,10 @@ impl History {
         let mut fields = Fields::of(value);
         let topic = TopicId(fields.id());
         let index = fields.u32();
-        let heard_ms = fields.u64();
+        let last_seen_ms = fields.u64();
         let gaps = read_gaps(&mut fields);
-        let orphans = (0..fields.count(3)).map(|_| read_stretch(&mut fields)).collect();
-        fields.end().ok().map(|()| History { topic, index, heard_ms, gaps, orphans })
+        let orphans = (0..fields.count(3)).map(|_| read_range(&mut fields)).collect();
+        fields.end().ok().map(|()| History { topic, index, last_seen_ms, gaps, orphans })
     }
 }
 
@@ -180,14 +192,14 @@ impl SiteTable {
 
     #[inline]
     pub fn role(&self, namespace: NamespaceId) -> SiteRole {
-        if self.has_no_orders() { SiteRole::Home } else { self.standing(namespace).role }
+        if self.has_no_orders() { SiteRole::Primary } else { self.site_status(namespace).role }
     }
 
-    /// The standing with the role that the shard obeys now.
+    /// The site status with the role that the shard obeys now.
     #[inline(never)]
-    pub fn standing(&self, namespace: NamespaceId) -> Standing {
+    pub fn site_status(&self, namespace: NamespaceId) -> SiteStatus {
         let order = self.order(Scope::of(visible(namespace)));
-        order.map_or_else(Standing::default, |order| Standing { role: order.role(), ..order.standing })
+        order.map_or_else(SiteStatus::default, |order| SiteStatus { role: order.role(), ..order.site_status })
     }
 
     pub fn order(&self, scope: Scope) -> Option<Order> {
@@ -225,7 +237,7 @@ impl SiteTable {
 
     /// The namespaces that this site has given up since an earlier table, on every shard.
     pub(crate) fn left_since(&self, before: &SiteTable) -> Vec<NamespaceId> {
-        let has_left = |order: &Order| order.is_settled && order.standing.role != SiteRole::Home;
+        let has_left = |order: &Order| order.is_settled && order.site_status.role != SiteRole::Primary;
         let is_new = |scope: &Scope| !before.orders.get(scope).is_some_and(has_left);
         let changed = changed(&self.orders, &before.orders);
         changed
@@ -236,13 +248,13 @@ impl SiteTable {
 
     /// The first offset that retention and compaction must spare.
     pub fn orphans_from(&self, partition: PartitionId) -> Option<Offset> {
-        self.history(partition)?.orphans.iter().map(Stretch::first).min()
+        self.history(partition)?.orphans.iter().map(OrphanRange::first).min()
     }
 
-    /// Ignores a note with another kind of key.
-    pub(crate) fn fold(&mut self, note: &Note) {
-        let value = note.value.as_deref();
-        match Key::decode(&note.key) {
+    /// Ignores a key-value pair with another kind of key.
+    pub(crate) fn fold(&mut self, pair: &KvPair) {
+        let value = pair.value.as_deref();
+        match Key::decode(&pair.key) {
             Some(Key::Order(scope)) => match value.and_then(Order::decode) {
                 Some(order) => self.orders.insert_mut(scope, order),
                 None => drop(self.orders.remove_mut(&scope)),
@@ -255,10 +267,10 @@ impl SiteTable {
         }
     }
 
-    /// The notes that turn `before` into this table. An unchanged clone costs nothing.
-    pub(crate) fn since(&self, before: &SiteTable) -> Vec<Note> {
-        let orders = changed(&self.orders, &before.orders).map(|(scope, order)| scope.note(order));
-        orders.chain(changed(&self.histories, &before.histories).map(|(id, row)| History::note(id, row))).collect()
+    /// The key-value pairs that turn `before` into this table. An unchanged clone costs nothing.
+    pub(crate) fn since(&self, before: &SiteTable) -> Vec<KvPair> {
+        let orders = changed(&self.orders, &before.orders).map(|(scope, order)| scope.pair(order));
+        orders.chain(changed(&self.histories, &before.histories).map(|(id, row)| History::pair(id, row))).collect()
     }
 }
 

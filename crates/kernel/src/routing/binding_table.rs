@@ -31,7 +31,7 @@ enum Table {
 
 /// A topic's bindings and their index. Cloning is O(1).
 #[derive(Clone, Debug)]
-pub(super) struct Facet {
+pub(super) struct BindingTable {
     pub(super) name: (NamespaceId, Arc<str>),
     pub(super) kind: Kind,
     /// Receives messages that match no binding. That topic need not exist.
@@ -45,8 +45,12 @@ pub(super) struct Facet {
     pub(super) shapes: Shapes,
 }
 
-impl Facet {
-    pub(super) fn new(name: (NamespaceId, Arc<str>), kind: Kind, alternate: Option<(NamespaceId, Arc<str>)>) -> Facet {
+impl BindingTable {
+    pub(super) fn new(
+        name: (NamespaceId, Arc<str>),
+        kind: Kind,
+        alternate: Option<(NamespaceId, Arc<str>)>,
+    ) -> BindingTable {
         let table = match kind {
             Kind::Direct => Table::Direct(ByKey::default()),
             Kind::Fanout => Table::Fanout(Members::default()),
@@ -54,7 +58,7 @@ impl Facet {
             Kind::Headers => Table::Headers(HeaderTable::default()),
             Kind::Hash(_) => Table::Hash(HashTable::default()),
         };
-        Facet {
+        BindingTable {
             name,
             kind,
             alternate,

@@ -43,13 +43,13 @@ impl Router {
 
     /// The converting bindings of a namespace, oldest first.
     pub fn conversions_in(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Binding>> {
-        let is_inside = move |facet: &Arc<super::Facet>| facet.name.0 == namespace;
+        let is_inside = move |binding_table: &Arc<super::BindingTable>| binding_table.name.0 == namespace;
         self.conversions.values().filter(move |binding| self.topics.get(&binding.source).is_some_and(is_inside))
     }
 
     pub(super) fn check_conversion_count(&self, namespace: NamespaceId) -> Result<(), BindError> {
-        let has_room = self.conversions_in(namespace).count() < CONVERSIONS_MAX;
-        if has_room { Ok(()) } else { Err(BindError::TooMany { max: CONVERSIONS_MAX }) }
+        let has_capacity = self.conversions_in(namespace).count() < CONVERSIONS_MAX;
+        if has_capacity { Ok(()) } else { Err(BindError::TooMany { max: CONVERSIONS_MAX }) }
     }
 
     /// The further version keeps `patch.rs` from taking the change for a change of the destination's own bindings.

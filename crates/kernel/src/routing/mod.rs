@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Routing decides which queues receive a message, before anything is appended.
 //!
-//! Owns: routed topics, their bindings, and the traversal from topic to topic.
+//! Owns: exchanges, their bindings, and the traversal from topic to topic.
 //! Must not know: what a queue is, whether it accepts the message, or how a protocol encodes arguments.
 //!
-//! A topic's routing state, its *facet*, has one kind: `Direct` (equal key), `Fanout` (always), `Pattern` (`trie.rs`),
-//! `Headers` (`headers.rs`) or `Hash` (`hash.rs`). A binding leads to a queue or to another topic, which routes the
-//! same message by its own rules.
+//! A topic's routing state, its *binding table*, has one kind: `Direct` (equal key), `Fanout` (always), `Pattern`
+//! (`trie.rs`), `Headers` (`headers.rs`) or `Hash` (`hash.rs`). A binding leads to a queue or to another topic, which
+//! routes the same message by its own rules.
 //!
 //! ```text
-//! route(topic) -> its facet -> queues              each queue once, however many bindings lead there
+//! route(topic) -> its binding table -> queues              each queue once, however many bindings lead there
 //!                           -> topics not yet seen -> their facets ...      so cycles end
 //!                           -> no match: the alternate topic, if it exists
 //! ```
@@ -24,7 +24,7 @@
 //!
 //! Invariants:
 //!   1. `version` grows with every change. The same version, topic and message always give the same queues.
-//!   2. A facet's index is a function of its bindings (`binding_table.rs`).
+//!   2. A binding table's index is a function of its bindings (`binding_table.rs`).
 
 mod binding_table;
 mod conversions;
@@ -44,7 +44,7 @@ pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
 use crate::api::origin::Origin;
-use binding_table::Facet;
+use binding_table::BindingTable;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
@@ -144,7 +144,7 @@ pub struct Arguments {
     /// ([`crate::api::queue::Delivery::topic`]), at the cost of a copy for each delivery.
     pub reader: Option<Origin>,
     /// The coordinator that rewrites the records on their way ([`crate::api::coordinator::Coordinator::convert`]).
-    /// `stored` holds that coordinator's options. The destination is a log or a routed topic, never a queue.
+    /// `stored` holds that coordinator's options. The destination is a log or an exchange, never a queue.
     pub converter: Option<u8>,
 }
 
@@ -212,7 +212,7 @@ pub struct Routed {
 /// The routing tables of all topics in a shard.
 #[derive(Clone, Debug)]
 pub struct Router {
-    topics: HashTrieMapSync<TopicId, Arc<Facet>, FixedState>,
+    topics: HashTrieMapSync<TopicId, Arc<BindingTable>, FixedState>,
     by_name: HashTrieMapSync<(NamespaceId, Arc<str>), TopicId, FixedState>,
     /// Reverse index: the number of bindings per destination and source.
     into: RedBlackTreeMapSync<(Destination, TopicId), usize>,
@@ -260,7 +260,7 @@ impl Router {
 
     /// Number of bindings from a topic.
     pub fn bindings_from(&self, topic: TopicId) -> usize {
-        self.topics.get(&topic).map_or(0, |facet| facet.len())
+        self.topics.get(&topic).map_or(0, |binding_table| binding_table.len())
     }
 
     /// True if a binding leads straight from the topic to the queue.
@@ -270,13 +270,13 @@ impl Router {
 
     /// The bindings from a topic, sorted by destination and key.
     pub fn from(&self, topic: TopicId) -> impl Iterator<Item = &Arc<Binding>> {
-        self.topics.get(&topic).into_iter().flat_map(|facet| facet.all())
+        self.topics.get(&topic).into_iter().flat_map(|binding_table| binding_table.all())
     }
 
     /// Like `from`, but starts after this destination and key.
     pub fn from_behind(&self, topic: TopicId, place: Option<&BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
         let behind = place.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.topics.get(&topic).into_iter().flat_map(move |facet| facet.range(behind.clone()))
+        self.topics.get(&topic).into_iter().flat_map(move |binding_table| binding_table.range(behind.clone()))
     }
 
     /// The topics that have a binding to `destination`.
@@ -289,7 +289,10 @@ impl Router {
     /// The bindings that lead to a destination, by source, then key.
     pub fn leading_to(&self, destination: Destination) -> Vec<Arc<Binding>> {
         let sources = self.sources(destination).into_iter();
-        sources.filter_map(|source| self.topics.get(&source)).flat_map(|facet| facet.leading_to(destination)).collect()
+        sources
+            .filter_map(|source| self.topics.get(&source))
+            .flat_map(|binding_table| binding_table.leading_to(destination))
+            .collect()
     }
 
     /// Adds a topic or updates its alternate. Changing the kind drops the topic's bindings.
@@ -302,32 +305,34 @@ impl Router {
         alternate: Option<Arc<str>>,
     ) {
         let alternate = alternate.map(|alternate| (namespace, alternate));
-        if self.topics.get(&topic).is_some_and(|facet| facet.kind != kind) {
+        if self.topics.get(&topic).is_some_and(|binding_table| binding_table.kind != kind) {
             self.remove_topic(topic);
         }
         self.version += 1;
-        let mut facet = match self.topics.get(&topic) {
-            Some(facet) => Facet::clone(facet),
-            None => Facet::new((namespace, name.clone()), kind, None),
+        let mut binding_table = match self.topics.get(&topic) {
+            Some(binding_table) => BindingTable::clone(binding_table),
+            None => BindingTable::new((namespace, name.clone()), kind, None),
         };
-        facet.alternate = alternate;
-        self.by_name.insert_mut(facet.name.clone(), topic);
-        self.topics.insert_mut(topic, Arc::new(facet));
+        binding_table.alternate = alternate;
+        self.by_name.insert_mut(binding_table.name.clone(), topic);
+        self.topics.insert_mut(topic, Arc::new(binding_table));
     }
 
     /// Sets the log that also receives every message of the topic. Explicit bindings to that log override this and
     /// filter instead.
     pub fn set_log(&mut self, topic: TopicId, log: Option<PartitionId>) {
-        let Some(facet) = self.topics.get(&topic).filter(|facet| facet.log != log) else { return };
-        let mut facet = Facet::clone(facet);
-        facet.log = log;
+        let Some(binding_table) = self.topics.get(&topic).filter(|binding_table| binding_table.log != log) else {
+            return;
+        };
+        let mut binding_table = BindingTable::clone(binding_table);
+        binding_table.log = log;
         self.version += 1;
-        self.topics.insert_mut(topic, Arc::new(facet));
+        self.topics.insert_mut(topic, Arc::new(binding_table));
     }
 
     /// Removes a topic and all bindings from and to it. Returns those bindings.
     pub fn remove_topic(&mut self, topic: TopicId) -> Vec<Arc<Binding>> {
-        let Some(facet) = self.topics.get(&topic).cloned() else { return Vec::new() };
+        let Some(binding_table) = self.topics.get(&topic).cloned() else { return Vec::new() };
         self.version += 1;
         let mut gone = self.remove_destination(Destination::Topic(topic));
         // Look the bindings up again, because a binding to the topic itself was just removed.
@@ -337,8 +342,8 @@ impl Router {
             gone.push(binding);
         }
         self.topics.remove_mut(&topic);
-        if self.by_name.get(&facet.name) == Some(&topic) {
-            self.by_name.remove_mut(&facet.name);
+        if self.by_name.get(&binding_table.name) == Some(&topic) {
+            self.by_name.remove_mut(&binding_table.name);
         }
         gone
     }
@@ -348,14 +353,14 @@ impl Router {
         let mut gone = Vec::new();
         for source in self.sources(destination) {
             self.binding_changed(destination);
-            let Some(mut facet) = self.take(source) else { continue };
-            let inner = Arc::make_mut(&mut facet);
+            let Some(mut binding_table) = self.take(source) else { continue };
+            let inner = Arc::make_mut(&mut binding_table);
             for binding in inner.leading_to(destination) {
                 inner.remove(&binding);
                 self.forget(&binding);
                 gone.push(binding);
             }
-            self.topics.insert_mut(source, facet);
+            self.topics.insert_mut(source, binding_table);
         }
         gone
     }
@@ -373,11 +378,11 @@ impl Router {
         self.rebound_version = self.version;
     }
 
-    /// Removes a facet for editing, so that it is copied only if a snapshot shares it.
-    fn take(&mut self, topic: TopicId) -> Option<Arc<Facet>> {
-        let facet = self.topics.get(&topic)?.clone();
+    /// Removes a binding table for editing, so that it is copied only if a snapshot shares it.
+    fn take(&mut self, topic: TopicId) -> Option<Arc<BindingTable>> {
+        let binding_table = self.topics.get(&topic)?.clone();
         self.topics.remove_mut(&topic);
-        Some(facet)
+        Some(binding_table)
     }
 
     fn forget(&mut self, binding: &Binding) {
@@ -402,7 +407,7 @@ impl Router {
         key: &Arc<[u8]>,
         arguments: &Arguments,
     ) -> Result<bool, BindError> {
-        let facet = self.topics.get(&source).ok_or(BindError::NoSource)?;
+        let binding_table = self.topics.get(&source).ok_or(BindError::NoSource)?;
         if let Destination::Topic(topic) = destination
             && !self.topics.contains_key(&topic)
         {
@@ -411,7 +416,7 @@ impl Router {
         if key.len() > KEY_BYTES_MAX {
             return Err(BindError::KeyTooLong { bytes_max: KEY_BYTES_MAX });
         }
-        match facet.kind {
+        match binding_table.kind {
             Kind::Pattern if key.split(|byte| *byte == b'.').count() > KEY_WORDS_MAX => {
                 return Err(BindError::KeyTooLong { bytes_max: KEY_BYTES_MAX });
             }
@@ -423,14 +428,15 @@ impl Router {
             }
             _ => {}
         }
-        if facet.find(destination, key, arguments).is_some() {
+        if binding_table.find(destination, key, arguments).is_some() {
             return Ok(true);
         }
         if arguments.converter.is_some() {
-            self.check_conversion_count(facet.name.0)?;
+            self.check_conversion_count(binding_table.name.0)?;
         }
-        let alike = facet.alike(destination, key).len();
-        for (count, max) in [(self.bindings, BINDINGS_MAX), (alike, ALIKE_MAX), (facet.hash_len(), hash::BINDINGS_MAX)]
+        let alike = binding_table.alike(destination, key).len();
+        for (count, max) in
+            [(self.bindings, BINDINGS_MAX), (alike, ALIKE_MAX), (binding_table.hash_len(), hash::BINDINGS_MAX)]
         {
             if count >= max {
                 return Err(BindError::TooMany { max });
@@ -441,8 +447,8 @@ impl Router {
 
     /// Checks that a new binding stays within its user's share of a topic's routing cost.
     pub fn check_cost(&self, binding: &Binding) -> Result<(), BindError> {
-        let patterns = self.topics.get(&binding.source).filter(|facet| facet.kind == Kind::Pattern);
-        match patterns.is_none_or(|facet| facet.shapes.admits(binding)) {
+        let patterns = self.topics.get(&binding.source).filter(|binding_table| binding_table.kind == Kind::Pattern);
+        match patterns.is_none_or(|binding_table| binding_table.shapes.admits(binding)) {
             true => Ok(()),
             false => Err(BindError::TooManyWildcards { max: shapes::SHAPES_MAX }),
         }
@@ -456,14 +462,18 @@ impl Router {
     /// Adds a binding. Returns true if it is new.
     pub fn bind(&mut self, binding: Arc<Binding>) -> bool {
         let Binding { source, destination, key, arguments, number, .. } = &*binding;
-        if self.topics.get(source).is_none_or(|facet| facet.find(*destination, key, arguments).is_some()) {
+        if self
+            .topics
+            .get(source)
+            .is_none_or(|binding_table| binding_table.find(*destination, key, arguments).is_some())
+        {
             return false;
         }
-        let Some(mut facet) = self.take(*source) else { return false };
+        let Some(mut binding_table) = self.take(*source) else { return false };
         self.binding_changed(*destination);
         self.number_next = self.number_next.max(*number);
-        Arc::make_mut(&mut facet).add(&binding);
-        self.topics.insert_mut(*source, facet);
+        Arc::make_mut(&mut binding_table).add(&binding);
+        self.topics.insert_mut(*source, binding_table);
         self.bindings += 1;
         self.readers.count(&binding, 1);
         self.add_conversion(&binding);
@@ -492,10 +502,10 @@ impl Router {
         arguments: &Arguments,
     ) -> bool {
         let Some(binding) = self.find(source, destination, key, arguments).cloned() else { return false };
-        let Some(mut facet) = self.take(source) else { return false };
+        let Some(mut binding_table) = self.take(source) else { return false };
         self.binding_changed(destination);
-        Arc::make_mut(&mut facet).remove(&binding);
-        self.topics.insert_mut(source, facet);
+        Arc::make_mut(&mut binding_table).remove(&binding);
+        self.topics.insert_mut(source, binding_table);
         self.forget(&binding);
         true
     }
@@ -511,11 +521,11 @@ impl Router {
         let mut seen_many = hashbrown::HashSet::with_hasher(FixedState::with_seed(0));
         let mut first = Some(self.topics.get(&topic).ok_or(RouteError::NotFound)?);
         let mut at = 0;
-        while let Some(facet) = first.take().or_else(|| self.topics.get(seen.get(at)?)) {
+        while let Some(binding_table) = first.take().or_else(|| self.topics.get(seen.get(at)?)) {
             let is_bound = |log: &PartitionId| self.into.contains_key(&(Destination::Queue(*log), seen[at]));
-            queues.extend(facet.log.filter(|log| !is_bound(log)));
+            queues.extend(binding_table.log.filter(|log| !is_bound(log)));
             at += 1;
-            routed.by_key_alone &= facet.by_key_alone();
+            routed.by_key_alone &= binding_table.by_key_alone();
             let mut is_met = false;
             let mut see = |topic: TopicId, seen: &mut Vec<TopicId>| {
                 const SCANNED_MAX: usize = 16;
@@ -531,7 +541,7 @@ impl Router {
                     seen.push(topic);
                 }
             };
-            facet.each(message, &mut steps_left, &mut |destination| {
+            binding_table.each(message, &mut steps_left, &mut |destination| {
                 is_met = true;
                 match destination {
                     Destination::Queue(queue) => queues.push(queue),
@@ -541,7 +551,8 @@ impl Router {
             if steps_left == 0 {
                 return Err(RouteError::TooCostly { steps_max: STEPS_MAX });
             }
-            if !is_met && let Some(alternate) = facet.alternate.as_ref().and_then(|name| self.by_name.get(name)) {
+            if !is_met && let Some(alternate) = binding_table.alternate.as_ref().and_then(|name| self.by_name.get(name))
+            {
                 see(*alternate, &mut seen);
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! Owns: when a patch gives the same queues as a new route. Must not know: which routes are cached.
 
-use crate::routing::binding_table::Facet;
+use crate::routing::binding_table::BindingTable;
 use crate::routing::{Destination, Kind, Message, Router, STEPS_MAX};
 use model::{PartitionId, TopicId};
 
@@ -40,14 +40,22 @@ impl Router {
 
 /// Routes a message through only the bindings of one queue. `None` if those bindings also affect other destinations,
 /// or exceed the step budget.
-fn reaches(facet: &Facet, queue: PartitionId, message: &Message<'_>, steps_left: &mut usize) -> Option<bool> {
+fn reaches(
+    binding_table: &BindingTable,
+    queue: PartitionId,
+    message: &Message<'_>,
+    steps_left: &mut usize,
+) -> Option<bool> {
     /// Indexing a binding costs about as much as this many routing steps.
     const BINDING_STEPS: usize = 32;
-    if facet.alternate.is_some() || facet.log == Some(queue) || matches!(facet.kind, Kind::Hash(_)) {
+    if binding_table.alternate.is_some()
+        || binding_table.log == Some(queue)
+        || matches!(binding_table.kind, Kind::Hash(_))
+    {
         return None;
     }
-    let mut alone = Facet::new(facet.name.clone(), facet.kind.clone(), None);
-    for binding in facet.leading_to(Destination::Queue(queue)) {
+    let mut alone = BindingTable::new(binding_table.name.clone(), binding_table.kind.clone(), None);
+    for binding in binding_table.leading_to(Destination::Queue(queue)) {
         *steps_left = steps_left.checked_sub(BINDING_STEPS)?;
         alone.add(&binding);
     }

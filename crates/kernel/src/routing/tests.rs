@@ -280,7 +280,7 @@ proptest! {
         for made in &plain.bindings {
             router.unbind(topic(made.source), made.destination, &Arc::from(made.key.as_bytes()), &made.arguments());
         }
-        prop_assert!(router.topics.values().all(|facet| facet.table_is_empty()));
+        prop_assert!(router.topics.values().all(|binding_table| binding_table.table_is_empty()));
         prop_assert!(router.into.is_empty());
     }
 

@@ -66,7 +66,7 @@ impl Keys {
     ///
     /// # Errors
     /// A block is damaged or its records are malformed.
-    pub(crate) fn note(
+    pub(crate) fn index_keys(
         &mut self,
         name: BlobName,
         range: &BlockRange,

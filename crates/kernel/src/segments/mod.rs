@@ -15,5 +15,5 @@ pub mod table;
 mod test_blobs;
 pub mod work;
 
-pub use plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+pub use plan::{PartitionChunk, PlannedBatch, SegmentPlan};
 pub use work::{CheckpointPlan, Work, WorkDone};

@@ -34,11 +34,11 @@ pub(super) fn neighbours(batches: &[PlannedBatch]) -> usize {
         let Some(header) = packable(batch) else { break };
         records += i64::from(header.record_count);
         bytes += header.bytes - HEADER_BYTES;
-        let follows = header.base_offset == before.next_offset()
+        let continues = header.base_offset == before.next_offset()
             && header.leader_epoch == before.leader_epoch
             && header.producer_epoch == before.producer_epoch
             && (header.producer_id == before.producer_id || planted(Bug::CopyMarkLostInSpill));
-        if !follows || records > RECORDS_MAX || bytes > BYTES_MAX {
+        if !continues || records > RECORDS_MAX || bytes > BYTES_MAX {
             break;
         }
         before = header;

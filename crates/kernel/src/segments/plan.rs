@@ -15,9 +15,9 @@ pub struct SegmentPlan {
     pub shard: ShardId,
     pub epoch: ShardEpoch,
     pub number: u64,
-    /// In any order; empty pieces are skipped. Pieces of one partition become separate runs, because other segments may
+    /// In any order; empty chunks are skipped. Chunks of one partition become separate runs, because other segments may
     /// hold the offsets between them.
-    pub pieces: Vec<PartitionPiece>,
+    pub chunks: Vec<PartitionChunk>,
     /// Batches that stay in their WAL slots.
     pub lent: BTreeMap<(PartitionId, Offset), BlockLocation>,
     /// See [`crate::api::config::ShardConfig::shared_bytes_min`].
@@ -28,7 +28,7 @@ pub struct SegmentPlan {
 
 /// One partition's batches in a segment plan.
 #[derive(Clone, Debug)]
-pub struct PartitionPiece {
+pub struct PartitionChunk {
     pub partition: PartitionId,
     /// Sorted by offset, without overlap. Gaps are allowed.
     pub batches: Vec<PlannedBatch>,

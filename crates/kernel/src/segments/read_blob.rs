@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads blobs during a start, many pieces at a time.
+//! Reads blobs during a start, many chunks at a time.
 //!
-//! Owns: cutting ranges into pieces, the limit on reads in flight, and rereads. Must not know: what the bytes mean.
+//! Owns: cutting ranges into chunks, the limit on reads in flight, and rereads. Must not know: what the bytes mean.
 
 use crate::api::error::OpenError;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Size of one read.
-const PIECE_BYTES: u64 = 4 * 1024 * 1024;
+const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// The most reads in flight on a disk, where each read occupies a thread.
 pub const READS_MAX: usize = 64;
 /// Bytes that fail their check in a new way each time count as damaged after this many rereads.
@@ -66,11 +66,11 @@ pub(crate) trait Reading {
 /// Reads ranges concurrently. Each range has a purpose `P`.
 pub(crate) struct Reader<P> {
     reads_max: usize,
-    /// Each piece has its own tag, and a range takes consecutive tags.
+    /// Each chunk has its own tag, and a range takes consecutive tags.
     tag_next: u64,
     due: VecDeque<(BlobTag, BlobOp)>,
     in_flight: usize,
-    /// The unfinished ranges, by the tag of their first piece.
+    /// The unfinished ranges, by the tag of their first chunk.
     open: BTreeMap<u64, Wanted<P>>,
     complete: VecDeque<Wanted<P>>,
 }
@@ -79,7 +79,7 @@ struct Wanted<P> {
     purpose: P,
     range: Range,
     rereads: Rereads,
-    pieces: BTreeMap<BlobTag, Result<Bytes, OpenError>>,
+    chunks: BTreeMap<BlobTag, Result<Bytes, OpenError>>,
 }
 
 impl<P: Copy> Reader<P> {
@@ -89,7 +89,7 @@ impl<P: Copy> Reader<P> {
     }
 
     pub(crate) fn push(&mut self, purpose: P, range: Range) {
-        self.begin(Wanted { purpose, range, rereads: Rereads::default(), pieces: BTreeMap::new() });
+        self.begin(Wanted { purpose, range, rereads: Rereads::default(), chunks: BTreeMap::new() });
     }
 
     fn begin(&mut self, wanted: Wanted<P>) {
@@ -98,8 +98,8 @@ impl<P: Copy> Reader<P> {
             return self.complete.push_back(wanted);
         }
         self.open.insert(self.tag_next, wanted);
-        for from in (0..bytes).step_by(PIECE_BYTES as usize) {
-            let len = PIECE_BYTES.min(bytes - from) as u32;
+        for from in (0..bytes).step_by(CHUNK_BYTES as usize) {
+            let len = CHUNK_BYTES.min(bytes - from) as u32;
             self.due.push_back((BlobTag(self.tag_next), BlobOp::Get { name, at: at + from, len }));
             self.tag_next += 1;
         }
@@ -114,12 +114,12 @@ impl<P: Copy> Reader<P> {
     pub(crate) fn handle(&mut self, tag: BlobTag, done: BlobDone) {
         let Some((&first, wanted)) = self.open.range_mut(..=tag.0).next_back() else { return };
         self.in_flight -= 1;
-        let piece = match done {
-            BlobDone::Got(piece) => piece.map_err(refused),
+        let chunk = match done {
+            BlobDone::Got(chunk) => chunk.map_err(refused),
             other => Err(unexpected(&other)),
         };
-        wanted.pieces.insert(tag, piece);
-        if wanted.pieces.len() as u64 == wanted.range.bytes.div_ceil(PIECE_BYTES) {
+        wanted.chunks.insert(tag, chunk);
+        if wanted.chunks.len() as u64 == wanted.range.bytes.div_ceil(CHUNK_BYTES) {
             self.complete.extend(self.open.remove(&first));
         }
     }
@@ -131,7 +131,7 @@ impl<P: Copy> Reader<P> {
     ) -> Option<(P, Result<T, OpenError>)> {
         loop {
             let mut wanted = self.complete.pop_front()?;
-            let bytes = match std::mem::take(&mut wanted.pieces).into_values().collect::<Result<Vec<Bytes>, _>>() {
+            let bytes = match std::mem::take(&mut wanted.chunks).into_values().collect::<Result<Vec<Bytes>, _>>() {
                 Ok(mut parts) if parts.len() == 1 => parts.remove(0),
                 Ok(parts) => parts.concat().into(),
                 Err(error) => return Some((wanted.purpose, Err(error))),

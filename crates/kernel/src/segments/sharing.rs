@@ -5,26 +5,26 @@
 //! Must not know: how a repeating run is encoded (`format/v1/segment/`).
 //!
 //! A shared batch has the same name in every queue: its WAL position. Batches that are consecutive in most queues form
-//! shared runs, which belong to no queue. A queue refers to *stretches* of these runs, between its own records. Every
-//! stretch takes memory and pins its whole run, so short stretches are copied instead
+//! shared runs, which belong to no queue. A queue refers to *ranges* of these runs, between its own records. Every
+//! range takes memory and pins its whole run, so short ranges are copied instead
 //! (`ShardConfig::shared_bytes_min`).
 
 use crate::format::v1::segment::BlockLocation;
-use crate::segments::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+use crate::segments::plan::{PartitionChunk, PlannedBatch, SegmentPlan};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::Offset;
 use std::ops::Range;
 
-/// Size limit of a shared run, in multiples of the shortest stretch, because any reference pins the whole run.
-const RUN_STRETCHES_MAX: u64 = 16;
+/// Size limit of a shared run, in multiples of the shortest range, because any reference pins the whole run.
+const RUN_RANGES_MAX: u64 = 16;
 
 /// The shared runs of one segment, and the references to them.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     pub runs: Vec<SharedRun>,
-    /// Sorted by piece, then by batch.
-    pub stretches: Vec<Stretch>,
+    /// Sorted by chunk, then by batch.
+    pub ranges: Vec<SharedRange>,
 }
 
 /// Records that are consecutive in several queues.
@@ -32,19 +32,19 @@ pub(super) struct Sharing {
 pub(super) struct SharedRun {
     /// Offsets are relative to the start of the run.
     pub batches: Vec<PlannedBatch>,
-    /// Ascending batch indexes at which a stretch starts or ends. Packing must not cross them.
+    /// Ascending batch indexes at which a range starts or ends. Packing must not cross them.
     pub cuts: Vec<usize>,
     /// Set if the run is a single batch in a WAL slot, which keeps its logged offset.
     pub place: Option<BlockLocation>,
 }
 
-/// A range of a piece's batches that is stored in a shared run.
+/// A range of a chunk's batches that is stored in a shared run.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Stretch {
-    pub piece: usize,
+pub(super) struct SharedRange {
+    pub chunk: usize,
     pub batches: Range<usize>,
     pub run: u32,
-    /// Number of records in the run before the stretch.
+    /// Number of records in the run before the range.
     pub skipped: u64,
 }
 
@@ -69,13 +69,13 @@ impl Vote {
 #[derive(Clone, Copy, Debug, Default)]
 struct ShareCandidate {
     queues: u32,
-    /// Piece and batch index of one copy, preferring the copy in a lent slot.
+    /// Chunk and batch index of one copy, preferring the copy in a lent slot.
     at: (usize, usize),
     lent: Option<BlockLocation>,
     before: Vote,
     after: Vote,
-    /// Number of stretches that contain the batch.
-    stretches: u32,
+    /// Number of ranges that contain the batch.
+    ranges: u32,
     begins: bool,
     ends: bool,
     /// The assigned shared run, and the number of records before the batch there.
@@ -84,7 +84,7 @@ struct ShareCandidate {
 
 type ByName = HashMap<u64, ShareCandidate, FixedState>;
 
-fn follows(before: &PlannedBatch, next: &PlannedBatch) -> bool {
+fn continues(before: &PlannedBatch, next: &PlannedBatch) -> bool {
     before.name != 0 && next.name != 0 && before.end() == next.base_offset
 }
 
@@ -96,16 +96,16 @@ fn is_linked(known: &ByName, before: u64, next: u64) -> bool {
 
 impl Sharing {
     pub(super) fn of(plan: &SegmentPlan) -> Sharing {
-        let SegmentPlan { pieces, lent, shared_bytes_min, .. } = plan;
+        let SegmentPlan { chunks, lent, shared_bytes_min, .. } = plan;
         let mut known = ByName::default();
-        for (number, piece) in pieces.iter().enumerate() {
-            for (at, batch) in piece.batches.iter().enumerate() {
+        for (number, chunk) in chunks.iter().enumerate() {
+            for (at, batch) in chunk.batches.iter().enumerate() {
                 if batch.name == 0 {
                     continue;
                 }
-                let place = lent.get(&(piece.partition, batch.base_offset)).copied();
+                let place = lent.get(&(chunk.partition, batch.base_offset)).copied();
                 let before =
-                    at.checked_sub(1).map(|before| &piece.batches[before]).filter(|before| follows(before, batch));
+                    at.checked_sub(1).map(|before| &chunk.batches[before]).filter(|before| continues(before, batch));
                 let entry = known.entry(batch.name).or_default();
                 if entry.queues == 0 || place.is_some() {
                     (entry.at, entry.lent) = ((number, at), place);
@@ -121,40 +121,40 @@ impl Sharing {
         if known.is_empty() {
             return Sharing::default();
         }
-        let mut stretches = stretches(pieces, &known, *shared_bytes_min);
+        let mut ranges = ranges(chunks, &known, *shared_bytes_min);
         let names = |(number, batches): &(usize, Range<usize>)| {
-            pieces[*number].batches[batches.clone()].iter().map(|batch| batch.name)
+            chunks[*number].batches[batches.clone()].iter().map(|batch| batch.name)
         };
-        for name in stretches.iter().flat_map(names) {
-            known.entry(name).and_modify(|known| known.stretches += 1);
+        for name in ranges.iter().flat_map(names) {
+            known.entry(name).and_modify(|known| known.ranges += 1);
         }
-        // A stretch that no other stretch overlaps is stored unshared.
-        stretches.retain(|stretch| {
-            let is_shared = names(stretch).any(|name| known.get(&name).is_some_and(|known| known.stretches > 1));
-            for name in names(stretch).filter(|_| !is_shared) {
+        // A range that no other range overlaps is stored unshared.
+        ranges.retain(|range| {
+            let is_shared = names(range).any(|name| known.get(&name).is_some_and(|known| known.ranges > 1));
+            for name in names(range).filter(|_| !is_shared) {
                 known.remove(&name);
             }
             is_shared
         });
-        for (number, batches) in &stretches {
-            let first = &pieces[*number].batches[batches.start];
-            let last = &pieces[*number].batches[batches.end - 1];
+        for (number, batches) in &ranges {
+            let first = &chunks[*number].batches[batches.start];
+            let last = &chunks[*number].batches[batches.end - 1];
             known.entry(first.name).and_modify(|known| known.begins = true);
             known.entry(last.name).and_modify(|known| known.ends = true);
         }
         let mut sharing = Sharing::default();
-        for (number, batches) in stretches {
-            // The run and position that would extend the current stretch.
+        for (number, batches) in ranges {
+            // The run and position that would extend the current range.
             let mut goes_on = None;
             for at in batches {
-                let batch = &pieces[number].batches[at];
+                let batch = &chunks[number].batches[at];
                 if known.get(&batch.name).is_some_and(|known| known.placed.is_none()) {
                     sharing.place(plan, &mut known, batch.name);
                 }
                 let Some((run, skipped)) = known.get(&batch.name).and_then(|known| known.placed) else { continue };
-                match sharing.stretches.last_mut() {
+                match sharing.ranges.last_mut() {
                     Some(last) if goes_on == Some((run, skipped)) => last.batches.end += 1,
-                    _ => sharing.stretches.push(Stretch { piece: number, batches: at..at + 1, run, skipped }),
+                    _ => sharing.ranges.push(SharedRange { chunk: number, batches: at..at + 1, run, skipped }),
                 }
                 goes_on = Some((run, skipped + u64::from(batch.last_delta) + 1));
             }
@@ -165,9 +165,9 @@ impl Sharing {
     /// Assigns a batch and its whole chain of linked batches to shared runs.
     fn place(&mut self, plan: &SegmentPlan, known: &mut ByName, name: u64) {
         let is_free = |known: &ByName, name: u64| {
-            known.get(&name).is_some_and(|known| known.stretches > 0 && known.placed.is_none())
+            known.get(&name).is_some_and(|known| known.ranges > 0 && known.placed.is_none())
         };
-        let run_bytes_max = RUN_STRETCHES_MAX * plan.shared_bytes_min;
+        let run_bytes_max = RUN_RANGES_MAX * plan.shared_bytes_min;
         let mut first = name;
         while let Some(before) = known.get(&first).map(|known| known.before.name)
             && before != name
@@ -180,7 +180,7 @@ impl Sharing {
         let mut bytes = u64::MAX;
         let mut skipped = 0;
         while let Some(entry) = next.and_then(|name| known.get_mut(&name)) {
-            let batch = &plan.pieces[entry.at.0].batches[entry.at.1];
+            let batch = &plan.chunks[entry.at.0].batches[entry.at.1];
             let batch_bytes = batch.bytes.len() as u64;
             let is_alone = entry.lent.is_some();
             if is_alone || bytes.saturating_add(batch_bytes) > run_bytes_max {
@@ -207,15 +207,15 @@ impl Sharing {
     }
 }
 
-/// Finds each piece's sequences of linked batches that reach `bytes_min`.
-fn stretches(pieces: &[PartitionPiece], known: &ByName, bytes_min: u64) -> Vec<(usize, Range<usize>)> {
+/// Finds each chunk's sequences of linked batches that reach `bytes_min`.
+fn ranges(chunks: &[PartitionChunk], known: &ByName, bytes_min: u64) -> Vec<(usize, Range<usize>)> {
     let mut found = Vec::new();
-    for (number, piece) in pieces.iter().enumerate() {
+    for (number, chunk) in chunks.iter().enumerate() {
         let mut from = 0;
         let is_one = |before: &PlannedBatch, next: &PlannedBatch| {
-            follows(before, next) && is_linked(known, before.name, next.name)
+            continues(before, next) && is_linked(known, before.name, next.name)
         };
-        for batches in piece.batches.chunk_by(is_one) {
+        for batches in chunk.batches.chunk_by(is_one) {
             let range = from..from + batches.len();
             from = range.end;
             let bytes = batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();

@@ -109,7 +109,7 @@ impl Segments {
         self.damage.get(&number).filter(|_| self.is_closed(number))
     }
 
-    pub fn note_damage(&mut self, number: u64, corrupt: Corrupt) {
+    pub fn track_damage(&mut self, number: u64, corrupt: Corrupt) {
         if self.live.contains_key(&number) {
             self.damage.entry(number).or_insert(corrupt);
         }

@@ -32,7 +32,7 @@ impl TestBlobs {
                 .map(|(name, file)| (*name, file.len() as u64))
                 .collect())),
             BlobOp::Put { .. }
-            | BlobOp::PutPiece { .. }
+            | BlobOp::PutChunk { .. }
             | BlobOp::Delete { .. }
             | BlobOp::Reserve { .. }
             | BlobOp::UseReserve { .. } => {

@@ -13,8 +13,8 @@ use crate::api::command::{Origin, Publish};
 use crate::api::transaction::Identity;
 use crate::journal::{Journal, step_bytes};
 use crate::shard::placements::Placements;
-use crate::shard::queues::{Queues, Screened};
-use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
+use crate::shard::queues::{Queues, Validation};
+use crate::tables::outbox::{Link, PAIR_BYTES, Stage, Step, Transfer};
 use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -28,7 +28,7 @@ const DRAIN_BYTES_MAX: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     waiting: BTreeMap<Link, VecDeque<(u64, Option<Transfer>)>>,
-    /// The links whose first transfer waits for a verdict.
+    /// The links whose first transfer waits for a validation result.
     unvalidated: BTreeSet<Link>,
     /// Transfers that could not be decoded. They are skipped, because a copy would be malformed too.
     pub malformed_count: u64,
@@ -77,7 +77,7 @@ impl Inbox {
                 && let Some((number, transfer)) =
                     waiting.pop_front_if(|(_, next)| can_take(journal, placements, next.as_ref()))
             {
-                bytes += NOTE_BYTES + transfer.as_ref().map_or(0, |transfer| transfer.batch_bytes().len());
+                bytes += PAIR_BYTES + transfer.as_ref().map_or(0, |transfer| transfer.batch_bytes().len());
                 if let Some(Transfer::Transaction { producer, partitions, step }) = &transfer {
                     bytes += partitions.len() * step_bytes(step);
                     if let Step::Open { .. } = step {
@@ -105,24 +105,27 @@ impl Inbox {
 }
 
 fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transfer>) -> bool {
-    let has_room = journal.has_room() && !journal.takes_no_publishes();
+    let has_capacity = journal.has_capacity() && !journal.takes_no_publishes();
     match transfer {
-        None | Some(Transfer::Subscribe { .. }) => journal.has_room_for_notes(),
+        None | Some(Transfer::Subscribe { .. }) => journal.has_capacity_for_pairs(),
         // An end may wait behind an open, and must get through on a full disk.
         Some(Transfer::Transaction { partitions, .. }) => {
-            journal.has_room_for_consumers()
+            journal.has_capacity_for_consumers()
                 && !partitions.iter().any(|id| placements.may_be_placed_later(journal, *id))
         }
-        Some(Transfer::Append { partition, .. }) => has_room && !placements.may_be_placed_later(journal, *partition),
-        Some(Transfer::Feed { .. }) => has_room && journal.has_stage_room(Stage::Append),
+        Some(Transfer::Append { partition, .. }) => {
+            has_capacity && !placements.may_be_placed_later(journal, *partition)
+        }
+        Some(Transfer::Feed { .. }) => has_capacity && journal.has_stage_capacity(Stage::Append),
         Some(Transfer::Publish { partition, .. }) => {
-            let can_feed = journal.has_stage_room(Stage::Append) && journal.has_stage_room(Stage::Feed);
-            has_room && can_feed && !placements.may_be_placed_later(journal, *partition)
+            let can_feed = journal.has_stage_capacity(Stage::Append) && journal.has_stage_capacity(Stage::Feed);
+            has_capacity && can_feed && !placements.may_be_placed_later(journal, *partition)
         }
     }
 }
 
-/// Logs a transfer's effect, and calls `mark` in the same frame. Returns false if the transfer waits for a verdict.
+/// Logs a transfer's effect, and calls `mark` in the same frame.
+/// Returns false if the transfer waits for a validation result.
 fn carry_out(
     now: Now,
     journal: &mut Journal,
@@ -141,7 +144,7 @@ fn carry_out(
             return queues.with(journal).feed_from_owner(now, sender, (namespace, topic), (origin, batch), mark);
         }
         Transfer::Transaction { producer, ref partitions, ref step } => {
-            journal.begin_group((NOTE_BYTES + partitions.len() * step_bytes(step)).min(FRAME_BODY_BYTES_MAX));
+            journal.begin_group((PAIR_BYTES + partitions.len() * step_bytes(step)).min(FRAME_BODY_BYTES_MAX));
             journal.log_step(now, producer, partitions, step);
             mark(journal);
             journal.end_group();
@@ -169,17 +172,18 @@ fn carry_out(
         origin,
         feeds_queues,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
-    // The cell has checked the records of an `Append` when it routed them.
-    let screened = if feeds_queues { queues.with(journal).screen_append(now, &publish) } else { Screened::Passes };
-    match screened {
-        Screened::Passes => drop(queues.with(journal).append_and_feed_with(now, &publish, place, NOTE_BYTES, mark)),
-        Screened::Invalid(topic, flaws) => {
-            queues.with(journal).drop_invalid(partition, &topic, &flaws);
+    // The home shard has checked the records of an `Append` when it routed them.
+    let validation =
+        if feeds_queues { queues.with(journal).validate_append(now, &publish) } else { Validation::Passes };
+    match validation {
+        Validation::Passes => drop(queues.with(journal).append_and_feed_with(now, &publish, place, PAIR_BYTES, mark)),
+        Validation::Invalid(topic, violations) => {
+            queues.with(journal).drop_invalid(partition, &topic, &violations);
             mark(journal);
         }
-        Screened::Waits | Screened::Unavailable => return false,
+        Validation::Waits | Validation::Unavailable => return false,
     }
     true
 }

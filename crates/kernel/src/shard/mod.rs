@@ -35,16 +35,16 @@ pub use crate::api::config::{
 };
 pub use crate::api::effect::ShardMessage;
 pub use crate::api::error::OpenError;
-pub use crate::api::stats::{Churn, ShardFigures, TransactionFigures};
+pub use crate::api::stats::{Churn, ShardStats, TransactionStats};
 pub use crate::journal::{Loaded, Loader, check_known};
 
-use crate::api::account::Payer;
-use crate::api::check::{Rejection, VALIDATION, Verdicts};
+use crate::api::account::Account;
+use crate::api::check::{Rejection, VALIDATION, ValidationResults};
 use crate::api::command::{Command, Condition, Ctx, DeclareTopic, Publish};
-use crate::api::coordinator::{Coordinator, LogRoom};
+use crate::api::coordinator::{Coordinator, LogCapacity};
 use crate::api::effect::Effect;
 use crate::api::error::{CoordinatorError, PublishError};
-use crate::api::queue::{DeclareRoutedTopic, QueueError};
+use crate::api::queue::{DeclareExchange, QueueError};
 use crate::api::reply::Reply;
 use crate::api::transaction::{Identity, TransactionError};
 use crate::auth::Access;
@@ -57,36 +57,36 @@ use crate::segments::WorkDone;
 use crate::tables::outbox::{Link, Stage};
 use crate::telemetry::drops::DropReason;
 use crate::telemetry::trace::{self, Harvest};
-use admission::{Gate, Verdict};
+use admission::{AdmitDecision, Gate};
 use coordinators::CoordinatorOps;
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
-use mirror::objects::{FollowOps, Follows};
+use mirror::objects::{Replication, ReplicationOps};
 use model::layout::Layout;
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
-use model::{Corrupt, HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, Corrupt, Lsn, NamespaceId, Now, RequestId, ShardEpoch, ShardId};
 use moving::Moving;
 use observers::Observers;
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
-use queues::{QueueOps, Queues, Screened, Taker};
+use queues::{QueueOps, Queues, Taker, Validation};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use transactions::{Joins, TransactionOps, Transactions};
-use wait_queues::{LINE_BYTES_MAX, WaitingRoom};
+use wait_queues::{WAIT_QUEUE_BYTES_MAX, WaitQueues};
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
 pub struct Shard {
     journal: Journal,
     gate: Gate,
-    waiting_room: WaitingRoom,
+    wait_queues: WaitQueues,
     observers: Observers,
     producers: Producers,
     queues: Queues,
     leases: Leases,
     placements: Placements,
-    follows: Follows,
+    replication: Replication,
     inbox: Inbox,
     transactions: Transactions,
     joins: Joins,
@@ -95,7 +95,7 @@ pub struct Shard {
     is_quiescing: bool,
     moving: Moving,
     /// The room in the log, as the coordinators know it.
-    log_room: LogRoom,
+    log_capacity: LogCapacity,
 }
 
 impl Shard {
@@ -112,20 +112,20 @@ impl Shard {
         let journal = journal::open(config, loaded, wal, coordinators, now)?;
         let mut shard = Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
-            waiting_room: WaitingRoom::default(),
+            wait_queues: WaitQueues::default(),
             observers: Observers::default(),
             producers: Producers::new(),
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
             placements: Placements::new(journal.config().shard_count),
-            follows: Follows::default(),
+            replication: Replication::default(),
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
             mirrors: mirror::Mirrors::new(&journal),
             is_quiescing: false,
             moving: Moving::default(),
-            log_room: LogRoom::Ample,
+            log_capacity: LogCapacity::Ample,
             journal,
         };
         shard.queues().start_queues(now);
@@ -145,8 +145,8 @@ impl Shard {
     /// Takes the cluster's shards and their pools. Call before the first command, and again at each change.
     ///
     /// The shard ignores an older layout. Without a call, the layout has [`ShardConfig::shard_count`] shards and no
-    /// pool. An added shard gets partitions and cells once its epoch is known. The meta shard publishes the new count
-    /// for [`Catalog::shard_count`].
+    /// pool. An added shard gets partitions and home shards once its epoch is known. The meta shard publishes the new
+    /// count for [`Catalog::shard_count`].
     pub fn set_layout(&mut self, _now: Now, layout: Arc<Layout>) {
         self.placements().set_layout(layout);
     }
@@ -156,7 +156,7 @@ impl Shard {
         let before = self.journal.replace_access(access);
         self.queues.with(&mut self.journal).unbind_denied(&before);
         // The cleanup reads no clock.
-        self.follows(Now::default()).forget_deleted(&before);
+        self.replication(Now::default()).forget_deleted(&before);
         self.resume_inherited();
     }
 
@@ -179,13 +179,13 @@ impl Shard {
         self.journal.set_spare_bytes(bytes);
     }
 
-    /// Switches the notes of `inspect/trace.rs` on or off. A driver that switches them on must harvest them every
-    /// second.
+    /// Switches the key-value pairs of `inspect/trace.rs` on or off. A driver that switches them on must harvest them
+    /// every second.
     pub fn set_tracing(&mut self, is_on: bool) {
         self.journal.tracer.is_on = is_on;
     }
 
-    /// Takes the trace's notes since the last call.
+    /// Takes the trace's key-value pairs since the last call.
     pub fn harvest_trace(&mut self, now: Now) -> Harvest {
         let is_under_pressure = !self.gate.is_empty() || self.journal.is_storage_full();
         Harvest { is_under_pressure, ..self.journal.tracer.harvest(now) }
@@ -198,37 +198,37 @@ impl Shard {
 
     /// Accepts a command. The reply arrives as an effect, now or later, unless the command has no reply or the WAL
     /// fails.
-    pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    pub fn submit(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         self.journal.traffic.set_time(now);
         self.journal.tracer.set_time(now);
         if !self.queues.fanouts.is_empty() {
-            return self.submit_beside_fanouts(now, ctx, ticket, command);
+            return self.submit_beside_fanouts(now, ctx, request_id, command);
         }
-        self.admit(now, ctx, ticket, command);
+        self.admit(now, ctx, request_id, command);
         if !self.queues.fanouts.is_empty() {
-            self.queues.fanouts.claim(0, ctx.holder);
+            self.queues.fanouts.claim(0, ctx.connection);
         }
     }
 
     #[cold]
-    fn submit_beside_fanouts(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        if self.queues.fanouts.blocks(ctx.holder) {
+    fn submit_beside_fanouts(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
+        if self.queues.fanouts.blocks(ctx.connection) {
             let has_records = batch_bytes(&command).is_some();
-            let line_bytes = self.queues.fanouts.defer(ctx, ticket, command);
-            if has_records && line_bytes > LINE_BYTES_MAX {
-                self.gate.pause(&mut self.journal, ctx.holder, line_bytes);
+            let wait_queue_bytes = self.queues.fanouts.defer(ctx, request_id, command);
+            if has_records && wait_queue_bytes > WAIT_QUEUE_BYTES_MAX {
+                self.gate.pause(&mut self.journal, ctx.connection, wait_queue_bytes);
             }
         } else {
-            self.admit_and_claim(now, ctx, ticket, command);
+            self.admit_and_claim(now, ctx, request_id, command);
         }
         self.bound_fanouts(now);
     }
 
-    /// Admits a command. The holder's later commands wait for the fan-outs that the command begins.
-    fn admit_and_claim(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    /// Admits a command. The connection's later commands wait for the fan-outs that the command begins.
+    fn admit_and_claim(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         let count = self.queues.fanouts.len();
-        self.admit(now, ctx, ticket, command);
-        self.queues.fanouts.claim(count, ctx.holder);
+        self.admit(now, ctx, request_id, command);
+        self.queues.fanouts.claim(count, ctx.connection);
     }
 
     /// Appends the followers, and as many slices as the bound demands.
@@ -243,9 +243,9 @@ impl Shard {
 
     /// Appends one slice of a fan-out. After the last slice, admits the commands that waited behind the fan-out.
     fn continue_fanout(&mut self, now: Now) {
-        let Some(holder) = self.queues().continue_fanout(now) else { return };
-        while let Some((ctx, ticket, command)) = self.queues.fanouts.resume(holder) {
-            self.admit_and_claim(now, &ctx, ticket, command);
+        let Some(connection) = self.queues().continue_fanout(now) else { return };
+        while let Some((ctx, request_id, command)) = self.queues.fanouts.resume(connection) {
+            self.admit_and_claim(now, &ctx, request_id, command);
         }
     }
 
@@ -255,14 +255,14 @@ impl Shard {
         }
     }
 
-    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        self.admit_within(now, ctx, ticket, command, None);
+    fn admit(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
+        self.admit_within(now, ctx, request_id, command, None);
     }
 
     /// `wait_ms` limits the wait of a [`Command::Publish`] for room.
-    fn admit_within(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, mut command: Command, wait_ms: Option<u32>) {
+    fn admit_within(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, mut command: Command, wait_ms: Option<u32>) {
         if let Command::PublishIf { condition: Condition::Within { wait_ms }, publish } = command {
-            return self.admit_within(now, ctx, ticket, Command::Publish(*publish), Some(wait_ms));
+            return self.admit_within(now, ctx, request_id, Command::Publish(*publish), Some(wait_ms));
         }
         if let Command::Publish(publish) = &mut command {
             crate::api::provenance::clear_forged(&mut publish.batch);
@@ -271,90 +271,102 @@ impl Shard {
             && let Some(reply) = Reply::not_owner(&command)
         {
             if let Command::Publish(publish) = &command {
-                self.producers.note_refusal(self.journal.state(), publish);
+                self.producers.track_refusal(self.journal.state(), publish);
             }
-            return self.journal.reply_now(ctx.holder, ticket, reply);
+            return self.journal.reply_now(ctx.connection, request_id, reply);
         }
         match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {
-            Verdict::Pass => self.carry_out(now, ctx, ticket, command),
-            Verdict::Park { .. } if self.passes_line(ctx, &command) => self.carry_out(now, ctx, ticket, command),
-            Verdict::Park { due_us } => {
+            AdmitDecision::Pass => self.carry_out(now, ctx, request_id, command),
+            AdmitDecision::Park { .. } if self.skips_wait_queue(ctx, &command) => {
+                self.carry_out(now, ctx, request_id, command)
+            }
+            AdmitDecision::Park { due_us } => {
                 let wait_ms = wait_ms.or_else(|| self.queues().wait_of(now, ctx, &command));
                 let deadline_us = wait_ms.map(|wait_ms| now.mono_us_after_ms(wait_ms.into()));
-                self.gate.park(&mut self.journal, ctx, ticket, command, due_us, deadline_us);
+                self.gate.park(&mut self.journal, ctx, request_id, command, due_us, deadline_us);
                 self.gate.set_alarm(now, &mut self.journal);
             }
-            Verdict::Refuse(Refusal::StorageFull) if self.passes_full_disk(ctx, &command) => {
-                self.carry_out(now, ctx, ticket, command);
+            AdmitDecision::Refuse(Refusal::StorageFull) if self.passes_full_disk(ctx, &command) => {
+                self.carry_out(now, ctx, request_id, command);
             }
-            Verdict::Refuse(refusal) => self.refuse(ctx, ticket, &command, refusal),
+            AdmitDecision::Refuse(refusal) => self.refuse(ctx, request_id, &command, refusal),
         }
     }
 
     /// Dispatches an admitted command once its records have passed their checks.
     #[inline]
-    fn carry_out(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        match self.waiting_room.is_empty() && !self.journal.state().may_check(ctx.namespace) {
-            true => self.execute(now, ctx, ticket, command),
-            false => self.check_or_wait(now, ctx, ticket, command),
+    fn carry_out(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
+        match self.wait_queues.is_empty() && !self.journal.state().may_check(ctx.namespace) {
+            true => self.execute(now, ctx, request_id, command),
+            false => self.check_or_wait(now, ctx, request_id, command),
         }
     }
 
     #[inline(never)]
-    fn check_or_wait(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        // Nobody pays for the line of a departed holder.
-        if matches!(command, Command::Gone) && self.waiting_room.bytes() > self.journal.config().tail_bytes_max / 2 {
-            while let Some((ctx, ticket, command)) = self.waiting_room.pop_of(ctx.holder) {
+    fn check_or_wait(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
+        // Nobody pays for the wait queue of a departed connection.
+        if matches!(command, Command::Gone) && self.wait_queues.bytes() > self.journal.config().tail_bytes_max / 2 {
+            while let Some((ctx, request_id, command)) = self.wait_queues.pop_of(ctx.connection) {
                 match batch_bytes(&command) {
-                    Some(_) => self.refuse(&ctx, ticket, &command, Refusal::BUSY),
-                    None => self.execute(now, &ctx, ticket, command),
+                    Some(_) => self.refuse(&ctx, request_id, &command, Refusal::BUSY),
+                    None => self.execute(now, &ctx, request_id, command),
                 }
             }
-            self.journal.forget_verdicts(ctx.holder);
+            self.journal.forget_validation(ctx.connection);
         }
-        let has_line = self.waiting_room.has(ctx.holder);
-        let Some(command) = (if has_line { Some(command) } else { self.check(now, ctx, ticket, command) }) else {
+        let has_wait_queue = self.wait_queues.has(ctx.connection);
+        let Some(command) = (if has_wait_queue { Some(command) } else { self.check(now, ctx, request_id, command) })
+        else {
             return;
         };
         let has_records = batch_bytes(&command).is_some();
-        let line_bytes = self.waiting_room.push((ctx.clone(), ticket, command));
-        if has_records && line_bytes > LINE_BYTES_MAX {
-            self.gate.pause(&mut self.journal, ctx.holder, line_bytes);
+        let wait_queue_bytes = self.wait_queues.push((ctx.clone(), request_id, command));
+        if has_records && wait_queue_bytes > WAIT_QUEUE_BYTES_MAX {
+            self.gate.pause(&mut self.journal, ctx.connection, wait_queue_bytes);
         }
     }
 
-    /// Carries out or refuses a command by its verdicts. Returns a command that must wait for them.
-    fn check(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) -> Option<Command> {
+    /// Carries out or refuses a command by its validation results. Returns a command that must wait for them.
+    fn check(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) -> Option<Command> {
         if batch_bytes(&command).is_none() || self.is_turned_away(ctx, &command) {
-            self.execute(now, ctx, ticket, command);
+            self.execute(now, ctx, request_id, command);
             return None;
         }
         self.journal.ask_for(Some(ctx));
-        let copied = mirror::copies::to_screen(&self.journal, &command);
-        match self.queues().screen(now, ctx, copied.as_ref().unwrap_or(&command)) {
-            Screened::Waits => {
+        let copied = mirror::copies::to_validate(&self.journal, &command);
+        match self.queues().validate(now, ctx, copied.as_ref().unwrap_or(&command)) {
+            Validation::Waits => {
                 self.journal.ask_for(None);
                 return Some(command);
             }
-            Screened::Passes => self.execute(now, ctx, ticket, command),
-            Screened::Unavailable => self.refuse(ctx, ticket, &command, Refusal::Stalled),
-            Screened::Invalid(topic, flaws) => self.reject(now, (ctx, ticket), command, &topic, Rejection::new(flaws)),
+            Validation::Passes => self.execute(now, ctx, request_id, command),
+            Validation::Unavailable => self.refuse(ctx, request_id, &command, Refusal::Stalled),
+            Validation::Invalid(topic, violations) => {
+                self.reject(now, (ctx, request_id), command, &topic, Rejection::new(violations))
+            }
         }
         self.journal.ask_for(None);
-        self.journal.forget_verdicts(ctx.holder);
+        self.journal.forget_validation(ctx.connection);
         None
     }
 
-    fn reject(&mut self, now: Now, (ctx, ticket): (&Ctx, Ticket), command: Command, topic: &str, why: Box<Rejection>) {
+    fn reject(
+        &mut self,
+        now: Now,
+        (ctx, request_id): (&Ctx, RequestId),
+        command: Command,
+        topic: &str,
+        why: Box<Rejection>,
+    ) {
         ctx.refused(format_args!("topic {topic}"), VALIDATION, format_args!("refused: {why}"));
         // Some publishers of routes get no answer, so the refusal also counts as a drop.
         if matches!(command, Command::Route(_) | Command::PublishVia { .. }) {
-            self.journal.count_topic_drop(ctx.namespace, topic, DropReason::Invalid, why.flaws.len() as u64);
+            self.journal.count_topic_drop(ctx.namespace, topic, DropReason::Invalid, why.violations.len() as u64);
         }
         let reply = match command {
             Command::Route(route) => {
                 self.journal.take_refusal();
-                self.queues().route_rest(now, (ctx, ticket), *route, why);
+                self.queues().route_rest(now, (ctx, request_id), *route, why);
                 return self.fence_after_refusal(ctx, Some(Stream::Routed), None);
             }
             Command::Atomic(_) => Reply::Committed(Err(QueueError::Invalid(why))),
@@ -362,24 +374,24 @@ impl Shard {
             Command::Mirror(_) => mirror::copies::rejected(why),
             _ => Reply::Published(Err(PublishError::Invalid(why))),
         };
-        self.journal.reply_now(ctx.holder, ticket, reply);
+        self.journal.reply_now(ctx.connection, request_id, reply);
     }
 
-    /// Continues the lines whose verdicts have arrived, as far as the tail has room.
+    /// Continues the wait queues whose validation results have arrived, as far as the tail has room.
     #[inline(never)]
     fn call_waiting(&mut self, now: Now) {
-        while (self.journal.has_room() || self.journal.is_storage_full() || self.journal.has_failed())
-            && let Some((ctx, ticket, command)) =
-                self.waiting_room.pop_unless(|holder| self.queues.fanouts.blocks(holder))
+        while (self.journal.has_capacity() || self.journal.is_storage_full() || self.journal.has_failed())
+            && let Some((ctx, request_id, command)) =
+                self.wait_queues.pop_unless(|connection| self.queues.fanouts.blocks(connection))
         {
             match self.gate.late_refusal(&self.journal, &ctx, &command) {
                 Some(refusal) if refusal != Refusal::StorageFull || !self.passes_full_disk(&ctx, &command) => {
-                    self.journal.forget_verdicts(ctx.holder);
-                    self.refuse(&ctx, ticket, &command, refusal);
+                    self.journal.forget_validation(ctx.connection);
+                    self.refuse(&ctx, request_id, &command, refusal);
                 }
                 _ => {
-                    if let Some(command) = self.check(now, &ctx, ticket, command) {
-                        self.waiting_room.put_back((ctx, ticket, command));
+                    if let Some(command) = self.check(now, &ctx, request_id, command) {
+                        self.wait_queues.put_back((ctx, request_id, command));
                     }
                 }
             }
@@ -387,22 +399,22 @@ impl Shard {
     }
 
     /// Handles the answer to an [`Effect::Validate`].
-    pub fn handle_verdicts(&mut self, now: Now, verdicts: Verdicts) {
-        match verdicts.holder {
-            Some(holder) => self.waiting_room.wake(holder),
+    pub fn handle_validation(&mut self, now: Now, results: ValidationResults) {
+        match results.connection {
+            Some(connection) => self.wait_queues.wake(connection),
             None => {
                 self.queues().wake_validated();
                 self.leases.wake_validated();
                 self.inbox.wake_validated();
             }
         }
-        self.journal.take_verdicts(now, verdicts);
+        self.journal.take_validation(now, results);
     }
 
     /// Dispatches a checked command. A part can still refuse records, which later records must not overtake.
-    fn execute(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    fn execute(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         if self.is_turned_away(ctx, &command) {
-            return self.turn_away(ctx, ticket, &command);
+            return self.turn_away(ctx, request_id, &command);
         }
         let stream = Stream::of(&command);
         let coordinator = if let Command::PublishVia { which, .. } = command { Some(which) } else { None };
@@ -411,7 +423,7 @@ impl Shard {
         if self.journal.tracer.is_on {
             self.introduce(ctx, &command);
         }
-        self.dispatch(now, ctx, ticket, command);
+        self.dispatch(now, ctx, request_id, command);
         self.journal.tracer.actor = trace::BROKER;
         self.fence_after_refusal(ctx, stream, coordinator);
     }
@@ -422,7 +434,7 @@ impl Shard {
         refusal.report(ctx, self.journal.config().shard);
         if let Some(stream) = stream {
             let after = coordinator.map_or(Lsn(0), |which| self.journal.coordinator_depends_on(which, Lsn(0)));
-            self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, after);
+            self.gate.fence(&mut self.journal, ctx.connection, stream, refusal, after);
         }
     }
 
@@ -430,24 +442,24 @@ impl Shard {
     #[inline]
     fn introduce(&mut self, ctx: &Ctx, command: &Command) {
         let tracer = &mut self.journal.tracer;
-        tracer.actor = ctx.holder;
+        tracer.actor = ctx.connection;
         match command {
-            Command::Consume(_) | Command::Acquire(_) => tracer.keep(ctx.holder, &ctx.principal),
-            Command::Gone => tracer.forget(ctx.holder),
-            _ => tracer.meet(ctx.holder, &ctx.principal),
+            Command::Consume(_) | Command::Acquire(_) => tracer.keep(ctx.connection, &ctx.principal),
+            Command::Gone => tracer.forget(ctx.connection),
+            _ => tracer.meet(ctx.connection, &ctx.principal),
         }
     }
 
     /// True if a publish need not wait for a spill: it reaches only volatile queues, and overtakes nothing.
-    fn passes_line(&mut self, ctx: &Ctx, command: &Command) -> bool {
+    fn skips_wait_queue(&mut self, ctx: &Ctx, command: &Command) -> bool {
         let Command::Route(route) = command else { return false };
-        !self.gate.has_parked(ctx.holder) && self.queues().is_volatile(ctx, route)
+        !self.gate.has_parked(ctx.connection) && self.queues().is_volatile(ctx, route)
     }
 
     /// True if a command with records stores none of them, or belongs to a consumer.
     fn passes_full_disk(&mut self, ctx: &Ctx, command: &Command) -> bool {
         match command {
-            Command::Route(route) if !route.is_expendable() && self.gate.is_fenced(ctx.holder, command) => false,
+            Command::Route(route) if !route.is_best_effort() && self.gate.is_fenced(ctx.connection, command) => false,
             Command::Route(route) => self.queues().stores_nothing(ctx, route),
             Command::Atomic(atomic) => self.queues().commit_passes_full_disk(ctx, atomic),
             Command::PublishVia { which, input } => self.coordinators().passes_full_disk(*which, input),
@@ -456,129 +468,129 @@ impl Shard {
     }
 
     /// Hands an admitted command to the part that carries it out.
-    fn dispatch(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    fn dispatch(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         match command {
-            Command::Publish(publish) if publish.writer.is_none() => {
-                self.producers().publish(now, ctx, ticket, &publish)
+            Command::Publish(publish) if publish.transaction.is_none() => {
+                self.producers().publish(now, ctx, request_id, &publish)
             }
-            Command::Publish(publish) => self.publish_in_transaction(now, ctx, ticket, publish),
-            Command::Transaction(request) => self.transactions(now).handle(ctx, ticket, request),
+            Command::Publish(publish) => self.publish_in_transaction(now, ctx, request_id, publish),
+            Command::Transaction(request) => self.transactions(now).handle(ctx, request_id, request),
             Command::CoordinatorIn { transaction, producer, which, input } => {
-                self.transactions(now).stage((ctx, ticket), (&transaction, producer), which, &input);
+                self.transactions(now).stage((ctx, request_id), (&transaction, producer), which, &input);
             }
             Command::PublishIf { condition: Condition::Stored, publish } => {
-                self.producers().publish_stored(now, ctx, ticket, &publish);
+                self.producers().publish_stored(now, ctx, request_id, &publish);
             }
             Command::PublishIf { condition: Condition::Keyed, publish } => {
-                if let Some(publish) = self.producers().check_keys(ctx, ticket, *publish) {
-                    self.admit(now, ctx, ticket, Command::Publish(publish));
+                if let Some(publish) = self.producers().check_keys(ctx, request_id, *publish) {
+                    self.admit(now, ctx, request_id, Command::Publish(publish));
                 }
             }
             Command::PublishIf { condition: Condition::Within { wait_ms }, publish } => {
-                self.admit_within(now, ctx, ticket, Command::Publish(*publish), Some(wait_ms));
+                self.admit_within(now, ctx, request_id, Command::Publish(*publish), Some(wait_ms));
             }
-            Command::InitProducer => self.producers().init_producer(ctx, ticket),
+            Command::InitProducer => self.producers().init_producer(ctx, request_id),
             Command::Read(_)
             | Command::Locate(_)
             | Command::Find(_)
             | Command::Acquire(_)
             | Command::Ledgers(_)
             | Command::Trim(_) => match self.journal.has_unsynced_acks() {
-                false => self.observe(now, ctx, ticket, command),
-                true => self.observe_after_sync(now, ctx, ticket, command),
+                false => self.observe(now, ctx, request_id, command),
+                true => self.observe_after_sync(now, ctx, request_id, command),
             },
-            Command::CancelPoll { poll } => self.leases(now).cancel(ctx.holder, Some(poll)),
-            Command::Resolve(resolve) => self.leases(now).resolve(ctx, ticket, resolve),
-            Command::Describe(describe) => self.journal.describe(ctx, ticket, describe),
-            Command::DeclareTopic(declare) => self.declare_topic(now, ctx, ticket, &declare),
-            Command::DeclareRoutedTopic(declare) => self.declare_routed_topic(now, ctx, ticket, declare),
-            Command::AlterTopic(alter) => self.placements().alter_topic(ctx, ticket, &alter),
-            Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, ticket, topic),
+            Command::CancelPoll { poll } => self.leases(now).cancel(ctx.connection, Some(poll)),
+            Command::Resolve(resolve) => self.leases(now).resolve(ctx, request_id, resolve),
+            Command::Describe(describe) => self.journal.describe(ctx, request_id, describe),
+            Command::DeclareTopic(declare) => self.declare_topic(now, ctx, request_id, &declare),
+            Command::DeclareExchange(declare) => self.declare_exchange(now, ctx, request_id, declare),
+            Command::AlterTopic(alter) => self.placements().alter_topic(ctx, request_id, &alter),
+            Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, request_id, topic),
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
-                self.coordinators().coordinate(now, (ctx, ticket), which, &input, None)
+                self.coordinators().coordinate(now, (ctx, request_id), which, &input, None)
             }
-            Command::Mirror(request) => self.handle_mirror(now, ctx, ticket, *request),
-            Command::Pipeline => self.gate.pace(ctx.holder),
-            Command::Barrier => self.gate.resume(&mut self.journal, ctx.holder),
-            Command::Gone => self.gone(now, ctx.holder),
+            Command::Mirror(request) => self.handle_mirror(now, ctx, request_id, *request),
+            Command::Pipeline => self.gate.pace(ctx.connection),
+            Command::Barrier => self.gate.resume(&mut self.journal, ctx.connection),
+            Command::Gone => self.gone(now, ctx.connection),
             Command::Reserved { demand, bytes } => {
-                self.resume(now, demand, Reservation { holder: ctx.holder, ticket, bytes });
+                self.resume(now, demand, Reservation { connection: ctx.connection, request_id, bytes });
             }
-            command => self.queues().handle(now, ctx, ticket, command),
+            command => self.queues().handle(now, ctx, request_id, command),
         }
     }
 
     /// Dispatches a command whose outcome depends on a partition's visible end.
     #[inline]
-    fn observe(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    fn observe(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         match command {
-            Command::Read(read) => self.journal.read(now, ctx, ticket, read),
-            Command::Locate(locate) => self.journal.locate(ctx, ticket, &locate),
-            Command::Find(find) => self.journal.find(ctx, ticket, *find),
-            Command::Acquire(acquire) => self.leases(now).acquire(ctx, ticket, acquire),
-            Command::Ledgers(manage) => self.leases(now).manage(ctx, ticket, &manage),
-            Command::Trim(trim) => self.journal.trim(ctx, ticket, &trim),
+            Command::Read(read) => self.journal.read(now, ctx, request_id, read),
+            Command::Locate(locate) => self.journal.locate(ctx, request_id, &locate),
+            Command::Find(find) => self.journal.find(ctx, request_id, *find),
+            Command::Acquire(acquire) => self.leases(now).acquire(ctx, request_id, acquire),
+            Command::Ledgers(manage) => self.leases(now).manage(ctx, request_id, &manage),
+            Command::Trim(trim) => self.journal.trim(ctx, request_id, &trim),
             _ => unreachable!("`dispatch` passes only these commands"),
         }
     }
 
     #[inline(never)]
-    fn observe_after_sync(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        if let Some(command) = self.observers.hold(&mut self.journal, ctx, ticket, command) {
-            self.observe(now, ctx, ticket, command);
+    fn observe_after_sync(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
+        if let Some(command) = self.observers.hold(&mut self.journal, ctx, request_id, command) {
+            self.observe(now, ctx, request_id, command);
         }
     }
 
     /// Dispatches the commands that have waited for a sync. The namespace's role may have changed meanwhile.
     #[inline(never)]
     fn resume_observers(&mut self, now: Now) {
-        for (ctx, ticket, command) in self.observers.take_due(&mut self.journal) {
+        for (ctx, request_id, command) in self.observers.take_due(&mut self.journal) {
             if self.is_turned_away(&ctx, &command) {
-                self.turn_away(&ctx, ticket, &command);
+                self.turn_away(&ctx, request_id, &command);
                 continue;
             }
             if self.journal.tracer.is_on {
                 self.introduce(&ctx, &command);
             }
-            self.observe(now, &ctx, ticket, command);
+            self.observe(now, &ctx, request_id, command);
             self.journal.tracer.actor = trace::BROKER;
             self.fence_after_refusal(&ctx, None, None);
         }
     }
 
-    /// Appends a transactional batch, once the cell has joined the partition to the batch's transaction.
-    fn publish_in_transaction(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: Publish) {
-        if !self.joins.has_line_for(&publish) {
+    /// Appends a transactional batch, once the home shard has joined the partition to the batch's transaction.
+    fn publish_in_transaction(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: Publish) {
+        if !self.joins.has_wait_queue_for(&publish) {
             let partition = producers::partition_to_join(&self.journal, ctx, &publish);
-            let Some((partition, writer)) = partition.zip(publish.writer.as_ref()) else {
-                return self.producers().publish(now, ctx, ticket, &publish);
+            let Some((partition, transaction)) = partition.zip(publish.transaction.as_ref()) else {
+                return self.producers().publish(now, ctx, request_id, &publish);
             };
             let place = (partition.hosted.topic, partition.index);
-            let payer = Payer::of(ctx);
+            let account = Account::of(ctx);
             let home = partition.hosted.home(partition.id);
-            let name = writer.name.clone();
+            let name = transaction.name.clone();
             let producer = Identity::of(publish.batch.header());
             if self.journal.state().topics.get(place.0).is_some() {
-                return match self.transactions(now).join_for_batch(&name, producer, place, &payer) {
-                    Ok(()) => self.producers().publish(now, ctx, ticket, &publish),
-                    Err(error) => self.refuse_batch(ctx, ticket, &publish, Joins::refusal(error)),
+                return match self.transactions(now).join_for_batch(&name, producer, place, &account) {
+                    Ok(()) => self.producers().publish(now, ctx, request_id, &publish),
+                    Err(error) => self.refuse_batch(ctx, request_id, &publish, Joins::refusal(error)),
                 };
             }
-            let message = ShardMessage::Join { name, producer, partition: publish.partition, place, payer };
+            let message = ShardMessage::Join { name, producer, partition: publish.partition, place, account };
             self.journal.emit_after(Lsn(0), Effect::Send { shard: home, message });
         }
-        if self.joins.has_room_for(&publish, self.journal.config().tail_bytes_max) {
-            return self.joins.push(now, ctx, ticket, publish);
+        if self.joins.has_capacity_for(&publish, self.journal.config().tail_bytes_max) {
+            return self.joins.push(now, ctx, request_id, publish);
         }
-        self.journal.note_refusal(Refusal::BUSY);
-        self.refuse_batch(ctx, ticket, &publish, Joins::refusal(TransactionError::Overloaded));
+        self.journal.track_refusal(Refusal::BUSY);
+        self.refuse_batch(ctx, request_id, &publish, Joins::refusal(TransactionError::Overloaded));
     }
 
-    /// Refuses a batch that could not join. The reply follows the cell's state, if this shard is the cell.
-    fn refuse_batch(&mut self, ctx: &Ctx, ticket: Ticket, publish: &Publish, error: PublishError) {
-        self.producers.note_refusal(self.journal.state(), publish);
-        let after = self.journal.coordinator_depends_on(crate::tables::transactions::WRITERS, Lsn(0));
-        self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(error)));
+    /// Refuses a batch that could not join. The reply follows the home shard's state, if this shard is the home shard.
+    fn refuse_batch(&mut self, ctx: &Ctx, request_id: RequestId, publish: &Publish, error: PublishError) {
+        self.producers.track_refusal(self.journal.state(), publish);
+        let after = self.journal.coordinator_depends_on(crate::tables::transactions::TRANSACTIONS, Lsn(0));
+        self.journal.reply_after(after, ctx.connection, request_id, Reply::Published(Err(error)));
     }
 
     /// Takes the transfers of other shards, and appends the batches that have waited for a transaction to open.
@@ -586,14 +598,14 @@ impl Shard {
         for (partition, producer) in self.inbox.take(now, &mut self.journal, &mut self.queues, &self.placements) {
             for waiting in self.joins.take(partition, producer) {
                 let ctx = waiting.ctx;
-                let ticket = waiting.ticket;
+                let request_id = waiting.request_id;
                 let publish = waiting.publish;
                 // A second admission would put the batch behind its producer's later batches.
-                if self.journal.has_room_for_notes() && !self.journal.takes_no_publishes() {
-                    self.publish_in_transaction(now, &ctx, ticket, publish);
+                if self.journal.has_capacity_for_pairs() && !self.journal.takes_no_publishes() {
+                    self.publish_in_transaction(now, &ctx, request_id, publish);
                 } else {
                     let refusal = if self.journal.is_storage_full() { Refusal::StorageFull } else { Refusal::BUSY };
-                    self.refuse(&ctx, ticket, &Command::Publish(publish), refusal);
+                    self.refuse(&ctx, request_id, &Command::Publish(publish), refusal);
                 }
             }
         }
@@ -602,25 +614,25 @@ impl Shard {
     /// Answers the batches and the requests that wait for another shard's part in a transaction, without an effect.
     fn turn_transactions_away(&mut self, now: Now, errors: (PublishError, TransactionError)) {
         for waiting in self.joins.take_overdue(u64::MAX) {
-            self.refuse_batch(&waiting.ctx, waiting.ticket, &waiting.publish, errors.0.clone());
+            self.refuse_batch(&waiting.ctx, waiting.request_id, &waiting.publish, errors.0.clone());
         }
         self.transactions(now).release_held(Some(errors.1));
     }
 
-    fn declare_topic(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
+    fn declare_topic(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) {
         let exists = |shard: &Shard| shard.catalog().named(ctx.namespace, &declare.name).is_some();
         let existed = exists(self);
-        self.placements().declare_topic(ctx, ticket, declare);
+        self.placements().declare_topic(ctx, request_id, declare);
         if !existed && exists(self) {
             self.coordinators().handle_new_topic(now, ctx.namespace, &declare.name);
         }
     }
 
-    fn declare_routed_topic(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, declare: DeclareRoutedTopic) {
+    fn declare_exchange(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, declare: DeclareExchange) {
         let name = declare.name.clone();
         let exists = |shard: &Shard| shard.journal.state().routes.named(ctx.namespace, &name).is_some();
         let existed = exists(self);
-        self.queues().handle(now, ctx, ticket, Command::DeclareRoutedTopic(declare));
+        self.queues().handle(now, ctx, request_id, Command::DeclareExchange(declare));
         if !existed && exists(self) {
             self.coordinators().handle_new_topic(now, ctx.namespace, &name);
         }
@@ -629,47 +641,47 @@ impl Shard {
     /// Resumes the work that has waited for this reservation.
     #[cold]
     fn resume(&mut self, now: Now, demand: u64, reservation: Reservation) {
-        let holder = reservation.holder;
+        let connection = reservation.connection;
         match self.journal.supply(demand, reservation) {
             None => {}
             // A starved command is never a `Reserved`, so this recursion ends after one step.
-            Some(Starved::Command(ticket, asked)) => self.dispatch(now, &asked.0, ticket, asked.1),
-            Some(Starved::Find(ticket, find)) => self.journal.line_up_find(holder, ticket, *find),
-            Some(Starved::Poll(ticket, number)) => self.leases(now).feed(holder, ticket, number),
-            Some(Starved::Take { ticket, queue, how }) => {
-                self.queues().take_again(now, Taker { queue, holder, ticket, how });
+            Some(Starved::Command(request_id, asked)) => self.dispatch(now, &asked.0, request_id, asked.1),
+            Some(Starved::Find(request_id, find)) => self.journal.enqueue_find(connection, request_id, *find),
+            Some(Starved::Poll(request_id, number)) => self.leases(now).feed(connection, request_id, number),
+            Some(Starved::Take { request_id, queue, how }) => {
+                self.queues().take_again(now, Taker { queue, connection, request_id, how });
             }
             Some(Starved::Consumer { queue, consumer }) => self.queues().feed(queue, consumer, reservation),
         }
     }
 
-    fn refuse(&mut self, ctx: &Ctx, ticket: Ticket, command: &Command, refusal: Refusal) {
+    fn refuse(&mut self, ctx: &Ctx, request_id: RequestId, command: &Command, refusal: Refusal) {
         if let Command::Publish(publish) = command {
-            self.producers.note_refusal(self.journal.state(), publish);
+            self.producers.track_refusal(self.journal.state(), publish);
         }
         if let Refusal::Full(full) = refusal {
             admission::report_stored(&self.journal, ctx, command, full);
         }
-        self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
+        self.journal.reply_now(ctx.connection, request_id, refusal.reply(command));
         refusal.report(ctx, self.journal.config().shard);
-        // Only a sender that cannot pause meets a full line, and its earlier records keep their place there.
+        // Only a sender that cannot pause meets a full wait queue, and its earlier records keep their place there.
         // A deadline concerns one publish, and must not refuse the sender's records for other destinations.
         if let Some(stream) = Stream::of(command).filter(|_| ![Refusal::BUSY, Refusal::TIMED_OUT].contains(&refusal)) {
-            self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, Lsn(0));
+            self.gate.fence(&mut self.journal, ctx.connection, stream, refusal, Lsn(0));
         }
     }
 
     /// Dispatches or refuses the parked commands whose wait is over.
     fn unpark(&mut self, now: Now) {
-        while !self.queues.fanouts.keeps_room(self.journal.config().tail_bytes_max)
-            && let Some((Parked { ctx, ticket, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal)
+        while !self.queues.fanouts.keeps_capacity(self.journal.config().tail_bytes_max)
+            && let Some((Parked { ctx, request_id, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal)
         {
             match refusal {
-                None => self.carry_out(now, &ctx, ticket, command),
+                None => self.carry_out(now, &ctx, request_id, command),
                 Some(Refusal::StorageFull) if self.passes_full_disk(&ctx, &command) => {
-                    self.carry_out(now, &ctx, ticket, command);
+                    self.carry_out(now, &ctx, request_id, command);
                 }
-                Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
+                Some(refusal) => self.refuse(&ctx, request_id, &command, refusal),
             }
         }
     }
@@ -677,22 +689,22 @@ impl Shard {
     /// Refuses the publishes that have reached their deadlines.
     fn refuse_overdue(&mut self, now: Now) {
         while let Some((overdue, barrier)) = self.gate.take_overdue(now) {
-            self.refuse(&overdue.ctx, overdue.ticket, &overdue.command, Refusal::TIMED_OUT);
-            if let Some(Parked { ctx, ticket, command, .. }) = barrier {
-                self.carry_out(now, &ctx, ticket, command);
+            self.refuse(&overdue.ctx, overdue.request_id, &overdue.command, Refusal::TIMED_OUT);
+            if let Some(Parked { ctx, request_id, command, .. }) = barrier {
+                self.carry_out(now, &ctx, request_id, command);
             }
         }
     }
 
-    fn gone(&mut self, now: Now, holder: HolderId) {
-        self.observers.holder_gone(&mut self.journal, holder);
-        self.journal.unwatch(holder);
-        self.journal.forget_demands(holder);
-        self.leases(now).holder_gone(holder);
-        self.gate.holder_gone(&mut self.journal, holder);
-        self.follows(now).holder_gone(holder);
-        self.queues().leave_queues(now, holder);
-        self.coordinators().holder_gone(now, holder);
+    fn gone(&mut self, now: Now, connection: ConnectionId) {
+        self.observers.connection_gone(&mut self.journal, connection);
+        self.journal.unwatch(connection);
+        self.journal.forget_demands(connection);
+        self.leases(now).connection_gone(connection);
+        self.gate.connection_gone(&mut self.journal, connection);
+        self.replication(now).connection_gone(connection);
+        self.queues().leave_queues(now, connection);
+        self.coordinators().connection_gone(now, connection);
     }
 
     /// Handles a message from a sibling.
@@ -707,34 +719,34 @@ impl Shard {
             ShardMessage::Confirm { stage, number } => {
                 self.transactions.has_confirmation |= *stage == Stage::Transaction;
                 if *stage == Stage::Subscribe {
-                    self.placements.note_subscribed(from);
+                    self.placements.track_subscribed(from);
                 }
                 return self.journal.transfers_confirmed(link(*stage), *number);
             }
-            ShardMessage::Join { name, producer, partition, place, payer } => {
+            ShardMessage::Join { name, producer, partition, place, account } => {
                 let joined = match self.is_quiescing {
                     true => Err(TransactionError::NotOwner),
-                    false => self.transactions(now).join_for_batch(name, *producer, *place, payer),
+                    false => self.transactions(now).join_for_batch(name, *producer, *place, account),
                 };
                 let Err(error) = joined else { return };
                 let message = ShardMessage::JoinRefused { producer: *producer, partition: *partition, error };
-                let after = self.journal.coordinator_depends_on(crate::tables::transactions::WRITERS, Lsn(0));
+                let after = self.journal.coordinator_depends_on(crate::tables::transactions::TRANSACTIONS, Lsn(0));
                 return self.journal.emit_after(after, Effect::Send { shard: from, message });
             }
             ShardMessage::JoinRefused { producer, partition, error } => {
                 for waiting in self.joins.take(*partition, *producer) {
-                    self.refuse_batch(&waiting.ctx, waiting.ticket, &waiting.publish, Joins::refusal(*error));
+                    self.refuse_batch(&waiting.ctx, waiting.request_id, &waiting.publish, Joins::refusal(*error));
                 }
                 return;
             }
-            ShardMessage::Obey { epoch, scope, order, question } => {
-                return self.handle_order(now, (*scope, *order), question.map(|number| (*epoch, number)));
+            ShardMessage::Obey { epoch, scope, order, request } => {
+                return self.handle_order(now, (*scope, *order), request.map(|number| (*epoch, number)));
             }
             ShardMessage::Obeyed { scope, asked, histories } => {
                 return self.handle_obeyed(from, (*scope, *asked), histories);
             }
-            ShardMessage::Stored { sums } => return self.journal.note_stored_elsewhere(from, sums),
-            ShardMessage::Declared { sums } => return self.journal.note_declared_elsewhere(from, sums),
+            ShardMessage::Stored { sums } => return self.journal.track_stored_elsewhere(from, sums),
+            ShardMessage::Declared { sums } => return self.journal.track_declared_elsewhere(from, sums),
             _ => {}
         }
         self.placements().message(from, message);
@@ -750,12 +762,12 @@ impl Shard {
         }
         if self.journal.has_failed() {
             self.end_fanouts(now);
-            self.waiting_room.wake_all();
+            self.wait_queues.wake_all();
             self.call_waiting(now);
             self.unpark(now);
             self.abandon_role_changes();
             self.placements().fail_pending();
-            self.follows(now).turn_away();
+            self.replication(now).turn_away();
             self.leases(now).serve();
             self.journal.release_held();
             self.turn_transactions_away(now, (PublishError::LogFailed, TransactionError::LogFailed));
@@ -791,8 +803,8 @@ impl Shard {
             Findings::Time { time, found, malformed } => self.journal.time_scanned(number, time, found, malformed),
             Findings::Term(search) => self.journal.continue_find(number, search),
             Findings::Keys(keys) => {
-                if let Some((ctx, ticket, publish)) = self.producers().keys_scanned(number, keys) {
-                    self.submit(now, &ctx, ticket, Command::Publish(publish));
+                if let Some((ctx, request_id, publish)) = self.producers().keys_scanned(number, keys) {
+                    self.submit(now, &ctx, request_id, Command::Publish(publish));
                 }
             }
         }
@@ -824,7 +836,7 @@ impl Shard {
             self.sweep_mirrors(now);
         }
         for waiting in self.joins.take_overdue(now.mono_us) {
-            self.refuse(&waiting.ctx, waiting.ticket, &Command::Publish(waiting.publish), Refusal::Stalled);
+            self.refuse(&waiting.ctx, waiting.request_id, &Command::Publish(waiting.publish), Refusal::Stalled);
         }
     }
 
@@ -854,33 +866,33 @@ impl Shard {
             if !self.queues.fanouts.is_empty() {
                 self.bound_fanouts(now);
             }
-            if !self.waiting_room.is_empty() {
+            if !self.wait_queues.is_empty() {
                 self.call_waiting(now);
             }
             if !planted(Bug::ParkedForgotten) {
                 self.unpark(now);
             }
             self.journal.forget_surplus();
-            self.queues().feed_owed(now);
+            self.queues().feed_pending(now);
             if !self.mirrors.roles.is_idle() {
                 self.tend_roles(now);
             }
             self.leases(now).serve();
             self.queues().dispatch(now);
         }
-        let log_room = self.journal.log_room();
-        if std::mem::replace(&mut self.log_room, log_room) != log_room {
-            self.coordinators().set_log_room(now, log_room);
+        let log_capacity = self.journal.log_capacity();
+        if std::mem::replace(&mut self.log_capacity, log_capacity) != log_capacity {
+            self.coordinators().set_log_capacity(now, log_capacity);
         }
         self.placements().publish_catalog();
-        if self.follows.is_in_use() {
+        if self.replication.is_in_use() {
             // A mirror must not get the cause of a copy without the copy.
             self.queues().shorten_copies(now, 0);
-            self.follows(now).serve();
+            self.replication(now).serve();
         }
         self.journal.report_declared_bytes();
         self.queues.report_volatile_bytes();
-        self.journal.finish(now, self.gate.wants_room(&self.journal));
+        self.journal.finish(now, self.gate.wants_capacity(&self.journal));
         self.producers.forget_partitions(&self.journal.take_dropped());
     }
 
@@ -889,14 +901,14 @@ impl Shard {
         self.end_fanouts(now);
         self.abandon_role_changes();
         self.turn_transactions_away(now, (PublishError::NotOwner, TransactionError::Unconfirmed));
-        self.waiting_room.wake_all();
-        while let Some((ctx, ticket, command)) = self.waiting_room.pop() {
+        self.wait_queues.wake_all();
+        while let Some((ctx, request_id, command)) = self.wait_queues.pop() {
             if let Some(reply) = Reply::not_owner(&command) {
-                self.journal.reply_now(ctx.holder, ticket, reply);
+                self.journal.reply_now(ctx.connection, request_id, reply);
             }
         }
         self.gate.turn_away(&mut self.journal);
-        self.follows(now).turn_away();
+        self.replication(now).turn_away();
         self.journal.turn_demands_away();
         if !self.journal.has_failed() {
             self.queues().dispatch(now);
@@ -988,10 +1000,11 @@ impl Shard {
         self.journal.has_failed() || (self.journal.is_idle() && self.is_decided() && self.placements.is_idle())
     }
 
-    /// True if no command waits for room, for a scan or a verdict, or for another shard's part in a transaction.
+    /// True if no command waits for room, for a scan or a validation result, or for another shard's
+    /// part in a transaction.
     fn is_decided(&self) -> bool {
         self.gate.is_empty()
-            && self.waiting_room.is_empty()
+            && self.wait_queues.is_empty()
             && self.queues.fanouts.is_empty()
             && self.producers.is_idle()
             && self.joins.is_empty()
@@ -1013,15 +1026,15 @@ impl Shard {
         &self.journal.state().topics.catalog
     }
 
-    pub fn figures(&self) -> ShardFigures {
-        let mut figures = self.journal.figures();
-        figures.parked_publishes = self.gate.parked_count();
-        figures.paused_senders = self.gate.pause_count();
-        figures.duplicate_publishes = self.producers.duplicate_count();
-        figures.transactions = self.transactions.figures(&self.journal);
-        figures.malformed_batches += self.inbox.malformed_count;
-        self.queues.report(self.journal.state(), &mut figures);
-        figures
+    pub fn stats(&self) -> ShardStats {
+        let mut stats = self.journal.stats();
+        stats.parked_publishes = self.gate.parked_count();
+        stats.paused_senders = self.gate.pause_count();
+        stats.duplicate_publishes = self.producers.duplicate_count();
+        stats.transactions = self.transactions.stats(&self.journal);
+        stats.malformed_batches += self.inbox.malformed_count;
+        self.queues.report(self.journal.state(), &mut stats);
+        stats
     }
 
     /// The bytes that this shard stores for each namespace with a quota of stored bytes.
@@ -1066,9 +1079,9 @@ impl Shard {
         self.leases.with(now, &mut self.journal, &mut self.queues)
     }
 
-    fn follows(&mut self, now: Now) -> FollowOps<'_> {
-        let Shard { follows, journal, placements, queues, .. } = self;
-        FollowOps { now, follows, journal, placements, queues }
+    fn replication(&mut self, now: Now) -> ReplicationOps<'_> {
+        let Shard { replication, journal, placements, queues, .. } = self;
+        ReplicationOps { now, replication, journal, placements, queues }
     }
 
     fn placements(&mut self) -> PlacementOps<'_> {

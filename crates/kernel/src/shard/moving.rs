@@ -18,14 +18,14 @@ use super::queues::{MovedQueues, Taker};
 use super::transactions::MovedTransactions;
 use crate::api::command::{Command, Ctx};
 use crate::api::lease::LeaseError;
-use crate::api::live_state::{self, Arrival, Fallback, Holders, Position, read_ctx, renew_ctx, write_ctx};
+use crate::api::live_state::{self, Arrival, ConnectionNodes, Fallback, Position, read_ctx, renew_ctx, write_ctx};
 use crate::api::reply::Reply;
 use crate::journal::{Inheritance, MovedJournal, QueueIo, Starved};
 use crate::limits::backpressure::{MovedSenders, Parked, Senders};
 use crate::log::producers::Gaps;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::planted::{Bug, planted};
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 use std::collections::BTreeSet;
 
 /// A change of a topic waits this long for its siblings, which may be moving too. The change is then in doubt.
@@ -34,14 +34,14 @@ const SIBLINGS_MS_MAX: u64 = 250;
 #[derive(BorshSerialize, BorshDeserialize)]
 struct LiveState {
     left_us: u64,
-    holders: Holders,
+    connections: ConnectionNodes,
     journal: MovedJournal,
     queues: MovedQueues,
     leases: MovedLeases,
     transactions: MovedTransactions,
     gaps: Gaps,
     senders: MovedSenders,
-    /// The commands that have had no effect yet, in the order of each holder.
+    /// The commands that have had no effect yet, in the order of each connection.
     commands: Vec<Carried>,
     takers: Vec<Taker>,
 }
@@ -50,7 +50,7 @@ struct LiveState {
 struct Carried {
     #[borsh(serialize_with = "write_ctx", deserialize_with = "read_ctx")]
     ctx: Ctx,
-    ticket: Ticket,
+    request_id: RequestId,
     command: Command,
 }
 
@@ -58,7 +58,7 @@ struct Carried {
 pub(super) struct Moving {
     step: Step,
     /// The outcome of the open, until the driver takes the outcome.
-    inherited: Option<Result<Holders, Fallback>>,
+    inherited: Option<Result<ConnectionNodes, Fallback>>,
     arriving: Option<Box<Arriving>>,
 }
 
@@ -78,7 +78,7 @@ enum Step {
         is_done: bool,
     },
     Finishing {
-        holders: Holders,
+        connections: ConnectionNodes,
         siblings_until_us: Option<u64>,
     },
     /// The state of this size is on its way to the bucket.
@@ -132,12 +132,12 @@ impl Shard {
 
     /// Like [`Shard::quiesce`], but leaves the live state in the bucket, with the parked commands.
     ///
-    /// `holders` lists every holder that has had no `Gone`. [`Shard::left_state`] tells the outcome.
-    pub fn quiesce_for_move(&mut self, now: Now, holders: Holders) {
+    /// `connections` lists every connection that has had no `Gone`. [`Shard::left_state`] tells the outcome.
+    pub fn quiesce_for_move(&mut self, now: Now, connections: ConnectionNodes) {
         self.quiesce();
         if matches!(self.moving.step, Step::Exporting { .. }) {
             self.moving.step =
-                Step::Finishing { holders, siblings_until_us: Some(now.mono_us_after_ms(SIBLINGS_MS_MAX)) };
+                Step::Finishing { connections, siblings_until_us: Some(now.mono_us_after_ms(SIBLINGS_MS_MAX)) };
         }
     }
 
@@ -188,7 +188,7 @@ impl Shard {
     fn finish_decisions(&mut self, now: Now) -> bool {
         self.end_fanouts(now);
         self.abandon_role_changes();
-        self.follows(now).turn_away();
+        self.replication(now).turn_away();
         self.journal.release_held();
         self.transactions(now).release_held(None);
         if let Step::Finishing { siblings_until_us, .. } = &mut self.moving.step {
@@ -204,12 +204,12 @@ impl Shard {
     }
 
     fn capture(&mut self, now: Now) {
-        let Step::Finishing { holders, .. } = std::mem::take(&mut self.moving.step) else { return };
+        let Step::Finishing { connections, .. } = std::mem::take(&mut self.moving.step) else { return };
         let (queues, mut takers) = self.queues().capture(now);
         let Shard {
             journal,
             gate,
-            waiting_room,
+            wait_queues,
             producers,
             leases,
             transactions,
@@ -221,44 +221,44 @@ impl Shard {
             // The next owner continues from the stored orders.
             mirrors: _,
             // A link compares again with the next owner.
-            follows: _,
+            replication: _,
             // No command waits for a sync once every decision is durable.
             observers: _,
             is_quiescing: _,
             moving: _,
-            log_room: _,
+            log_capacity: _,
         } = self;
         let senders = gate.senders().hand_over();
         // The commands that have come furthest go first.
         let mut commands = Vec::new();
-        let mut carry = |ctx, ticket, command| commands.push(Carried { ctx, ticket, command });
+        let mut carry = |ctx, request_id, command| commands.push(Carried { ctx, request_id, command });
         for batch in joins.take_overdue(u64::MAX) {
-            carry(batch.ctx, batch.ticket, Command::Publish(batch.publish));
+            carry(batch.ctx, batch.request_id, Command::Publish(batch.publish));
         }
         let (moved_journal, starved) = journal.capture();
-        for (holder, work) in starved {
+        for (connection, work) in starved {
             match work {
-                Starved::Command(ticket, asked) => carry(asked.0, ticket, asked.1),
-                Starved::Take { ticket, queue, how } => takers.push(Taker { queue, holder, ticket, how }),
+                Starved::Command(request_id, asked) => carry(asked.0, request_id, asked.1),
+                Starved::Take { request_id, queue, how } => takers.push(Taker { queue, connection, request_id, how }),
                 // A router repeats a search. Polls and consumers stay in their parts.
                 Starved::Find(..) | Starved::Poll(..) | Starved::Consumer { .. } => {}
             }
         }
-        waiting_room.wake_all();
-        while let Some((ctx, ticket, command)) = waiting_room.pop() {
-            carry(ctx, ticket, command);
+        wait_queues.wake_all();
+        while let Some((ctx, request_id, command)) = wait_queues.pop() {
+            carry(ctx, request_id, command);
         }
-        while let Some(Parked { ctx, ticket, command, deadline_us, .. }) = gate.take() {
+        while let Some(Parked { ctx, request_id, command, deadline_us, .. }) = gate.take() {
             let left_ms = deadline_us.map(|deadline_us| (deadline_us.saturating_sub(now.mono_us) / 1000) as u32);
             let command = match command {
                 Command::Publish(publish) => crate::limits::overload::publish_within(publish, left_ms),
                 command => command,
             };
-            carry(ctx, ticket, command);
+            carry(ctx, request_id, command);
         }
         let state = LiveState {
             left_us: now.mono_us,
-            holders,
+            connections,
             journal: moved_journal,
             queues,
             leases: leases.hand_over(),
@@ -298,10 +298,10 @@ impl Shard {
 
 // The next owner.
 impl Shard {
-    /// Returns, once, the holders that the shard knows from its former owner. `None` if nobody has left a state.
+    /// Returns, once, the connections that the shard knows from its former owner. `None` if nobody has left a state.
     ///
-    /// The driver must send `Gone` for each of these holders that has ended.
-    pub fn take_inherited(&mut self) -> Option<Result<Holders, Fallback>> {
+    /// The driver must send `Gone` for each of these connections that has ended.
+    pub fn take_inherited(&mut self) -> Option<Result<ConnectionNodes, Fallback>> {
         self.moving.inherited.take()
     }
 
@@ -318,12 +318,12 @@ impl Shard {
     }
 
     /// Sets `kept` to the numbers of the scratch blobs that the shard needs.
-    fn restore(&mut self, now: Now, state: LiveState, kept: &mut BTreeSet<u64>) -> Result<Holders, Fallback> {
-        let LiveState { left_us, holders, journal, queues, leases, transactions, gaps, senders, commands, takers } =
+    fn restore(&mut self, now: Now, state: LiveState, kept: &mut BTreeSet<u64>) -> Result<ConnectionNodes, Fallback> {
+        let LiveState { left_us, connections, journal, queues, leases, transactions, gaps, senders, commands, takers } =
             state;
         let arrival = Arrival { left_us, now };
         if let Err(why) = self.journal.take_over(arrival, journal) {
-            holders.iter().for_each(|(holder, _)| self.gone(now, *holder));
+            connections.iter().for_each(|(connection, _)| self.gone(now, *connection));
             return Err(why);
         }
         *kept = self.queues().take_over(arrival, queues);
@@ -332,7 +332,7 @@ impl Shard {
         self.producers.take_over(gaps);
         *self.gate.senders() = Senders::take_over(senders);
         self.moving.arriving = Some(Box::new(Arriving { now, commands, takers }));
-        Ok(holders)
+        Ok(connections)
     }
 
     /// Admits the carried commands, once the first access tables have come. No new command has come before.
@@ -340,16 +340,16 @@ impl Shard {
         let Some(arriving) = self.moving.arriving.take() else { return };
         let Arriving { now, commands, takers } = *arriving;
         takers.into_iter().for_each(|taker| self.queues().take_again(now, taker));
-        for Carried { mut ctx, ticket, mut command } in commands {
+        for Carried { mut ctx, request_id, mut command } in commands {
             let state = self.journal.state();
             renew_ctx(&mut ctx, &state.published_access);
             let compilers = state.coordinators.values().filter_map(|hosted| hosted.machine.filter_of());
             if let Command::Acquire(acquire) = &mut command
                 && !acquire.compile_filter(compilers)
             {
-                self.journal.reply_now(ctx.holder, ticket, Reply::Acquired(Err(LeaseError::Invalid)));
+                self.journal.reply_now(ctx.connection, request_id, Reply::Acquired(Err(LeaseError::Invalid)));
             } else {
-                self.submit(now, &ctx, ticket, command);
+                self.submit(now, &ctx, request_id, command);
             }
         }
         self.gate.senders().forget_idle();

@@ -12,10 +12,10 @@ use crate::api::command::{Command, Ctx};
 use crate::api::lease::Source;
 use crate::api::reply::Reply;
 use crate::journal::Journal;
-use model::{HolderId, Lsn, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, PartitionId, RequestId};
 use std::collections::BTreeMap;
 
-type Observer = (Ctx, Ticket, Command);
+type Observer = (Ctx, RequestId, Command);
 
 /// The waiting commands, by the frame whose sync releases them.
 #[derive(Debug, Default)]
@@ -32,11 +32,11 @@ impl Observers {
         &mut self,
         journal: &mut Journal,
         ctx: &Ctx,
-        ticket: Ticket,
+        request_id: RequestId,
         command: Command,
     ) -> Option<Command> {
         let Some(frame) = awaited_frame(journal, &command) else { return Some(command) };
-        let observer = (ctx.clone(), ticket, command);
+        let observer = (ctx.clone(), request_id, command);
         if journal.has_failed() {
             refuse(journal, &observer);
         } else {
@@ -54,10 +54,11 @@ impl Observers {
         std::mem::replace(&mut self.0, later).into_values().flatten().collect()
     }
 
-    /// Refuses the commands of a holder that has left, because they must not leave a watch or a lease behind.
-    pub(super) fn holder_gone(&mut self, journal: &mut Journal, holder: HolderId) {
+    /// Refuses the commands of a connection that has left, because they must not leave a watch or a lease behind.
+    pub(super) fn connection_gone(&mut self, journal: &mut Journal, connection: ConnectionId) {
         for line in self.0.values_mut() {
-            line.extract_if(.., |(ctx, ..)| ctx.holder == holder).for_each(|observer| refuse(journal, &observer));
+            line.extract_if(.., |(ctx, ..)| ctx.connection == connection)
+                .for_each(|observer| refuse(journal, &observer));
         }
     }
 }
@@ -82,8 +83,8 @@ fn awaited_frame(journal: &Journal, command: &Command) -> Option<Lsn> {
     }
 }
 
-fn refuse(journal: &mut Journal, (ctx, ticket, command): &Observer) {
+fn refuse(journal: &mut Journal, (ctx, request_id, command): &Observer) {
     if let Some(reply) = Reply::in_doubt(command) {
-        journal.reply_now(ctx.holder, *ticket, reply);
+        journal.reply_now(ctx.connection, *request_id, reply);
     }
 }

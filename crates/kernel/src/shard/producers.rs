@@ -24,7 +24,7 @@ use crate::shard::queues::Queues;
 use crate::state::State;
 use model::batch::Keys;
 use model::planted::{Bug, planted};
-use model::{LeaderEpoch, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, Ticket};
+use model::{LeaderEpoch, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, RequestId};
 use std::collections::BTreeMap;
 
 /// Maximum total size of the batches in key checks.
@@ -39,7 +39,7 @@ pub(super) struct Producers {
     ids: ProducerIds,
     gaps: Gaps,
     /// Publishes whose keys are being checked off the shard, by the number of the scan.
-    scanning: BTreeMap<u64, (Ctx, Ticket, Publish)>,
+    scanning: BTreeMap<u64, (Ctx, RequestId, Publish)>,
     scanning_bytes: usize,
     scan_next: u64,
     duplicate_count: u64,
@@ -69,7 +69,7 @@ impl Producers {
     }
 
     /// Remembers a refusal that the producer will retry, so that its later batches cannot overtake this batch.
-    pub(super) fn note_refusal(&mut self, state: &State, publish: &Publish) {
+    pub(super) fn track_refusal(&mut self, state: &State, publish: &Publish) {
         self.gaps.refused(publish.partition, state.partitions.get(publish.partition), publish.batch.header());
     }
 
@@ -102,14 +102,14 @@ impl Producers {
 }
 
 impl ProducerOps<'_> {
-    pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
+    pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
         let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
             // With several shards, the partition's placement may still be in flight.
             if self.journal.config().shard_count > 1 {
                 self.producers.gaps.refused(publish.partition, None, publish.batch.header());
             }
             let reply = Reply::Published(Err(PublishError::NotFound));
-            return self.journal.reply_after(self.journal.state().placement_lsn, ctx.holder, ticket, reply);
+            return self.journal.reply_after(self.journal.state().placement_lsn, ctx.connection, request_id, reply);
         };
         let start = partition.start;
         let visible_start = partition.visible_start;
@@ -122,7 +122,7 @@ impl ProducerOps<'_> {
         {
             // An unknown producer may start at any sequence, so this recursion ends after one step.
             self.journal.log(Entry::ProducerForget { partition: publish.partition, producer });
-            return self.publish(now, ctx, ticket, publish);
+            return self.publish(now, ctx, request_id, publish);
         }
         if matches!(decision, append::Decision::Append(..))
             && let Some(expected) = self.producers.gaps.expected(partition, publish.batch.header())
@@ -130,28 +130,28 @@ impl ProducerOps<'_> {
             decision = append::Decision::Refuse(PublishError::OutOfSequence { expected });
         }
         let begins = matches!(decision, append::Decision::Append(..)) && is_first_of_transaction(partition, publish);
-        if begins && let Err(full) = self.journal.check_transaction_room(ctx, partition) {
+        if begins && let Err(full) = self.journal.check_transaction_capacity(ctx, partition) {
             self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
             decision = append::Decision::Refuse(PublishError::Full(full));
         }
         match decision {
             append::Decision::Append(base_offset, leader_epoch) => {
                 if !self.queues.with(self.journal).can_feed(now, publish) {
-                    self.producers.note_refusal(self.journal.state(), publish);
-                    self.journal.note_refusal(Refusal::Stalled);
+                    self.producers.track_refusal(self.journal.state(), publish);
+                    self.journal.track_refusal(Refusal::Stalled);
                     let error = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
-                    return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+                    return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
                 }
                 if begins {
                     self.journal.charge_transactions(ctx, publish.partition);
                 }
                 let published = Published { base_offset, start, duplicate: false };
                 if ack == Ack::Written {
-                    return self.publish_written(now, (ctx, ticket), publish, published, leader_epoch);
+                    return self.publish_written(now, (ctx, request_id), publish, published, leader_epoch);
                 }
                 let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
                 let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };
-                self.journal.published_after(after, ctx.holder, ticket, published);
+                self.journal.published_after(after, ctx.connection, request_id, published);
             }
             append::Decision::Repeat(base_offset) => {
                 // If the original is not durable yet, it is still in the tail. A duplicate never gets an early reply.
@@ -163,14 +163,14 @@ impl ProducerOps<'_> {
                 self.producers.duplicate_count += 1;
                 // Report the visible start, because this reply does not wait for later trims.
                 let published = Published { base_offset, start: visible_start, duplicate: true };
-                self.journal.published_after(after, ctx.holder, ticket, published);
+                self.journal.published_after(after, ctx.connection, request_id, published);
             }
             append::Decision::Refuse(error) => {
                 if error == PublishError::KeysUnknown {
                     // The retry must be appended before the producer's later batches.
                     self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
                 }
-                self.journal.reply_after(last_lsn, ctx.holder, ticket, Reply::Published(Err(error)));
+                self.journal.reply_after(last_lsn, ctx.connection, request_id, Reply::Published(Err(error)));
             }
         }
     }
@@ -180,26 +180,26 @@ impl ProducerOps<'_> {
     fn publish_written(
         &mut self,
         now: Now,
-        (ctx, ticket): (&Ctx, Ticket),
+        (ctx, request_id): (&Ctx, RequestId),
         publish: &Publish,
         published: Published,
         leader_epoch: LeaderEpoch,
     ) {
         match self.queues.with(self.journal).append_written(now, publish, (published.base_offset, leader_epoch)) {
-            (lsn, Ack::Synced) => self.journal.published_after(lsn, ctx.holder, ticket, published),
+            (lsn, Ack::Synced) => self.journal.published_after(lsn, ctx.connection, request_id, published),
             (lsn, Ack::Written) => {
                 let receipt = Receipt::Published(published);
                 let bytes = publish.batch.bytes().len();
-                self.journal.reply_when_written(lsn, (ctx.holder, ticket), receipt, bytes);
+                self.journal.reply_when_written(lsn, (ctx.connection, request_id), receipt, bytes);
             }
         }
     }
 
     /// Handles `Condition::Stored`: acknowledges a duplicate and rejects anything else. Never appends.
-    pub(super) fn publish_stored(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
+    pub(super) fn publish_stored(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
         use append::Decision::{Append, Refuse};
         if self.journal.has_failed() {
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(PublishError::LogFailed)));
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(PublishError::LogFailed)));
         }
         let partition = self.journal.state().partitions.get(publish.partition);
         let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, publish));
@@ -210,13 +210,18 @@ impl ProducerOps<'_> {
                 | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown)
                 | Refuse(PublishError::NotInTransaction),
             ) => {
-                self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(PublishError::NotStored)));
+                self.journal.reply_after(
+                    after,
+                    ctx.connection,
+                    request_id,
+                    Reply::Published(Err(PublishError::NotStored)),
+                );
             }
-            _ => self.publish(now, ctx, ticket, publish),
+            _ => self.publish(now, ctx, request_id, publish),
         }
     }
 
-    pub(super) fn init_producer(&mut self, ctx: &Ctx, ticket: Ticket) {
+    pub(super) fn init_producer(&mut self, ctx: &Ctx, request_id: RequestId) {
         let allowed =
             ctx.allows(Resource::Namespace, Action::InitProducer) || ctx.may(Resource::SomeTopic, Action::Write);
         let refused = if !allowed {
@@ -227,21 +232,26 @@ impl ProducerOps<'_> {
             None
         };
         if let Some(error) = refused {
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Producer(Err(error)));
         }
-        if self.producers.ids.is_used_up() && !self.journal.has_room() {
-            let error = match self.journal.note_no_room() {
+        if self.producers.ids.is_used_up() && !self.journal.has_capacity() {
+            let error = match self.journal.track_no_capacity() {
                 true => ProducerError::StorageFull,
                 false => ProducerError::Overloaded { retry_after_ms: crate::limits::backpressure::DELAY_MS_MAX as u32 },
             };
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Producer(Err(error)));
         }
         let ready = ProducerReady { id: self.producers.issue_id(self.journal), epoch: ProducerEpoch(0) };
-        self.journal.reply_after(self.journal.state().producer_ids_lsn, ctx.holder, ticket, Reply::Producer(Ok(ready)));
+        self.journal.reply_after(
+            self.journal.state().producer_ids_lsn,
+            ctx.connection,
+            request_id,
+            Reply::Producer(Ok(ready)),
+        );
     }
 
     /// Starts a scan for records without a key. Returns the publish if its answer does not depend on the keys.
-    pub(super) fn check_keys(&mut self, ctx: &Ctx, ticket: Ticket, publish: Publish) -> Option<Publish> {
+    pub(super) fn check_keys(&mut self, ctx: &Ctx, request_id: RequestId, publish: Publish) -> Option<Publish> {
         let partition = self.journal.state().partitions.get(publish.partition);
         let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, &publish));
         if decision != Some(append::Decision::Refuse(PublishError::KeysUnknown)) {
@@ -250,31 +260,31 @@ impl ProducerOps<'_> {
         let producers = &mut *self.producers;
         let bytes = producers.scanning_bytes + publish.batch.bytes().len();
         if producers.scanning_bytes > 0 && bytes > KEYS_BYTES_MAX {
-            producers.note_refusal(self.journal.state(), &publish);
+            producers.track_refusal(self.journal.state(), &publish);
             let shard = self.journal.config().shard;
             ctx.refused(format_args!("shard {shard}"), "key checks", "the batch is refused: too many batches wait");
             let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
-            self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+            self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
             return None;
         }
         let scan = Scan { number: producers.scan_next, task: ScanFor::Keys(publish.batch.clone()) };
         producers.scan_next += 1;
         producers.scanning_bytes = bytes;
-        producers.scanning.insert(scan.number, (ctx.clone(), ticket, publish));
+        producers.scanning.insert(scan.number, (ctx.clone(), request_id, publish));
         self.journal.emit_after(Lsn(0), Effect::Work(Work::Scan(scan)));
         None
     }
 
     /// Ends a scan for keys. Returns the publish if every record has a key, and refuses the publish otherwise.
-    pub(super) fn keys_scanned(&mut self, number: u64, keys: Keys) -> Option<(Ctx, Ticket, Publish)> {
-        let (ctx, ticket, publish) = self.producers.scanning.remove(&number)?;
+    pub(super) fn keys_scanned(&mut self, number: u64, keys: Keys) -> Option<(Ctx, RequestId, Publish)> {
+        let (ctx, request_id, publish) = self.producers.scanning.remove(&number)?;
         self.producers.scanning_bytes -= publish.batch.bytes().len();
         let error = match keys {
-            Keys::All => return Some((ctx, ticket, Publish { has_keys: true, ..publish })),
+            Keys::All => return Some((ctx, request_id, Publish { has_keys: true, ..publish })),
             Keys::Missing { offset_deltas } => PublishError::KeyMissing { records: offset_deltas },
             Keys::Malformed => PublishError::Malformed,
         };
-        self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+        self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
         None
     }
 }
@@ -297,7 +307,7 @@ fn is_first_of_transaction(partition: &Partition, publish: &Publish) -> bool {
 
 /// The partition of a batch that lacks only its transaction's join, and whose writer joins by itself.
 pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &Publish) -> Option<&'a Partition> {
-    publish.writer.as_ref().filter(|writer| writer.joins && publish.batch.header().transactional())?;
+    publish.transaction.as_ref().filter(|transaction| transaction.joins && publish.batch.header().transactional())?;
     let lacks_join = append::Decision::Refuse(PublishError::NotInTransaction);
     let partition = journal.state().partitions.get(publish.partition)?;
     (append::decide(partition, journal.epoch(), ctx, publish) == lacks_join).then_some(partition)
@@ -305,7 +315,7 @@ pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &P
 
 /// True if the publish is a duplicate or too large, and so needs no tail space. A parked duplicate could fall out of
 /// the dedupe window and lose its offset.
-pub(super) fn needs_no_room(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
+pub(super) fn needs_no_capacity(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
     let partition = journal.state().partitions.get(publish.partition);
     partition.is_some_and(|partition| {
         matches!(

@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Commands that wait behind an earlier command of their holder, which waits for a verdict or for a fan-out.
+//! Commands that wait behind an earlier command of their connection, which waits for a validation
+//! result or for a fan-out.
 //!
-//! Owns: one line for each such holder. Must not know: the questions, or how a command is carried out.
+//! Owns: one wait queue for each such connection. Must not know: the requests, or how a command is carried out.
 //!
-//! Invariant: a holder's commands leave in their order. No holder waits for another holder.
-//! Bound: a holder pauses beyond `LINE_BYTES_MAX`, and pays for its line as for parked commands.
+//! Invariant: a connection's commands leave in their order. No connection waits for another connection.
+//! Bound: a connection pauses beyond `WAIT_QUEUE_BYTES_MAX`, and pays for its wait queue as for parked commands.
 
 use crate::api::command::{Command, Ctx};
 use crate::limits::backpressure::batch_bytes;
-use model::{HolderId, Ticket};
+use model::{ConnectionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub(super) const LINE_BYTES_MAX: u64 = 1024 * 1024;
+pub(super) const WAIT_QUEUE_BYTES_MAX: u64 = 1024 * 1024;
 const COMMAND_OVERHEAD_BYTES: u64 = 256;
 
-pub(super) type Waiting = (Ctx, Ticket, Command);
+pub(super) type Waiting = (Ctx, RequestId, Command);
 
 #[derive(Debug, Default)]
-pub(super) struct WaitingRoom {
-    /// Each line with its size.
-    lines: BTreeMap<HolderId, (VecDeque<Waiting>, u64)>,
-    /// The holders whose first command may go on.
-    ready: BTreeSet<HolderId>,
+pub(super) struct WaitQueues {
+    /// Each wait queue with its size.
+    wait_queues: BTreeMap<ConnectionId, (VecDeque<Waiting>, u64)>,
+    /// The connections whose first command may go on.
+    ready: BTreeSet<ConnectionId>,
     bytes: u64,
 }
 
@@ -34,66 +35,66 @@ fn weight_bytes(command: &Command) -> u64 {
     batch_bytes(command).unwrap_or(other_bytes) as u64 + COMMAND_OVERHEAD_BYTES
 }
 
-impl WaitingRoom {
+impl WaitQueues {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
+        self.wait_queues.is_empty()
     }
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub(super) fn has(&self, holder: HolderId) -> bool {
-        self.lines.contains_key(&holder)
+    pub(super) fn has(&self, connection: ConnectionId) -> bool {
+        self.wait_queues.contains_key(&connection)
     }
 
-    /// Appends a command to its holder's line. Returns the size of that line.
+    /// Appends a command to its connection's wait queue. Returns the size of that wait queue.
     pub(super) fn push(&mut self, waiting: Waiting) -> u64 {
         let bytes = weight_bytes(&waiting.2);
-        let (line, line_bytes) = self.lines.entry(waiting.0.holder).or_default();
+        let (wait_queue, wait_queue_bytes) = self.wait_queues.entry(waiting.0.connection).or_default();
         self.bytes += bytes;
-        *line_bytes += bytes;
-        line.push_back(waiting);
-        *line_bytes
+        *wait_queue_bytes += bytes;
+        wait_queue.push_back(waiting);
+        *wait_queue_bytes
     }
 
-    /// Returns a command of `pop` to the front, where the command waits for the next verdicts.
+    /// Returns a command of `pop` to the front, where the command waits for the next validation results.
     pub(super) fn put_back(&mut self, waiting: Waiting) {
-        let holder = waiting.0.holder;
+        let connection = waiting.0.connection;
         self.push(waiting);
-        self.lines.entry(holder).or_default().0.rotate_right(1);
-        self.ready.remove(&holder);
+        self.wait_queues.entry(connection).or_default().0.rotate_right(1);
+        self.ready.remove(&connection);
     }
 
-    pub(super) fn wake(&mut self, holder: HolderId) {
-        if self.has(holder) {
-            self.ready.insert(holder);
+    pub(super) fn wake(&mut self, connection: ConnectionId) {
+        if self.has(connection) {
+            self.ready.insert(connection);
         }
     }
 
     pub(super) fn wake_all(&mut self) {
-        self.ready.extend(self.lines.keys());
+        self.ready.extend(self.wait_queues.keys());
     }
 
-    /// Takes the first command of a woken holder.
+    /// Takes the first command of a woken connection.
     pub(super) fn pop(&mut self) -> Option<Waiting> {
         self.pop_unless(|_| false)
     }
 
-    /// Like `pop`, and skips the blocked holders.
-    pub(super) fn pop_unless(&mut self, is_blocked: impl Fn(HolderId) -> bool) -> Option<Waiting> {
-        self.pop_of(self.ready.iter().copied().find(|holder| !is_blocked(*holder))?)
+    /// Like `pop`, and skips the blocked connections.
+    pub(super) fn pop_unless(&mut self, is_blocked: impl Fn(ConnectionId) -> bool) -> Option<Waiting> {
+        self.pop_of(self.ready.iter().copied().find(|connection| !is_blocked(*connection))?)
     }
 
-    pub(super) fn pop_of(&mut self, holder: HolderId) -> Option<Waiting> {
-        let (line, line_bytes) = self.lines.get_mut(&holder)?;
-        let waiting = line.pop_front()?;
-        *line_bytes -= weight_bytes(&waiting.2);
+    pub(super) fn pop_of(&mut self, connection: ConnectionId) -> Option<Waiting> {
+        let (wait_queue, wait_queue_bytes) = self.wait_queues.get_mut(&connection)?;
+        let waiting = wait_queue.pop_front()?;
+        *wait_queue_bytes -= weight_bytes(&waiting.2);
         self.bytes -= weight_bytes(&waiting.2);
-        if line.is_empty() {
-            self.lines.remove(&holder);
-            self.ready.remove(&holder);
+        if wait_queue.is_empty() {
+            self.wait_queues.remove(&connection);
+            self.ready.remove(&connection);
         }
         Some(waiting)
     }

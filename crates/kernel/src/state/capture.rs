@@ -7,10 +7,10 @@
 //! A cut increments the generation. An uncaptured object is then encoded *before* its next change, and the rest are
 //! encoded in slices. The capture therefore equals the state at the cut, without a pause.
 //!
-//! Topics, hosted topics and notes are few and small, so the cut takes them immediately, by reference where possible.
-//! Routing state may be large, but its snapshot is O(1) and is encoded in slices.
+//! Topics, hosted topics and key-value pairs are few and small, so the cut takes them immediately, by reference where
+//! possible. Routing state may be large, but its snapshot is O(1) and is encoded in slices.
 
-use crate::api::coordinator::{Coordinator, Note};
+use crate::api::coordinator::{Coordinator, KvPair};
 use crate::catalog::Topic;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::object;
@@ -36,7 +36,7 @@ pub struct Changes {
     gone: Vec<PartitionId>,
     topics: BTreeSet<TopicId>,
     hosted: BTreeSet<TopicId>,
-    notes: BTreeSet<(u8, Bytes)>,
+    pairs: BTreeSet<(u8, Bytes)>,
     pub(crate) routes: RoutesChanged,
     capture: Option<Capture>,
 }
@@ -57,11 +57,11 @@ struct Capture {
     out: Vec<Captured>,
 }
 
-/// Encodes a routed topic or a binding.
+/// Encodes an exchange or a binding.
 pub(super) fn written_route(survivor: &DurableRoute<'_>) -> (ObjectKey, Vec<u8>) {
     match survivor {
-        DurableRoute::RoutedTopic(namespace, routed_topic) => {
-            (object::key_routed_topic(routed_topic.id), object::encode_routed_topic(*namespace, routed_topic))
+        DurableRoute::Exchange(namespace, exchange) => {
+            (object::key_exchange(exchange.id), object::encode_exchange(*namespace, exchange))
         }
         DurableRoute::Binding(binding) => (object::key_binding(binding.number), object::encode_binding(binding)),
     }
@@ -121,20 +121,20 @@ impl Changes {
         self.hosted.insert(id);
     }
 
-    pub(crate) fn note(&mut self, which: u8, key: &Bytes) {
-        self.notes.insert((which, key.clone()));
+    pub(crate) fn pair(&mut self, which: u8, key: &Bytes) {
+        self.pairs.insert((which, key.clone()));
     }
 }
 
-/// A coordinator's notes, sorted by key.
-pub(crate) fn notes_of(machine: &dyn Coordinator) -> BTreeMap<Bytes, Bytes> {
-    let mut notes = BTreeMap::new();
-    machine.snapshot(&mut |note: Note| {
-        if let Some(value) = note.value {
-            notes.insert(note.key, value);
+/// A coordinator's key-value pairs, sorted by key.
+pub(crate) fn pairs_of(machine: &dyn Coordinator) -> BTreeMap<Bytes, Bytes> {
+    let mut pairs = BTreeMap::new();
+    machine.snapshot(&mut |pair: KvPair| {
+        if let Some(value) = pair.value {
+            pairs.insert(pair.key, value);
         }
     });
-    notes
+    pairs
 }
 
 impl State {
@@ -150,7 +150,7 @@ impl State {
         let gone = std::mem::take(&mut changes.gone);
         let topics = std::mem::take(&mut changes.topics);
         let hosted = std::mem::take(&mut changes.hosted);
-        let notes = std::mem::take(&mut changes.notes);
+        let pairs = std::mem::take(&mut changes.pairs);
         let routes = std::mem::take(&mut changes.routes);
         let mut capture = Capture {
             is_base,
@@ -170,9 +170,9 @@ impl State {
             capture.topics = self.topics.all().cloned().collect();
             capture.hosted = self.hosted.values().map(|topic| topic.hosted.clone()).collect();
             for (which, coordinator) in &self.coordinators {
-                coordinator.machine.snapshot(&mut |note| {
-                    let value = note.value.map(|value| value.to_vec());
-                    capture.out.push((object::key_note(*which, &note.key), value));
+                coordinator.machine.snapshot(&mut |pair| {
+                    let value = pair.value.map(|value| value.to_vec());
+                    capture.out.push((object::key_pair(*which, &pair.key), value));
                 });
             }
         } else {
@@ -188,16 +188,16 @@ impl State {
                     None => capture.out.push((object::key_hosted(id), None)),
                 }
             }
-            for id in routes.routed_topics {
+            for id in routes.exchanges {
                 let written = self.routes.survivor(id).map(|survivor| written_route(&survivor).1);
-                capture.out.push((object::key_routed_topic(id), written));
+                capture.out.push((object::key_exchange(id), written));
             }
             capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
-            for (which, key) in notes {
+            for (which, key) in pairs {
                 let coordinator = self.coordinators.get(&which);
                 let value =
-                    coordinator.and_then(|coordinator| coordinator.machine.note(&key)).map(|value| value.to_vec());
-                capture.out.push((object::key_note(which, &key), value));
+                    coordinator.and_then(|coordinator| coordinator.machine.pair(&key)).map(|value| value.to_vec());
+                capture.out.push((object::key_pair(which, &key), value));
             }
         }
         self.changes.capture = Some(capture);

@@ -6,7 +6,7 @@
 //!
 //! A checkpoint stores the ledgers with their partition, and dropping the partition drops the ledgers.
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::ledger::group::Delta;
 use crate::limits::footprint::Tally;
 use crate::log::partition::{HostedLedger, Partition};
@@ -27,7 +27,7 @@ pub struct LedgerIndex {
     pub partitions: BTreeSet<PartitionId>,
     /// Estimated memory of all ledgers.
     pub bytes: u64,
-    /// The same memory by payer.
+    /// The same memory by account.
     pub tally: Tally,
     /// The highest stamp of any ledger.
     pub stamp: u64,
@@ -45,8 +45,8 @@ impl LedgerIndex {
     fn resize(&mut self, hosted: &mut HostedLedger, bytes: u64) {
         let before_bytes = std::mem::replace(&mut hosted.counted_bytes, bytes);
         self.bytes = self.bytes + bytes - before_bytes;
-        if let Some(payer) = &hosted.payer {
-            payer.resize(&mut self.tally, before_bytes, bytes);
+        if let Some(account) = &hosted.account {
+            account.resize(&mut self.tally, before_bytes, bytes);
         }
     }
 
@@ -54,8 +54,8 @@ impl LedgerIndex {
     fn put(&mut self, lsn: Lsn, partition: &mut Partition, group: &Arc<str>, delta: &Delta) {
         self.partitions.insert(partition.id);
         let namespace = (partition.hosted.topic != TopicId::NONE).then_some(partition.hosted.namespace);
-        let payer = namespace.map(|namespace| Payer { namespace, user: None });
-        let new = || Box::new(HostedLedger { payer, ..HostedLedger::default() });
+        let account = namespace.map(|namespace| Account { namespace, user: None });
+        let new = || Box::new(HostedLedger { account, ..HostedLedger::default() });
         let hosted = partition.ledgers.get_or_insert_default().entry(group.clone()).or_insert_with(new);
         hosted.ledger.apply(delta);
         hosted.last_lsn = lsn;
@@ -95,15 +95,15 @@ impl State {
         }
     }
 
-    /// Changes a ledger's payer. The broker's own command takes no ledger away from a user.
-    pub(crate) fn charge_ledger(&mut self, id: PartitionId, group: &str, payer: Payer) {
+    /// Changes a ledger's account. The broker's own command takes no ledger away from a user.
+    pub(crate) fn charge_ledger(&mut self, id: PartitionId, group: &str, account: Account) {
         let Some(hosted) = self.partitions.get_mut(id).and_then(|found| found.ledgers.as_mut()?.get_mut(group)) else {
             return;
         };
-        if hosted.payer.as_ref().is_none_or(|before| payer.user.is_some() && *before != payer) {
+        if hosted.account.as_ref().is_none_or(|before| account.user.is_some() && *before != account) {
             let bytes = hosted.counted_bytes;
             self.ledgers.resize(hosted, 0);
-            hosted.payer = Some(payer);
+            hosted.account = Some(account);
             self.ledgers.resize(hosted, bytes);
         }
     }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A shard's durable state, and the one function that changes it.
 //!
-//! Owns: partitions, hosted topics, the cell catalog, routing state (`routes.rs`), id counters and coordinator notes.
+//! Owns: partitions, hosted topics, the home shard catalog, routing state (`routes.rs`), id counters and
+//! coordinator key-value pairs.
 //! Must not know: clocks, settings, randomness, callers, or the durable mark.
 //!
 //! The live path and replay call the same [`State::apply`]. It cannot fail, because every entry is already decided.
@@ -19,7 +20,7 @@ pub mod routes;
 pub(crate) mod stored;
 pub mod transactions;
 
-use crate::api::coordinator::{Coordinator, Note};
+use crate::api::coordinator::{Coordinator, KvPair};
 use crate::api::queue::VOLATILE_FROM;
 use crate::auth::Access;
 use crate::catalog::Catalog;
@@ -38,7 +39,7 @@ use crate::log::tail::TailEntry;
 use crate::log::transactions::Change;
 use crate::mirror::SiteRole;
 use crate::mirror::table::{SITES, SiteTable};
-use crate::tables::account_usage::{HOLDINGS, Holdings, Life, has_payers};
+use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use crate::tables::copy_positions::COPY_POSITIONS;
 use capture::Changes;
 use foldhash::fast::FixedState;
@@ -113,7 +114,7 @@ pub struct HostedTopic {
     pub partitions: BTreeSet<PartitionId>,
 }
 
-/// A coordinator, and the last frame that changed its notes.
+/// A coordinator, and the last frame that changed its key-value pairs.
 pub struct HostedCoordinator {
     pub machine: Box<dyn Coordinator>,
     pub last_lsn: Lsn,
@@ -125,9 +126,9 @@ pub struct State {
     pub applied: Lsn,
     pub partitions: Partitions,
     pub hosted: BTreeMap<TopicId, HostedTopic>,
-    /// The cell's topics, durable or not. Empty in a shard that is not a cell.
+    /// The home shard's topics, durable or not. Empty in a shard that is not a home shard.
     pub topics: Topics,
-    /// The cell's routed topics and bindings, including volatile ones.
+    /// The home shard's exchanges and bindings, including volatile ones.
     pub routes: Routes,
     /// The first unassigned partition id.
     pub partition_next: u64,
@@ -256,13 +257,13 @@ impl State {
                 for (which, coordinator) in &mut self.coordinators {
                     for key in coordinator.machine.forget_topic(*topic) {
                         coordinator.last_lsn = lsn;
-                        self.changes.note(*which, &key);
-                        forgotten.push((*which, Note { key, value: None }));
+                        self.changes.pair(*which, &key);
+                        forgotten.push((*which, KvPair { key, value: None }));
                     }
                 }
-                for (which, note) in &forgotten {
-                    self.count_note(*which, note);
-                    self.mark_note(*which, note);
+                for (which, pair) in &forgotten {
+                    self.count_pair(*which, pair);
+                    self.mark_pair(*which, pair);
                 }
             }
             Entry::PartitionPut { hosted, rows } => {
@@ -288,13 +289,13 @@ impl State {
                 }
             }
             Entry::Transactions { partition, change } => self.change_transactions(lsn, *partition, change),
-            Entry::Note { which, note } => {
+            Entry::KvPair { which, pair } => {
                 if let Some(coordinator) = self.coordinators.get_mut(which) {
                     coordinator.last_lsn = lsn;
-                    self.changes.note(*which, &note.key);
+                    self.changes.pair(*which, &pair.key);
                 }
-                self.fold_note(lsn, *which, note);
-                self.count_note(*which, note);
+                self.fold_pair(lsn, *which, pair);
+                self.count_pair(*which, pair);
             }
             Entry::QueuePut { namespace, queue } => self.put_queue(lsn, *namespace, queue),
             Entry::LedgerPut { partition, group, delta } => self.put_ledger(lsn, *partition, group, delta),
@@ -309,7 +310,8 @@ impl State {
         }
     }
 
-    /// One of the kernel's own coordinators. `None` in offline tools, which load notes without their machines.
+    /// One of the kernel's own coordinators. `None` in offline tools, which load key-value pairs
+    /// without their machines.
     pub(crate) fn machine<T: Coordinator>(&self, which: u8) -> Option<&T> {
         let machine: &dyn std::any::Any = &*self.coordinators.get(&which)?.machine;
         machine.downcast_ref()
@@ -327,44 +329,44 @@ impl State {
         self.sites().role(namespace)
     }
 
-    pub(crate) fn holdings(&self) -> Option<&Holdings> {
-        self.machine(HOLDINGS)
+    pub(crate) fn account_usage(&self) -> Option<&AccountUsage> {
+        self.machine(ACCOUNT_USAGE)
     }
 
-    pub(crate) fn holdings_mut(&mut self) -> Option<&mut Holdings> {
-        let machine: &mut dyn std::any::Any = &mut *self.coordinators.get_mut(&HOLDINGS)?.machine;
+    pub(crate) fn account_usage_mut(&mut self) -> Option<&mut AccountUsage> {
+        let machine: &mut dyn std::any::Any = &mut *self.coordinators.get_mut(&ACCOUNT_USAGE)?.machine;
         machine.downcast_mut()
     }
 
-    /// Enters a note into the holdings, or removes the note with its payer.
-    fn count_note(&mut self, which: u8, Note { key, value }: &Note) {
-        let Some(hosted) = self.coordinators.get(&which).filter(|_| has_payers(which)) else { return };
-        let bytes = value.as_ref().map(|value| hosted.machine.note_bytes(key, value));
-        let Some(holdings) = self.holdings_mut() else { return };
+    /// Enters a key-value pair into the holdings, or removes the pair with its account.
+    fn count_pair(&mut self, which: u8, KvPair { key, value }: &KvPair) {
+        let Some(hosted) = self.coordinators.get(&which).filter(|_| has_accounts(which)) else { return };
+        let bytes = value.as_ref().map(|value| hosted.machine.pair_bytes(key, value));
+        let Some(account_usage) = self.account_usage_mut() else { return };
         if let Some(bytes) = bytes {
-            holdings.put(which, Life::Durable, key, bytes);
-        } else if holdings.remove(which, Life::Durable, key).is_some() {
-            self.changes.note(HOLDINGS, &Holdings::key(which, key));
+            account_usage.put(which, Life::Durable, key, bytes);
+        } else if account_usage.remove(which, Life::Durable, key).is_some() {
+            self.changes.pair(ACCOUNT_USAGE, &AccountUsage::key(which, key));
         }
     }
 
     /// Applies a routing change. Volatile changes have no entry and call this directly.
     pub fn change_routes(&mut self, change: &RouteChange) {
         self.routes.apply(change, &mut self.changes.routes);
-        if let RouteChange::Put(namespace, routed_topic) = change {
-            self.join(*namespace, &routed_topic.name);
+        if let RouteChange::Put(namespace, exchange) = change {
+            self.join(*namespace, &exchange.name);
         }
     }
 
-    /// Links the partitioned topic `name` to the routed topic and the queue of the same name. Its log then receives
+    /// Links the partitioned topic `name` to the exchange and the queue of the same name. Its log then receives
     /// their records too.
     fn join(&mut self, namespace: NamespaceId, name: &Arc<str>) {
         let log = self.topics.catalog.routed_log(namespace, name);
         if let Some(queue) = self.queue_named(namespace, name) {
             self.join_queue(queue, log);
         }
-        if let Some(routed_topic) = self.routes.named(namespace, name).map(|routed_topic| routed_topic.id) {
-            self.routes.set_log(routed_topic, log);
+        if let Some(exchange) = self.routes.named(namespace, name).map(|exchange| exchange.id) {
+            self.routes.set_log(exchange, log);
         }
     }
 
@@ -509,12 +511,12 @@ impl State {
         self.dropped.push(*partition);
     }
 
-    /// Only a cell sees the deletion of a topic, but every shard with a partition has positions.
+    /// Only a home shard sees the deletion of a topic, but every shard with a partition has positions.
     fn forget_copy_positions(&mut self, topic: TopicId) {
         let Some(positions) = self.coordinators.get_mut(&COPY_POSITIONS) else { return };
         for key in positions.machine.forget_topic(topic) {
-            self.changes.note(COPY_POSITIONS, &key);
-            self.count_note(COPY_POSITIONS, &Note { key, value: None });
+            self.changes.pair(COPY_POSITIONS, &key);
+            self.count_pair(COPY_POSITIONS, &KvPair { key, value: None });
         }
     }
 
@@ -541,13 +543,13 @@ impl State {
                 Err(FormatError::damaged(0, format!("ledger on unknown partition {partition}")))
             }
             Entry::Transactions { partition: id, change } => match (self.partitions.get(*id), change) {
-                (Some(partition), Change::Owed { from }) if *from >= partition.next => {
+                (Some(partition), Change::PendingFeed { from }) if *from >= partition.next => {
                     Err(FormatError::damaged(0, format!("partition {id} owes records beyond its end")))
                 }
                 (Some(_), _) => Ok(()),
                 (None, _) => Err(FormatError::damaged(0, format!("transaction on unknown partition {id}"))),
             },
-            Entry::Note { which, .. } => self.check_coordinator(*which),
+            Entry::KvPair { which, .. } => self.check_coordinator(*which),
             Entry::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
                 Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
             }
@@ -571,19 +573,19 @@ impl State {
         }
     }
 
-    /// Passes a note to its coordinator, and to that coordinator's follower.
-    fn fold_note(&mut self, lsn: Lsn, which: u8, note: &Note) {
+    /// Passes a key-value pair to its coordinator, and to that coordinator's follower.
+    fn fold_pair(&mut self, lsn: Lsn, which: u8, pair: &KvPair) {
         let Some(coordinator) = self.coordinators.get_mut(&which) else { return };
-        coordinator.machine.apply(note);
+        coordinator.machine.apply(pair);
         if let Some(access) = coordinator.machine.access() {
             self.topics.set_access(lsn, access);
         }
         if which == SITES {
-            self.topics.catalog.fold_site_note(note);
+            self.topics.catalog.fold_site_pair(pair);
             self.topics.last_lsn = lsn;
         }
         if let Some(follower) = coordinator.machine.follower().and_then(|which| self.coordinators.get_mut(&which)) {
-            follower.machine.follow(note);
+            follower.machine.follow(pair);
         }
     }
 
@@ -603,15 +605,13 @@ impl State {
             Object::Partition(object) => self.load_partition(object)?,
             Object::Aborted(id, page) => self.load_aborted(id, page),
             Object::Spill { .. } | Object::Compacted(..) => {}
-            Object::Note { which, key, value } => {
+            Object::KvPair { which, key, value } => {
                 self.check_coordinator(which)?;
-                let note = Note { key: key.into(), value: Some(value.into()) };
-                self.count_note(which, &note);
-                self.fold_note(Lsn(0), which, &note);
+                let pair = KvPair { key: key.into(), value: Some(value.into()) };
+                self.count_pair(which, &pair);
+                self.fold_pair(Lsn(0), which, &pair);
             }
-            Object::RoutedTopic(namespace, routed_topic) => {
-                self.load_route(RouteChange::Put(namespace, Arc::new(routed_topic)))
-            }
+            Object::Exchange(namespace, exchange) => self.load_route(RouteChange::Put(namespace, Arc::new(exchange))),
             // Both ends are already loaded, because objects are sorted by kind.
             Object::Binding(binding) => self.load_route(RouteChange::Bind(Arc::new(binding))),
         }
@@ -619,19 +619,19 @@ impl State {
     }
 
     /// Reserves capacity for a checkpoint's partitions and queues, to avoid rehashing during the load.
-    pub(crate) fn make_room(&mut self, objects: &BTreeMap<ObjectKey, Vec<u8>>) {
+    pub(crate) fn free_capacity(&mut self, objects: &BTreeMap<ObjectKey, Vec<u8>>) {
         let partitions = objects.iter().filter(|(key, _)| key.kind == object::PARTITION);
         let (count, queues) = partitions.fold((0, 0), |(count, queues), (_, value)| {
             (count + 1, queues + usize::from(value.starts_with(&TopicId::NONE.0)))
         });
         self.partitions.by_id.reserve(count);
-        self.queue_names.make_room(queues);
+        self.queue_names.free_capacity(queues);
     }
 
     fn load_route(&mut self, change: RouteChange) {
         self.routes.apply(&change, &mut RoutesChanged::default());
-        if let RouteChange::Put(namespace, routed_topic) = change {
-            self.join(namespace, &routed_topic.name);
+        if let RouteChange::Put(namespace, exchange) = change {
+            self.join(namespace, &exchange.name);
         }
     }
 
@@ -703,8 +703,8 @@ impl State {
             take(key, value);
         });
         for (which, coordinator) in &self.coordinators {
-            for (key, value) in capture::notes_of(&*coordinator.machine) {
-                take(object::key_note(*which, &key), value.to_vec());
+            for (key, value) in capture::pairs_of(&*coordinator.machine) {
+                take(object::key_pair(*which, &key), value.to_vec());
             }
         }
     }

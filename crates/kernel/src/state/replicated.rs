@@ -9,8 +9,8 @@
 //! Bound: the marks of existing objects are bounded by those objects. The marks of deleted objects may take twice
 //! `DELETED_BYTES_MAX`. Beyond that size the shard forgets the mirror, whose link then compares again.
 
-use crate::api::coordinator::{Mirroring, Note};
-use crate::format::v1::change::{Fact, History, NamedBinding, NamedDestination, QueueName};
+use crate::api::coordinator::{KvPair, Mirroring};
+use crate::format::v1::change::{Change, History, NamedBinding, NamedDestination, QueueName};
 use crate::format::v1::entry::Entry;
 use crate::ledger::live_queue::LiveQueue;
 use crate::log::partition::Partition;
@@ -20,7 +20,7 @@ use crate::state::routes::RouteChange;
 use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCounts};
 use crate::tables::lineages::{LINEAGES, Lineages};
 use bytes::Bytes;
-use model::{HolderId, NamespaceId, PartitionId, TopicId};
+use model::{ConnectionId, NamespaceId, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ impl<K: Ord> Sweep<K> {
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     // Definitions, in the order in which they leave.
-    /// The mirror's notes with a message that this site has never had.
+    /// The mirror's key-value pairs with a message that this site has never had.
     pub unseen: BTreeSet<(u8, Bytes)>,
     pub routed_gone: BTreeSet<Arc<str>>,
     pub routed: BTreeSet<Arc<str>>,
@@ -82,16 +82,16 @@ pub(crate) struct Marks {
     pub unbound: VecDeque<NamedBinding>,
     /// By number, because the order of bindings decides the buckets of a hash.
     pub bound: BTreeMap<u64, Arc<Binding>>,
-    pub early_notes: Sweep<(u8, Bytes)>,
+    pub early_pairs: Sweep<(u8, Bytes)>,
 
     /// For each changed queue, the end of the queue at the mirror.
     pub records: BTreeMap<PartitionId, u64>,
 
-    // These marks yield a round's closing pieces.
-    pub notes: Sweep<(u8, Bytes)>,
+    // These marks yield a round's closing chunks.
+    pub pairs: Sweep<(u8, Bytes)>,
     pub states: Sweep<PartitionId>,
     pub ledgers: Sweep<(PartitionId, Arc<str>)>,
-    pub deletions: VecDeque<Fact>,
+    pub deletions: VecDeque<Change>,
 
     /// An upper bound on the marks of deleted objects since the last complete round.
     pub deleted_bytes: usize,
@@ -105,9 +105,9 @@ impl Marks {
         self.states.mark(id);
     }
 
-    pub fn mark_note(&mut self, is_early: bool, which: u8, key: &[u8]) {
-        let notes = if is_early { &mut self.early_notes } else { &mut self.notes };
-        notes.mark((which, Bytes::copy_from_slice(key)));
+    pub fn mark_pair(&mut self, is_early: bool, which: u8, key: &[u8]) {
+        let pairs = if is_early { &mut self.early_pairs } else { &mut self.pairs };
+        pairs.mark((which, Bytes::copy_from_slice(key)));
     }
 
     /// Removes a queue's marks. Returns the offset of the orphans that the mirror has not heard of.
@@ -121,13 +121,13 @@ impl Marks {
     }
 
     pub fn has_closing(&self) -> bool {
-        !(self.notes.is_empty() && self.states.is_empty() && self.ledgers.is_empty() && self.deletions.is_empty())
+        !(self.pairs.is_empty() && self.states.is_empty() && self.ledgers.is_empty() && self.deletions.is_empty())
     }
 }
 
 /// The marks of every link that follows a namespace in this shard.
 #[derive(Debug, Default)]
-pub(crate) struct Followed(pub BTreeMap<(NamespaceId, HolderId), Marks>);
+pub(crate) struct Followed(pub BTreeMap<(NamespaceId, ConnectionId), Marks>);
 
 impl Followed {
     #[inline]
@@ -136,7 +136,7 @@ impl Followed {
     }
 
     fn of(&mut self, namespace: NamespaceId) -> impl Iterator<Item = &mut Marks> {
-        self.0.range_mut((namespace, HolderId(0))..=(namespace, HolderId(u64::MAX))).map(|(_, marks)| marks)
+        self.0.range_mut((namespace, ConnectionId(0))..=(namespace, ConnectionId(u64::MAX))).map(|(_, marks)| marks)
     }
 
     /// Called before the first change of a partition in a frame.
@@ -184,7 +184,7 @@ impl State {
             }),
             Entry::TopicDelete(id) => {
                 let Some(namespace) = self.topics.get(*id).map(|topic| topic.namespace) else { return };
-                let gone = Fact::TopicGone { id: *id, fork: self.lineages().branch(namespace).fork };
+                let gone = Change::TopicGone { id: *id, fork: self.lineages().branch(namespace).fork };
                 self.followed.mark(namespace, MARK_BYTES, |marks| marks.deletions.push_back(gone.clone()));
             }
             Entry::QueuePut { namespace, queue } => {
@@ -202,8 +202,8 @@ impl State {
             Entry::Route(change) => self.mark_route(change),
             Entry::LedgerPut { partition, group, .. } => self.mark_ledger(*partition, group, 0),
             Entry::LedgerDelete { partition, group } => self.mark_ledger(*partition, group, MARK_BYTES),
-            Entry::Note { which: DELAY_COUNTS, note } => self.mark_delay_count(note),
-            Entry::Note { which, note } => self.mark_note(*which, note),
+            Entry::KvPair { which: DELAY_COUNTS, pair } => self.mark_delay_count(pair),
+            Entry::KvPair { which, pair } => self.mark_pair(*which, pair),
             _ => {}
         }
     }
@@ -224,13 +224,13 @@ impl State {
         let fork = self.lineages().branch(namespace).fork;
         self.followed.mark(namespace, MARK_BYTES, |marks| {
             let orphans_from = marks.unmark_queue(id);
-            marks.deletions.push_back(Fact::QueueGone { name: name.clone(), fork, orphans_from });
+            marks.deletions.push_back(Change::QueueGone { name: name.clone(), fork, orphans_from });
         });
     }
 
     /// A delayed record is dropped unless its generation is the queue's, so a generation must precede its records.
-    fn mark_delay_count(&mut self, note: &Note) {
-        let (id, count) = delay_counts::read(note);
+    fn mark_delay_count(&mut self, pair: &KvPair) {
+        let (id, count) = delay_counts::read(pair);
         if self.machine::<DelayCounts>(DELAY_COUNTS).is_some_and(|all| all.of(id).generation != count.generation) {
             self.mark_definition(id);
         }
@@ -270,21 +270,21 @@ impl State {
         self.followed.mark(partition.hosted.namespace, deleted_bytes, |marks| marks.ledgers.mark((id, group.into())));
     }
 
-    pub(super) fn mark_note(&mut self, which: u8, note: &Note) {
+    pub(super) fn mark_pair(&mut self, which: u8, pair: &KvPair) {
         let Some(machine) = self.coordinators.get(&which).map(|hosted| &hosted.machine) else { return };
-        let Some(namespace) = self.namespace_of_note(machine.mirroring(&note.key), &note.key) else { return };
-        let deleted_bytes = if note.value.is_none() { MARK_BYTES + note.key.len() } else { 0 };
+        let Some(namespace) = self.namespace_of_pair(machine.mirroring(&pair.key), &pair.key) else { return };
+        let deleted_bytes = if pair.value.is_none() { MARK_BYTES + pair.key.len() } else { 0 };
         let is_early = machine.precedes_records();
-        self.followed.mark(namespace, deleted_bytes, |marks| marks.mark_note(is_early, which, &note.key));
+        self.followed.mark(namespace, deleted_bytes, |marks| marks.mark_pair(is_early, which, &pair.key));
     }
 
-    /// `None` for a note that stays, and for the note of a topic that this shard does not know.
-    pub(crate) fn namespace_of_note(&self, mirroring: Mirroring, key: &[u8]) -> Option<NamespaceId> {
+    /// `None` for a key-value pair that stays, and for the pair of a topic that this shard does not know.
+    pub(crate) fn namespace_of_pair(&self, mirroring: Mirroring, key: &[u8]) -> Option<NamespaceId> {
         let id_at = |at: usize| key.get(at..)?.first_chunk().copied();
         match mirroring {
             Mirroring::Stays => None,
             Mirroring::Namespace { at } => id_at(at).map(u64::from_be_bytes).map(NamespaceId),
-            Mirroring::Message(_) => self.namespace_of_note(Mirroring::AFTER_KIND, key),
+            Mirroring::Message(_) => self.namespace_of_pair(Mirroring::AFTER_KIND, key),
             Mirroring::NamespaceLittleEndian { at } => id_at(at).map(u64::from_le_bytes).map(NamespaceId),
             Mirroring::Topic(id) => self.topics.get(id).map(|topic| topic.namespace),
             Mirroring::Partition(id, _) => self.hosted.get(&id).map(|topic| topic.hosted.namespace),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The routing part of a shard's state: routed topics and their bindings.
+//! The routing part of a shard's state: exchanges and their bindings.
 //!
 //! Owns: their names, cascading changes, and which of them are durable.
 //! Must not know: how a route is computed (`routing/`), or why something changes (`shard/queues/routes.rs`).
@@ -11,7 +11,7 @@
 //!
 //! Invariant: `router` contains exactly the topics in these tables.
 
-use crate::api::queue::{Lifetime, RoutedTopic, VOLATILE_FROM};
+use crate::api::queue::{Exchange, Lifetime, VOLATILE_FROM};
 use crate::limits::footprint::{Footprint, Tally};
 use crate::routing::{Binding, BindingPosition, Destination, Router};
 use model::{Lsn, NamespaceId, PartitionId, TopicId};
@@ -23,9 +23,9 @@ use std::sync::Arc;
 /// One routing change, as logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
-    /// Creates a routed topic or changes its settings.
-    Put(NamespaceId, Arc<RoutedTopic>),
-    /// Deletes a routed topic and all bindings from and to it.
+    /// Creates an exchange or changes its settings.
+    Put(NamespaceId, Arc<Exchange>),
+    /// Deletes an exchange and all bindings from and to it.
     Delete(TopicId),
     Bind(Arc<Binding>),
     Unbind(Arc<Binding>),
@@ -34,19 +34,19 @@ pub enum RouteChange {
 /// The durable routing objects changed since the last checkpoint cut.
 #[derive(Debug, Default)]
 pub struct RoutesChanged {
-    pub routed_topics: BTreeSet<TopicId>,
+    pub exchanges: BTreeSet<TopicId>,
     /// By binding number. `None` marks a removal.
     pub bindings: BTreeMap<u64, Option<Arc<Binding>>>,
 }
 
-/// The routed topics by name and id, and their routing tables.
+/// The exchanges by name and id, and their routing tables.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
-    by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RoutedTopic>>,
-    by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<RoutedTopic>)>,
+    by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Exchange>>,
+    by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<Exchange>)>,
     router: Router,
     pub tally: Tally,
-    /// A routed topic has had a check since the start.
+    /// An exchange has had a check since the start.
     pub has_had_checks: bool,
     /// The last frame that changed routing.
     pub last_lsn: Lsn,
@@ -57,19 +57,19 @@ impl Routes {
         &self.router
     }
 
-    pub fn named(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<&Arc<RoutedTopic>> {
+    pub fn named(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<&Arc<Exchange>> {
         self.by_name.get(&(namespace, name.clone()))
     }
 
-    pub fn get(&self, id: TopicId) -> Option<&Arc<RoutedTopic>> {
-        self.by_id.get(&id).map(|(_, routed_topic)| routed_topic)
+    pub fn get(&self, id: TopicId) -> Option<&Arc<Exchange>> {
+        self.by_id.get(&id).map(|(_, exchange)| exchange)
     }
 
-    pub(crate) fn with_namespace(&self, id: TopicId) -> Option<&(NamespaceId, Arc<RoutedTopic>)> {
+    pub(crate) fn with_namespace(&self, id: TopicId) -> Option<&(NamespaceId, Arc<Exchange>)> {
         self.by_id.get(&id)
     }
 
-    /// Number of routed topics in all namespaces.
+    /// Number of exchanges in all namespaces.
     pub fn len(&self) -> usize {
         self.by_id.size()
     }
@@ -78,29 +78,29 @@ impl Routes {
         self.by_id.is_empty()
     }
 
-    /// A namespace's routed topics, sorted by name.
-    pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<RoutedTopic>> {
+    /// A namespace's exchanges, sorted by name.
+    pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Exchange>> {
         let from = (namespace, Arc::from(""));
         let of = self.by_name.range(from..).take_while(move |((known, _), _)| *known == namespace);
-        of.map(|(_, routed_topic)| routed_topic)
+        of.map(|(_, exchange)| exchange)
     }
 
     /// Like `of`, but starts after `name`.
-    pub fn behind(&self, namespace: NamespaceId, name: &Option<Arc<str>>) -> impl Iterator<Item = &Arc<RoutedTopic>> {
+    pub fn behind(&self, namespace: NamespaceId, name: &Option<Arc<str>>) -> impl Iterator<Item = &Arc<Exchange>> {
         let from =
             name.clone().map_or(Bound::Included((namespace, Arc::from(""))), |name| Bound::Excluded((namespace, name)));
         let of = self.by_name.range((from, Bound::Unbounded)).take_while(move |((known, _), _)| *known == namespace);
-        of.map(|(_, routed_topic)| routed_topic)
+        of.map(|(_, exchange)| exchange)
     }
 
     fn survives(&self, id: TopicId) -> bool {
-        self.get(id).is_some_and(|routed_topic| routed_topic.settings.life == Lifetime::Durable)
+        self.get(id).is_some_and(|exchange| exchange.settings.life == Lifetime::Durable)
     }
 
     /// The topic, if it is durable.
     pub fn survivor(&self, id: TopicId) -> Option<DurableRoute<'_>> {
-        let (namespace, routed_topic) = self.by_id.get(&id).filter(|_| self.survives(id))?;
-        Some(DurableRoute::RoutedTopic(*namespace, routed_topic))
+        let (namespace, exchange) = self.by_id.get(&id).filter(|_| self.survives(id))?;
+        Some(DurableRoute::Exchange(*namespace, exchange))
     }
 
     /// True if a binding between these ends is durable.
@@ -112,9 +112,9 @@ impl Routes {
         there && self.survives(source)
     }
 
-    /// The routed topics and the bindings that the log does not hold. The bindings are in order of their creation.
+    /// The exchanges and the bindings that the log does not hold. The bindings are in order of their creation.
     #[expect(clippy::type_complexity, reason = "two lists")]
-    pub(crate) fn volatile(&self) -> (Vec<(NamespaceId, Arc<RoutedTopic>)>, Vec<Arc<Binding>>) {
+    pub(crate) fn volatile(&self) -> (Vec<(NamespaceId, Arc<Exchange>)>, Vec<Arc<Binding>>) {
         let topics = self.by_id.iter().filter(|(id, _)| !self.survives(**id)).map(|(_, topic)| topic.clone());
         let bindings = self.by_id.keys().flat_map(|id| self.router.from(*id));
         let mut bindings: Vec<Arc<Binding>> =
@@ -126,7 +126,7 @@ impl Routes {
     /// True if the change must be logged.
     pub fn is_logged(&self, change: &RouteChange) -> bool {
         match change {
-            RouteChange::Put(_, routed_topic) => routed_topic.settings.life == Lifetime::Durable,
+            RouteChange::Put(_, exchange) => exchange.settings.life == Lifetime::Durable,
             RouteChange::Delete(id) => self.survives(*id),
             RouteChange::Bind(binding) | RouteChange::Unbind(binding) => {
                 self.binding_survives(binding.source, binding.destination)
@@ -137,33 +137,33 @@ impl Routes {
     /// Applies a change. Never fails.
     pub fn apply(&mut self, change: &RouteChange, changed: &mut RoutesChanged) {
         match change {
-            RouteChange::Put(namespace, routed_topic) => {
-                let RoutedTopic { id, name, settings, .. } = &**routed_topic;
+            RouteChange::Put(namespace, exchange) => {
+                let Exchange { id, name, settings, .. } = &**exchange;
                 self.has_had_checks |= !settings.checks.is_empty();
                 if settings.life == Lifetime::Durable {
-                    changed.routed_topics.insert(*id);
+                    changed.exchanges.insert(*id);
                 }
                 if let Some((_, before)) = self.by_id.get(id) {
-                    self.tally.remove(*namespace, before.owner.as_ref(), Footprint::of_routed_topic(before));
+                    self.tally.remove(*namespace, before.owner.as_ref(), Footprint::of_exchange(before));
                 }
-                self.tally.add(*namespace, routed_topic.owner.as_ref(), Footprint::of_routed_topic(routed_topic));
-                self.by_name.insert_mut((*namespace, name.clone()), routed_topic.clone());
-                self.by_id.insert_mut(*id, (*namespace, routed_topic.clone()));
+                self.tally.add(*namespace, exchange.owner.as_ref(), Footprint::of_exchange(exchange));
+                self.by_name.insert_mut((*namespace, name.clone()), exchange.clone());
+                self.by_id.insert_mut(*id, (*namespace, exchange.clone()));
                 self.router.put_topic(*id, *namespace, name, settings.kind.clone(), settings.alternate.clone());
             }
             RouteChange::Delete(id) => {
-                let Some((namespace, routed_topic)) = self.by_id.get(id).cloned() else { return };
+                let Some((namespace, exchange)) = self.by_id.get(id).cloned() else { return };
                 let survived = self.survives(*id);
                 // Remove the bindings first, because their durability depends on both ends.
                 for binding in self.router.remove_topic(*id) {
                     self.gone(&binding, changed);
                 }
                 if survived {
-                    changed.routed_topics.insert(*id);
+                    changed.exchanges.insert(*id);
                 }
-                self.tally.remove(namespace, routed_topic.owner.as_ref(), Footprint::of_routed_topic(&routed_topic));
+                self.tally.remove(namespace, exchange.owner.as_ref(), Footprint::of_exchange(&exchange));
                 self.by_id.remove_mut(id);
-                self.by_name.remove_mut(&(namespace, routed_topic.name.clone()));
+                self.by_name.remove_mut(&(namespace, exchange.name.clone()));
             }
             RouteChange::Bind(binding) => {
                 if !self.router.bind(binding.clone()) {
@@ -208,7 +208,7 @@ impl Routes {
 
     /// The auto-delete topics that lose their last binding, directly or in cascade, when `gone` is deleted.
     pub fn cascading_deletes(&self, gone: Destination) -> Vec<TopicId> {
-        let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|routed_topic| routed_topic.settings.auto_delete);
+        let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|exchange| exchange.settings.auto_delete);
         let mut along: Vec<TopicId> = Vec::new();
         // A scratch copy for simulating the cascade, made only when needed.
         let mut after: Option<Router> = None;
@@ -248,7 +248,7 @@ pub struct RoutesWalk {
 /// A durable routing object.
 #[derive(Debug)]
 pub enum DurableRoute<'a> {
-    RoutedTopic(NamespaceId, &'a RoutedTopic),
+    Exchange(NamespaceId, &'a Exchange),
     Binding(&'a Binding),
 }
 
@@ -294,12 +294,12 @@ impl RoutesWalk {
     fn enter(&mut self, before: Option<TopicId>, count: &mut usize, take: &mut dyn FnMut(DurableRoute<'_>)) {
         use std::ops::Bound::{Excluded, Unbounded};
         let mut behind = self.routes.by_id.range((before.map_or(Unbounded, Excluded), Unbounded));
-        let Some((id, (namespace, routed_topic))) = behind.next() else {
+        let Some((id, (namespace, exchange))) = behind.next() else {
             self.is_over = true;
             return;
         };
-        if routed_topic.settings.life == Lifetime::Durable {
-            take(DurableRoute::RoutedTopic(*namespace, routed_topic));
+        if exchange.settings.life == Lifetime::Durable {
+            take(DurableRoute::Exchange(*namespace, exchange));
         }
         *count += 1;
         self.at = Some((*id, None));

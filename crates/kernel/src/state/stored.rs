@@ -37,7 +37,7 @@ impl Stored {
         let before = self.partitions.get(&id).copied();
         let namespace = partition.map(namespace_of).or(before.map(|(namespace, _)| namespace))?;
         let sum = self.sums.get_mut(&namespace)?;
-        // A segment's block is the smallest piece that has a size, so an emptied partition needs its own case.
+        // A segment's block is the smallest chunk that has a size, so an emptied partition needs its own case.
         let filled = partition.filter(|partition| partition.start < partition.next);
         let bytes = filled.map_or(0, |partition| trim::stored_bytes(partition, segments));
         sum.bytes = sum.bytes + bytes - before.map_or(0, |(_, bytes)| bytes);

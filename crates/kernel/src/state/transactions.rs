@@ -4,7 +4,7 @@
 //! Owns: the count of memory, and the list of partitions that may have records for their queues.
 //! Must not know: the rules of the lists (`log/transactions.rs`).
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::format::v1::transactions::TransactionsObject;
 use crate::limits::footprint::Tally;
 use crate::log::partition::Partition;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct TransactionIndex {
     pub bytes: u64,
-    /// The part of `bytes` that outlasts its transactions, by payer. After a start, only the namespaces are known.
+    /// The part of `bytes` that outlasts its transactions, by account. After a start, only the namespaces are known.
     pub tally: Tally,
     /// The partitions whose owed records may be ready for their queues.
     pub due: BTreeSet<PartitionId>,
@@ -41,14 +41,14 @@ impl TransactionIndex {
         self.resize(visible(partition.hosted.namespace), transactions, before_bytes, lasting_bytes);
         if is_over {
             partition.transactions = None;
-        } else if !transactions.owed.is_empty() {
+        } else if !transactions.pending_feed.is_empty() {
             self.due.insert(partition.id);
         }
     }
 
     fn resize(&mut self, namespace: NamespaceId, transactions: &Transactions, before_bytes: u64, after_bytes: u64) {
         if before_bytes != after_bytes {
-            Payer { namespace, user: transactions.user.clone() }.resize(&mut self.tally, before_bytes, after_bytes);
+            Account { namespace, user: transactions.user.clone() }.resize(&mut self.tally, before_bytes, after_bytes);
         }
     }
 
@@ -96,7 +96,7 @@ impl State {
         self.transactions.changed(partition);
     }
 
-    /// Makes this user the payer of a partition's lists.
+    /// Makes this user the account of a partition's lists.
     pub(crate) fn charge_transactions(&mut self, id: PartitionId, user: &Arc<str>) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         if let Some(lists) = partition.transactions.as_mut().filter(|lists| lists.user.as_ref() != Some(user)) {

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The positions of copies: how far each partition of this shard has taken the records of each source.
 //!
-//! Owns: the notes that store the positions. Must not know: when a position moves (`shard/mirror/copies.rs`).
+//! Owns: the key-value pairs that store the positions. Must not know: when a position moves (`shard/mirror/copies.rs`).
 //!
 //! ```text
 //! key:   target topic id 16 B | target index u32 | source id 16 B | source index u32     (big-endian)
 //! value: the source's next offset u64                                                    (little-endian)
 //! ```
-//! A note names no id of one site, so a position stays true when the source or the target fails over to its mirror.
+//! A pair names no id of one site, so a position stays true when the source or the target fails over to its mirror.
 //! A position outlives its link, so that a new link repeats nothing. A position ends with its target topic.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::mirror::copies::Source;
 use bytes::Bytes;
-use model::{Now, Offset, Ticket, TopicId};
+use model::{Now, Offset, RequestId, TopicId};
 use std::collections::BTreeMap;
 
 /// The coordinator number of the positions, as stored.
@@ -38,8 +38,8 @@ impl Key {
         Key(key)
     }
 
-    pub(crate) fn note(&self, position: Offset) -> Note {
-        Note { key: Bytes::copy_from_slice(&self.0), value: Some(Bytes::copy_from_slice(&position.0.to_le_bytes())) }
+    pub(crate) fn pair(&self, position: Offset) -> KvPair {
+        KvPair { key: Bytes::copy_from_slice(&self.0), value: Some(Bytes::copy_from_slice(&position.0.to_le_bytes())) }
     }
 
     fn decode(key: &[u8]) -> Option<Key> {
@@ -70,20 +70,20 @@ impl Coordinator for CopyPositions {
         target.map_or(Mirroring::Stays, |(topic, index)| Mirroring::Partition(topic, u32::from_be_bytes(index)))
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The shard writes the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The shard writes the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {
         self.0.len() as u64 * ROW_BYTES
     }
 
-    fn note_bytes(&self, _key: &[u8], _value: &[u8]) -> u64 {
+    fn pair_bytes(&self, _key: &[u8], _value: &[u8]) -> u64 {
         ROW_BYTES
     }
 
@@ -91,9 +91,9 @@ impl Coordinator for CopyPositions {
         Key::decode(key).is_some() && value.is_none_or(|value| decode_position(value).is_some())
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some(key) = Key::decode(&note.key) else { return };
-        match note.value.as_deref().and_then(decode_position) {
+    fn apply(&mut self, pair: &KvPair) {
+        let Some(key) = Key::decode(&pair.key) else { return };
+        match pair.value.as_deref().and_then(decode_position) {
             Some(position) => self.0.insert(key, position),
             None => self.0.remove(&key),
         };
@@ -105,12 +105,12 @@ impl Coordinator for CopyPositions {
         self.0.extract_if(first..=last, |_, _| true).map(|(key, _)| Bytes::copy_from_slice(&key.0)).collect()
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.0.iter().for_each(|(key, position)| emit(key.note(*position)));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.0.iter().for_each(|(key, position)| emit(key.pair(*position)));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         let key = Key::decode(key)?;
-        key.note(self.get(&key)?).value
+        key.pair(self.get(&key)?).value
     }
 }

@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The stored form of an unfinished fan-out: its records, and the durable queues that still lack those records.
 //!
-//! Owns: the notes. Must not know: when a slice is appended (`shard/queues/publish/fanout.rs`).
+//! Owns: the key-value pairs. Must not know: when a slice is appended (`shard/queues/publish/fanout.rs`).
 //!
 //! ```text
-//! records  key: number u64 (big-endian)             value: origin u8 | priority u8 | expendable u8 | batch
+//! records  key: number u64 (big-endian)             value: origin u8 | priority u8 | best-effort u8 | batch
 //! a slice  key: number u64 (big-endian) | name u64  value: for each queue, its id minus the id before, as a varint
 //! ```
 //! Invariant: the frame that appends the records to a queue also takes that queue out of its slice.
 //! Bound: the shard bounds its unfinished fan-outs.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::api::origin::Origin;
 use crate::api::queue::VOLATILE_FROM;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::fields::Fields;
 use bytes::Bytes;
 use model::batch::Batch;
-use model::{Now, PartitionId, Ticket, varint};
+use model::{Now, PartitionId, RequestId, varint};
 use std::collections::BTreeMap;
 
 /// The coordinator number of the fan-outs, as stored.
@@ -34,26 +34,26 @@ pub(crate) struct FanoutRecords {
     pub batch: Batch,
     pub origin: Origin,
     pub priority: u8,
-    pub is_expendable: bool,
+    pub is_best_effort: bool,
 }
 
 impl FanoutRecords {
     fn decode(value: &Bytes) -> Option<FanoutRecords> {
-        let ([origin, priority, expendable], batch) = value.split_first_chunk()?;
+        let ([origin, priority, best_effort], batch) = value.split_first_chunk()?;
         let batch = Batch::check_stored(value.slice_ref(batch)).ok()?;
-        Some(FanoutRecords { batch, origin: Origin(*origin), priority: *priority, is_expendable: *expendable != 0 })
+        Some(FanoutRecords { batch, origin: Origin(*origin), priority: *priority, is_best_effort: *best_effort != 0 })
     }
 }
 
 /// The entry that stores or removes the records of a fan-out.
 pub(crate) fn records_entry(number: u64, records: Option<&FanoutRecords>) -> Entry {
-    let value = records.map(|FanoutRecords { batch, origin, priority, is_expendable }| {
-        Bytes::from([&[origin.0, *priority, u8::from(*is_expendable)][..], &batch.bytes()[..]].concat())
+    let value = records.map(|FanoutRecords { batch, origin, priority, is_best_effort }| {
+        Bytes::from([&[origin.0, *priority, u8::from(*is_best_effort)][..], &batch.bytes()[..]].concat())
     });
-    Entry::Note { which: FANOUTS, note: Note { key: Bytes::copy_from_slice(&number.to_be_bytes()), value } }
+    Entry::KvPair { which: FANOUTS, pair: KvPair { key: Bytes::copy_from_slice(&number.to_be_bytes()), value } }
 }
 
-/// The entry that stores the durable queues of a slice. A slice without durable queues has no note.
+/// The entry that stores the durable queues of a slice. A slice without durable queues has no key-value pair.
 pub(crate) fn slice_entry(number: u64, name: PartitionId, queues: &[PartitionId]) -> Entry {
     let mut value = Vec::new();
     let mut before = 0;
@@ -62,7 +62,7 @@ pub(crate) fn slice_entry(number: u64, name: PartitionId, queues: &[PartitionId]
         before = id.0;
     }
     let key = [number.to_be_bytes(), name.0.to_le_bytes()].concat().into();
-    Entry::Note { which: FANOUTS, note: Note { key, value: (!value.is_empty()).then(|| value.into()) } }
+    Entry::KvPair { which: FANOUTS, pair: KvPair { key, value: (!value.is_empty()).then(|| value.into()) } }
 }
 
 fn decode_slice(value: &[u8]) -> Vec<PartitionId> {
@@ -76,12 +76,12 @@ fn decode_slice(value: &[u8]) -> Vec<PartitionId> {
     queues
 }
 
-/// A shard's notes of unfinished fan-outs.
+/// A shard's key-value pairs of unfinished fan-outs.
 #[derive(Debug, Default)]
-pub(crate) struct FanoutNotes(BTreeMap<Bytes, Bytes>);
+pub(crate) struct FanoutTable(BTreeMap<Bytes, Bytes>);
 
-impl FanoutNotes {
-    /// A number that no note has.
+impl FanoutTable {
+    /// A number that no key-value pair has.
     pub(crate) fn number_next(&self) -> u64 {
         let last = self.0.last_key_value().and_then(|(key, _)| key.first_chunk());
         last.map_or(0, |number| u64::from_be_bytes(*number).saturating_add(1))
@@ -103,7 +103,7 @@ impl FanoutNotes {
     }
 }
 
-impl Coordinator for FanoutNotes {
+impl Coordinator for FanoutTable {
     fn which(&self) -> u8 {
         FANOUTS
     }
@@ -113,28 +113,28 @@ impl Coordinator for FanoutNotes {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The queues write the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The queues write the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
-    fn apply(&mut self, note: &Note) {
+    fn apply(&mut self, pair: &KvPair) {
         // A replayed note is a slice that would keep its whole frame in memory.
-        match &note.value {
-            Some(value) => self.0.insert(Bytes::copy_from_slice(&note.key), Bytes::copy_from_slice(value)),
-            None => self.0.remove(&note.key),
+        match &pair.value {
+            Some(value) => self.0.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value)),
+            None => self.0.remove(&pair.key),
         };
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.0.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.0.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         self.0.get(key).cloned()
     }
 }

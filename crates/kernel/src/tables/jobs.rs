@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The durable state of operators' jobs, in the cell of each job's namespace.
+//! The durable state of operators' jobs, in the home shard of each job's namespace.
 //!
 //! Owns: the ids and bounds of jobs, and the rule that a writer must have seen a job's latest version.
 //! Must not know: what a job does. A job's state and a topic's marks are opaque.
@@ -12,12 +12,12 @@
 //! version lets only one take the next step.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::format::v1::fields::{Fields, put_text};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{NamespaceId, Now, Ticket, TopicId};
+use model::{NamespaceId, Now, RequestId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub struct Row {
 pub enum Request {
     /// One job, or else all jobs with the oldest first.
     Rows(Option<u64>),
-    /// The running jobs of all namespaces of the cell.
+    /// The running jobs of all namespaces of the home shard.
     Running,
     Marks(TopicId),
     /// Stores a job that still has the row's version, and a topic's marks in the same frame.
@@ -84,13 +84,13 @@ pub enum Answer {
     Invalid,
 }
 
-/// A shard's notes about jobs.
+/// A shard's key-value pairs about jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
-    notes: BTreeMap<Bytes, Bytes>,
+    pairs: BTreeMap<Bytes, Bytes>,
     bytes: u64,
     /// The namespaces whose jobs run at another site.
-    resting: BTreeSet<NamespaceId>,
+    suspended: BTreeSet<NamespaceId>,
 }
 
 fn job_key(namespace: NamespaceId, id: u64) -> Bytes {
@@ -112,39 +112,39 @@ fn read_job((key, value): (&Bytes, &Bytes)) -> (NamespaceId, Row) {
 
 impl Jobs {
     fn rows(&self, namespace: NamespaceId) -> impl Iterator<Item = Row> {
-        self.notes.range(job_key(namespace, 0)..=job_key(namespace, u64::MAX)).map(|note| read_job(note).1)
+        self.pairs.range(job_key(namespace, 0)..=job_key(namespace, u64::MAX)).map(|pair| read_job(pair).1)
     }
 
-    fn decide(&self, namespace: NamespaceId, request: Request, notes: &mut Vec<Note>) -> Answer {
+    fn decide(&self, namespace: NamespaceId, request: Request, pairs: &mut Vec<KvPair>) -> Answer {
         match request {
             Request::Rows(id) => {
                 Answer::Rows(self.rows(namespace).filter(|row| id.is_none_or(|id| id == row.id)).collect())
             }
             Request::Running => {
-                let jobs = self.notes.range(..Bytes::from_static(&[MARKS])).map(read_job);
+                let jobs = self.pairs.range(..Bytes::from_static(&[MARKS])).map(read_job);
                 let running =
-                    jobs.filter(|(namespace, row)| !row.subject.is_empty() && !self.resting.contains(namespace));
+                    jobs.filter(|(namespace, row)| !row.subject.is_empty() && !self.suspended.contains(namespace));
                 Answer::Running(running.map(|(namespace, row)| (namespace, row.id)).collect())
             }
-            Request::Marks(topic) => Answer::Marks(self.note(&marks_key(topic)).unwrap_or_default()),
+            Request::Marks(topic) => Answer::Marks(self.pair(&marks_key(topic)).unwrap_or_default()),
             Request::Put { row, marks } => {
                 if marks.iter().map(|(_, marks)| marks).chain([&row.state]).any(|it| it.len() > VALUE_BYTES_MAX) {
                     return Answer::Invalid;
                 }
-                let answer = self.put(namespace, &row, notes);
+                let answer = self.put(namespace, &row, pairs);
                 if let (Answer::Stored { .. }, Some((topic, marks))) = (&answer, marks) {
-                    notes.push(Note { key: marks_key(topic), value: Some(marks) });
+                    pairs.push(KvPair { key: marks_key(topic), value: Some(marks) });
                 }
                 answer
             }
             Request::Purge => {
-                notes.extend(self.rows(namespace).map(|row| Note { key: job_key(namespace, row.id), value: None }));
+                pairs.extend(self.rows(namespace).map(|row| KvPair { key: job_key(namespace, row.id), value: None }));
                 Answer::Purged
             }
         }
     }
 
-    fn put(&self, namespace: NamespaceId, row: &Row, notes: &mut Vec<Note>) -> Answer {
+    fn put(&self, namespace: NamespaceId, row: &Row, pairs: &mut Vec<KvPair>) -> Answer {
         let known: Vec<Row> = self.rows(namespace).collect();
         let mut id = row.id;
         if id == 0 {
@@ -155,7 +155,7 @@ impl Jobs {
                 return Answer::TooMany;
             }
             if let Some(oldest) = known.iter().find(|other| other.subject.is_empty() && known.len() >= KEPT_MAX) {
-                notes.push(Note { key: job_key(namespace, oldest.id), value: None });
+                pairs.push(KvPair { key: job_key(namespace, oldest.id), value: None });
             }
             id = known.last().map_or(1, |last| last.id + 1);
         } else if !known.iter().any(|other| (other.id, other.version) == (id, row.version)) {
@@ -164,7 +164,7 @@ impl Jobs {
         let mut value = row.version.wrapping_add(1).to_le_bytes().to_vec();
         put_text(&mut value, &row.subject);
         value.extend_from_slice(&row.state);
-        notes.push(Note { key: job_key(namespace, id), value: Some(value.into()) });
+        pairs.push(KvPair { key: job_key(namespace, id), value: Some(value.into()) });
         Answer::Stored { id }
     }
 }
@@ -182,25 +182,25 @@ impl Coordinator for Jobs {
         }
     }
 
-    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        if is_resting {
-            self.resting.insert(namespace)
+    fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        if is_suspended {
+            self.suspended.insert(namespace)
         } else {
-            self.resting.remove(&namespace)
+            self.suspended.remove(&namespace)
         };
         Decision::default()
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let mut notes = Vec::new();
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let mut pairs = Vec::new();
         let request = borsh::from_slice(input);
-        let answer = request.map_or(Answer::Invalid, |request| self.decide(ctx.namespace, request, &mut notes));
+        let answer = request.map_or(Answer::Invalid, |request| self.decide(ctx.namespace, request, &mut pairs));
         let answer = borsh::to_vec(&answer).expect("a vector takes every write");
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer.into())], ..Decision::default() }
+        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.into())], ..Decision::default() }
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
@@ -219,31 +219,31 @@ impl Coordinator for Jobs {
         matches!(key.first(), Some(&(JOB | MARKS)))
     }
 
-    fn apply(&mut self, note: &Note) {
-        if let Some(before) = self.notes.remove(&note.key) {
-            self.bytes -= self.note_bytes(&note.key, &before);
+    fn apply(&mut self, pair: &KvPair) {
+        if let Some(before) = self.pairs.remove(&pair.key) {
+            self.bytes -= self.pair_bytes(&pair.key, &before);
         }
-        if let Some(value) = &note.value {
-            self.bytes += self.note_bytes(&note.key, value);
+        if let Some(value) = &pair.value {
+            self.bytes += self.pair_bytes(&pair.key, value);
             // A replayed note is a slice that would keep its whole frame in memory.
-            self.notes.insert(Bytes::copy_from_slice(&note.key), Bytes::copy_from_slice(value));
+            self.pairs.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value));
         }
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let key = marks_key(topic);
-        if !self.notes.contains_key(&key) {
+        if !self.pairs.contains_key(&key) {
             return Vec::new();
         }
-        self.apply(&Note { key: key.clone(), value: None });
+        self.apply(&KvPair { key: key.clone(), value: None });
         vec![key]
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.notes.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.pairs.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.get(key).cloned()
     }
 }

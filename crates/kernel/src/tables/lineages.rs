@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tells whether two sites' queues of one name share their offsets, and up to which offset.
 //!
-//! Owns: the notes that store this. Must not know: what a link does with the answer (`shard/mirror/objects/`).
+//! Owns: the key-value pairs that store this. Must not know:
+//! what a link does with the answer (`shard/mirror/objects/`).
 //!
 //! A queue has one [`Uid`] at all sites. A **fork** is a random number for a namespace's history since its latest
-//! forced promotion. That promotion notes each queue's end: the former home's records from there on are orphans.
-//! The promotion also stores a digest of each note with a message. The former home's other such notes are orphans.
+//! forced promotion. That promotion notes each queue's end: the former primary's records from there on are orphans.
+//! The promotion also stores a digest of each pair with a message. The former primary's other such pairs are orphans.
 //!
 //! A site that is restored from a backup gives used offsets to other records. A [`Stamp`] on each page reveals this.
 //!
@@ -19,22 +20,22 @@
 //! 5 | namespace u64                 salt u64 | count u64                          the last stamp that has arrived
 //! 6 | namespace u64 | first digest  ascending digests, u64 each                   messages at a forced promotion
 //! ```
-//! Bound: a queue has one note of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
+//! Bound: a queue has one pair of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::format::v1::entry::Entry;
 use bytes::Bytes;
-use model::{NamespaceId, Now, PartitionId, Ticket};
+use model::{NamespaceId, Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The coordinator number of the lineages, as stored.
 pub const LINEAGES: u8 = 146;
-/// The memory of one note in a half-full tree.
+/// The memory of one key-value pair in a half-full tree.
 const ROW_BYTES: u64 = 112;
-/// One note holds this many digests, which take 32 KiB.
+/// One key-value pair holds this many digests, which take 32 KiB.
 const DIGESTS_MAX: usize = 4_096;
 
 /// Names a queue at all sites: the salt of the site that has created the queue, and the queue's id there.
@@ -69,7 +70,7 @@ pub(crate) enum Key {
     Forked(NamespaceId, Uid),
     Orphans(NamespaceId, PartitionId),
     Sent(NamespaceId),
-    Heard(NamespaceId),
+    PeerStamp(NamespaceId),
     Had(NamespaceId, u64),
 }
 
@@ -81,7 +82,7 @@ impl Key {
             Key::Forked(namespace, Uid(salt, id)) => (2, &[namespace.0, salt, id]),
             Key::Orphans(namespace, queue) => (3, &[namespace.0, queue.0]),
             Key::Sent(namespace) => (4, &[namespace.0]),
-            Key::Heard(namespace) => (5, &[namespace.0]),
+            Key::PeerStamp(namespace) => (5, &[namespace.0]),
             Key::Had(namespace, first) => (6, &[namespace.0, first]),
         };
         [kind].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
@@ -97,14 +98,14 @@ impl Key {
             (2, [namespace, salt, id]) => Key::Forked(NamespaceId(number(namespace)), Uid(number(salt), number(id))),
             (3, [namespace, queue]) => Key::Orphans(NamespaceId(number(namespace)), PartitionId(number(queue))),
             (4, [namespace]) => Key::Sent(NamespaceId(number(namespace))),
-            (5, [namespace]) => Key::Heard(NamespaceId(number(namespace))),
+            (5, [namespace]) => Key::PeerStamp(NamespaceId(number(namespace))),
             (6, [namespace, first]) => Key::Had(NamespaceId(number(namespace)), number(first)),
             _ => return None,
         })
     }
 
     fn entry(self, value: Option<Bytes>) -> Entry {
-        Entry::Note { which: LINEAGES, note: Note { key: self.encode(), value } }
+        Entry::KvPair { which: LINEAGES, pair: KvPair { key: self.encode(), value } }
     }
 
     fn put(self, numbers: &[u64]) -> Entry {
@@ -127,12 +128,12 @@ impl Stamp {
         Key::Sent(namespace).put(&[self.count])
     }
 
-    pub(crate) fn heard(self, namespace: NamespaceId) -> Entry {
-        Key::Heard(namespace).put(&[self.salt, self.count])
+    pub(crate) fn peer_stamp(self, namespace: NamespaceId) -> Entry {
+        Key::PeerStamp(namespace).put(&[self.salt, self.count])
     }
 
     /// True if both stamps are one site's, and this stamp is the later.
-    pub(crate) fn follows(self, other: Stamp) -> bool {
+    pub(crate) fn continues(self, other: Stamp) -> bool {
         self.salt == other.salt && self.count > other.count
     }
 }
@@ -154,28 +155,28 @@ pub(crate) fn orphans_entry(namespace: NamespaceId, queue: PartitionId, former_n
     Key::Orphans(namespace, queue).entry(Some(Bytes::copy_from_slice(former_name.unwrap_or_default().as_bytes())))
 }
 
-/// The entries for the digests of the notes that hold a message at a forced promotion.
+/// The entries for the digests of the key-value pairs that hold a message at a forced promotion.
 pub(crate) fn had_entries(namespace: NamespaceId, mut digests: Vec<u64>) -> Vec<Entry> {
     digests.sort_unstable();
     digests.dedup();
     digests.chunks(DIGESTS_MAX).map(|chunk| Key::Had(namespace, chunk[0]).put(chunk)).collect()
 }
 
-/// A cell's lineages.
+/// A home shard's lineages.
 #[derive(Debug, Default)]
 pub(crate) struct Lineages {
-    notes: BTreeMap<Key, Box<[u8]>>,
+    pairs: BTreeMap<Key, Box<[u8]>>,
     digest_bytes: usize,
 }
 
 impl Lineages {
     fn numbers<const N: usize>(&self, key: Key) -> Option<[u64; N]> {
-        let numbers: [[u8; 8]; N] = self.notes.get(&key)?.as_chunks().0.try_into().ok()?;
+        let numbers: [[u8; 8]; N] = self.pairs.get(&key)?.as_chunks().0.try_into().ok()?;
         Some(numbers.map(u64::from_le_bytes))
     }
 
     pub(crate) fn has(&self, key: Key) -> bool {
-        self.notes.contains_key(&key)
+        self.pairs.contains_key(&key)
     }
 
     pub(crate) fn branch(&self, namespace: NamespaceId) -> Branch {
@@ -189,17 +190,17 @@ impl Lineages {
     }
 
     /// The last stamp that this site has got as a mirror.
-    pub(crate) fn heard(&self, namespace: NamespaceId) -> Option<Stamp> {
-        self.numbers(Key::Heard(namespace)).map(|[salt, count]| Stamp { salt, count })
+    pub(crate) fn peer_stamp(&self, namespace: NamespaceId) -> Option<Stamp> {
+        self.numbers(Key::PeerStamp(namespace)).map(|[salt, count]| Stamp { salt, count })
     }
 
     /// The namespaces that have had a link.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = NamespaceId> {
-        self.notes.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
+        self.pairs.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
     }
 
     /// A received queue keeps its own fork only until its namespace takes another. A failback can therefore stop
-    /// halfway, and a promotion need not rewrite the note.
+    /// halfway, and a promotion need not rewrite the key-value pair.
     pub(crate) fn of(&self, namespace: NamespaceId, queue: PartitionId) -> Lineage {
         let branch = self.branch(namespace);
         match self.numbers(Key::Received(queue)) {
@@ -218,18 +219,18 @@ impl Lineages {
         }
     }
 
-    /// True if this site had a note with this digest at its latest forced promotion.
+    /// True if this site had a key-value pair with this digest at its latest forced promotion.
     pub(crate) fn has_had(&self, namespace: NamespaceId, digest: u64) -> bool {
-        let chunk = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
+        let chunk = self.pairs.range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
         let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
         chunk.is_some_and(|(_, digests)| digests.as_chunks().0.binary_search_by_key(&digest, number).is_ok())
     }
 
-    /// The notes of the latest forced promotion.
+    /// The key-value pairs of the latest forced promotion.
     pub(crate) fn forked_keys(&self, namespace: NamespaceId) -> Vec<Key> {
         let range = Key::Forked(namespace, Uid(0, 0))..=Key::Forked(namespace, Uid(u64::MAX, u64::MAX));
-        let had = self.notes.range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
-        self.notes.range(range).chain(had).map(|(key, _)| *key).collect()
+        let had = self.pairs.range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
+        self.pairs.range(range).chain(had).map(|(key, _)| *key).collect()
     }
 
     /// The queues of orphans from this id on, with their former names.
@@ -238,7 +239,7 @@ impl Lineages {
         namespace: NamespaceId,
         from: PartitionId,
     ) -> impl Iterator<Item = (PartitionId, Option<Arc<str>>)> {
-        let rows = self.notes.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
+        let rows = self.pairs.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
         rows.filter_map(|(key, name)| {
             let Key::Orphans(_, queue) = key else { return None };
             Some((*queue, (!name.is_empty()).then(|| String::from_utf8_lossy(name).into())))
@@ -256,42 +257,42 @@ impl Coordinator for Lineages {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The shard writes the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The shard writes the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {
-        self.notes.len() as u64 * ROW_BYTES + self.digest_bytes as u64
+        self.pairs.len() as u64 * ROW_BYTES + self.digest_bytes as u64
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
         Key::decode(key).is_some()
     }
 
-    fn apply(&mut self, note: &Note) {
-        let Some(key) = Key::decode(&note.key) else { return };
-        let before = match &note.value {
-            Some(value) => self.notes.insert(key, value[..].into()),
-            None => self.notes.remove(&key),
+    fn apply(&mut self, pair: &KvPair) {
+        let Some(key) = Key::decode(&pair.key) else { return };
+        let before = match &pair.value {
+            Some(value) => self.pairs.insert(key, value[..].into()),
+            None => self.pairs.remove(&key),
         };
         if let Key::Had(..) = key {
-            self.digest_bytes += note.value.as_ref().map_or(0, Bytes::len);
+            self.digest_bytes += pair.value.as_ref().map_or(0, Bytes::len);
             self.digest_bytes -= before.map_or(0, |digests| digests.len());
         }
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (key, value) in &self.notes {
-            emit(Note { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (key, value) in &self.pairs {
+            emit(KvPair { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
     }
 }

@@ -2,8 +2,8 @@
 //! The state of exactly-once delivery between shards: unconfirmed transfers, and the last transfer taken from each
 //! sibling.
 //!
-//! Owns: the notes that store this state. Must not know: when transfers leave (`journal/write/transfers.rs`), or their
-//! effects (`shard/inbox.rs`).
+//! Owns: the key-value pairs that store this state. Must not know: when transfers leave (`journal/write/transfers.rs`),
+//! or their effects (`shard/inbox.rs`).
 //!
 //! ```text
 //! sender:   one frame { the cause, the transfer }    -> durable -> ShardMessage::Transfer
@@ -12,27 +12,28 @@
 //! note key (little-endian)                 value
 //! 0 | sibling u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
 //! 1 | sibling u32 | stage u8                  number u64 of the last transfer taken
-//! 2 | topic id 16 B                        1 u8: the topic's owners feed the cell
+//! 2 | topic id 16 B                        1 u8: the topic's owners feed the home shard
 //! ```
 //! Invariant: a shard's transfer numbers only grow, even across a salvage, because each number starts with the epoch.
 
 pub use crate::format::v1::transfer::{Stage, Step, Transfer};
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::{Arrival, Parting};
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::live_state::{Arrival, HandoverState};
 use crate::api::reply::Reply;
 use crate::format::v1::fields::Fields;
 use bytes::Bytes;
-use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, Now, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 /// The coordinator number of the outbox, as stored.
 pub const OUTBOX: u8 = 130;
 
-/// An upper bound on the frame bytes of a transfer's note without its batch, or of any other note of the outbox.
-pub(crate) const NOTE_BYTES: usize = 384;
+/// An upper bound on the frame bytes of a transfer's key-value pair without its batch, or of any
+/// other pair of the outbox.
+pub(crate) const PAIR_BYTES: usize = 384;
 /// The memory of one transfer in the sender's and the receiver's tables.
 const ROW_BYTES: u64 = 256;
 /// 44 bits last for 200 days at a million transfers a second, and leave room for a million starts.
@@ -45,7 +46,7 @@ pub struct Link {
     pub stage: Stage,
 }
 
-/// The subject of a note.
+/// The subject of a key-value pair.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Key {
     Transfer(Link, u64),
@@ -54,7 +55,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    pub(crate) fn note(self, value: Option<Bytes>) -> Note {
+    pub(crate) fn pair(self, value: Option<Bytes>) -> KvPair {
         let of_link = |kind: u8, link: Link, rest: &[u8]| {
             [&[kind][..], &link.sibling.0.to_le_bytes(), &[link.stage as u8], rest].concat()
         };
@@ -63,7 +64,7 @@ impl Key {
             Key::Taken(link) => of_link(1, link, &[]),
             Key::Feeds(topic) => [&[2][..], &topic.0].concat(),
         };
-        Note { key: key.into(), value }
+        KvPair { key: key.into(), value }
     }
 
     fn decode(key: &[u8]) -> Option<Key> {
@@ -81,21 +82,22 @@ impl Key {
     }
 }
 
-/// The transfers of a stage that a receiver has yet to take. Offline tools hold each shard's outbox as plain notes.
+/// The transfers of a stage that a receiver has yet to take.
+/// Offline tools hold each shard's outbox as plain key-value pairs.
 pub fn untaken(
     stage: Stage,
     (sender, sent): (ShardId, &dyn Coordinator),
     (receiver, received): (ShardId, Option<&dyn Coordinator>),
 ) -> Vec<Transfer> {
-    let taken = received.and_then(|notes| notes.note(&Key::Taken(Link { sibling: sender, stage }).note(None).key));
+    let taken = received.and_then(|pairs| pairs.pair(&Key::Taken(Link { sibling: sender, stage }).pair(None).key));
     let taken = taken.map_or(0, |number| Fields::of(&number).u64());
     let mut transfers = Vec::new();
-    sent.snapshot(&mut |note| {
-        if let Some(Key::Transfer(link, number)) = Key::decode(&note.key)
+    sent.snapshot(&mut |pair| {
+        if let Some(Key::Transfer(link, number)) = Key::decode(&pair.key)
             && link == (Link { sibling: receiver, stage })
             && number > taken
         {
-            transfers.extend(note.value.and_then(|bytes| Transfer::decode(stage, &bytes)));
+            transfers.extend(pair.value.and_then(|bytes| Transfer::decode(stage, &bytes)));
         }
     });
     transfers
@@ -119,7 +121,7 @@ pub(crate) struct Backlog {
 pub(crate) struct HeldReply {
     pub number: u64,
     pub after: Lsn,
-    pub reply: (HolderId, Ticket, Reply),
+    pub reply: (ConnectionId, RequestId, Reply),
 }
 
 /// One shard's side of all its links.
@@ -183,9 +185,9 @@ impl Coordinator for Outbox {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
+    fn hand_over(&self) -> HandoverState {
         let lines = self.held.iter().flat_map(|(shards, line)| line.iter().map(move |held| (shards, held)));
-        Parting::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
+        HandoverState::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
     }
 
     fn take_over(&mut self, _arrival: Arrival, state: &[u8]) -> io::Result<()> {
@@ -195,9 +197,9 @@ impl Coordinator for Outbox {
         Ok(())
     }
 
-    /// The journal writes the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The journal writes the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     /// The journal probes at the end of the drain that this timeout starts.
@@ -209,8 +211,8 @@ impl Coordinator for Outbox {
         Key::decode(key).is_some()
     }
 
-    fn apply(&mut self, note: &Note) {
-        match (Key::decode(&note.key), &note.value) {
+    fn apply(&mut self, pair: &KvPair) {
+        match (Key::decode(&pair.key), &pair.value) {
             (Some(Key::Transfer(link, number)), transfer) => self.set_transfer(link, number, transfer.as_ref()),
             (Some(Key::Taken(link)), Some(number)) => drop(self.taken.insert(link, Fields::of(number).u64())),
             (Some(Key::Feeds(topic)), Some(_)) => drop(self.feeding.insert(topic)),
@@ -219,17 +221,17 @@ impl Coordinator for Outbox {
         }
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         let backlogs = self.backlogs.iter();
         let transfers =
             backlogs.flat_map(|(link, backlog)| backlog.transfers.keys().map(|at| Key::Transfer(*link, *at)));
         let taken = self.taken.keys().copied().map(Key::Taken);
         for key in transfers.chain(taken).chain(self.feeding.iter().copied().map(Key::Feeds)) {
-            emit(key.note(self.value(key)));
+            emit(key.pair(self.value(key)));
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         self.value(Key::decode(key)?)
     }
 }

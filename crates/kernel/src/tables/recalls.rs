@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The ids of delayed records that their publishers have recalled.
 //!
-//! Owns: the notes that store recalls. Must not know: where delayed records wait (`shard/queues/publish/delays.rs`).
+//! Owns: the key-value pairs that store recalls. Must not know:
+//! where delayed records wait (`shard/queues/publish/delays.rs`).
 //!
 //! ```text
 //! key:   namespace u64 | topic text | id
@@ -10,13 +11,13 @@
 //! Bound: `BYTES_MAX` of memory. Further recalls are rejected until earlier recalls expire.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
 use crate::api::error::Full;
-use crate::api::live_state::Parting;
+use crate::api::live_state::HandoverState;
 use crate::format::v1::fields::{Fields, put_text};
-use crate::limits::capacity::{Bound, Room};
+use crate::limits::capacity::{Bound, Capacity};
 use bytes::Bytes;
-use model::{NamespaceId, Now, Ticket};
+use model::{NamespaceId, Now, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The coordinator number of the recalls, as stored.
@@ -61,10 +62,10 @@ impl Recalls {
     }
 
     /// Checks that the caller has room for a recall with this key.
-    pub(crate) fn check_room(&self, room: &Room, topic: &str, key: &[u8]) -> Result<(), Full> {
+    pub(crate) fn check_capacity(&self, capacity: &Capacity, topic: &str, key: &[u8]) -> Result<(), Full> {
         let bound = Bound { setting: "recalls", bytes_max: BYTES_MAX as u64, used_bytes: self.bytes as u64 };
         let more_bytes = if self.by_key.contains_key(key) { 0 } else { ROW_BYTES + key.len() };
-        room.within(bound).check(format_args!("topic {topic}"), more_bytes as u64)
+        capacity.within(bound).check(format_args!("topic {topic}"), more_bytes as u64)
     }
 
     /// The expiry, namespace and key of each recall, earliest expiry first.
@@ -82,27 +83,27 @@ impl Coordinator for Recalls {
         Mirroring::NamespaceLittleEndian { at: 0 }
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The queues write the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The queues write the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {
         self.bytes as u64
     }
 
-    fn apply(&mut self, note: &Note) {
+    fn apply(&mut self, pair: &KvPair) {
         // A replayed note is a slice that would keep its whole frame in memory.
-        let key = Bytes::copy_from_slice(&note.key);
+        let key = Bytes::copy_from_slice(&pair.key);
         if let Some(before) = self.by_key.remove(&key) {
             self.by_expiry.remove(&(before.until_ms, key.clone()));
             self.bytes -= ROW_BYTES + key.len();
         }
-        if let Some(mut fields) = note.value.as_deref().map(Fields::of) {
+        if let Some(mut fields) = pair.value.as_deref().map(Fields::of) {
             let recalled = Recalled { at_ms: fields.u64(), until_ms: fields.u64() };
             self.bytes += ROW_BYTES + key.len();
             self.by_expiry.insert((recalled.until_ms, key.clone()));
@@ -110,11 +111,13 @@ impl Coordinator for Recalls {
         }
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.by_key.iter().for_each(|(key, recalled)| emit(Note { key: key.clone(), value: Some(recalled.encode()) }));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.by_key
+            .iter()
+            .for_each(|(key, recalled)| emit(KvPair { key: key.clone(), value: Some(recalled.encode()) }));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         self.by_key.get(key).map(Recalled::encode)
     }
 }

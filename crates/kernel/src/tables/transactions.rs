@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The writers of a cell: each name's producer id, epoch and latest transaction, with the partitions that have joined.
+//! The transactional ids of a home shard: each name's producer id, epoch and latest transaction, with the
+//! partitions that have joined.
 //!
-//! Owns: the notes that store this state, and the rules for epochs. Must not know: markers, links or timers
+//! Owns: the key-value pairs that store this state, and the rules for epochs. Must not know: markers, links or timers
 //! (`shard/transactions/`).
 //!
 //! ```text
@@ -14,49 +15,49 @@
 //! Source of the rules: KIP-98, KIP-360 and KIP-890 (behaviour).
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use crate::api::error::WriterError;
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::error::TransactionalIdError;
+use crate::api::live_state::HandoverState;
 use crate::api::transaction::{Identity, Marker, Status};
 use crate::format::v1::fields::Fields;
 use crate::log::transactions::OPEN_BYTES;
 use bytes::Bytes;
 use model::planted::{Bug, planted};
-use model::{NamespaceId, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use model::{NamespaceId, Now, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The coordinator number of the writers, as stored.
-pub const WRITERS: u8 = 131;
+/// The coordinator number of the transactional ids, as stored.
+pub const TRANSACTIONS: u8 = 131;
 
-const WRITER: u8 = 0;
+const METADATA: u8 = 0;
 const JOINED: u8 = 1;
 const OPEN: u8 = 2;
 const FRESH: u8 = 3;
 
-/// A writer's rows in half-empty trees, here and among the shard's timers.
-const WRITER_BYTES: usize = 560;
-/// A joined partition's row. The payer also pays for the partition's own entry, which counts on that shard.
+/// A transactional id's rows in half-empty trees, here and among the shard's timers.
+const METADATA_BYTES: usize = 560;
+/// A joined partition's row. The account also pays for the partition's own entry, which counts on that shard.
 const JOINED_BYTES: usize = 96;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WriterName {
+pub struct TransactionalId {
     pub namespace: NamespaceId,
     pub name: Arc<str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Writer {
+pub struct TransactionMetadata {
     pub producer: Identity,
     pub timeout_ms: u32,
     pub status: Status,
-    /// Wall-clock time at which the writer got its status.
+    /// Wall-clock time at which the transactional id got its status.
     pub since_ms: u64,
     /// The identity before the last raise of the epoch, if its owner may still repeat a request.
     pub previous: Option<(Identity, Cause)>,
 }
 
-/// The request that has raised a writer's epoch.
+/// The request that has raised a transactional id's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Begin = 0,
@@ -80,19 +81,28 @@ pub(crate) enum Ending {
     Repeats,
 }
 
-impl Writer {
-    /// Checks that `producer` is the writer's present identity.
-    pub(crate) fn check(&self, producer: Identity) -> Result<(), WriterError> {
+impl TransactionMetadata {
+    /// Checks that `producer` is the transactional id's present identity.
+    pub(crate) fn check(&self, producer: Identity) -> Result<(), TransactionalIdError> {
         if producer == self.producer {
             return Ok(());
         }
         let was_own = self.previous.is_some_and(|(previous, _)| previous.id == producer.id);
-        Err(if producer.id == self.producer.id || was_own { WriterError::Fenced } else { WriterError::Unknown })
+        Err(if producer.id == self.producer.id || was_own {
+            TransactionalIdError::Fenced
+        } else {
+            TransactionalIdError::Unknown
+        })
     }
 
-    pub(crate) fn ending(&self, producer: Identity, marker: Marker, bumps: bool) -> Result<Ending, WriterError> {
+    pub(crate) fn ending(
+        &self,
+        producer: Identity,
+        marker: Marker,
+        bumps: bool,
+    ) -> Result<Ending, TransactionalIdError> {
         let is_same = self.status == Status::Ended(marker) && !planted(Bug::RepeatedCommitRefused);
-        let repeats = if is_same { Ok(Ending::Repeats) } else { Err(WriterError::NotOpen) };
+        let repeats = if is_same { Ok(Ending::Repeats) } else { Err(TransactionalIdError::NotOpen) };
         if bumps && self.previous == Some((producer, Cause::End)) && matches!(self.status, Status::Ended(_)) {
             return repeats;
         }
@@ -101,7 +111,7 @@ impl Writer {
             (Status::Open, _) => Ok(Ending::Decides),
             // The raised epoch fences a publish whose join is still on its way.
             (_, Marker::Abort) if bumps => Ok(Ending::Decides),
-            (_, Marker::Commit) if bumps => Err(WriterError::NotOpen),
+            (_, Marker::Commit) if bumps => Err(TransactionalIdError::NotOpen),
             _ => repeats,
         }
     }
@@ -123,7 +133,7 @@ impl Writer {
         out.into()
     }
 
-    fn decode(value: &[u8]) -> Option<Writer> {
+    fn decode(value: &[u8]) -> Option<TransactionMetadata> {
         let mut fields = Fields::of(value);
         let producer = read_identity(&mut fields);
         let timeout_ms = fields.u32();
@@ -138,7 +148,7 @@ impl Writer {
             let cause = *[Cause::Begin, Cause::End].get(usize::from(fields.u8()))?;
             previous = Some((read_identity(&mut fields), cause));
         }
-        fields.end().ok().map(|()| Writer { producer, timeout_ms, status, since_ms, previous })
+        fields.end().ok().map(|()| TransactionMetadata { producer, timeout_ms, status, since_ms, previous })
     }
 }
 
@@ -163,31 +173,31 @@ impl Joined {
     }
 }
 
-/// The subject of a note.
+/// The subject of a key-value pair.
 #[derive(Clone, Debug)]
 pub enum Key {
-    Writer(WriterName),
+    Metadata(TransactionalId),
     Joined(ProducerId, PartitionId),
 }
 
 impl Key {
-    pub fn note(&self, value: Option<Bytes>) -> Note {
+    pub fn pair(&self, value: Option<Bytes>) -> KvPair {
         let key = match self {
-            Key::Writer(WriterName { namespace, name }) => {
-                [&[WRITER][..], &namespace.0.to_be_bytes(), name.as_bytes()].concat()
+            Key::Metadata(TransactionalId { namespace, name }) => {
+                [&[METADATA][..], &namespace.0.to_be_bytes(), name.as_bytes()].concat()
             }
             Key::Joined(producer, partition) => {
                 [&[JOINED][..], &producer.0.to_be_bytes(), &partition.0.to_be_bytes()].concat()
             }
         };
-        Note { key: key.into(), value }
+        KvPair { key: key.into(), value }
     }
 
     fn decode(key: &[u8]) -> Option<Key> {
         let (kind, rest) = key.split_first()?;
         let (number, rest) = rest.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))?;
         match *kind {
-            WRITER => Some(Key::Writer(WriterName {
+            METADATA => Some(Key::Metadata(TransactionalId {
                 namespace: NamespaceId(number),
                 name: str::from_utf8(rest).ok()?.into(),
             })),
@@ -199,12 +209,12 @@ impl Key {
     }
 }
 
-/// The writers of all namespaces of one cell.
+/// The transactional ids of all namespaces of one home shard.
 #[derive(Debug, Default)]
-pub struct Writers {
-    by_name: BTreeMap<WriterName, Writer>,
-    names: BTreeMap<ProducerId, WriterName>,
-    /// The writers with and without an open transaction, each by `since_ms`.
+pub struct TransactionTable {
+    by_name: BTreeMap<TransactionalId, TransactionMetadata>,
+    names: BTreeMap<ProducerId, TransactionalId>,
+    /// The transactional ids with and without an open transaction, each by `since_ms`.
     open: BTreeSet<(u64, ProducerId)>,
     idle: BTreeSet<(u64, ProducerId)>,
     joined: BTreeMap<(ProducerId, PartitionId), Joined>,
@@ -212,12 +222,12 @@ pub struct Writers {
     name_bytes: usize,
 }
 
-impl Writers {
-    pub fn get(&self, name: &WriterName) -> Option<Writer> {
+impl TransactionTable {
+    pub fn get(&self, name: &TransactionalId) -> Option<TransactionMetadata> {
         self.by_name.get(name).copied()
     }
 
-    pub fn with_id(&self, producer: ProducerId) -> Option<(WriterName, Writer)> {
+    pub fn with_id(&self, producer: ProducerId) -> Option<(TransactionalId, TransactionMetadata)> {
         let name = self.names.get(&producer)?;
         Some((name.clone(), self.get(name)?))
     }
@@ -226,9 +236,9 @@ impl Writers {
         self.by_name.len()
     }
 
-    /// The writers of a namespace, sorted by name.
-    pub(crate) fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = (&WriterName, &Writer)> {
-        let first = WriterName { namespace, name: "".into() };
+    /// The transactional ids of a namespace, sorted by name.
+    pub(crate) fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = (&TransactionalId, &TransactionMetadata)> {
+        let first = TransactionalId { namespace, name: "".into() };
         self.by_name.range(first..).take_while(move |(name, _)| name.namespace == namespace)
     }
 
@@ -237,7 +247,7 @@ impl Writers {
         &self.open
     }
 
-    /// The writers without an open transaction, longest idle first.
+    /// The transactional ids without an open transaction, longest idle first.
     pub(crate) fn idle(&self) -> &BTreeSet<(u64, ProducerId)> {
         &self.idle
     }
@@ -255,22 +265,22 @@ impl Writers {
         self.joined_counts.get(&producer).copied().unwrap_or(0)
     }
 
-    fn set_writer(&mut self, name: WriterName, writer: Option<Writer>) {
+    fn set_metadata(&mut self, name: TransactionalId, metadata: Option<TransactionMetadata>) {
         if let Some(before) = self.by_name.remove(&name) {
             self.name_bytes -= name.name.len();
             self.names.remove(&before.producer.id);
             self.by_status(&before).remove(&(before.since_ms, before.producer.id));
         }
-        if let Some(writer) = writer {
+        if let Some(metadata) = metadata {
             self.name_bytes += name.name.len();
-            self.names.insert(writer.producer.id, name.clone());
-            self.by_status(&writer).insert((writer.since_ms, writer.producer.id));
-            self.by_name.insert(name, writer);
+            self.names.insert(metadata.producer.id, name.clone());
+            self.by_status(&metadata).insert((metadata.since_ms, metadata.producer.id));
+            self.by_name.insert(name, metadata);
         }
     }
 
-    fn by_status(&mut self, writer: &Writer) -> &mut BTreeSet<(u64, ProducerId)> {
-        if writer.status == Status::Open { &mut self.open } else { &mut self.idle }
+    fn by_status(&mut self, metadata: &TransactionMetadata) -> &mut BTreeSet<(u64, ProducerId)> {
+        if metadata.status == Status::Open { &mut self.open } else { &mut self.idle }
     }
 
     fn set_joined(&mut self, producer: ProducerId, partition: PartitionId, joined: Option<Joined>) {
@@ -285,42 +295,42 @@ impl Writers {
     }
 }
 
-impl Coordinator for Writers {
+impl Coordinator for TransactionTable {
     fn which(&self) -> u8 {
-        WRITERS
+        TRANSACTIONS
     }
 
     /// No transaction stays open through a promotion, so a mirror needs no joined partitions.
     fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if key.first() == Some(&WRITER) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
+        if key.first() == Some(&METADATA) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
     }
 
     /// Two sites may have issued the same producer id before either had a prefix.
-    fn fits_mirrored(&self, note: &Note) -> bool {
-        let (Some(Key::Writer(name)), Some(writer)) =
-            (Key::decode(&note.key), note.value.as_deref().and_then(Writer::decode))
+    fn fits_mirrored(&self, pair: &KvPair) -> bool {
+        let (Some(Key::Metadata(name)), Some(metadata)) =
+            (Key::decode(&pair.key), pair.value.as_deref().and_then(TransactionMetadata::decode))
         else {
             return true;
         };
-        self.names.get(&writer.producer.id).is_none_or(|known| *known == name)
+        self.names.get(&metadata.producer.id).is_none_or(|known| *known == name)
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    /// The shard writes the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    /// The shard writes the key-value pairs, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {
-        (self.by_name.len() * WRITER_BYTES + self.name_bytes + self.joined.len() * JOINED_BYTES) as u64
+        (self.by_name.len() * METADATA_BYTES + self.name_bytes + self.joined.len() * JOINED_BYTES) as u64
     }
 
-    fn note_bytes(&self, key: &[u8], _value: &[u8]) -> u64 {
-        if key.first() == Some(&WRITER) {
-            return (WRITER_BYTES + key.len()) as u64;
+    fn pair_bytes(&self, key: &[u8], _value: &[u8]) -> u64 {
+        if key.first() == Some(&METADATA) {
+            return (METADATA_BYTES + key.len()) as u64;
         }
         let Some(Key::Joined(producer, _)) = Key::decode(key) else { return 0 };
         (JOINED_BYTES + OPEN_BYTES + self.names.get(&producer).map_or(0, |name| name.name.len())) as u64
@@ -328,33 +338,33 @@ impl Coordinator for Writers {
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
         match Key::decode(key) {
-            Some(Key::Writer(_)) => value.is_none_or(|value| Writer::decode(value).is_some()),
+            Some(Key::Metadata(_)) => value.is_none_or(|value| TransactionMetadata::decode(value).is_some()),
             Some(Key::Joined(..)) => value.is_none_or(|value| Joined::decode(value).is_some()),
             None => false,
         }
     }
 
-    fn apply(&mut self, note: &Note) {
-        let value = note.value.as_deref();
-        match Key::decode(&note.key) {
-            Some(Key::Writer(name)) => self.set_writer(name, value.and_then(Writer::decode)),
+    fn apply(&mut self, pair: &KvPair) {
+        let value = pair.value.as_deref();
+        match Key::decode(&pair.key) {
+            Some(Key::Metadata(name)) => self.set_metadata(name, value.and_then(TransactionMetadata::decode)),
             Some(Key::Joined(producer, id)) => self.set_joined(producer, id, value.and_then(Joined::decode)),
             None => {}
         }
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (name, writer) in &self.by_name {
-            emit(Key::Writer(name.clone()).note(Some(writer.encode())));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (name, metadata) in &self.by_name {
+            emit(Key::Metadata(name.clone()).pair(Some(metadata.encode())));
         }
         for ((producer, partition), joined) in &self.joined {
-            emit(Key::Joined(*producer, *partition).note(Some(joined.encode())));
+            emit(Key::Joined(*producer, *partition).pair(Some(joined.encode())));
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         match Key::decode(key)? {
-            Key::Writer(name) => self.by_name.get(&name).map(Writer::encode),
+            Key::Metadata(name) => self.by_name.get(&name).map(TransactionMetadata::encode),
             Key::Joined(producer, partition) => self.joined.get(&(producer, partition)).map(Joined::encode),
         }
     }

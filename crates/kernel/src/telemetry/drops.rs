@@ -24,7 +24,7 @@ macro_rules! reasons {
             pub const ALL: &[DropReason] = &[$(DropReason::$reason,)*];
 
             /// The reason's name in the log, the metrics and the HTTP API.
-            pub fn word(self) -> &'static str {
+            pub fn as_str(self) -> &'static str {
                 match self {
                     $(DropReason::$reason => $word,)*
                 }

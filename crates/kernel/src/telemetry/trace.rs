@@ -15,7 +15,7 @@ use crate::auth::{Access, Principal};
 use crate::ledger::queue::SettleReason;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use model::{HolderId, NamespaceId, Now, PartitionId};
+use model::{ConnectionId, NamespaceId, Now, PartitionId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ const PASSING_CLIENTS_MAX: usize = 4_096;
 const ID_BYTES_MAX: usize = 128;
 /// The start of each target's name among the settings of its namespace. The value is the end, in ms since 1970.
 const SETTING_PREFIX: &str = "trace:";
-/// The holder of steps that no client asked for.
-pub const BROKER: HolderId = HolderId(0);
+/// The connection of steps that no client asked for.
+pub const BROKER: ConnectionId = ConnectionId(0);
 
-/// The fate of a record.
+/// The outcome of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     Published,
@@ -51,7 +51,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     Queue(Arc<str>),
-    Connection(HolderId),
+    Connection(ConnectionId),
 }
 
 impl Target {
@@ -59,7 +59,7 @@ impl Target {
     pub fn setting(&self) -> Arc<str> {
         match self {
             Target::Queue(name) => format!("{SETTING_PREFIX}queue:{name}").into(),
-            Target::Connection(holder) => format!("{SETTING_PREFIX}connection:{holder}").into(),
+            Target::Connection(connection) => format!("{SETTING_PREFIX}connection:{connection}").into(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Target {
         settings.iter().filter_map(|(name, until_ms)| {
             let target = match name.strip_prefix(SETTING_PREFIX)?.split_once(':')? {
                 ("queue", name) => Target::Queue(name.into()),
-                ("connection", holder) => Target::Connection(HolderId(holder.parse().ok()?)),
+                ("connection", connection) => Target::Connection(ConnectionId(connection.parse().ok()?)),
                 _ => return None,
             };
             Some((target, until_ms.parse().ok()?))
@@ -85,10 +85,10 @@ pub struct Span {
     /// The partition's index in its topic. `None` for a queue.
     pub index: Option<u32>,
     pub event: Event,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub principal: Option<Principal>,
     pub group: Option<Arc<str>>,
-    /// A [`Target::Connection`] names the holder.
+    /// A [`Target::Connection`] names the connection.
     pub is_of_target: bool,
     pub runs: Vec<Run>,
 }
@@ -125,23 +125,23 @@ pub(crate) struct Object<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Step<'a> {
     pub event: Event,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub group: Option<&'a Arc<str>>,
 }
 
 impl Step<'_> {
-    pub(crate) fn of(event: Event, holder: HolderId) -> Step<'static> {
-        Step { event, holder, group: None }
+    pub(crate) fn of(event: Event, connection: ConnectionId) -> Step<'static> {
+        Step { event, connection, group: None }
     }
 }
 
-type Clients = HashMap<HolderId, Principal, FixedState>;
+type Clients = HashMap<ConnectionId, Principal, FixedState>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tracer {
     pub is_on: bool,
     /// The sender of the running command, or [`BROKER`].
-    pub actor: HolderId,
+    pub actor: ConnectionId,
     now_ms: u64,
     last_us: u64,
     targets: BTreeMap<NamespaceId, Vec<(Target, u64)>>,
@@ -151,11 +151,11 @@ pub(crate) struct Tracer {
     run_count: usize,
     dropped_count: u64,
     /// Consumers and pollers, which get records long after their commands.
-    standing: Clients,
+    kept: Clients,
     /// The other senders since the last harvest, and before that harvest.
     passing: [Clients; 2],
     /// Senders that are in `passing[0]`, each with the address of its user.
-    client_slots: Vec<(HolderId, usize)>,
+    client_slots: Vec<(ConnectionId, usize)>,
 }
 
 impl Tracer {
@@ -169,24 +169,24 @@ impl Tracer {
         self.targets = all.filter(|(_, targets)| !targets.is_empty()).collect();
     }
 
-    /// False spares the queues every further question.
+    /// False spares the queues every further request.
     #[inline]
     pub(crate) fn has_targets(&self) -> bool {
         self.is_on && !self.targets.is_empty()
     }
 
-    /// Remembers the user behind a holder for a second or two.
+    /// Remembers the user behind a connection for a second or two.
     #[inline]
-    pub(crate) fn meet(&mut self, holder: HolderId, principal: &Principal) {
+    pub(crate) fn meet(&mut self, connection: ConnectionId, principal: &Principal) {
         let Principal::User(user) = principal else { return };
-        let sender = (holder, Arc::as_ptr(user).addr());
-        if self.client_slots.get(holder.0 as usize % CLIENT_SLOTS) != Some(&sender) {
+        let sender = (connection, Arc::as_ptr(user).addr());
+        if self.client_slots.get(connection.0 as usize % CLIENT_SLOTS) != Some(&sender) {
             self.meet_anew(sender, principal);
         }
     }
 
     #[cold]
-    fn meet_anew(&mut self, sender: (HolderId, usize), principal: &Principal) {
+    fn meet_anew(&mut self, sender: (ConnectionId, usize), principal: &Principal) {
         self.client_slots.resize(CLIENT_SLOTS, (BROKER, 0));
         self.client_slots[sender.0.0 as usize % CLIENT_SLOTS] = sender;
         if self.passing[0].len() < PASSING_CLIENTS_MAX {
@@ -194,23 +194,23 @@ impl Tracer {
         }
     }
 
-    /// Remembers the user behind a holder until [`Tracer::forget`].
-    pub(crate) fn keep(&mut self, holder: HolderId, principal: &Principal) {
-        if matches!(principal, Principal::User(_)) && self.standing.len() < CLIENTS_MAX {
-            self.standing.insert(holder, principal.clone());
+    /// Remembers the user behind a connection until [`Tracer::forget`].
+    pub(crate) fn keep(&mut self, connection: ConnectionId, principal: &Principal) {
+        if matches!(principal, Principal::User(_)) && self.kept.len() < CLIENTS_MAX {
+            self.kept.insert(connection, principal.clone());
         }
     }
 
-    pub(crate) fn forget(&mut self, holder: HolderId) {
-        self.standing.remove(&holder);
+    pub(crate) fn forget(&mut self, connection: ConnectionId) {
+        self.kept.remove(&connection);
     }
 
-    /// True if notes about this object and this holder are wanted.
+    /// True if notes about this object and this connection are wanted.
     #[inline]
-    pub(crate) fn follows(&self, object: Object<'_>, holder: HolderId) -> bool {
+    pub(crate) fn is_tracing(&self, object: Object<'_>, connection: ConnectionId) -> bool {
         let is_wanted = |target: &Target| match target {
             Target::Queue(name) => name == object.name,
-            Target::Connection(traced) => *traced == holder,
+            Target::Connection(traced) => *traced == connection,
         };
         self.is_on
             && object.namespace != crate::api::system::NAMESPACE
@@ -224,8 +224,8 @@ impl Tracer {
 
     /// Notes a step, if the step is wanted. Only the offsets of a topic are joined.
     #[inline]
-    pub(crate) fn note(&mut self, object: Object<'_>, step: Step<'_>, offsets: Range<u64>, id: Option<&[u8]>) {
-        if !self.follows(object, step.holder) || offsets.is_empty() {
+    pub(crate) fn record(&mut self, object: Object<'_>, step: Step<'_>, offsets: Range<u64>, id: Option<&[u8]>) {
+        if !self.is_tracing(object, step.connection) || offsets.is_empty() {
             return;
         }
         self.last_us = (self.last_us + 1).max(self.now_ms * 1_000);
@@ -255,11 +255,11 @@ impl Tracer {
             Event::Acknowledged => 2,
             Event::Released | Event::Rejected | Event::Removed(_) => 3,
         };
-        let slot = object.partition.0.wrapping_add(step.holder.0.wrapping_mul(101)).wrapping_mul(4) + kind;
+        let slot = object.partition.0.wrapping_add(step.connection.0.wrapping_mul(101)).wrapping_mul(4) + kind;
         let slot = slot as usize % SPAN_SLOTS;
         let fits = |at: &usize| {
             self.spans.get(*at).is_some_and(|span| {
-                (span.partition, span.holder, span.event) == (object.partition, step.holder, step.event)
+                (span.partition, span.connection, span.event) == (object.partition, step.connection, step.event)
                     && span.group.as_ref() == step.group
             })
         };
@@ -273,9 +273,9 @@ impl Tracer {
             return None;
         }
         let Object { namespace, partition, name, index } = object;
-        let Step { event, holder, group } = step;
-        let principal = self.passing.iter().chain([&self.standing]).find_map(|clients| clients.get(&holder)).cloned();
-        let is_of_target = self.running(namespace).any(|target| *target == Target::Connection(holder));
+        let Step { event, connection, group } = step;
+        let principal = self.passing.iter().chain([&self.kept]).find_map(|clients| clients.get(&connection)).cloned();
+        let is_of_target = self.running(namespace).any(|target| *target == Target::Connection(connection));
         let name = name.clone();
         let group = group.cloned();
         let runs = Vec::new();
@@ -285,7 +285,7 @@ impl Tracer {
             name,
             index,
             event,
-            holder,
+            connection,
             principal,
             group,
             is_of_target,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The traffic of a shard's topics and queues, counted in windows of five seconds.
 //!
-//! Owns: the windows and their bound. Must not know: who asks, or how long the asker keeps the figures.
+//! Owns: the windows and their bound. Must not know: who asks, or how long the requester keeps the stats.
 //!
 //! Only an object with traffic has a row, so idle objects cost neither memory nor time. Asking changes nothing, so
 //! every node of a cluster can ask every shard. The counters are volatile.
@@ -41,7 +41,7 @@ pub struct Window {
     pub queues: Vec<Row>,
     /// An object without a row had no traffic. False at [`ROWS_MAX`], and before the shard's first window ends.
     pub is_complete: bool,
-    /// The ready and unsettled records of all queues, at the time of the survey.
+    /// The ready and unsettled records of all queues, at the time of the query.
     pub backlog: u64,
 }
 

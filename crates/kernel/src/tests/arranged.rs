@@ -26,8 +26,8 @@ fn ordered() -> Settings {
     Settings { order_by_key: true, ..Settings::default() }
 }
 
-fn tell(system: &mut System, holder: u64, command: Command) {
-    system.submit(ShardId::META, holder, 9, command);
+fn tell(system: &mut System, connection: u64, command: Command) {
+    system.submit(ShardId::META, connection, 9, command);
     system.pump();
 }
 
@@ -43,7 +43,7 @@ fn publish(system: &mut System, keys: impl IntoIterator<Item = u8>) {
 
 fn consumer(records_max: Option<u32>) -> Consume {
     let queue = "q".into();
-    let room_bytes = 1 << 40;
+    let available_bytes = 1 << 40;
     Consume {
         queue,
         consumer: CONSUMER,
@@ -52,22 +52,22 @@ fn consumer(records_max: Option<u32>) -> Consume {
         exclusive: false,
         records_max,
         pool: None,
-        room_bytes,
+        available_bytes,
     }
 }
 
-fn consume_batches(system: &mut System, holder: u64, consume: Consume, (size, wait_ms): (u16, u32)) {
+fn consume_batches(system: &mut System, connection: u64, consume: Consume, (size, wait_ms): (u16, u32)) {
     let batching = Batching { records: size.try_into().unwrap(), wait_ms };
-    let room_bytes = consume.room_bytes;
-    tell(system, holder, Command::Consume(Consume { room_bytes: 0, ..consume }));
-    tell(system, holder, Command::Credit(Credit::Batches { consumer: CONSUMER, batching, room_bytes }));
+    let available_bytes = consume.available_bytes;
+    tell(system, connection, Command::Consume(Consume { available_bytes: 0, ..consume }));
+    tell(system, connection, Command::Credit(Credit::Batches { consumer: CONSUMER, batching, available_bytes }));
 }
 
 fn deliveries(system: &mut System) -> Vec<(u64, Delivery)> {
     let mut all = Vec::new();
     for out in system.out.drain(..) {
-        if let Out::Deliver(holder, deliveries) = out {
-            all.extend(deliveries.into_iter().map(|delivery| (holder.0, delivery)));
+        if let Out::Deliver(connection, deliveries) = out {
+            all.extend(deliveries.into_iter().map(|delivery| (connection.0, delivery)));
         }
     }
     all
@@ -81,7 +81,7 @@ fn offsets(deliveries: &[(u64, Delivery)]) -> Vec<u64> {
 fn sizes(deliveries: &[(u64, Delivery)]) -> Vec<usize> {
     let batches = deliveries.split_inclusive(|(_, delivery)| delivery.remaining == Some(0));
     let size = |batch: &[(u64, Delivery)]| {
-        let countdown = batch.iter().map(|(holder, delivery)| (*holder, delivery.remaining));
+        let countdown = batch.iter().map(|(connection, delivery)| (*connection, delivery.remaining));
         assert!(countdown.eq((0..batch.len() as u16).rev().map(|left| (batch[0].0, Some(left)))));
         batch.len()
     };
@@ -89,8 +89,8 @@ fn sizes(deliveries: &[(u64, Delivery)]) -> Vec<usize> {
 }
 
 fn settle(system: &mut System, given: &[(u64, Delivery)], how: SettleAction) {
-    for (holder, delivery) in given {
-        system.submit(ShardId::META, *holder, 9, Command::Settle(Settle { leases: vec![delivery.lease], how }));
+    for (connection, delivery) in given {
+        system.submit(ShardId::META, *connection, 9, Command::Settle(Settle { leases: vec![delivery.lease], how }));
     }
     system.pump();
 }
@@ -109,7 +109,7 @@ impl Model {
     fn observe(&mut self, system: &mut System) {
         // The records of the current batch.
         let mut batch = BTreeSet::new();
-        for (holder, delivery) in deliveries(system) {
+        for (connection, delivery) in deliveries(system) {
             let offset = delivery.lease.handle.key;
             let key = Record::of(&delivery.record, 0).unwrap().key.unwrap()[0];
             let unsettled = &self.unsettled[&key];
@@ -119,7 +119,7 @@ impl Model {
             assert!(others.all(|other| batch.contains(other)), "the key of {offset} is held twice");
             let was_given = !self.given.insert(offset);
             assert!(delivery.redelivered == was_given || (self.has_crashed && !was_given), "the flag of {offset}");
-            self.held.insert(offset, (holder, key, delivery.lease));
+            self.held.insert(offset, (connection, key, delivery.lease));
             batch.insert(offset);
             if delivery.remaining.unwrap_or(0) == 0 {
                 batch.clear();
@@ -129,11 +129,11 @@ impl Model {
     }
 
     fn settle(&mut self, system: &mut System, offset: u64, how: SettleAction) {
-        let (holder, key, lease) = self.held.remove(&offset).unwrap();
+        let (connection, key, lease) = self.held.remove(&offset).unwrap();
         if how != SettleAction::Release {
             self.unsettled.get_mut(&key).unwrap().remove(&offset);
         }
-        tell(system, holder, Command::Settle(Settle { leases: vec![lease], how }));
+        tell(system, connection, Command::Settle(Settle { leases: vec![lease], how }));
     }
 }
 
@@ -142,15 +142,15 @@ fn run(seed: u64, ledger: Settings) {
     let mut model = Model::default();
     let mut random = Random::new(seed);
     let mut below = |end: u64| random.u64() % end;
-    let attach = |system: &mut System, holder: u64| {
-        let consume = consumer(Some(1 + holder as u32 % 5));
-        match holder % 3 {
-            0 if seed.is_multiple_of(2) => consume_batches(system, holder, consume, (4, 2)),
-            _ => tell(system, holder, Command::Consume(consume)),
+    let attach = |system: &mut System, connection: u64| {
+        let consume = consumer(Some(1 + connection as u32 % 5));
+        match connection % 3 {
+            0 if seed.is_multiple_of(2) => consume_batches(system, connection, consume, (4, 2)),
+            _ => tell(system, connection, Command::Consume(consume)),
         }
     };
     let key_count = 1 + below(24);
-    (1..=16).for_each(|holder| attach(&mut system, holder));
+    (1..=16).for_each(|connection| attach(&mut system, connection));
     for _ in 0..300 {
         match below(100) {
             0..15 => {
@@ -163,16 +163,16 @@ fn run(seed: u64, ledger: Settings) {
                 publish(&mut system, keys);
             }
             15..20 => {
-                let holder = 1 + below(16);
-                model.held.retain(|_, (by, ..)| *by != holder);
-                tell(&mut system, holder, Command::Gone);
-                attach(&mut system, holder);
+                let connection = 1 + below(16);
+                model.held.retain(|_, (by, ..)| *by != connection);
+                tell(&mut system, connection, Command::Gone);
+                attach(&mut system, connection);
             }
             20..22 => spill(&mut system),
             22 => {
                 system.crash(usize::MAX);
                 (model.held, model.has_crashed) = (BTreeMap::new(), true);
-                (1..=16).for_each(|holder| attach(&mut system, holder));
+                (1..=16).for_each(|connection| attach(&mut system, connection));
             }
             23..28 => system.advance(1),
             _ if model.held.is_empty() => {}

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The memory budget of declared objects, through deletions, restarts and several cells.
+//! The memory budget of declared objects, through deletions, restarts and several home shards.
 
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Ctx, DeclareTopic, TopicSettings};
 use crate::api::error::{DeclareError, Full};
 use crate::api::queue::{
-    Bind, BindTo, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueError, QueueSettings, RoutedTopicSettings,
+    Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSettings, Lifetime, QueueError, QueueSettings,
 };
 use crate::api::reply::Reply;
 use crate::auth::Principal;
-use crate::auth::entries::{Fact, FactKey, Namespace};
+use crate::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
 use crate::routing::{Arguments, Kind};
 use crate::shard::{DeclaredBudget, ShardConfig};
@@ -24,12 +24,12 @@ fn system() -> System {
 /// Returns false if the budget refuses the command. Any other refusal fails the test.
 fn fits(system: &mut System, namespace: u64, command: Command) -> bool {
     let ctx = Ctx { namespace: NamespaceId(namespace), principal: Principal::System, ..ctx(1) };
-    system.submit_as(system.catalog.cell(ctx.namespace), &ctx, 1, command);
+    system.submit_as(system.catalog.home_shard(ctx.namespace), &ctx, 1, command);
     system.pump();
     let Some(Out::Reply(.., reply)) = system.out.pop() else { panic!("the command has no reply") };
     match reply {
         Reply::Declared(Err(error)) => assert!(matches!(error, DeclareError::Full(Full::Memory | Full::Share { .. }))),
-        Reply::Queue(Err(error)) | Reply::RoutedTopic(Err(error)) | Reply::Done(Err(error)) => {
+        Reply::Queue(Err(error)) | Reply::Exchange(Err(error)) | Reply::Done(Err(error)) => {
             assert!(matches!(error, QueueError::Full(Full::Memory | Full::Share { .. })));
         }
         _ => return true,
@@ -55,10 +55,10 @@ fn delete_queue(number: u8) -> Command {
 }
 
 fn route(number: u8) -> Command {
-    let settings = Some(Arc::new(RoutedTopicSettings { stored: large(), ..RoutedTopicSettings::plain(Kind::Direct) }));
+    let settings = Some(Arc::new(ExchangeSettings { stored: large(), ..ExchangeSettings::plain(Kind::Direct) }));
     let id = TopicId([number; 16]);
     let name = name(number);
-    Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
+    Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: false, is_given: false })
 }
 
 fn topic(number: u8) -> Command {
@@ -85,7 +85,7 @@ fn every_kind_of_object_fills_the_budget_until_a_deletion_even_after_restarts() 
     type Build = fn(u8) -> Command;
     let kinds: [[Build; 2]; 4] = [
         [|number| queue(number, Lifetime::Durable), delete_queue],
-        [route, |number| Command::DeleteRoutedTopic { name: name(number), if_unused: false }],
+        [route, |number| Command::DeleteExchange { name: name(number), if_unused: false }],
         [topic, |number| Command::DeleteTopic { topic: TopicId([number; 16]) }],
         [|number| Command::Bind(binding(number)), |number| Command::Unbind(binding(number))],
     ];
@@ -108,9 +108,9 @@ fn every_kind_of_object_fills_the_budget_until_a_deletion_even_after_restarts() 
 }
 
 #[test]
-fn volatile_queues_of_one_cell_count_against_the_other_cells() {
+fn volatile_queues_of_one_home_shard_count_against_the_other_home_shards() {
     let system = &mut system();
-    let change = (FactKey::Namespace("second".into()), Some(Fact::Namespace(Namespace::default())));
+    let change = (AuthEntryKey::Namespace("second".into()), Some(AuthEntry::Namespace(Namespace::default())));
     fits(system, 0, Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[change]) });
     fill(system, |number| queue(number, Lifetime::Volatile));
     // The first namespace stops at its share, which leaves room for one queue.

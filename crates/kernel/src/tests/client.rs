@@ -4,16 +4,16 @@
 use super::counter::{COUNTER, Counter};
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Ctx, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use crate::api::coordinator::Act;
+use crate::api::coordinator::InlineCommand;
 use crate::api::queue::{
-    Bind, BindTo, DeclareQueue, DeclareRoutedTopic, Delivery, QueueSettings, Route, RoutedTopicSettings,
+    Bind, BindTo, DeclareExchange, DeclareQueue, Delivery, ExchangeSettings, QueueSettings, Route,
 };
 use crate::api::reply::Reply;
 use crate::catalog::Placement;
 use crate::log::read::Walk;
 use crate::routing::{Arguments, Kind};
 use model::batch::{Batch, NewRecord, Record, Records, build, inflate};
-use model::{Offset, ShardId, Ticket, TopicId};
+use model::{Offset, RequestId, ShardId, TopicId};
 use std::any::Any;
 use std::sync::Arc;
 
@@ -44,11 +44,11 @@ pub fn topic(name: &str, partition_count: u32) -> Command {
     Command::DeclareTopic(DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false })
 }
 
-pub fn routed_topic(name: &str) -> Command {
+pub fn exchange(name: &str) -> Command {
     let id = TopicId([!name.as_bytes()[0]; 16]);
     let name = name.into();
-    let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
-    Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
+    let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Pattern)));
+    Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: false, is_given: false })
 }
 
 pub fn binding(source: &str, queue: &str) -> Bind {
@@ -56,10 +56,10 @@ pub fn binding(source: &str, queue: &str) -> Bind {
     Bind { source: source.into(), destination, key: Arc::from(*b"#"), arguments: Arguments::default() }
 }
 
-/// Takes the replies so far, with their tickets.
+/// Takes the replies so far, with their request ids.
 pub fn replies(system: &mut System) -> Vec<(u64, Reply)> {
     system.pump();
-    let reply = |out| if let Out::Reply(_, ticket, reply) = out { Some((ticket.0, reply)) } else { None };
+    let reply = |out| if let Out::Reply(_, request_id, reply) = out { Some((request_id.0, reply)) } else { None };
     system.out.drain(..).filter_map(reply).collect()
 }
 
@@ -67,11 +67,11 @@ pub fn ask(system: &mut System, shard: ShardId, command: Command) -> Reply {
     ask_as(system, &ctx(1), shard, command)
 }
 
-/// Uses ticket 0, and leaves the replies to other tickets in place.
+/// Uses request id 0, and leaves the replies to other request ids in place.
 pub fn ask_as(system: &mut System, ctx: &Ctx, shard: ShardId, command: Command) -> Reply {
     system.submit_as(shard, ctx, 0, command);
     system.pump();
-    let at = system.out.iter().position(|out| matches!(out, Out::Reply(_, ticket, _) if ticket.0 == 0));
+    let at = system.out.iter().position(|out| matches!(out, Out::Reply(_, request_id, _) if request_id.0 == 0));
     let Some(Out::Reply(.., reply)) = at.map(|at| system.out.remove(at)) else { panic!("no reply") };
     reply
 }
@@ -95,7 +95,7 @@ pub fn publish(system: &mut System, to: Placement, batch: Batch) {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     assert!(matches!(ask(system, to.shard, Command::Publish(publish)), Reply::Published(Ok(_))));
 }
@@ -160,7 +160,7 @@ impl System {
             origin: WRITER,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         self.call_shard(shard, Command::Publish(publish))
     }
@@ -174,10 +174,10 @@ impl System {
             let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1 << 24, isolation, leader_epoch: None, watch: None };
             let Some(Reply::Read(Ok(reply))) = self.call_shard(shard, Command::Read(read)) else { panic!("no read") };
-            if reply.pieces.is_empty() {
+            if reply.chunks.is_empty() {
                 return values;
             }
-            let bytes = bytes::Bytes::from(reply.pieces.concat());
+            let bytes = bytes::Bytes::from(reply.chunks.concat());
             for (at, header) in Walk::of(&bytes).map(Result::unwrap) {
                 let inner = inflate(&bytes.slice(at..at + header.bytes), &header).expect("records");
                 for record in Records::of(&inner, &header).map(Result::unwrap) {
@@ -193,10 +193,10 @@ impl System {
         machine.downcast_mut().expect("the counter")
     }
 
-    /// Increments the counter `decided` in a decision with these acts.
+    /// Increments the counter `decided` in a decision with these inline commands.
     pub fn decide(&mut self, by: &Ctx, commands: impl IntoIterator<Item = Command>) -> Option<Reply> {
-        let act = |command| Act { ctx: by.clone(), ticket: Ticket(0), command };
-        self.counter().acts = commands.into_iter().map(act).collect();
+        let inline = |command| InlineCommand { ctx: by.clone(), request_id: RequestId(0), command };
+        self.counter().inline_commands = commands.into_iter().map(inline).collect();
         self.call_shard(ShardId::META, Command::PublishVia { which: COUNTER, input: "decided".into() })
     }
 }

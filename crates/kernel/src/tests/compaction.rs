@@ -82,7 +82,7 @@ impl Run {
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
-                writer: None,
+                transaction: None,
             };
             self.system.submit(ShardId(0), 1, 2, Command::Publish(publish));
             self.system.sync(usize::MAX);
@@ -119,12 +119,12 @@ impl Run {
                 Out::Reply(_, _, Reply::Read(reply)) => Some(reply.clone()),
                 _ => None,
             });
-            let pieces = reply.expect("an answer").expect("records").pieces;
-            assert!(!pieces.is_empty(), "a reader that follows offsets comes to the end");
-            for piece in &pieces {
-                for batch in Walk::of(piece) {
+            let chunks = reply.expect("an answer").expect("records").chunks;
+            assert!(!chunks.is_empty(), "a reader that follows offsets comes to the end");
+            for chunk in &chunks {
+                for batch in Walk::of(chunk) {
                     let (pos, header) = batch.expect("well formed");
-                    let bytes = piece.slice(pos..pos + header.bytes);
+                    let bytes = chunk.slice(pos..pos + header.bytes);
                     assert_eq!(model::crc::crc32c(&bytes[batch::CRC_START..]), header.crc);
                     let inner = batch::inflate(&bytes, &header).expect("it inflates");
                     for record in Records::of(&inner, &header) {
@@ -202,7 +202,7 @@ impl Run {
     }
 
     fn compactions(&self) -> u64 {
-        self.system.members[0].shard.figures().compactions
+        self.system.members[0].shard.stats().compactions
     }
 }
 
@@ -250,8 +250,8 @@ fn damaged_records_are_reported_once_and_kept() {
     let segment = files.iter_mut().find(|(name, _)| name.kind == BlobKind::Segment).expect("it was spilled");
     segment.1[batch::HEADER_BYTES + 3] ^= 1;
     run.system.advance(10 * CHECK_MS);
-    let figures = run.system.members[0].shard.figures();
-    assert_eq!((figures.corrupt_reads, figures.compactions), (1, 1), "the other partition is compacted");
+    let stats = run.system.members[0].shard.stats();
+    assert_eq!((stats.corrupt_reads, stats.compactions), (1, 1), "the other partition is compacted");
 }
 
 #[test]
@@ -321,13 +321,13 @@ fn compactions_and_merges_alternate_under_sustained_load() {
             run.published.len() == 3 || run.system.members[0].shard.journal().spill().is_under_way(),
             "spills must run back to back"
         );
-        let figures = run.system.members[0].shard.figures();
-        spills = figures.spills;
+        let stats = run.system.members[0].shard.stats();
+        spills = stats.spills;
         let quarter = &mut most[(spills * 4 / (SPILLS + 1)) as usize];
-        *quarter = figures.segment_count.max(*quarter);
+        *quarter = stats.segment_count.max(*quarter);
     }
-    let figures = run.system.members[0].shard.figures();
-    assert!(figures.compactions >= 4 && figures.merges >= 20, "{figures:?}");
+    let stats = run.system.members[0].shard.stats();
+    assert!(stats.compactions >= 4 && stats.merges >= 20, "{stats:?}");
     // The segment count levels off: 800 spills leave 58.
     assert!(most[3] <= 75, "{most:?} segments");
     let found = run.read(0);

@@ -47,7 +47,7 @@ fn hops(system: &mut System, Placement { partition, shard, .. }: Placement) -> V
     let isolation = Isolation::High;
     let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(reply)) = ask(system, shard, Command::Read(read)) else { panic!("no read") };
-    let headers = reply.pieces.iter().flat_map(|piece| Walk::of(piece).map(|walked| walked.unwrap().1));
+    let headers = reply.chunks.iter().flat_map(|chunk| Walk::of(chunk).map(|walked| walked.unwrap().1));
     let of = |header: Header| vec![Provenance::of(&header).map_or(0, |it| it.hops); header.record_count as usize];
     headers.flat_map(of).collect()
 }
@@ -80,7 +80,7 @@ fn the_mark_survives_feeds_and_spills_and_no_client_can_write_it() {
     let mut system = System::new(2, 1 << 20);
     let to = declare(&mut system, "t", 1, TopicSettings::default())[0];
     let bound = declare(&mut system, "u", 1, TopicSettings::default())[0];
-    system.call_all([queue("q", QueueSettings::default()), client::routed_topic("t")]);
+    system.call_all([queue("q", QueueSettings::default()), client::exchange("t")]);
     system.call_all([Command::Bind(binding("t", "q")), Command::Bind(binding("t", "u"))]);
     client::publish(&mut system, to, batch("own"));
     copy(&mut system, to, 0, "copied").unwrap();

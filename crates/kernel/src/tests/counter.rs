@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The smallest coordinator: named counters, each a note.
+//! The smallest coordinator: named counters, each a key-value pair.
 
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
-use crate::api::live_state::Parting;
+use crate::api::coordinator::{Coordinator, Decision, InlineCommand, InlineResult, KvPair, Mirroring};
+use crate::api::live_state::HandoverState;
 use crate::api::reply::Reply;
 use bytes::Bytes;
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 use std::collections::BTreeMap;
 
 pub const COUNTER: u8 = 9;
@@ -17,8 +17,8 @@ pub const MIRRORED: u8 = 0xfe;
 #[derive(Default)]
 pub struct Counter {
     counts: BTreeMap<Bytes, u64>,
-    /// The acts of the next decision, set by a test.
-    pub acts: Vec<Act>,
+    /// The inline commands of the next decision, set by a test.
+    pub inline_commands: Vec<InlineCommand>,
     pub results: Vec<Reply>,
 }
 
@@ -43,38 +43,38 @@ impl Coordinator for Counter {
         }
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let (note, answer) = match input.first() {
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let (pair, answer) = match input.first() {
             Some(b'?') => (None, self.answer(&input[1..])),
-            Some(b'-') => (Some(Note { key: input.slice(1..), value: None }), "0".into()),
+            Some(b'-') => (Some(KvPair { key: input.slice(1..), value: None }), "0".into()),
             _ => {
                 let count = self.counts.get(input).copied().unwrap_or(0) + 1;
                 let value: Bytes = count.to_string().into();
-                (Some(Note { key: input.clone(), value: Some(value.clone()) }), value)
+                (Some(KvPair { key: input.clone(), value: Some(value.clone()) }), value)
             }
         };
         Decision {
-            notes: note.into_iter().collect(),
-            acts: std::mem::take(&mut self.acts),
-            replies: vec![(ctx.holder, ticket, answer)],
+            pairs: pair.into_iter().collect(),
+            inline_commands: std::mem::take(&mut self.inline_commands),
+            replies: vec![(ctx.connection, request_id, answer)],
             ..Decision::default()
         }
     }
 
-    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
-        self.results.extend(results.into_iter().map(|acted| acted.reply));
-        Decision { notes: vec![Note { key: "acted".into(), value: Some("1".into()) }], ..Decision::default() }
+    fn handle_inline_results(&mut self, _now: Now, results: Vec<InlineResult>) -> Decision {
+        self.results.extend(results.into_iter().map(|result| result.reply));
+        Decision { pairs: vec![KvPair { key: "acted".into(), value: Some("1".into()) }], ..Decision::default() }
     }
 
-    fn apply(&mut self, note: &Note) {
-        let count = note.value.as_ref().and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
+    fn apply(&mut self, pair: &KvPair) {
+        let count = pair.value.as_ref().and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
         match count {
-            Some(count) => self.counts.insert(note.key.clone(), count),
-            None => self.counts.remove(&note.key),
+            Some(count) => self.counts.insert(pair.key.clone(), count),
+            None => self.counts.remove(&pair.key),
         };
     }
 
@@ -82,13 +82,13 @@ impl Coordinator for Counter {
         input.first() == Some(&b'?')
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         self.counts.get(key).map(|count| count.to_string().into())
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         for (key, count) in &self.counts {
-            emit(Note { key: key.clone(), value: Some(count.to_string().into()) });
+            emit(KvPair { key: key.clone(), value: Some(count.to_string().into()) });
         }
     }
 }

@@ -40,7 +40,7 @@ fn closed(system: &mut System, start: u64) -> Vec<u64> {
         match system.out.first() {
             Some(Out::Reply(_, _, Reply::Read(Err(ReadError::Corrupt(_))))) => true,
             Some(Out::Reply(_, _, Reply::Read(Ok(reply)))) => {
-                assert_eq!(Walk::of(&reply.pieces[0]).next().unwrap().unwrap().1.base_offset, from);
+                assert_eq!(Walk::of(&reply.chunks[0]).next().unwrap().unwrap().1.base_offset, from);
                 false
             }
             other => panic!("{other:?}"),
@@ -50,7 +50,7 @@ fn closed(system: &mut System, start: u64) -> Vec<u64> {
 }
 
 fn damage_count(system: &System) -> u64 {
-    system.members[0].shard.figures().damaged_segments
+    system.members[0].shard.stats().damaged_segments
 }
 
 #[test]

@@ -4,15 +4,15 @@
 use super::client::{WRITER, declare, publish, queue, route, send, spill};
 use super::system::{Out, System};
 use crate::api::command::{Isolation, Read, TopicSettings};
-use crate::api::demand::deliveries_price;
+use crate::api::demand::deliveries_memory_bytes;
 use crate::api::find::{Find, TermKind};
 use crate::api::lease::{Acquire, Source};
-use crate::api::query::Survey;
+use crate::api::query::QueueQuery;
 use crate::api::queue::{Consume, Credit, Demand, Notice, Peek, QueueSettings, Route};
 use crate::ledger::queue::{ConsumerId, RecordState};
 use crate::{Command, Reply};
 use model::batch::{Batch, NewRecord, build};
-use model::{Offset, PartitionId, ShardId, Ticket};
+use model::{Offset, PartitionId, RequestId, ShardId};
 
 const RECORD_BYTES: u64 = 100_000;
 const RESERVATION: u64 = 99;
@@ -33,7 +33,7 @@ fn filled() -> (System, PartitionId) {
     (system, place.partition)
 }
 
-fn consume(room_bytes: u64) -> Command {
+fn consume(available_bytes: u64) -> Command {
     let queue = "q".into();
     let consumer = ConsumerId(1);
     let records_max = None;
@@ -41,7 +41,7 @@ fn consume(room_bytes: u64) -> Command {
     let priority = 0;
     let no_ack = false;
     let exclusive = false;
-    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, available_bytes })
 }
 
 fn fetches(partition: PartitionId) -> [Command; 7] {
@@ -55,7 +55,7 @@ fn fetches(partition: PartitionId) -> [Command; 7] {
         Command::Find(Box::new(find)),
         Command::Acquire(Box::new(Acquire { bytes_max: 1, ..poll })),
         Command::Take { queue: "q".into(), no_ack: true },
-        Command::Survey(Survey::Queues { from: PartitionId(0) }),
+        Command::DescribeQueues(QueueQuery::Queues { from: PartitionId(0) }),
         consume(1),
         Command::Peek(Peek { queue: "q".into(), state: RecordState::Ready, after: None }),
     ]
@@ -66,17 +66,17 @@ fn starve(system: &mut System) {
     system.members[0].shard.set_spare_bytes(0);
 }
 
-fn run(system: &mut System, holder: u64, ticket: u64, command: Command) -> Vec<Out> {
-    system.submit(ShardId::META, holder, ticket, command);
+fn run(system: &mut System, connection: u64, request_id: u64, command: Command) -> Vec<Out> {
+    system.submit(ShardId::META, connection, request_id, command);
     system.pump();
     system.pump();
     std::mem::take(&mut system.out)
 }
 
-fn price(out: &[Out]) -> u64 {
+fn memory_bytes(out: &[Out]) -> u64 {
     let of = |out: &Out| match out {
-        Out::Reply(.., reply) => reply.price(),
-        Out::Deliver(_, deliveries) => deliveries_price(deliveries),
+        Out::Reply(.., reply) => reply.memory_bytes(),
+        Out::Deliver(_, deliveries) => deliveries_memory_bytes(deliveries),
         Out::Wake(..) | Out::Notice(..) | Out::Fatal => 0,
     };
     out.iter().map(of).sum()
@@ -87,11 +87,11 @@ fn demands(out: &[Out]) -> Vec<(u64, Demand)> {
     out.iter().filter_map(of).collect()
 }
 
-fn reserve(system: &mut System, (holder, demand): (u64, Demand)) -> Vec<Out> {
-    let out = run(system, holder, RESERVATION, Command::Reserved { demand: demand.number, bytes: demand.bytes });
-    let end = out.iter().position(|out| matches!(out, Out::Reply(_, Ticket(RESERVATION), Reply::Done(Ok(_)))));
-    assert_eq!(price(&out[end.expect("the reservation ends")..]), 0, "the reservation outlasts its answers");
-    assert!(price(&out) <= demand.bytes, "{} > {demand:?}", price(&out));
+fn reserve(system: &mut System, (connection, demand): (u64, Demand)) -> Vec<Out> {
+    let out = run(system, connection, RESERVATION, Command::Reserved { demand: demand.number, bytes: demand.bytes });
+    let end = out.iter().position(|out| matches!(out, Out::Reply(_, RequestId(RESERVATION), Reply::Done(Ok(_)))));
+    assert_eq!(memory_bytes(&out[end.expect("the reservation ends")..]), 0, "the reservation outlasts its answers");
+    assert!(memory_bytes(&out) <= demand.bytes, "{} > {demand:?}", memory_bytes(&out));
     out
 }
 
@@ -105,26 +105,26 @@ fn no_large_answer_leaves_without_a_reservation() {
         starve(&mut system);
         let command = fetches(partition)[at].clone();
         let mut out = run(&mut system, 2, 1, command.clone());
-        assert_eq!((price(&out), demands(&out).len()), (0, 1), "{command:?}");
+        assert_eq!((memory_bytes(&out), demands(&out).len()), (0, 1), "{command:?}");
         // Searches and polls learn their size from the read, which has its own bound.
         if !matches!(command, Command::Find(_) | Command::Acquire(_)) {
-            assert_eq!(system.members[0].shard.figures().cold_read_bytes, 0, "{command:?}");
+            assert_eq!(system.members[0].shard.stats().cold_read_bytes, 0, "{command:?}");
         }
         out = reserve(&mut system, demands(&out)[0]);
-        assert!(price(&out) > 1_000 && demands(&out).is_empty(), "{command:?}: {:?}", demands(&out));
+        assert!(memory_bytes(&out) > 1_000 && demands(&out).is_empty(), "{command:?}: {:?}", demands(&out));
     }
 }
 
 #[test]
-fn a_holder_that_leaves_gets_its_replies_and_keeps_no_demand() {
+fn a_connection_that_leaves_gets_its_replies_and_keeps_no_demand() {
     for at in 0..7 {
         let (mut system, partition) = filled();
         starve(&mut system);
         let mut out = run(&mut system, 2, 1, fetches(partition)[at].clone());
         let demand = demands(&out)[0];
         out.extend(run(&mut system, 2, 0, Command::Gone));
-        assert_eq!(out.iter().filter(|out| matches!(out, Out::Reply(_, Ticket(1), _))).count(), 1);
-        assert_eq!(price(&reserve(&mut system, demand)), 0);
+        assert_eq!(out.iter().filter(|out| matches!(out, Out::Reply(_, RequestId(1), _))).count(), 1);
+        assert_eq!(memory_bytes(&reserve(&mut system, demand)), 0);
     }
 }
 
@@ -133,14 +133,14 @@ fn idle_consumers_demand_nothing_and_starving_consumers_keep_their_order() {
     let mut system = System::new(1, 1 << 22);
     system.call_all([queue("q", QueueSettings::default())]);
     starve(&mut system);
-    for holder in 2..9 {
-        assert_eq!(demands(&run(&mut system, holder, 1, consume(1 << 20))), []);
+    for connection in 2..9 {
+        assert_eq!(demands(&run(&mut system, connection, 1, consume(1 << 20))), []);
     }
-    for holder in [2, 3, 4] {
+    for connection in [2, 3, 4] {
         let demands = demands(&run(&mut system, 1, 1, send(route("", "q"))));
-        assert!(matches!(demands[..], [(to, _)] if to == holder), "one record stirs one consumer: {demands:?}");
+        assert!(matches!(demands[..], [(to, _)] if to == connection), "one record stirs one consumer: {demands:?}");
         let out = reserve(&mut system, demands[0]);
-        assert!(matches!(&out[0], Out::Deliver(to, _) if to.0 == holder), "{out:?}");
+        assert!(matches!(&out[0], Out::Deliver(to, _) if to.0 == connection), "{out:?}");
     }
 }
 
@@ -148,7 +148,8 @@ fn idle_consumers_demand_nothing_and_starving_consumers_keep_their_order() {
 fn spare_memory_is_spent_once() {
     let (mut system, partition) = filled();
     system.members[0].shard.set_spare_bytes(5 * RECORD_BYTES / 2);
-    let served = (2..9).filter(|holder| price(&run(&mut system, *holder, 1, fetches(partition)[0].clone())) > 0);
+    let served =
+        (2..9).filter(|connection| memory_bytes(&run(&mut system, *connection, 1, fetches(partition)[0].clone())) > 0);
     assert_eq!(served.count(), 2);
 }
 
@@ -160,7 +161,7 @@ fn a_record_beyond_the_credit_does_not_raise_the_credit() {
     system.call_all([send(large), send(route("", "q")), send(route("", "q"))]);
     let out = run(&mut system, 2, 1, consume(1));
     let Some(Out::Deliver(_, first)) = out.last() else { panic!("{out:?}") };
-    let credit = Credit::Room { consumer: ConsumerId(1), bytes: first[0].room_bytes.into() };
+    let credit = Credit::Capacity { consumer: ConsumerId(1), bytes: first[0].available_bytes.into() };
     let out = run(&mut system, 2, 0, Command::Credit(credit));
     assert!(matches!(&out[..], [Out::Deliver(_, next)] if next.len() == 1), "{out:?}");
 }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Every reason for a drop, on durable and volatile queues: the object and the shard count exactly one message.
 
-use super::client::{batch, binding, declare, queue, route, routed_topic, send};
+use super::client::{batch, binding, declare, exchange, queue, route, send};
 use super::system::{System, ctx};
 use crate::api::command::{Command, Compaction, Describe, TopicSettings, Trim};
 use crate::api::lease::{Acquire, Source, Start};
-use crate::api::query::Survey;
+use crate::api::query::QueueQuery;
 use crate::api::queue::{DeadLetter, Lifetime, QueueSettings, Recall, Route, Settle, SettleAction};
 use crate::api::reply::Reply;
 use crate::ledger::queue::{Overflow, Settings};
@@ -75,13 +75,13 @@ fn cases(reason: DropReason, life: Lifetime) -> Vec<System> {
         }
         DropReason::Rejected => vec![settled(plain(), SettleAction::Reject, false)],
         DropReason::Unroutable => {
-            let unbound = after(after(system(), routed_topic("r")), delayed("r"));
+            let unbound = after(after(system(), exchange("r")), delayed("r"));
             vec![expiring(Some("missing")), later(unbound)]
         }
         DropReason::Cycle => vec![expiring(Some(""))],
         DropReason::NoKey => {
             let mut system = with_topic(TopicSettings { compaction: Some(Compaction::default()), ..kept });
-            system.call_all([routed_topic("r"), Command::Bind(binding("r", "t"))]);
+            system.call_all([exchange("r"), Command::Bind(binding("r", "t"))]);
             let batch = build(&[NewRecord::default()], super::client::WRITER.numbering());
             vec![after(system, send(Route { batch, ..route("r", "k") }))]
         }
@@ -116,8 +116,10 @@ fn cases(reason: DropReason, life: Lifetime) -> Vec<System> {
 
 /// The drops that the queue `q` or the topic `t` shows. `None` if neither exists.
 fn shown(system: &mut System) -> Option<Drops> {
-    if let Reply::Surveyed(Ok(surveyed)) = system.call(Command::Survey(Survey::Queue { name: "q".into() })) {
-        return Some(surveyed.queues[0].drops.as_deref().copied().unwrap_or_default());
+    if let Reply::QueuesDescribed(Ok(report)) =
+        system.call(Command::DescribeQueues(QueueQuery::Queue { name: "q".into() }))
+    {
+        return Some(report.queues[0].drops.as_deref().copied().unwrap_or_default());
     }
     let partition = system.catalog.by_name(&ctx(1), "t")?.partitions[0].partition;
     let reply = system.call(Command::Describe(Describe { partition, producers_max: 0 }));
@@ -130,7 +132,7 @@ fn every_drop_is_counted_once_under_its_reason_and_shown_on_its_object() {
     for life in [Lifetime::Durable, Lifetime::Volatile] {
         for &reason in DropReason::ALL {
             for (number, mut system) in cases(reason, life).into_iter().enumerate() {
-                let total = system.members[0].shard.figures().drops;
+                let total = system.members[0].shard.stats().drops;
                 assert_eq!(total.iter().collect::<Vec<_>>(), [(reason, 1)], "{reason:?}, {life:?}, case {number}");
                 assert_eq!(shown(&mut system).unwrap_or(total), total, "{reason:?}, {life:?}, case {number}");
             }
@@ -141,14 +143,14 @@ fn every_drop_is_counted_once_under_its_reason_and_shown_on_its_object() {
 #[test]
 fn a_delivered_dead_letter_and_retention_without_a_group_are_no_drops() {
     let mut system = filled(Lifetime::Durable, Settings::default(), Some("r"));
-    system.call_all([routed_topic("r"), queue("dead", QueueSettings::default()), Command::Bind(binding("r", "dead"))]);
+    system.call_all([exchange("r"), queue("dead", QueueSettings::default()), Command::Bind(binding("r", "dead"))]);
     declare(&mut system, "t", 1, TopicSettings { retention_ms: Some(10), ..TopicSettings::default() });
     system.append("t", 0, "k");
     let mut system = later(settled(system, SettleAction::Reject, false));
     assert_eq!(system.take_all("dead"), ["q"]);
-    let figures = system.members[0].shard.figures();
-    assert!(figures.retention_bytes > 0);
-    assert_eq!(figures.drops, Drops::default());
+    let stats = system.members[0].shard.stats();
+    assert!(stats.retention_bytes > 0);
+    assert_eq!(stats.drops, Drops::default());
 }
 
 #[test]
@@ -170,5 +172,5 @@ fn retention_drops_only_the_unsettled_records_behind_a_stuck_lease() {
 fn the_page_for_users_lists_every_reason() {
     let page = include_str!("../../../../docs/user/dropped-messages.md");
     let listed: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-    assert_eq!(listed, DropReason::ALL.iter().map(|reason| reason.word()).collect::<Vec<_>>());
+    assert_eq!(listed, DropReason::ALL.iter().map(|reason| reason.as_str()).collect::<Vec<_>>());
 }

@@ -45,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 struct Check {
     system: System,
-    ticket: u64,
+    request_id: u64,
     next: u64,
     queues: Vec<VecDeque<u64>>,
 }
@@ -57,7 +57,7 @@ impl Check {
         let config = ShardConfig { tail_bytes_max, lent_batch_bytes_min, shared_bytes_min, ..ShardConfig::default() };
         let mut system = System::with(1, config);
         system.members[0].wal.frames_a_slot = 3;
-        let mut check = Check { system, ticket: 0, next: 0, queues: vec![VecDeque::new(); queues] };
+        let mut check = Check { system, request_id: 0, next: 0, queues: vec![VecDeque::new(); queues] };
         let command = |text: String| route_script::command(&Line::of(&text), 1).expect("a command");
         check.ask(command("routed_topic fan kind=fanout".into()));
         for queue in 0..queues {
@@ -71,9 +71,9 @@ impl Check {
 
     /// Submits a command and runs only the steps that its reply needs.
     fn ask(&mut self, command: Command) -> Reply {
-        self.ticket += 1;
+        self.request_id += 1;
         self.system.out.clear();
-        self.system.submit(ShardId(0), 1, self.ticket, command);
+        self.system.submit(ShardId(0), 1, self.request_id, command);
         for step in 0..1_000 {
             let replies = std::mem::take(&mut self.system.out).into_iter();
             let reply = replies.filter_map(|out| if let Out::Reply(_, _, reply) = out { Some(reply) } else { None });
@@ -217,8 +217,8 @@ fn merges_keep_shared_records_shared() {
         check.run(&Step::Checkpoint);
         check.run(&Step::Settle);
     }
-    let figures = check.system.members[0].shard.figures();
-    assert!(figures.merges > 0, "there was a merge");
+    let stats = check.system.members[0].shard.stats();
+    assert!(stats.merges > 0, "there was a merge");
     let bytes = segment_bytes(&check.system);
     assert!(bytes < 2 * 8 * 100 * 4_000, "{bytes} bytes");
     for queue in 0..=LAGGING {
@@ -264,6 +264,6 @@ proptest! {
             check.system.pump();
         }
         assert_eq!(check.system.members[0].wal.lent.len(), 0);
-        assert!(check.system.members[0].shard.figures().segment_count <= 1);
+        assert!(check.system.members[0].shard.stats().segment_count <= 1);
     }
 }

@@ -38,7 +38,7 @@ pub fn publish(system: &mut System) {
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.pump();
@@ -138,7 +138,7 @@ fn a_delete_lost_in_a_crash_loses_no_records() {
         system.submit(ShardId(0), 1, 4, Command::Read(read));
         system.pump();
         let Some(Out::Reply(_, _, Reply::Read(Ok(reply)))) = system.out.first() else { panic!("{:?}", system.out) };
-        let records = reply.pieces.iter().flat_map(|piece| Walk::of(piece)).map(|batch| batch.unwrap().1.base_offset);
+        let records = reply.chunks.iter().flat_map(|chunk| Walk::of(chunk)).map(|batch| batch.unwrap().1.base_offset);
         for offset in records {
             assert_eq!(offset, from, "no record is missing");
             from = offset.plus(1);

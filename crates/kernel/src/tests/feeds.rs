@@ -64,7 +64,7 @@ fn reserved_headers_from_a_log_client_are_never_trusted() {
             origin: Origin::VERBATIM,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         system.submit(ShardId(0), 1, 5, Command::Publish(publish));
         system.pump();

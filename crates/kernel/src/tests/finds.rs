@@ -88,9 +88,9 @@ fn indexes(system: &System) -> Vec<SegmentIndex> {
 fn cost_of_a_miss(system: &mut System, place: Placement) -> u64 {
     // A start empties the block cache.
     system.crash(0);
-    let before = system.members[0].shard.figures().cold_read_bytes;
+    let before = system.members[0].shard.stats().cold_read_bytes;
     assert_eq!(find(system, &query(place, TermKind::Id, "missing")), Ok(Found::default()));
-    system.members[0].shard.figures().cold_read_bytes - before
+    system.members[0].shard.stats().cold_read_bytes - before
 }
 
 #[test]
@@ -172,9 +172,9 @@ fn salvage_walks_past_term_tables() {
 #[test]
 fn a_search_needs_the_right_to_read_the_topic() {
     let (mut system, place) = with_topic(true, None);
-    let stranger = Ctx { namespace: NamespaceId(7), ..ctx(2) };
+    let unauthenticated = Ctx { namespace: NamespaceId(7), ..ctx(2) };
     let command = Command::Find(Box::new(query(place, TermKind::Id, "0")));
-    assert_eq!(ask_as(&mut system, &stranger, place.shard, command), Reply::Found(Err(FindError::Denied)));
+    assert_eq!(ask_as(&mut system, &unauthenticated, place.shard, command), Reply::Found(Err(FindError::Denied)));
 }
 
 #[test]
@@ -187,8 +187,8 @@ fn a_client_that_leaves_while_its_time_searches_wait_for_the_disk_frees_their_sl
     let read = || Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None };
     let search = || Locate { partition, by: LocateBy::Timestamp(EPOCH_MS + 5), isolation, leader_epoch: None };
     system.hold_blobs = true;
-    (1..100).for_each(|ticket| system.submit(place.shard, 2, ticket, Command::Read(read())));
-    (100..200).for_each(|ticket| system.submit(place.shard, 2, ticket, Command::Locate(search())));
+    (1..100).for_each(|request_id| system.submit(place.shard, 2, request_id, Command::Read(read())));
+    (100..200).for_each(|request_id| system.submit(place.shard, 2, request_id, Command::Locate(search())));
     system.submit(place.shard, 2, 200, Command::Gone);
     system.hold_blobs = false;
     let located = ask(&mut system, place.shard, Command::Locate(search()));

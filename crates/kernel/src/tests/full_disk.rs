@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The steps of consumers and of volatile traffic, for each way in which a disk can be full.
 
-use super::client::{batch, binding, declare, queue, route, routed_topic, send};
+use super::client::{batch, binding, declare, exchange, queue, route, send};
 use super::counter::COUNTER;
 use super::system::{Out, System};
 use crate::api::command::{Command, TopicSettings};
@@ -18,7 +18,7 @@ const BACKLOG: usize = 200;
 
 #[derive(Clone, Copy, Debug)]
 enum Fullness {
-    /// Spills fail, and records and notes have taken all the room that they may.
+    /// Spills fail, and records and key-value pairs have taken all the room that they may.
     Tail,
     /// The WAL cannot prepare another slot.
     Log,
@@ -28,19 +28,19 @@ enum Fullness {
 fn full(fullness: Fullness) -> System {
     let mut system = System::new(1, TAIL_BYTES_MAX);
     declare(&mut system, "t", 1, TopicSettings { retention_ms: None, ..TopicSettings::default() });
-    system.call_all([routed_topic("r"), queue("q", QueueSettings::default()), queue("f", QueueSettings::default())]);
+    system.call_all([exchange("r"), queue("q", QueueSettings::default()), queue("f", QueueSettings::default())]);
     system.append("t", 0, "record");
     system.call_all((0..BACKLOG).map(|_| send(route("", "q"))));
     system.members[0].blobs.no_space = true;
     let filler = || send(Route { batch: batch(&"x".repeat(1_000)), ..route("", "f") });
     match fullness {
-        Fullness::Log => system.tell_wal(0, WalDone::Room { is_there: false, left_bytes: TAIL_BYTES_MAX }),
+        Fullness::Log => system.tell_wal(0, WalDone::Capacity { is_there: false, left_bytes: TAIL_BYTES_MAX }),
         Fullness::Tail => {
             while system.call_shard(ShardId::META, filler()) != Some(Reply::Routed(Err(QueueError::StorageFull))) {
                 system.advance(50);
             }
-            let note = || Command::Coordinator { which: COUNTER, input: "note".into() };
-            while matches!(system.call(note()), Reply::Coordinated(Ok(_))) {}
+            let pair = || Command::Coordinator { which: COUNTER, input: "note".into() };
+            while matches!(system.call(pair()), Reply::Coordinated(Ok(_))) {}
         }
     }
     assert_eq!(system.call(filler()), Reply::Routed(Err(QueueError::StorageFull)));
@@ -55,8 +55,8 @@ fn consume(queue: &str) -> Command {
     let priority = 0;
     let no_ack = false;
     let exclusive = false;
-    let room_bytes = 1 << 20;
-    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+    let available_bytes = 1 << 20;
+    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, available_bytes })
 }
 
 fn delivered(system: &System) -> Vec<Lease> {
@@ -100,10 +100,10 @@ fn a_new_group_leases_and_acknowledges() {
 }
 
 #[test]
-fn a_volatile_queue_is_declared_bound_filled_and_consumed_without_any_room() {
+fn a_volatile_queue_is_declared_bound_filled_and_consumed_without_any_capacity() {
     for fullness in [Fullness::Tail, Fullness::Log] {
         let mut system = full(fullness);
-        system.tell_room(false);
+        system.tell_capacity(false);
         let volatile = QueueSettings { life: Lifetime::Volatile, ..QueueSettings::default() };
         system.call_all([queue("v", volatile), Command::Bind(binding("r", "v")), consume("v"), send(route("r", "k"))]);
         assert_eq!(delivered(&system).len(), 1, "{fullness:?}");

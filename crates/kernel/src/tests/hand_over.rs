@@ -54,7 +54,7 @@ fn a_quiescing_shard_completes_its_decisions() {
 fn a_quiescing_shard_sends_parked_publishes_back_and_waits_for_no_spill() {
     let mut system = declared_with_tail(32 * 1024);
     system.hold_blobs = true;
-    while system.members[0].shard.figures().parked_publishes == 0 {
+    while system.members[0].shard.stats().parked_publishes == 0 {
         system.out.clear();
         publish(&mut system);
     }

@@ -3,11 +3,11 @@
 
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Ctx, DeclareTopic, TopicSettings};
-use crate::api::queue::{DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
+use crate::api::queue::{DeclareExchange, DeclareQueue, ExchangeSettings, QueueError};
 use crate::api::reply::Reply;
 use crate::auth::Principal;
-use crate::auth::entries::{Fact, FactKey, Namespace};
-use crate::auth::home_shards::Cells;
+use crate::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
+use crate::auth::home_shards::HomeShards;
 use crate::auth::registry::{self, ACCESS};
 use crate::routing::Kind;
 use crate::shard::ShardMessage;
@@ -30,18 +30,18 @@ fn ask_shard(system: &mut System, shard: ShardId, namespace: NamespaceId, comman
 }
 
 fn ask(system: &mut System, namespace: NamespaceId, command: Command) -> Reply {
-    ask_shard(system, system.catalog.cell(namespace), namespace, command)
+    ask_shard(system, system.catalog.home_shard(namespace), namespace, command)
 }
 
 fn set_namespace(row: Option<Namespace>) -> Command {
-    let change = (FactKey::Namespace("second".into()), row.map(Fact::Namespace));
+    let change = (AuthEntryKey::Namespace("second".into()), row.map(AuthEntry::Namespace));
     Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[change]) }
 }
 
-fn two_cells() -> System {
+fn two_home_shards() -> System {
     let mut system = System::new(2, 1 << 20);
     ask(&mut system, FIRST, set_namespace(Some(Namespace::default())));
-    assert_eq!(system.catalog.cell(SECOND), SIBLING);
+    assert_eq!(system.catalog.home_shard(SECOND), SIBLING);
     system
 }
 
@@ -56,18 +56,18 @@ fn topic(id: u8, name: &str) -> Command {
     Command::DeclareTopic(DeclareTopic { topic, name, partition_count: 2, settings, validate_only: false })
 }
 
-fn routed_topic(id: u8, name: &str) -> Command {
+fn exchange(id: u8, name: &str) -> Command {
     let id = TopicId([id; 16]);
     let name = name.into();
-    let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
-    Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
+    let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Pattern)));
+    Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: false, is_given: false })
 }
 
 #[test]
 fn only_the_shard_in_the_row_serves_a_namespace() {
-    let mut system = two_cells();
+    let mut system = two_home_shards();
     let count = Command::Coordinator { which: 1, input: bytes::Bytes::new() };
-    for command in [queue(), topic(1, "t"), routed_topic(2, "r"), count] {
+    for command in [queue(), topic(1, "t"), exchange(2, "r"), count] {
         for (shard, namespace) in [(ShardId::META, SECOND), (SIBLING, FIRST), (ShardId::META, NamespaceId(9))] {
             assert_eq!(Some(ask_shard(&mut system, shard, namespace, command.clone())), Reply::not_owner(&command));
         }
@@ -80,8 +80,8 @@ fn only_the_shard_in_the_row_serves_a_namespace() {
 }
 
 #[test]
-fn a_cell_keeps_its_queues_and_topics_beside_another_homes_partitions_across_restarts() {
-    let mut system = two_cells();
+fn a_home_shard_keeps_its_queues_and_topics_beside_another_homes_partitions_across_restarts() {
+    let mut system = two_home_shards();
     for (id, namespace) in [(1, FIRST), (2, SECOND)] {
         ask(&mut system, namespace, topic(id, "t"));
         ask(&mut system, namespace, queue());
@@ -105,7 +105,7 @@ fn a_cell_keeps_its_queues_and_topics_beside_another_homes_partitions_across_res
 
 #[test]
 fn a_peer_ignores_orders_from_an_earlier_life_of_the_home() {
-    let mut system = two_cells();
+    let mut system = two_home_shards();
     ask(&mut system, FIRST, topic(1, "deleted"));
     let deleted = system.catalog.by_name(&within(FIRST), "deleted").expect("a topic").clone();
     let epoch = system.members[0].shard.epoch();
@@ -114,14 +114,14 @@ fn a_peer_ignores_orders_from_an_earlier_life_of_the_home() {
     ask(&mut system, FIRST, topic(2, "new"));
     let partitions_after = |system: &mut System, message| {
         system.members[1].shard.handle_message(system.now, ShardId::META, message);
-        system.members[1].shard.figures().partitions
+        system.members[1].shard.stats().partitions
     };
     assert_eq!(
         partitions_after(&mut system, ShardMessage::Reconcile { epoch, partition_next: 4, topics: Vec::new() }),
         1
     );
     assert_eq!(partitions_after(&mut system, ShardMessage::Place { epoch, number: 1, topic: deleted }), 1);
-    partitions_after(&mut system, ShardMessage::Cells { epoch, cells: Cells::default() });
+    partitions_after(&mut system, ShardMessage::HomeShards { epoch, home_shards: HomeShards::default() });
     let epoch = system.members[0].shard.epoch();
     assert_eq!(
         partitions_after(&mut system, ShardMessage::Reconcile { epoch, partition_next: 4, topics: Vec::new() }),

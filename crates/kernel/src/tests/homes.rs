@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Topics of several homes on shared shards, added shards, and pools.
 
-use super::client::{WRITER, ask_as, batch, binding, queue, routed_topic, topic};
+use super::client::{WRITER, ask_as, batch, binding, exchange, queue, topic};
 use super::system::{Out, System, ctx};
 use crate::api::command::{AlterTopic, Command, Ctx, Publish};
 use crate::api::config::ShardConfig;
 use crate::api::error::{AlterError, DeclareError, flaw};
 use crate::api::queue::QueueSettings;
 use crate::api::reply::Reply;
-use crate::auth::entries::{Fact, FactKey, Namespace};
+use crate::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Topic;
@@ -27,11 +27,11 @@ fn within(namespace: NamespaceId) -> Ctx {
 }
 
 fn submit(system: &mut System, namespace: NamespaceId, command: Command) {
-    system.submit_as(system.catalog.cell(namespace), &within(namespace), 1, command);
+    system.submit_as(system.catalog.home_shard(namespace), &within(namespace), 1, command);
 }
 
 fn ask(system: &mut System, namespace: NamespaceId, command: Command) -> Reply {
-    ask_as(system, &within(namespace), system.catalog.cell(namespace), command)
+    ask_as(system, &within(namespace), system.catalog.home_shard(namespace), command)
 }
 
 fn succeed(system: &mut System, namespace: NamespaceId, commands: impl IntoIterator<Item = Command>) {
@@ -41,10 +41,13 @@ fn succeed(system: &mut System, namespace: NamespaceId, commands: impl IntoItera
     }
 }
 
-/// Returns the namespace and the number of its cell.
-fn create(system: &mut System, name: &str, wishes: &[(&str, &str)]) -> Result<(NamespaceId, u32), String> {
-    let settings = wishes.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))).collect();
-    let change = (FactKey::Namespace(name.into()), Some(Fact::Namespace(Namespace { settings, ..Default::default() })));
+/// Returns the namespace and the number of its home shard.
+fn create(system: &mut System, name: &str, constraints: &[(&str, &str)]) -> Result<(NamespaceId, u32), String> {
+    let settings = constraints.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))).collect();
+    let change = (
+        AuthEntryKey::Namespace(name.into()),
+        Some(AuthEntry::Namespace(Namespace { settings, ..Default::default() })),
+    );
     let reply = ask(system, FIRST, Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[change]) });
     let Reply::Coordinated(Ok(answer)) = reply else { panic!("{reply:?}") };
     registry::read_answer(&answer)?;
@@ -89,7 +92,7 @@ fn append_to_all(system: &mut System, topic: &Topic) {
             origin: WRITER,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         system.submit_as(at.shard, &within(topic.namespace), 1, Command::Publish(publish));
     }
@@ -110,7 +113,7 @@ fn bind(system: &mut System, namespace: NamespaceId, name: &str) {
 }
 
 fn partition_counts(system: &System) -> Vec<u64> {
-    system.members.iter().map(|member| member.shard.figures().partitions).collect()
+    system.members.iter().map(|member| member.shard.stats().partitions).collect()
 }
 
 fn step(system: &mut System, count: usize) {
@@ -151,7 +154,7 @@ fn two_homes_create_and_delete_topics_while_any_shard_restarts_at_any_step() {
 fn a_bound_topic_grows_onto_added_shards_and_its_queue_misses_no_record_at_any_restart() {
     for (shard, steps) in (0..4).flat_map(|shard| (0..20).map(move |steps| (shard, steps))) {
         let system = &mut System::new(2, 1 << 20);
-        let (namespace, cell) = create(system, "second", &[]).unwrap();
+        let (namespace, home_shard) = create(system, "second", &[]).unwrap();
         succeed(system, namespace, [topic("t", 2)]);
         bind(system, namespace, "t");
         system.add_shards(&[None, None]);
@@ -161,7 +164,7 @@ fn a_bound_topic_grows_onto_added_shards_and_its_queue_misses_no_record_at_any_r
         step(system, steps);
         system.crash_alone(shard);
         // The writer does not wait for the catalog, and tries every partition after every step.
-        let topic = system.members[cell as usize].shard.catalog().named(namespace, "t").unwrap().clone();
+        let topic = system.members[home_shard as usize].shard.catalog().named(namespace, "t").unwrap().clone();
         for _ in 0..12 {
             append_to_all(system, &topic);
             step(system, 2);
@@ -173,19 +176,19 @@ fn a_bound_topic_grows_onto_added_shards_and_its_queue_misses_no_record_at_any_r
 }
 
 #[test]
-fn a_shard_without_room_for_the_subscription_gets_no_partition_even_after_a_restart_of_the_home() {
+fn a_shard_without_capacity_for_the_subscription_gets_no_partition_even_after_a_restart_of_the_home() {
     let system = &mut System::new(2, 1 << 20);
     succeed(system, FIRST, [topic("t", 2)]);
     bind(system, FIRST, "t");
     system.add_shards(&[None]);
-    system.tell_wal(2, WalDone::Room { is_there: false, left_bytes: 0 });
+    system.tell_wal(2, WalDone::Capacity { is_there: false, left_bytes: 0 });
     submit(system, FIRST, Command::AlterTopic(grown(&find(system, FIRST, "t"), 3)));
     for _ in 0..2 {
         system.pump();
         assert_eq!(partition_counts(system)[2], 0);
         system.crash_alone(0);
     }
-    system.tell_wal(2, WalDone::Room { is_there: true, left_bytes: 0 });
+    system.tell_wal(2, WalDone::Capacity { is_there: true, left_bytes: 0 });
     system.pump();
     append_to_all(system, &find(system, FIRST, "t"));
     assert_eq!((take_published_count(system), take_queued_count(system, FIRST)), (3, 3));
@@ -212,7 +215,7 @@ fn a_topic_waits_for_no_shard_that_has_not_opened_or_has_none_of_its_partitions(
     // The rig has four shards, and delivers only to those.
     system.submit(ShardId::META, 1, 1, Command::Gone);
     system.messages.clear();
-    system.tell_wal(3, WalDone::Room { is_there: false, left_bytes: 0 });
+    system.tell_wal(3, WalDone::Capacity { is_there: false, left_bytes: 0 });
     submit(system, FIRST, Command::Bind(binding("b", "q")));
     succeed(system, FIRST, [Command::Bind(binding("a", "q")), topic("c", 8)]);
     assert!(system.out.is_empty(), "the binding of b waits for shard 3");
@@ -223,10 +226,10 @@ fn a_topic_waits_for_no_shard_that_has_not_opened_or_has_none_of_its_partitions(
 fn the_shards_of_a_pool_get_only_what_names_the_pool() {
     let system = &mut System::new(2, 1 << 20);
     system.add_shards(&[Some("fast"), Some("fast")]);
-    let (tenant, cell) = create(system, "tenant", &[(POOL, "fast")]).unwrap();
-    assert!(cell >= 2 && ["a", "b", "c"].iter().all(|name| create(system, name, &[]).unwrap().1 < 2));
+    let (tenant, home_shard) = create(system, "tenant", &[(POOL, "fast")]).unwrap();
+    assert!(home_shard >= 2 && ["a", "b", "c"].iter().all(|name| create(system, name, &[]).unwrap().1 < 2));
     succeed(system, tenant, [topic("t", 4)]);
-    succeed(system, FIRST, [topic("plain", 4), routed_topic("hot"), in_pool("hot", 2, "fast")]);
+    succeed(system, FIRST, [topic("plain", 4), exchange("hot"), in_pool("hot", 2, "fast")]);
     succeed(system, FIRST, [Command::AlterTopic(grown(&find(system, FIRST, "hot"), 4))]);
     assert_eq!(shards(system, FIRST, "plain"), [0, 0, 1, 1]);
     assert_eq!([shards(system, FIRST, "hot"), shards(system, tenant, "t")], [[2, 2, 3, 3]; 2]);
@@ -239,7 +242,7 @@ fn the_shards_of_a_pool_get_only_what_names_the_pool() {
 fn a_binding_from_before_a_topic_gets_the_records_of_the_topics_pool() {
     let system = &mut System::new(1, 1 << 20);
     system.add_shards(&[Some("fast")]);
-    succeed(system, FIRST, [routed_topic("t")]);
+    succeed(system, FIRST, [exchange("t")]);
     bind(system, FIRST, "t");
     succeed(system, FIRST, [in_pool("t", 2, "fast")]);
     append_to_all(system, &find(system, FIRST, "t"));
@@ -252,13 +255,13 @@ fn a_wrong_wish_for_a_pool_or_a_shard_is_refused_with_its_reason() {
     system.add_shards(&[Some("fast")]);
     assert_eq!(create(system, "a", &[(SHARD, "2")]).unwrap().1, 2);
     assert_eq!(create(system, "a", &[(SHARD, "2"), (POOL, "fast")]).unwrap().1, 2);
-    for (name, wishes, reason) in [
+    for (name, constraints, reason) in [
         ("b", &[(POOL, "slow")][..], "no shard belongs to the pool"),
         ("b", &[(SHARD, "3")], "there is no shard 3"),
         ("b", &[(SHARD, "1"), (POOL, "fast")], "shard 1 does not belong"),
         ("a", &[(SHARD, "1")], "cannot move"),
     ] {
-        assert!(create(system, name, wishes).unwrap_err().contains(reason), "{reason}");
+        assert!(create(system, name, constraints).unwrap_err().contains(reason), "{reason}");
     }
     assert_eq!(
         ask(system, FIRST, in_pool("t", 1, "slow")),

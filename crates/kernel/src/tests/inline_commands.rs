@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decisions that act, delays and recalls on any topic, source names, and two-step acknowledgements.
 
-use super::client::{WRITER, batch, binding, queue, route, routed_topic, send, topic};
+use super::client::{WRITER, batch, binding, exchange, queue, route, send, topic};
 use super::queue_leases::{ruled, to};
 use super::system::{System, ctx};
 use crate::api::command::{Command, Ctx, Origin};
@@ -36,7 +36,7 @@ fn recall(id: &str, due_ms: u64) -> Command {
 }
 
 #[test]
-fn a_crash_keeps_notes_acts_and_follow_up_notes_together_or_not_at_all() {
+fn a_crash_keeps_pairs_acts_and_follow_up_pairs_together_or_not_at_all() {
     for frames_kept in [0, 1] {
         let mut system = bound();
         system.call_all([queue("old", QueueSettings::default())]);
@@ -46,8 +46,8 @@ fn a_crash_keeps_notes_acts_and_follow_up_notes_together_or_not_at_all() {
         assert_eq!(system.decide(&ctx(1), [delete, large(800_000), large(800_000)]), None);
         system.hold_wal = false;
         system.crash(frames_kept);
-        let notes = ["decided", "acted"].map(|key| system.counter().note(&key.into()).is_some());
-        assert_eq!((notes, system.take_all("q").len()), ([frames_kept == 1; 2], 2 * frames_kept));
+        let pairs = ["decided", "acted"].map(|key| system.counter().pair(&key.into()).is_some());
+        assert_eq!((pairs, system.take_all("q").len()), ([frames_kept == 1; 2], 2 * frames_kept));
     }
 }
 
@@ -81,7 +81,7 @@ fn a_coordinator_learns_why_an_act_is_refused() {
 fn an_atomic_act_stores_all_routes_or_names_each_route_that_fails() {
     let mut system = bound();
     let two = ruled(Settings { records_max: Some(2), overflow: Overflow::Reject, ..Settings::default() });
-    system.call_all([queue("two", two), routed_topic("unbound")]);
+    system.call_all([queue("two", two), exchange("unbound")]);
     let atomic = |routes: &[Route]| Command::Atomic(Box::new(Atomic { routes: routes.to_vec(), settles: Vec::new() }));
     let sound = [route("t", "a"), to("two", "b"), route("unbound", "c"), to("two", "d")];
     let failing = [to("two", "e"), to("none", "f"), route("none", "g")];
@@ -140,7 +140,7 @@ fn a_delivery_names_its_topic_if_a_log_or_another_head_wrote_the_record() {
     let mut system = bound();
     let reader = Origin::of_head(8);
     let arguments = Arguments { reader: Some(reader), ..Arguments::default() };
-    system.call_all([routed_topic("r"), Command::Bind(Bind { arguments, ..binding("r", "q") })]);
+    system.call_all([exchange("r"), Command::Bind(Bind { arguments, ..binding("r", "q") })]);
     system.crash(0);
     system.append("t", 0, "a");
     system.call_all([send(route("r", "b")), send(Route { origin: reader, ..route("r", "c") })]);
@@ -173,7 +173,7 @@ fn a_pattern_may_be_long_but_not_deep() {
     let mut system = bound();
     let bind = |key: &str| Command::Bind(Bind { key: key.as_bytes().into(), ..binding("r", "q") });
     let longest = vec!["x".repeat(255); 256].join(".");
-    system.call_all([routed_topic("r"), bind(&longest)]);
+    system.call_all([exchange("r"), bind(&longest)]);
     system.crash(0);
     system.call_all([send(route("r", &longest))]);
     assert_eq!(system.take_all("q").len(), 1);

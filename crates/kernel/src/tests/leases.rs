@@ -60,7 +60,7 @@ fn show(records: &[Leased]) -> String {
 }
 
 fn answered(system: &mut System) -> Vec<String> {
-    replies(system).into_iter().map(|(ticket, reply)| format!("{ticket}:{}", show(&records(reply)))).collect()
+    replies(system).into_iter().map(|(request_id, reply)| format!("{request_id}:{}", show(&records(reply)))).collect()
 }
 
 fn resolution(records: &[Leased], how: Resolution) -> Command {
@@ -77,9 +77,9 @@ fn management(action: LedgerAction) -> Command {
     Command::Ledgers(Box::new(Manage { group: Some("g".into()), partitions: Vec::new(), action }))
 }
 
-fn manage(system: &mut System, action: LedgerAction) -> Vec<LedgerFigures> {
-    let Reply::Ledgers(figures) = ask(system, ShardId::META, management(action)) else { panic!() };
-    figures.unwrap()
+fn manage(system: &mut System, action: LedgerAction) -> Vec<LedgerStats> {
+    let Reply::Ledgers(stats) = ask(system, ShardId::META, management(action)) else { panic!() };
+    stats.unwrap()
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn an_acknowledgement_wakes_the_poll_that_waits_for_the_same_key() {
     publish(&mut system, places[0], letters("aab"));
     let ordered = Acquire { order: Order::Key, records_max: 1, wait_ms: 100, ..poll(&places) };
     let first = lease(&mut system, &ordered);
-    (1..=2).for_each(|ticket| system.submit(ShardId::META, 1, ticket, command(&ordered)));
+    (1..=2).for_each(|request_id| system.submit(ShardId::META, 1, request_id, command(&ordered)));
     assert_eq!(answered(&mut system), ["1:b1"]);
     resolve(&mut system, &first, Resolution::Ack);
     assert_eq!(answered(&mut system), ["2:a1"]);
@@ -164,8 +164,8 @@ fn rejected_and_exhausted_records_become_one_dead_letter_each() {
         places.retain(|place| place.shard == ShardId::META);
         let dead = declare(&mut system, "dead", shard_count, TopicSettings::default());
         let dead = dead.into_iter().max_by_key(|place| place.shard).unwrap();
-        let facts = [HeaderValue::Source, HeaderValue::Offset, HeaderValue::Deliveries];
-        let headers = ["from", "at", "after"].into_iter().map(Bytes::from).zip(facts).collect();
+        let entries = [HeaderValue::Source, HeaderValue::Offset, HeaderValue::Deliveries];
+        let headers = ["from", "at", "after"].into_iter().map(Bytes::from).zip(entries).collect();
         let to = Some(DeadLetters { headers, ..DeadLetters::to_partition(dead.shard, dead.partition) });
         let twice = Acquire { deliveries_max: Some(2), dead_letters: to.clone(), ..poll(&places) };
         publish(&mut system, places[0], letters("ab"));
@@ -194,7 +194,7 @@ fn a_dead_letter_may_fill_more_than_one_frame_together_with_its_copy_in_a_bound_
     let places = declare(&mut system, "topic", 1, settings);
     let dead = declare(&mut system, "dead", 1, TopicSettings::default())[0];
     let bind = Command::Bind(client::binding("dead", "q"));
-    system.call_all([client::routed_topic("dead"), client::queue("q", Default::default()), bind]);
+    system.call_all([client::exchange("dead"), client::queue("q", Default::default()), bind]);
     let mut large = Builder::default();
     large.push(0, Some(b"a"), Some(&vec![0; 9 << 20]), (0, &[]));
     publish(&mut system, places[0], large.finish(ORIGIN.numbering()));
@@ -230,7 +230,7 @@ fn a_receipt_is_refused_after_a_reset_and_in_another_group() {
 }
 
 #[test]
-fn figures_follow_leases_and_trims() {
+fn stats_follow_leases_and_trims() {
     let (mut system, places) = with_topic(1, 1);
     publish(&mut system, places[0], letters("abcdef"));
     let leased = lease(&mut system, &Acquire { records_max: 4, ..poll(&places) });
@@ -238,11 +238,11 @@ fn figures_follow_leases_and_trims() {
     resolve(&mut system, &leased[2..3], Resolution::Release { delay_ms: 0, counts: true });
     ask(&mut system, ShardId::META, Command::Trim(Trim { partition: places[0].partition, before: Some(Offset(1)) }));
     system.crash(0);
-    let figures = manage(&mut system, LedgerAction::Describe { leases_max: 9 }).remove(0);
-    assert_eq!((figures.floor.0, figures.frontier.0, figures.end.0), (2, 4, 6));
-    assert_eq!((figures.backlog, figures.leased, figures.retried), (3, 1, 1));
-    assert_eq!(figures.totals, Totals { delivered: 4, acked: 1, dead: 0 });
-    assert_eq!(figures.leases, [LeaseFigures { offset: Offset(3), deliveries: 1, until_ms: leased[3].until_ms }]);
+    let stats = manage(&mut system, LedgerAction::Describe { leases_max: 9 }).remove(0);
+    assert_eq!((stats.floor.0, stats.frontier.0, stats.end.0), (2, 4, 6));
+    assert_eq!((stats.backlog, stats.leased, stats.retried), (3, 1, 1));
+    assert_eq!(stats.totals, Totals { delivered: 4, acked: 1, dead: 0 });
+    assert_eq!(stats.leases, [LeaseStats { offset: Offset(3), deliveries: 1, until_ms: leased[3].until_ms }]);
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn every_command_needs_rights_on_both_topic_and_group() {
 }
 
 #[test]
-fn one_holder_cannot_take_all_the_room_for_polls() {
+fn one_connection_cannot_take_all_the_capacity_for_polls() {
     let mut system = System::with(1, ShardConfig { lease_bytes_max: 1 << 20, ..ShardConfig::default() });
     let places = declare(&mut system, "topic", 1, TopicSettings::default());
     let waiting = command(&Acquire { wait_ms: 9_000, ..poll(&places) });
@@ -340,22 +340,22 @@ fn one_holder_cannot_take_all_the_room_for_polls() {
 }
 
 #[test]
-fn a_poll_waits_for_room_in_the_log_and_fails_with_the_log() {
+fn a_poll_waits_for_capacity_in_the_log_and_fails_with_the_log() {
     let (mut system, places) = with_topic(1, 1);
     publish(&mut system, places[0], letters("ab"));
     let single = Acquire { records_max: 1, wait_ms: 500, ..poll(&places) };
     let first = lease(&mut system, &single);
-    system.tell_room(false);
-    (1..=2).for_each(|ticket| system.submit(ShardId::META, 1, ticket, command(&single)));
+    system.tell_capacity(false);
+    (1..=2).for_each(|request_id| system.submit(ShardId::META, 1, request_id, command(&single)));
     assert_eq!(resolve(&mut system, &first, Resolution::Ack), [Ok(())]);
     assert_eq!(replies(&mut system), []);
-    system.tell_room(true);
+    system.tell_capacity(true);
     assert_eq!(answered(&mut system), ["1:b1"]);
     system.fail_wal(0);
     assert_eq!(replies(&mut system), [(2, Reply::Acquired(Err(LeaseError::LogFailed)))]);
 }
 
-/// Runs a poll until nothing more happens. The ticket of each command is its shard plus one.
+/// Runs a poll until nothing more happens. The request id of each command is its shard plus one.
 fn drive(system: &mut System, spread: &mut SpreadPoll) -> Option<String> {
     let mut result = None;
     loop {
@@ -366,9 +366,9 @@ fn drive(system: &mut System, spread: &mut SpreadPoll) -> Option<String> {
         if replies.is_empty() {
             return result.map(|result: Result<Acquired, _>| show(&result.unwrap().records));
         }
-        for (ticket, reply) in replies {
+        for (request_id, reply) in replies {
             let Reply::Acquired(reply) = reply else { panic!("{reply:?}") };
-            result = result.or_else(|| spread.handle(system.now, ShardId(ticket as u32 - 1), reply));
+            result = result.or_else(|| spread.handle(system.now, ShardId(request_id as u32 - 1), reply));
         }
     }
 }
@@ -449,12 +449,12 @@ fn a_record_that_failed_often_goes_alone_and_a_cap_limits_the_running_leases() {
 }
 
 #[test]
-fn only_the_leases_that_end_with_their_holder_return_at_a_disconnect() {
+fn only_the_leases_that_end_with_their_connection_return_at_a_disconnect() {
     let (mut system, places) = with_topic(1, 1);
     publish(&mut system, places[0], letters("abc"));
-    for (holder, ends_with_holder) in [(1, true), (1, false), (2, true)] {
-        let one = Acquire { records_max: 1, ends_with_holder, ..poll(&places) };
-        system.submit(ShardId::META, holder, holder, command(&one));
+    for (connection, ends_with_connection) in [(1, true), (1, false), (2, true)] {
+        let one = Acquire { records_max: 1, ends_with_connection, ..poll(&places) };
+        system.submit(ShardId::META, connection, connection, command(&one));
     }
     assert_eq!(answered(&mut system), ["1:a1", "1:b1", "2:c1"]);
     system.submit(ShardId::META, 3, 3, command(&Acquire { wait_ms: 500, ..poll(&places) }));

@@ -9,7 +9,9 @@ use crate::format::v1::entry::{Append, Entry};
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::state::State;
 use model::batch::{Header, NewRecord, Numbering, build};
-use model::{LeaderEpoch, Lsn, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use model::{
+    LeaderEpoch, Lsn, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId,
+};
 
 const TOPIC: TopicId = TopicId([1; 16]);
 
@@ -34,7 +36,7 @@ fn publish(partition: u64, producer: i64, base_sequence: i32) -> Command {
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     })
 }
 
@@ -77,8 +79,8 @@ fn appends_in_a_partitions_first_frame_become_visible() {
     let mut system = System::new(1, 1 << 20);
     let now = system.now;
     let shard = &mut system.members[0].shard;
-    shard.submit(now, &ctx(1), Ticket(1), declare(1));
-    shard.submit(now, &ctx(1), Ticket(2), publish(0, 7, 0));
+    shard.submit(now, &ctx(1), RequestId(1), declare(1));
+    shard.submit(now, &ctx(1), RequestId(2), publish(0, 7, 0));
     system.submit(ShardId(0), 1, 3, publish(0, 7, 1));
     assert_eq!(system.members[0].wal.staged.len(), 1, "one frame holds it all");
     system.pump();
@@ -97,7 +99,7 @@ fn a_duplicate_reports_only_a_durable_start() {
     system.hold_wal = true;
     system.submit(ShardId(0), 1, 3, Command::Trim(Trim { partition: PartitionId(0), before: Some(Offset(1)) }));
     system.submit(ShardId(0), 1, 4, publish(0, 7, 1));
-    let [Out::Reply(_, Ticket(4), Reply::Published(Ok(published)))] = system.out.as_slice() else {
+    let [Out::Reply(_, RequestId(4), Reply::Published(Ok(published)))] = system.out.as_slice() else {
         panic!("{:?}", system.out)
     };
     assert_eq!((published.duplicate, published.base_offset, published.start), (true, Offset(1), Offset(0)));

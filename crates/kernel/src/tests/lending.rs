@@ -33,7 +33,7 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
@@ -79,11 +79,11 @@ fn segment_bytes(system: &System) -> usize {
 fn large_batches_are_written_once_and_their_slots_come_back() {
     let mut system = with_large();
     checkpoint(&mut system);
-    let figures = system.members[0].shard.figures();
-    assert!(figures.lent_slots >= 2 && figures.spilled_in_place_bytes > 2_400_000, "{figures:?}");
-    assert_eq!(figures.lent_slots, system.members[0].wal.lent.len() as u64, "refused slots were returned");
+    let stats = system.members[0].shard.stats();
+    assert!(stats.lent_slots >= 2 && stats.spilled_in_place_bytes > 2_400_000, "{stats:?}");
+    assert_eq!(stats.lent_slots, system.members[0].wal.lent.len() as u64, "refused slots were returned");
     // The active slot is never lent, so its batches are copied.
-    assert!(segment_bytes(&system) < 2_500_000 && figures.segment_bytes > 4_800_000, "{figures:?}");
+    assert!(segment_bytes(&system) < 2_500_000 && stats.segment_bytes > 4_800_000, "{stats:?}");
     for _ in 0..2 {
         assert_eq!(all(&mut system), whole());
         system.crash(0);
@@ -95,7 +95,7 @@ fn large_batches_are_written_once_and_their_slots_come_back() {
     checkpoint(&mut system);
     checkpoint(&mut system);
     assert_eq!(system.members[0].wal.lent.len(), 0);
-    assert_eq!((system.members[0].shard.figures().lent_slots, segment_bytes(&system)), (0, 0));
+    assert_eq!((system.members[0].shard.stats().lent_slots, segment_bytes(&system)), (0, 0));
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_segment_that_is_mostly_dead_is_copied_forward_and_its_slots_come_back() {
     publish(&mut system, 0, 1_000);
     checkpoint(&mut system);
     checkpoint(&mut system);
-    assert!(system.members[0].shard.figures().merges > 0);
+    assert!(system.members[0].shard.stats().merges > 0);
     assert_eq!(system.members[0].wal.lent.len(), 0);
     for _ in 0..2 {
         assert_eq!(system.offsets(0, 0), [0, 1, 2]);
@@ -160,7 +160,7 @@ fn small_batches_ask_for_no_slot_and_neither_does_a_full_disk() {
     }
     publish(&mut system, 0, 600_000);
     checkpoint(&mut system);
-    assert_eq!(system.members[0].shard.figures().spilled_in_place_bytes, 0);
+    assert_eq!(system.members[0].shard.stats().spilled_in_place_bytes, 0);
 
     let mut system = with_large();
     system.members[0].blobs.no_space = true;
@@ -168,11 +168,11 @@ fn small_batches_ask_for_no_slot_and_neither_does_a_full_disk() {
     system.pump();
     system.advance(5_000);
     // The segment and its lent slots wait for space.
-    assert!(system.members[0].shard.figures().spill_failures > 0);
+    assert!(system.members[0].shard.stats().spill_failures > 0);
     assert_eq!(all(&mut system), whole());
     system.members[0].blobs.no_space = false;
     system.advance(5_000);
-    assert_eq!(system.members[0].shard.figures().lent_slots, system.members[0].wal.lent.len() as u64);
+    assert_eq!(system.members[0].shard.stats().lent_slots, system.members[0].wal.lent.len() as u64);
     system.crash(0);
     assert_eq!(all(&mut system), whole());
 }

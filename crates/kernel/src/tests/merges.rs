@@ -9,7 +9,7 @@ use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
 use model::storage::{BlobKind, BlobName, blob_number};
-use model::{Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{Offset, PartitionId, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::BTreeSet;
 
 /// More steps than a merge and the checkpoints before and after it take.
@@ -45,7 +45,7 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
@@ -86,7 +86,7 @@ fn a_merged_run_never_covers_a_segment_trimmed_during_the_merge() {
         let trim = Trim { partition: PartitionId(0), before: Some(Offset(3)) };
         system.submit(ShardId(0), 1, 3, Command::Trim(trim));
         system.pump();
-        merges += system.members[0].shard.figures().merges;
+        merges += system.members[0].shard.stats().merges;
         let segments = system.members[0].shard.journal().segments();
         let indexes = segments.referred().into_iter().filter_map(|number| segments.index(number));
         let mut runs: Vec<(Offset, Offset)> = indexes
@@ -150,7 +150,7 @@ fn segments_with_lent_slots_can_be_read_and_merged() {
     assert_eq!(system.offsets(1, 0), [0, 1]);
     checkpoint(&mut system);
     assert!(
-        system.members[0].shard.figures().merges > 0 && system.segment_files().contains(&blob_number(ShardEpoch(1), 2)),
+        system.members[0].shard.stats().merges > 0 && system.segment_files().contains(&blob_number(ShardEpoch(1), 2)),
         "{:?}",
         system.segment_files()
     );
@@ -175,7 +175,7 @@ fn without_space_a_merged_segment_does_not_stay_beside_its_sources() {
         system.advance(5_000);
         let referred: BTreeSet<u64> = system.members[0].shard.journal().segments().referred().into_iter().collect();
         let more: Vec<u64> = system.segment_files().difference(&referred).copied().collect();
-        let is_ready = system.members[0].shard.figures().merges == 0;
+        let is_ready = system.members[0].shard.stats().merges == 0;
         assert!(!is_ready || more != [6], "after {count} steps: {more:?} beside {referred:?}");
         system.crash(0);
         assert_eq!(system.offsets(0, 0), [0, 1, 2, 3, 4, 5]);
@@ -193,15 +193,15 @@ fn without_space_a_merged_segment_does_not_stay_beside_its_sources() {
 fn a_merge_that_found_no_space_is_not_begun_again_at_once() {
     let mut system = with_segments();
     // Every put but those of spills fails.
-    system.members[0].blobs.no_space_for_pieces = true;
+    system.members[0].blobs.no_space_for_chunks = true;
     system.pump();
-    system.members[0].blobs.no_space_for_pieces = false;
+    system.members[0].blobs.no_space_for_chunks = false;
     for spills in 0..9 {
-        assert_eq!(system.members[0].shard.figures().merges, 0, "after {spills} more spills");
+        assert_eq!(system.members[0].shard.stats().merges, 0, "after {spills} more spills");
         publish(&mut system, 0, 100);
         checkpoint(&mut system);
     }
-    assert_ne!(system.members[0].shard.figures().merges, 0);
+    assert_ne!(system.members[0].shard.stats().merges, 0);
 }
 
 /// The result of sustained load: the peak segment count in each quarter of the run.
@@ -218,12 +218,12 @@ fn load(partition_count: u32, spills: u64) -> Load {
     let value = Some(vec![b'x'; 100].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     loop {
-        let figures = system.members[0].shard.figures();
-        if figures.spills == spills {
+        let stats = system.members[0].shard.stats();
+        if stats.spills == spills {
             return Load { system, most, published };
         }
-        let quarter = &mut most[(figures.spills * 4 / spills) as usize];
-        *quarter = figures.segment_count.max(*quarter);
+        let quarter = &mut most[(stats.spills * 4 / spills) as usize];
+        *quarter = stats.segment_count.max(*quarter);
         for partition in (0..u64::from(partition_count)).map(PartitionId) {
             let publish = Publish {
                 partition,
@@ -233,10 +233,10 @@ fn load(partition_count: u32, spills: u64) -> Load {
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
-                writer: None,
+                transaction: None,
             };
             let now = system.now;
-            system.members[0].shard.submit(now, &ctx(1), Ticket(2), Command::Publish(publish));
+            system.members[0].shard.submit(now, &ctx(1), RequestId(2), Command::Publish(publish));
         }
         published += 1;
         // Requesting a spill during another makes them run back to back.
@@ -258,9 +258,9 @@ fn under_load_without_a_pause_small_segments_do_not_pile_up() {
         // spilled meanwhile. Here a merge operation takes as long as a spill operation.
         assert!(most[3] <= 60, "{most:?} segments in {spills} spills of {partition_count} partitions");
         // One read per source and round, however many runs the source has.
-        let figures = system.members[0].shard.figures();
-        let reads_max = figures.merges * SOURCES_MAX as u64 + figures.merge_read_bytes / (1 << 20);
-        assert!(figures.merges > 0 && figures.merge_reads <= reads_max, "{figures:?}");
+        let stats = system.members[0].shard.stats();
+        let reads_max = stats.merges * SOURCES_MAX as u64 + stats.merge_read_bytes / (1 << 20);
+        assert!(stats.merges > 0 && stats.merge_reads <= reads_max, "{stats:?}");
         system.pump();
         system.crash(0);
         for partition in [0, u64::from(partition_count) - 1] {
@@ -275,7 +275,7 @@ fn a_delete_in_the_open_frame_does_not_fail_merge_verification() {
         let mut system = with_segments();
         system.steps(count);
         // The log is busy with the first frame, so the second stays open.
-        for ticket in [3, 4] {
+        for request_id in [3, 4] {
             let batch = build(&[NewRecord::default()], Numbering::NONE);
             let publish = Publish {
                 partition: PartitionId(1),
@@ -285,9 +285,9 @@ fn a_delete_in_the_open_frame_does_not_fail_merge_verification() {
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
-                writer: None,
+                transaction: None,
             };
-            system.submit(ShardId(0), 1, ticket, Command::Publish(publish));
+            system.submit(ShardId(0), 1, request_id, Command::Publish(publish));
         }
         system.submit(ShardId(0), 1, 5, Command::DeleteTopic { topic: TopicId([1; 16]) });
         while system.complete() {}
@@ -305,17 +305,17 @@ fn a_merge_stays_within_its_budget_beside_small_spills() {
         (0..PARTITIONS).for_each(|partition| publish(&mut system, partition, 100_000));
         system.checkpoint();
     }
-    while system.members[0].shard.figures().spills < 60 {
+    while system.members[0].shard.stats().spills < 60 {
         publish(&mut system, 0, 100);
         system.checkpoint();
         system.complete();
         assert!(system.members[0].shard.journal().spill().is_under_way(), "spills must run back to back");
     }
     // The merge has read only one 8 MiB round of the 16 MB.
-    let figures = system.members[0].shard.figures();
-    assert!(figures.merges == 0 && (1..10_000_000).contains(&figures.merge_read_bytes), "{figures:?}");
+    let stats = system.members[0].shard.stats();
+    assert!(stats.merges == 0 && (1..10_000_000).contains(&stats.merge_read_bytes), "{stats:?}");
     system.pump();
-    assert_ne!(system.members[0].shard.figures().merges, 0);
+    assert_ne!(system.members[0].shard.stats().merges, 0);
 }
 
 fn evict_all(system: &mut System) {
@@ -332,7 +332,7 @@ fn small_runs_are_no_reason_to_merge_evicted_segments() {
             evict_all(&mut system);
         }
         system.pump();
-        assert_eq!(system.members[0].shard.figures().merges, u64::from(!is_evicted));
+        assert_eq!(system.members[0].shard.stats().merges, u64::from(!is_evicted));
     }
 }
 
@@ -345,12 +345,12 @@ fn a_local_read_overtakes_waiting_reads_of_evicted_segments() {
     publish(&mut system, 1, 1_000);
     checkpoint(&mut system);
     let mut reads_in_flight_after = |partition, count| {
-        for ticket in 0..count {
+        for request_id in 0..count {
             let partition = PartitionId(partition);
             let from = Offset(0);
             let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None };
-            system.submit(ShardId(0), 1, ticket, Command::Read(read));
+            system.submit(ShardId(0), 1, request_id, Command::Read(read));
         }
         system.members[0].reads.len()
     };

@@ -16,8 +16,8 @@ use crate::log::read::Walk;
 use crate::mirror::logs::{
     Aligned, Answer, Append, Appended, Batches, Divergence, End, Error, KEPT_MS, KeptFor, Lineage, Orphans, Request,
 };
-use crate::mirror::{self, MirrorError, SiteId, SiteRole, Standing};
-use SiteRole::{Home, Mirror, Stopped};
+use crate::mirror::{self, MirrorError, SiteId, SiteRole, SiteStatus};
+use SiteRole::{Mirror, Primary, Stopped};
 use bytes::Bytes;
 use model::batch::{self, Batch, Header, Marker, NewRecord, Numbering, Records, build};
 use model::{LeaderEpoch, NamespaceId, Offset, ProducerEpoch, ProducerId, ShardId, TopicId};
@@ -37,15 +37,18 @@ fn request(site: &mut System, shard: ShardId, request: Request) -> Result<Answer
 }
 
 fn change(site: &mut System, role: SiteRole, term: u64, gap_offsets: Option<u32>) -> Request {
-    let Ok(Answer::Standing { standing: seen, .. }) = request(site, ShardId::META, Request::Standing) else { panic!() };
+    let Ok(Answer::SiteStatus { site_status: seen, .. }) = request(site, ShardId::META, Request::SiteStatus) else {
+        panic!()
+    };
     // Each site of a test has its own number of shards.
-    let home = if role == Home && term > seen.term { SiteId([site.members.len() as u8; 16]) } else { seen.home };
-    Request::SetStanding { seen, to: Standing { role, term, home }, gap_offsets }
+    let primary =
+        if role == Primary && term > seen.term { SiteId([site.members.len() as u8; 16]) } else { seen.primary };
+    Request::SetSiteStatus { seen, to: SiteStatus { role, term, primary }, gap_offsets }
 }
 
 fn set(site: &mut System, role: SiteRole, term: u64, gap_offsets: Option<u32>) {
     let change = change(site, role, term, gap_offsets);
-    assert!(matches!(request(site, ShardId::META, change), Ok(Answer::Standing { is_settled: true, .. })));
+    assert!(matches!(request(site, ShardId::META, change), Ok(Answer::SiteStatus { is_settled: true, .. })));
     assert_eq!(site.catalog.site_role(HERE), role);
 }
 
@@ -55,13 +58,13 @@ fn site(shard_count: u32, settings: &TopicSettings) -> System {
     site
 }
 
-/// A home with one shard, and its mirror with two.
+/// A primary with one shard, and its mirror with two.
 fn pair_with(settings: &TopicSettings) -> (System, System) {
-    let mut home = site(1, settings);
+    let mut primary = site(1, settings);
     let mut mirror = site(2, settings);
-    set(&mut home, Home, 1, None);
+    set(&mut primary, Primary, 1, None);
     set(&mut mirror, Mirror, 1, None);
-    (home, mirror)
+    (primary, mirror)
 }
 
 fn forever() -> TopicSettings {
@@ -83,14 +86,14 @@ fn end(site: &mut System, index: usize) -> End {
 fn align(source: &mut System, mirror: &mut System, index: usize) -> Aligned {
     let lineage = Lineage::decode(&end(source, index).lineage.encode()).expect("a lineage");
     let at = mirror.placement("t", index);
-    let term = mirror.catalog.standing(HERE).term;
+    let term = mirror.catalog.site_status(HERE).term;
     let aligned = request(mirror, at.shard, Request::Align { term, partitions: vec![(at.partition, lineage)] });
     let Ok(Answer::Aligned(mut results)) = aligned else { panic!("{aligned:?}") };
     results.remove(0).expect("aligned")
 }
 
 fn append(mirror: &mut System, at: Placement, append: Append) -> Result<Appended, Error> {
-    let term = mirror.catalog.standing(HERE).term;
+    let term = mirror.catalog.site_status(HERE).term;
     let Ok(Answer::Appended(mut results)) = request(mirror, at.shard, Request::Append { term, appends: vec![append] })
     else {
         panic!("no results")
@@ -102,7 +105,7 @@ fn next_append(source: &mut System, mirror: &System, index: usize, from: Offset)
     let from = from.max(end(source, index).lineage.start);
     let reply = read(source, index, from, Isolation::High, 1 << 20);
     let partition = mirror.placement("t", index).partition;
-    let batches = Batches::check(reply.pieces).unwrap();
+    let batches = Batches::check(reply.chunks).unwrap();
     Append { partition, from, next: reply.next, start: reply.start, batches, foreign: None }
 }
 
@@ -131,7 +134,7 @@ fn records(site: &mut System, at: Placement, mut from: Offset) -> Vec<(u64, Stri
         let isolation = Isolation::Committed;
         let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(reply)) = ask(site, at.shard, Command::Read(read)) else { panic!("no read") };
-        let bytes = Bytes::from(reply.pieces.concat());
+        let bytes = Bytes::from(reply.chunks.concat());
         for (pos, header) in Walk::of(&bytes).map(Result::unwrap) {
             let inner = batch::inflate(&bytes.slice(pos..pos + header.bytes), &header).unwrap();
             for record in Records::of(&inner, &header).map(Result::unwrap) {
@@ -181,7 +184,7 @@ fn publish(site: &mut System, index: usize, batch: Batch) -> Result<Offset, Publ
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     let Reply::Published(published) = ask(site, shard, Command::Publish(publish)) else { panic!("no reply") };
     published.map(|published| published.base_offset)
@@ -222,7 +225,7 @@ fn a_switch_keeps_offsets_transactions_and_duplicate_detection() {
     set(a, Stopped, 1, None);
     sync(a, b);
     set(a, Mirror, 2, None);
-    set(b, Home, 2, None);
+    set(b, Primary, 2, None);
     assert_eq!(publish(b, 1, numbered("once", 0)), first);
     assert!(b.catalog.leader_epoch(&b.placement("t", 1)) > LeaderEpoch(epoch.0 + 1_000));
     write_plain(b, 0, "new");
@@ -235,7 +238,7 @@ fn a_switch_keeps_offsets_transactions_and_duplicate_detection() {
 }
 
 #[test]
-fn a_site_that_is_no_home_refuses_clients_and_decides_nothing() {
+fn a_site_that_is_no_primary_refuses_clients_and_decides_nothing() {
     let site = &mut site(2, &TopicSettings { retention_ms: Some(1_000), ..forever() });
     let ledger = Settings { ttl_ms: Some(1_000), ..Settings::default() }.into();
     site.call_all([queue("q", QueueSettings { ledger, ..QueueSettings::default() }), send(route("", "q"))]);
@@ -250,7 +253,7 @@ fn a_site_that_is_no_home_refuses_clients_and_decides_nothing() {
             assert_eq!(Some(site.call(command.clone())), Reply::not_owner(&command));
         }
         assert_eq!(log(site, 1), [(0, "old".into())]);
-        assert_eq!(site.members[0].shard.figures().drops, Default::default());
+        assert_eq!(site.members[0].shard.stats().drops, Default::default());
     }
 }
 
@@ -285,7 +288,7 @@ fn a_forced_promotion_leaves_one_gap_whichever_shard_restarts_at_any_step() {
         let (a, b) = &mut pair();
         Client::begin(a, "w", true).write(a, 1, "open");
         sync(a, b);
-        let promote = change(b, Home, 2, Some(GAP));
+        let promote = change(b, Primary, 2, Some(GAP));
         b.submit(ShardId::META, 1, 7, promote.clone().command());
         for step in 0..steps {
             let _has_moved = if step % 2 == 0 { b.sync(1) } else { b.deliver() };
@@ -314,8 +317,8 @@ fn a_failback_keeps_every_acknowledged_record_and_copies_only_the_new_ones() {
     sync(a, b);
     writer.end(a, Marker::Commit);
     publish(a, 1, numbered("orphan", 1)).unwrap();
-    set(b, Home, 2, Some(GAP));
-    // The producer goes on behind a batch that the new home has never seen.
+    set(b, Primary, 2, Some(GAP));
+    // The producer goes on behind a batch that the new primary has never seen.
     assert_eq!(publish(b, 1, numbered("new", 2)), Ok(Offset(2_001)));
 
     set(a, Mirror, 2, None);
@@ -337,7 +340,7 @@ fn a_failback_keeps_every_acknowledged_record_and_copies_only_the_new_ones() {
 }
 
 #[test]
-fn after_the_release_of_its_orphans_the_old_home_reads_like_the_new_home() {
+fn after_the_release_of_its_orphans_the_old_primary_reads_like_the_new_primary() {
     let (a, b) = &mut pair();
     let mut writer = Client::begin(a, "w", true);
     writer.write(a, 0, "late commit");
@@ -346,7 +349,7 @@ fn after_the_release_of_its_orphans_the_old_home_reads_like_the_new_home() {
     writer.end(a, Marker::Commit);
     writer.run(a, "aborted orphan", Marker::Abort);
     (0..2).for_each(|index| write_plain(a, index, "orphan"));
-    set(b, Home, 2, Some(GAP));
+    set(b, Primary, 2, Some(GAP));
     (0..2).for_each(|index| write_plain(b, index, "new"));
     set(a, Mirror, 2, None);
     sync(b, a);
@@ -355,7 +358,7 @@ fn after_the_release_of_its_orphans_the_old_home_reads_like_the_new_home() {
         request(a, shard, Request::ForgetOrphans { partition: row.partition }).unwrap();
     }
     set(b, Mirror, 3, None);
-    set(a, Home, 3, None);
+    set(a, Primary, 3, None);
     // The spill packs a shared record and an orphan into one batch.
     for _ in 0..2 {
         assert_eq!([log(a, 0), log(a, 1)], [log(b, 0), log(b, 1)]);
@@ -375,7 +378,7 @@ fn a_partition_that_cannot_follow_is_set_aside_with_its_orphans_and_copied_afres
         [(forever(), 1_025, Divergence::Offsets), (compacted, 1, Divergence::CompactedOrphans)]
     {
         let (a, b) = &mut (site(2, &settings), site(1, &settings));
-        a.call_all([queue("q", QueueSettings::default()), super::client::routed_topic("x")]);
+        a.call_all([queue("q", QueueSettings::default()), super::client::exchange("x")]);
         a.call_all([Command::Bind(binding("x", "t"))]);
         set(b, Mirror, 0, None);
         (0..2).for_each(|index| write_plain(a, index, "shared"));
@@ -384,7 +387,7 @@ fn a_partition_that_cannot_follow_is_set_aside_with_its_orphans_and_copied_afres
         for index in 0..2 {
             publish(a, index, build(&vec![record.clone(); orphan_count], Numbering::NONE)).unwrap();
         }
-        set(b, Home, 1, Some(0));
+        set(b, Primary, 1, Some(0));
         (0..2).for_each(|index| write_plain(b, index, "new"));
         set(a, Mirror, 1, None);
         let mut replica = Catalog::replica(ShardId::META, [].into());
@@ -398,7 +401,7 @@ fn a_partition_that_cannot_follow_is_set_aside_with_its_orphans_and_copied_afres
         replica.apply(&a.catalog.update_since(&before));
         assert_eq!((replica.site_role(HERE), replica.topics(&ctx(1)).count()), (Mirror, 1));
 
-        set(a, Home, 2, None);
+        set(a, Primary, 2, None);
         a.call_all([send(route("x", "bound"))]);
         assert!([log(a, 0), log(a, 1)].concat().iter().any(|(_, text)| text == "bound"));
         for (_, row) in listed_orphans(a) {
@@ -420,7 +423,7 @@ fn two_sites_that_skip_the_same_offsets_still_differ() {
     write_plain(a, 0, "shared");
     for (site, text) in [(&mut *b, "winner"), (&mut *c, "loser")] {
         sync(a, site);
-        set(site, Home, 2, Some(GAP));
+        set(site, Primary, 2, Some(GAP));
         write_plain(site, 0, text);
     }
     set(c, Mirror, 2, None);
@@ -479,9 +482,9 @@ fn an_append_is_cut_at_the_mirrors_end_and_never_leaves_a_silent_hole() {
     let beyond = Append { from: Offset(3), next: Offset(1 << 50), batches: Batches::default(), ..later.clone() };
     assert_eq!(append(b, at, beyond), Err(Error::Malformed));
     let stale = request(b, at.shard, Request::Append { term: 0, appends: vec![later.clone()] });
-    assert_eq!(stale, Ok(Answer::Appended(vec![Err(Error::Standing(b.catalog.standing(HERE)))])));
+    assert_eq!(stale, Ok(Answer::Appended(vec![Err(Error::SiteStatus(b.catalog.site_status(HERE)))])));
     let principal = Principal::with_rules("ann", [Rule::allow("ann", Action::Write, Kind::Topic, Names::Any)]);
-    for request in [Request::Append { term: 1, appends: vec![later] }, change(b, Home, 2, None), Request::Kept] {
+    for request in [Request::Append { term: 1, appends: vec![later] }, change(b, Primary, 2, None), Request::Kept] {
         let reply = ask_as(b, &Ctx { principal: principal.clone(), ..ctx(1) }, ShardId::META, request.command());
         assert_eq!(reply, Reply::Mirror(Err(MirrorError::Denied)));
     }
@@ -528,12 +531,12 @@ fn a_deleted_topic_stays_hidden_for_a_day_and_can_return() {
         sync(a, b);
         let at = b.placement("t", 1);
         b.members[0].shard.hide_topic(b.now, TOPIC, KeptFor::Deletion);
-        b.call(Request::Standing.command());
+        b.call(Request::SiteStatus.command());
         restart(b);
         assert_eq!(b.catalog.topics(&ctx(1)).count(), 0);
         let Ok(Answer::Kept(kept)) = request(b, ShardId::META, Request::Kept) else { panic!("no list") };
         assert_eq!((&*kept[0].name, kept[0].why), ("t", KeptFor::Deletion));
-        set(b, Home, 2, Some(GAP));
+        set(b, Primary, 2, Some(GAP));
         if is_restored {
             request(b, ShardId::META, Request::Restore { topic: TOPIC, name: None }).unwrap();
             assert_eq!(publish(b, 1, batch("new")), Ok(Offset(1)));
@@ -566,7 +569,7 @@ fn an_import_fills_one_topic_at_foreign_offsets_until_its_promotion() {
     append(site, at, imported.clone()).unwrap();
     restart(site);
     assert_eq!(publish(site, 1, batch("early")), Err(PublishError::NotOwner));
-    site.call_all([super::client::routed_topic("t")]);
+    site.call_all([super::client::exchange("t")]);
     assert!(matches!(site.call(send(route("t", "early"))), Reply::Routed(Ok(routed)) if routed.refused > 0));
 
     for _ in 0..2 {

@@ -109,7 +109,7 @@ struct Check {
     asked: BTreeMap<u64, Asked>,
     /// Pending publishes per partition in submission order, which must be their append order.
     order: Vec<Vec<u64>>,
-    ticket: u64,
+    request_id: u64,
     counts: BTreeMap<u8, u64>,
     /// The acknowledged batch limit and partition count.
     altered: (u32, u32),
@@ -133,7 +133,7 @@ impl Check {
         let logs = vec![Log::default(); PARTITIONS as usize];
         let order = vec![Vec::new(); PARTITIONS as usize];
         let altered = (TopicSettings::default().batch_bytes_max, PARTITIONS as u32);
-        Check { system, logs, asked: BTreeMap::new(), order, ticket: 0, counts: BTreeMap::new(), altered }
+        Check { system, logs, asked: BTreeMap::new(), order, request_id: 0, counts: BTreeMap::new(), altered }
     }
 
     /// The topic's batch limit and partition count: first as decided, then as heads see them.
@@ -151,12 +151,12 @@ impl Check {
     }
 
     fn submit(&mut self, shard: ShardId, asked: Asked, command: Command) {
-        self.ticket += 1;
+        self.request_id += 1;
         if let Asked::Publish { partition, .. } = &asked {
-            self.order[*partition as usize].push(self.ticket);
+            self.order[*partition as usize].push(self.request_id);
         }
-        self.asked.insert(self.ticket, asked);
-        self.system.submit(shard, 1, self.ticket, command);
+        self.asked.insert(self.request_id, asked);
+        self.system.submit(shard, 1, self.request_id, command);
         self.look();
     }
 
@@ -172,7 +172,7 @@ impl Check {
         });
         let batch = build(&records, numbering);
         // Mix head-built batches, which spills pack, with client-built batches.
-        let origin = if self.ticket.is_multiple_of(8) { Origin::VERBATIM } else { Origin::of_head(2) };
+        let origin = if self.request_id.is_multiple_of(8) { Origin::VERBATIM } else { Origin::of_head(2) };
         let publish = Publish {
             partition: PartitionId(partition),
             leader_epoch: None,
@@ -181,7 +181,7 @@ impl Check {
             origin,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         self.submit(self.shard_of(partition), asked, Command::Publish(publish));
     }
@@ -190,12 +190,12 @@ impl Check {
         match step {
             Step::Publish { partition, records, bytes, numbered } => {
                 let values: Vec<String> = (0..*records)
-                    .map(|number| format!("{}-{number}-{}", self.ticket + 1, "x".repeat(*bytes)))
+                    .map(|number| format!("{}-{number}-{}", self.request_id + 1, "x".repeat(*bytes)))
                     .collect();
                 // Keep one sequenced batch in flight, so that the model knows the next sequence.
-                let waiting = self.order[*partition as usize]
-                    .iter()
-                    .any(|ticket| matches!(self.asked.get(ticket), Some(Asked::Publish { sequence: Some(_), .. })));
+                let waiting = self.order[*partition as usize].iter().any(|request_id| {
+                    matches!(self.asked.get(request_id), Some(Asked::Publish { sequence: Some(_), .. }))
+                });
                 let log = &self.logs[*partition as usize];
                 let sequence = (*numbered && !waiting).then_some(log.sequence);
                 let asked = Asked::Publish { partition: *partition, records: values.clone(), sequence };
@@ -286,9 +286,9 @@ impl Check {
     /// Checks the shard's outputs against the model.
     fn look(&mut self) {
         for out in std::mem::take(&mut self.system.out) {
-            let Out::Reply(_, ticket, reply) = out else { panic!("{out:?}") };
-            let asked = self.asked.remove(&ticket.0).expect("one answer to a question");
-            self.answered(ticket.0, asked, reply);
+            let Out::Reply(_, request_id, reply) = out else { panic!("{out:?}") };
+            let asked = self.asked.remove(&request_id.0).expect("one answer to a question");
+            self.answered(request_id.0, asked, reply);
         }
         for index in 0..self.system.members.len() {
             if self.system.members[index].shard.has_open_frame() {
@@ -299,13 +299,13 @@ impl Check {
         }
     }
 
-    fn answered(&mut self, ticket: u64, asked: Asked, reply: Reply) {
+    fn answered(&mut self, request_id: u64, asked: Asked, reply: Reply) {
         match (asked, reply) {
             (Asked::Publish { partition, records, sequence }, Reply::Published(Ok(published))) => {
                 assert!(!published.duplicate);
                 // Earlier batches are appended first and acknowledged no later.
                 let order = &mut self.order[partition as usize];
-                assert_eq!(order.remove(0), ticket, "publishes are answered in order");
+                assert_eq!(order.remove(0), request_id, "publishes are answered in order");
                 let log = &mut self.logs[partition as usize];
                 assert_eq!(published.base_offset.0, log.values.len() as u64, "offsets are dense");
                 if let Some(sequence) = sequence {
@@ -319,7 +319,7 @@ impl Check {
                 Asked::Publish { partition, .. },
                 Reply::Published(Err(PublishError::StorageFull | PublishError::Overloaded { .. })),
             ) => {
-                self.order[partition as usize].retain(|waiting| *waiting != ticket);
+                self.order[partition as usize].retain(|waiting| *waiting != request_id);
             }
             (Asked::Repeat { partition, offset }, Reply::Published(Ok(published))) => {
                 assert_eq!((published.duplicate, published.base_offset.0), (true, offset), "partition {partition}");
@@ -329,7 +329,7 @@ impl Check {
                 let log = &mut self.logs[partition as usize];
                 assert!(reply.stable <= reply.high);
                 assert!(reply.high.0 >= log.safe, "what was acknowledged is readable");
-                let found: Vec<(u64, String)> = reply.pieces.iter().flat_map(values).collect();
+                let found: Vec<(u64, String)> = reply.chunks.iter().flat_map(values).collect();
                 if from < reply.high.0 {
                     assert!(found.first().is_some_and(|(offset, _)| *offset <= from), "a read is never empty");
                     assert!(found.last().is_some_and(|(offset, _)| *offset >= from), "a read makes progress");
@@ -391,8 +391,8 @@ impl Check {
             assert!(high >= log.safe, "{} were acknowledged, {high} are there", log.safe);
             assert!(start >= log.start && start <= log.start_decided, "a trim is kept");
             (log.start, log.start_decided) = (start, start);
-            for ticket in self.order[partition as usize].drain(..) {
-                let Some(Asked::Publish { records, sequence, .. }) = self.asked.remove(&ticket) else { continue };
+            for request_id in self.order[partition as usize].drain(..) {
+                let Some(Asked::Publish { records, sequence, .. }) = self.asked.remove(&request_id) else { continue };
                 if (log.values.len() as u64) < high {
                     if let Some(sequence) = sequence {
                         log.last = Some((sequence, records.len(), log.values.len() as u64));
@@ -439,13 +439,13 @@ impl Check {
         self.system.advance(1);
         for member in &self.system.members {
             assert!(member.shard.idle());
-            assert_eq!(member.shard.figures().tail_bytes, 0, "a checkpoint empties the tail");
+            assert_eq!(member.shard.stats().tail_bytes, 0, "a checkpoint empties the tail");
             assert!(member.wal.durable.is_empty(), "and the log");
             let listed = member.blobs.files.keys().filter(|name| name.kind == BlobKind::Segment).count();
             // Without new records there was no checkpoint to delete the leftovers of a crash.
             let waiting =
                 member.shard.journal().spill().leftovers().iter().filter(|name| name.kind == BlobKind::Segment).count();
-            let expected = member.shard.figures().segment_count + waiting as u64;
+            let expected = member.shard.stats().segment_count + waiting as u64;
             assert_eq!(listed as u64, expected, "no segment is left behind");
         }
         self.read_all();
@@ -467,14 +467,14 @@ impl Check {
                     leader_epoch: None,
                     watch: None,
                 };
-                self.ticket += 1;
-                self.system.submit(self.shard_of(partition), 1, self.ticket, Command::Read(read));
+                self.request_id += 1;
+                self.system.submit(self.shard_of(partition), 1, self.request_id, Command::Read(read));
                 self.system.pump();
                 let out = std::mem::take(&mut self.system.out);
-                let [Out::Reply(_, ticket, reply @ Reply::Read(Ok(_)))] = out.as_slice() else { panic!("{out:?}") };
+                let [Out::Reply(_, request_id, reply @ Reply::Read(Ok(_)))] = out.as_slice() else { panic!("{out:?}") };
                 let Reply::Read(Ok(read)) = reply else { unreachable!("matched") };
-                let last = read.pieces.iter().flat_map(values).last().expect("a record").0;
-                self.answered(ticket.0, Asked::Read { partition, from }, reply.clone());
+                let last = read.chunks.iter().flat_map(values).last().expect("a record").0;
+                self.answered(request_id.0, Asked::Read { partition, from }, reply.clone());
                 from = last + 1;
             }
         }

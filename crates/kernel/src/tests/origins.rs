@@ -53,7 +53,7 @@ fn publish(system: &mut System, batch: Batch, origin: Origin) {
         origin,
         feeds_queues: false,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     assert!(matches!(ask(system, Command::Publish(publish)), Reply::Published(Ok(_))));
 }
@@ -67,10 +67,10 @@ fn origins_in_log(system: &mut System) -> Vec<Origin> {
         let isolation = Isolation::High;
         let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(reply)) = ask(system, Command::Read(read)) else { panic!("the read failed") };
-        if reply.pieces.is_empty() {
+        if reply.chunks.is_empty() {
             return origins;
         }
-        let bytes = reply.pieces.concat();
+        let bytes = reply.chunks.concat();
         for (at, header) in Walk::of(&bytes).map(Result::unwrap) {
             assert_eq!(crc::crc32c(&bytes[at + CRC_START..at + header.bytes]), header.crc);
             origins.extend((0..header.record_count).map(|_| Origin::of_stored(&header)));
@@ -96,7 +96,7 @@ fn queues_and_logs_keep_origins_through_spills_merges_and_a_restart() {
             ask(&mut system, Command::Route(Box::new(route)));
         }
     }
-    assert!(system.members[0].shard.figures().merges > 0);
+    assert!(system.members[0].shard.stats().merges > 0);
     for queue in ["a", "b"] {
         for origin in ORIGINS.repeat(ROUNDS) {
             let take = Command::Take { queue: queue.into(), no_ack: true };
@@ -117,7 +117,7 @@ fn compaction_keeps_the_origin_of_a_batch_that_loses_records() {
     publish(&mut system, batch(&["superseded"], Numbering::NONE), Origin(9));
     system.checkpoint();
     system.advance(60_000);
-    assert!(system.members[0].shard.figures().compactions > 0);
+    assert!(system.members[0].shard.stats().compactions > 0);
     assert_eq!(origins_in_log(&mut system), [&ORIGINS[..], &[Origin(9)]].concat());
 }
 

@@ -29,7 +29,7 @@ fn to_partition(topic: &str, index: u32, text: &str) -> Command {
 }
 
 fn outbox_bytes(system: &System) -> u64 {
-    system.members.iter().map(|member| member.shard.figures().outbox_bytes).sum()
+    system.members.iter().map(|member| member.shard.stats().outbox_bytes).sum()
 }
 
 /// Restarts one shard after `steps` syncs and message deliveries, then lets everything finish without time passing.
@@ -76,7 +76,7 @@ fn an_owner_that_restarts_alone_catches_up_on_placements_before_it_takes_transfe
     system.hold_messages = false;
     system.pump();
     assert!(matches!(system.last_reply(), Some(Reply::Declared(Ok(_)))));
-    assert_eq!(system.members[1].shard.figures().partitions, 2);
+    assert_eq!(system.members[1].shard.stats().partitions, 2);
     assert!((0..4).all(|index| system.read_all("v", index) == ["early"]));
 }
 

@@ -6,7 +6,7 @@ use super::counter::COUNTER;
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Ctx, Publish, TopicSettings};
 use crate::api::config::ShardConfig;
-use crate::api::query::Survey;
+use crate::api::query::QueueQuery;
 use crate::api::queue::{Atomic, Lifetime, Notice, Promise, QueueSettings, Route};
 use crate::api::reply::Reply;
 use crate::auth::Principal;
@@ -32,7 +32,7 @@ const CARRIERS: [Carrier; 4] = [
             origin: WRITER,
             feeds_queues: false,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         Command::Publish(publish)
     },
@@ -57,8 +57,8 @@ fn congested() -> System {
     system
 }
 
-fn submit_all(system: &mut System, holder: u64, commands: impl IntoIterator<Item = Command>) {
-    (0..).zip(commands).for_each(|(ticket, command)| system.submit(ShardId::META, holder, ticket, command));
+fn submit_all(system: &mut System, connection: u64, commands: impl IntoIterator<Item = Command>) {
+    (0..).zip(commands).for_each(|(request_id, command)| system.submit(ShardId::META, connection, request_id, command));
     system.pump();
 }
 
@@ -119,7 +119,7 @@ fn promised(queues: &[&'static str], promise: Promise) -> Command {
 fn refused(system: &mut System) -> Vec<u64> {
     let replies = replies(system);
     assert!(replies.iter().all(|(_, reply)| overload::is_refusal(reply)), "{replies:?}");
-    replies.into_iter().map(|(ticket, _)| ticket).collect()
+    replies.into_iter().map(|(request_id, _)| request_id).collect()
 }
 
 #[test]
@@ -135,9 +135,9 @@ fn a_publish_is_refused_after_the_longest_wait_of_its_destinations_and_is_never_
         promised(&["fast", "q"], Promise::Answer),
     ];
     submit_all(&mut system, 2, commands);
-    for (ms, tickets) in [(1, &[2][..]), (48, &[]), (1, &[3]), (49, &[]), (1, &[1]), (10_000, &[])] {
+    for (ms, request_ids) in [(1, &[2][..]), (48, &[]), (1, &[3]), (49, &[]), (1, &[1]), (10_000, &[])] {
         system.advance(ms);
-        assert_eq!(refused(&mut system), tickets);
+        assert_eq!(refused(&mut system), request_ids);
     }
     system.hold_blobs = false;
     system.advance(100);
@@ -153,7 +153,7 @@ fn a_route_by_the_name_of_a_topic_has_its_wait_with_any_number_of_partitions() {
         let stored = [(overload::WAIT.into(), "7".into())].into_iter().collect();
         declare(&mut system, name, partition_count, TopicSettings { stored, ..TopicSettings::default() });
         let probe = Box::new(overload::Probe::of(&promised(&[name], Promise::Answer)));
-        assert_eq!(system.call(Command::Survey(Survey::Wait(probe))), Reply::Done(Ok(7)), "{name}");
+        assert_eq!(system.call(Command::DescribeQueues(QueueQuery::Wait(probe))), Reply::Done(Ok(7)), "{name}");
     }
 }
 
@@ -182,8 +182,8 @@ fn a_sender_that_cannot_pause_parks_one_message_of_any_size_and_no_more() {
 #[test]
 fn the_records_of_closed_connections_stay_in_line_only_within_a_bound() {
     let mut system = congested();
-    for holder in [2, 3] {
-        submit_all(&mut system, holder, [Command::Pipeline, send(to_queue(3 * MIB)), Command::Gone]);
+    for connection in [2, 3] {
+        submit_all(&mut system, connection, [Command::Pipeline, send(to_queue(3 * MIB)), Command::Gone]);
     }
     assert_eq!(outcomes(&mut system), [false]);
     system.hold_blobs = false;
@@ -198,10 +198,10 @@ fn no_record_overtakes_a_refused_record_before_the_barrier() {
         system.hold_blobs = false;
         system.advance(100);
         let record = carrier(&system, 10);
-        system.tell_room(false);
+        system.tell_capacity(false);
         submit_all(&mut system, 2, [Command::Pipeline, record.clone()]);
         assert!(matches!(last_notice(&system), Some(Notice::Pause { .. })));
-        system.tell_room(true);
+        system.tell_capacity(true);
         submit_all(&mut system, 2, [record.clone()]);
         submit_all(&mut system, 3, [Command::Pipeline, record.clone()]);
         submit_all(&mut system, 2, [Command::Barrier, record]);
@@ -239,7 +239,7 @@ fn one_shard_may_use_the_volatile_memory_that_the_other_shards_leave() {
 }
 
 #[test]
-fn one_users_volatile_queues_leave_room_for_another_user() {
+fn one_users_volatile_queues_leave_capacity_for_another_user() {
     let mut system = System::with(1, ShardConfig { volatile_bytes_max: MIB as u64, ..ShardConfig::default() });
     for name in ["eve", "ann"] {
         let ctx = Ctx { principal: Principal::with_rules(name, []), ..ctx(1) }.unchecked();

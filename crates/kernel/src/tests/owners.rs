@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The quotas and the denials that apply to the objects of a user.
 
-use super::client::{ask_as, binding, queue, route, routed_topic, send, spill, topic};
+use super::client::{ask_as, binding, exchange, queue, route, send, spill, topic};
 use super::counter::COUNTER;
 use super::system::{System, ctx};
 use crate::api::command::{Command, Ctx};
 use crate::api::queue::{DeadLetter, Lifetime, QueueSettings};
-use crate::auth::entries::{Account, Fact, FactKey};
+use crate::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use crate::auth::quotas::{Amount, Measure, Party, Subject};
 use crate::auth::registry::{self, ACCESS, Change};
-use crate::auth::{Action, EVERYONE, Kind, Names, Principal, Rule, Verdict};
+use crate::auth::{Action, AuthDecision, EVERYONE, Kind, Names, Principal, Rule};
 use crate::ledger::queue::Settings;
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;
@@ -33,12 +33,15 @@ fn declare_as(system: &mut System, user: &str, command: Command) {
     assert!(reply.contains("(Ok("), "{reply}");
 }
 
-fn rule(user: &str, verdict: Verdict, action: Action, name: &str) -> Rule {
+fn rule(user: &str, verdict: AuthDecision, action: Action, name: &str) -> Rule {
     Rule { verdict, ..Rule::allow(user, action, Kind::Topic, Names::Literal(name.into())) }
 }
 
 fn quota(measure: Measure, amount: f64) -> Change {
-    (FactKey::Quota(Subject::new(vec![(Party::User, None)]).unwrap(), measure), Some(Fact::Quota(Amount::of(amount))))
+    (
+        AuthEntryKey::Quota(Subject::new(vec![(Party::User, None)]).unwrap(), measure),
+        Some(AuthEntry::Quota(Amount::of(amount))),
+    )
 }
 
 fn plain_queue(name: &str) -> Command {
@@ -52,7 +55,7 @@ fn delete_queue(name: &str) -> Command {
 /// Gives ann the queue `own`, which at once sends every record as a dead letter to the name `target`.
 fn with_dead_letters() -> System {
     let mut system = System::new(1, 1 << 22);
-    change(&mut system, &[(FactKey::User("ann".into()), Some(Fact::User(Account::default())))]);
+    change(&mut system, &[(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(UserDefinition::default())))]);
     let ledger = Arc::new(Settings { records_max: Some(0), has_dead_letters: true, ..Settings::default() });
     let dead_letter = Some(DeadLetter { topic: "".into(), key: Some(Arc::from(*b"target")) });
     declare_as(&mut system, "ann", queue("own", QueueSettings { ledger, dead_letter, ..QueueSettings::default() }));
@@ -64,7 +67,7 @@ fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_res
     type Build = fn(&str) -> Command;
     let kinds: [[Build; 2]; 4] = [
         [plain_queue, delete_queue],
-        [routed_topic, |name| Command::DeleteRoutedTopic { name: name.into(), if_unused: false }],
+        [exchange, |name| Command::DeleteExchange { name: name.into(), if_unused: false }],
         [|name| topic(name, 1), |name| Command::DeleteTopic { topic: TopicId([name.as_bytes()[0]; 16]) }],
         [
             |name| Command::Bind(binding("source", &name.to_uppercase())),
@@ -73,7 +76,7 @@ fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_res
     ];
     for ([declare, delete], bytes_max) in kinds.into_iter().zip([2_000.0, 2_000.0, 2_000.0, 1_000.0]) {
         let system = &mut System::new(1, 1 << 22);
-        system.call_all(["A", "B", "C"].map(plain_queue).into_iter().chain([routed_topic("source")]));
+        system.call_all(["A", "B", "C"].map(plain_queue).into_iter().chain([exchange("source")]));
         declare_as(system, "ann", declare("a"));
         // The first start replays the log, and the second start loads a checkpoint.
         for _ in 0..2 {
@@ -90,7 +93,7 @@ fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_res
 
 /// The counter knows nothing of users or of room.
 #[test]
-fn the_shard_charges_and_bounds_the_notes_of_any_coordinator_even_after_restarts() {
+fn the_shard_charges_and_bounds_the_pairs_of_any_coordinator_even_after_restarts() {
     let count = |name: &'static str| Command::Coordinator { which: COUNTER, input: name.into() };
     let system = &mut System::new(1, 1 << 22);
     declare_as(system, "ann", count("a"));
@@ -118,7 +121,7 @@ fn a_volatile_queue_counts_against_its_owner() {
 
 #[test]
 fn only_a_denial_that_names_the_maker_removes_a_binding() {
-    let deny = |user, action, name| rule(user, Verdict::Deny, action, name);
+    let deny = |user, action, name| rule(user, AuthDecision::Deny, action, name);
     for (denial, stays) in [
         (deny("ann", Action::Read, "source"), false),
         (deny("ann", Action::Write, "ann"), false),
@@ -142,17 +145,17 @@ fn only_a_denial_that_names_the_maker_removes_a_binding() {
 
 #[test]
 fn a_denial_that_names_the_maker_removes_an_alternate() {
-    let deny = |user, action, name| rule(user, Verdict::Deny, action, name);
+    let deny = |user, action, name| rule(user, AuthDecision::Deny, action, name);
     for (denial, stays) in [
         (deny("ann", Action::Read, "source"), false),
         (deny("ann", Action::Write, "fallback"), false),
         (deny(EVERYONE, Action::Write, "fallback"), true),
     ] {
         let system = &mut System::new(1, 1 << 22);
-        system.call_all([routed_topic("fallback"), plain_queue("q"), Command::Bind(binding("fallback", "q"))]);
-        let Command::DeclareRoutedTopic(mut source) = routed_topic("source") else { unreachable!() };
+        system.call_all([exchange("fallback"), plain_queue("q"), Command::Bind(binding("fallback", "q"))]);
+        let Command::DeclareExchange(mut source) = exchange("source") else { unreachable!() };
         Arc::make_mut(source.settings.as_mut().unwrap()).alternate = Some("fallback".into());
-        declare_as(system, "ann", Command::DeclareRoutedTopic(source));
+        declare_as(system, "ann", Command::DeclareExchange(source));
         change(system, &[denial.put(HERE)]);
         for _ in 0..2 {
             system.call_all([send(route("source", "key"))]);
@@ -166,7 +169,7 @@ fn a_denial_that_names_the_maker_removes_an_alternate() {
 fn dead_letters_stop_while_a_denial_closes_their_target_to_the_owner() {
     let system = &mut with_dead_letters();
     system.call_all([plain_queue("target")]);
-    let denial = rule("ann", Verdict::Deny, Action::Write, "target");
+    let denial = rule("ann", AuthDecision::Deny, Action::Write, "target");
     for (step, count) in [(denial.put(HERE), 0), (denial.remove(HERE), 1)] {
         change(system, &[step]);
         system.call_all([send(route("", "own"))]);
@@ -179,11 +182,11 @@ fn a_later_topic_takes_dead_letters_only_from_an_owner_who_may_write_the_topic()
     let system = &mut with_dead_letters();
     system.call_all([topic("target", 1), send(route("", "own"))]);
     assert!(system.read_all("target", 0).is_empty());
-    change(system, &[rule("ann", Verdict::Allow, Action::Write, "target").put(HERE)]);
+    change(system, &[rule("ann", AuthDecision::Allow, Action::Write, "target").put(HERE)]);
     system.call_all([send(route("", "own"))]);
     assert_eq!(system.read_all("target", 0), ["own"]);
-    let disabled = Account { tags: vec![crate::auth::access::DISABLED.into()], ..Account::default() };
-    change(system, &[(FactKey::User("ann".into()), Some(Fact::User(disabled)))]);
+    let disabled = UserDefinition { tags: vec![crate::auth::access::DISABLED.into()], ..UserDefinition::default() };
+    change(system, &[(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(disabled)))]);
     system.call_all([send(route("", "own"))]);
     assert_eq!(system.read_all("target", 0), ["own"]);
 }

@@ -80,8 +80,8 @@ pub(super) fn number_of(delivery: &Delivery) -> u64 {
 
 struct Check {
     system: System,
-    ticket: u64,
-    /// The current holder. A disconnected holder's id is never reused.
+    request_id: u64,
+    /// The current connection. A disconnected connection's id is never reused.
     user: u64,
     /// Unanswered publishes: the first record number and the count.
     asked: BTreeMap<u64, (u64, u64)>,
@@ -100,7 +100,7 @@ impl Check {
         let config = ShardConfig { tail_bytes_max: 64 * 1024, ..ShardConfig::default() };
         let mut check = Check {
             system: System::with(1, config),
-            ticket: 0,
+            request_id: 0,
             user: 5,
             asked: BTreeMap::new(),
             next: 0,
@@ -122,8 +122,8 @@ impl Check {
     }
 
     fn ask(&mut self, command: Command) {
-        self.ticket += 1;
-        self.system.submit(ShardId(0), self.user, self.ticket, command);
+        self.request_id += 1;
+        self.system.submit(ShardId(0), self.user, self.request_id, command);
     }
 
     fn run(&mut self, step: &Step) {
@@ -132,7 +132,7 @@ impl Check {
                 let first = self.next;
                 self.next += records;
                 let batch = numbered(first..self.next, *bytes, self.system.now);
-                self.asked.insert(self.ticket + 1, (first, *records));
+                self.asked.insert(self.request_id + 1, (first, *records));
                 let route = Route::plain("".into(), vec!["q".into()], batch, Origin::of_head(2));
                 self.ask(Command::Route(Box::new(route)));
             }
@@ -147,7 +147,7 @@ impl Check {
                     exclusive: false,
                     records_max: Some(*records_max),
                     pool: None,
-                    room_bytes: 1 << 40,
+                    available_bytes: 1 << 40,
                 }));
             }
             Step::Cancel => self.ask(Command::Cancel { consumer: ConsumerId(self.consumer), is_listening: true }),
@@ -195,13 +195,13 @@ impl Check {
     fn look(&mut self) {
         for out in std::mem::take(&mut self.system.out) {
             match out {
-                Out::Reply(_, ticket, Reply::Routed(outcome)) => {
-                    let (first, count) = self.asked.remove(&ticket.0).expect("it was sent");
+                Out::Reply(_, request_id, Reply::Routed(outcome)) => {
+                    let (first, count) = self.asked.remove(&request_id.0).expect("it was sent");
                     if outcome.is_ok() {
                         self.confirmed.extend(first..first + count);
                     }
                 }
-                // Ignore deliveries to a disconnected holder.
+                // Ignore deliveries to a disconnected connection.
                 Out::Reply(to, _, Reply::Taken(_)) | Out::Deliver(to, _) if to.0 != self.user => {}
                 Out::Reply(_, _, Reply::Taken(Ok(Some(taken)))) => self.given(&taken.delivery),
                 Out::Reply(_, _, Reply::Queue(Ok(_)) | Reply::Done(Ok(_)) | Reply::Taken(Ok(None))) => {}

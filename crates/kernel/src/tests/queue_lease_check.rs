@@ -2,7 +2,7 @@
 //! Checks every verb of a queue with timed leases against a plain model, through checkpoints and crashes.
 
 use super::client::{queue, send, spill};
-use super::queue_leases::{figures, lease, poll, resolve, ruled, to};
+use super::queue_leases::{lease, poll, resolve, ruled, stats, to};
 use super::system::System;
 use crate::api::browse::Browse;
 use crate::api::lease::{Acquire, DeadLetters, Receipt, Resolution};
@@ -167,7 +167,7 @@ impl Pair {
             assert!(leased.deliveries == plain.deliveries && plain.deliveries <= DELIVERIES_MAX);
             self.receipts.push(leased.receipt);
         }
-        let buried_count = figures(&mut self.system, "dead").depth.ready - self.dead_count;
+        let buried_count = stats(&mut self.system, "dead").depth.ready - self.dead_count;
         let rest = self.in_state(RecordState::Ready);
         assert!(!got.is_empty() || buried_count == rest.len() as u64, "a ready record is held up");
         bury(self, rest.get(buried_count as usize).copied().unwrap_or(u64::MAX));
@@ -213,9 +213,9 @@ impl Pair {
         self.plain.retain(|known, _| *known != offset || expected != MoveOutcome::Done);
     }
 
-    /// Compares the figures, a peek at each state, and a browse.
+    /// Compares the stats, a peek at each state, and a browse.
     fn compare(&mut self) {
-        let depth = figures(&mut self.system, "q").depth;
+        let depth = stats(&mut self.system, "q").depth;
         let states =
             [(RecordState::Ready, depth.ready), (RecordState::Leased, depth.leased), (RecordState::Held, depth.held)];
         for (state, count) in states {
@@ -226,12 +226,12 @@ impl Pair {
             assert_eq!(first.map(|first| first.delivery.lease.handle.key), expected.first().copied());
         }
         assert_eq!((depth.bytes, depth.ready_bytes), (self.plain.len() as u64, depth.ready));
-        assert_eq!(figures(&mut self.system, "dead").depth.ready, self.dead_count);
+        assert_eq!(stats(&mut self.system, "dead").depth.ready, self.dead_count);
         let browse = Command::Browse(Browse { queue: "q".into(), from: 0, records_max: 99 });
         let Reply::Browsed(Ok(browsed)) = self.system.call(browse) else { panic!("no browse") };
         for (seen, (offset, plain)) in browsed.records.iter().zip(&self.plain) {
             let expected = (*offset, plain.state(self.system.now.wall_ms));
-            assert_eq!((seen.delivery.lease.handle.key, seen.standing.state), expected);
+            assert_eq!((seen.delivery.lease.handle.key, seen.status.state), expected);
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::client::{ask, ask_as, batch, queue, replies, route, send, spill, topic};
 use super::system::{System, ctx};
 use crate::api::lease::*;
-use crate::api::query::{QueueFigures, Survey};
+use crate::api::query::{QueueQuery, QueueStats};
 use crate::api::queue::{Consume, DeadLetter, Move, MoveOutcome, MoveTo, QueueError, QueueSettings, Route, Routed};
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::ledger::queue::{ConsumerId, Overflow, Settings, SettleReason};
@@ -28,8 +28,10 @@ pub(super) fn poll(name: &str) -> Acquire {
     Acquire::plain(QUEUE_GROUP.into(), vec![Source::Queue(name.into())], LEASE_MS)
 }
 
-pub(super) fn figures(system: &mut System, name: &str) -> QueueFigures {
-    let Reply::Surveyed(Ok(mut found)) = system.call(Command::Survey(Survey::Queue { name: name.into() })) else {
+pub(super) fn stats(system: &mut System, name: &str) -> QueueStats {
+    let Reply::QueuesDescribed(Ok(mut found)) =
+        system.call(Command::DescribeQueues(QueueQuery::Queue { name: name.into() }))
+    else {
         panic!("no queue {name}")
     };
     found.queues.remove(0)
@@ -90,7 +92,7 @@ fn dead_letters_reach_a_queue_with_their_history_and_a_redrive_sends_them_back()
     assert_eq!(lease(&mut system, &once_then("dead")), []);
     system.crash(0);
     let letters = lease(&mut system, &poll("dead"));
-    assert_eq!((show(&letters).as_str(), figures(&mut system, "q").depth.bytes), ("b1 a1", 0));
+    assert_eq!((show(&letters).as_str(), stats(&mut system, "q").depth.bytes), ("b1 a1", 0));
     let row = |letter: &Leased| letter.deaths.as_ref().map(|deaths| (deaths.rows[0].queue.clone(), deaths.rows[0].why));
     let expected = [SettleReason::Rejected, SettleReason::Failed].map(|why| Some(("q".into(), why)));
     assert_eq!([row(&letters[0]), row(&letters[1])], expected);
@@ -114,7 +116,7 @@ fn a_crash_keeps_a_dead_letter_and_its_settlement_together_or_not_at_all() {
         assert_eq!(system.call_shard(ShardId::META, Command::Resolve(Box::new(reject))), None);
         system.hold_wal = false;
         system.crash(frames_kept);
-        let counts = (figures(&mut system, "q").depth.leased, figures(&mut system, "dead").depth.ready);
+        let counts = (stats(&mut system, "q").depth.leased, stats(&mut system, "dead").depth.ready);
         assert_eq!(counts, (1 - frames_kept as u64, frames_kept as u64));
     }
 }
@@ -188,7 +190,7 @@ fn a_consumer_starts_once_no_lease_runs_and_ends_the_waiting_polls() {
         exclusive: false,
         records_max: None,
         pool: None,
-        room_bytes: 1 << 20,
+        available_bytes: 1 << 20,
     });
     let first = lease(&mut system, &poll("q"));
     assert_eq!(system.call(consume.clone()), Reply::Done(Err(QueueError::Leased)));
@@ -197,9 +199,9 @@ fn a_consumer_starts_once_no_lease_runs_and_ends_the_waiting_polls() {
     system.submit(ShardId::META, 2, 2, command(&Acquire { wait_ms: 9_000, ..poll("q") }));
     assert_eq!(ask(&mut system, ShardId::META, consume), Reply::Done(Ok(0)));
     assert_eq!(replies(&mut system), [(2, Reply::Acquired(Err(LeaseError::HasConsumers)))]);
-    assert_eq!(figures(&mut system, "q").depth.held, 1, "the delay outlasts the change of readers");
+    assert_eq!(stats(&mut system, "q").depth.held, 1, "the delay outlasts the change of readers");
     system.advance(500);
-    assert_eq!(figures(&mut system, "q").depth.leased, 1);
+    assert_eq!(stats(&mut system, "q").depth.leased, 1);
     system.submit(ShardId::META, 1, 0, Command::Gone);
     assert_eq!(show(&lease(&mut system, &poll("q"))), "a2");
 }
@@ -211,8 +213,8 @@ fn a_poll_gets_no_expired_record_even_from_disk_and_behind_a_fresh_record() {
     spill(&mut system);
     system.advance(100);
     assert_eq!(show(&lease(&mut system, &poll("q"))), "a1 c1");
-    let figures = figures(&mut system, "q");
-    assert_eq!((figures.depth.ready, figures.drops.unwrap().of(DropReason::Expired)), (0, 1));
+    let stats = stats(&mut system, "q");
+    assert_eq!((stats.depth.ready, stats.drops.unwrap().of(DropReason::Expired)), (0, 1));
 }
 
 #[test]
@@ -249,13 +251,13 @@ fn a_queue_counts_its_delayed_records_and_a_purge_or_a_replacement_drops_them() 
         system.call_all([delayed("a", delay_ms), delayed("b", delay_ms)]);
         spill(&mut system);
         system.crash(0);
-        assert_eq!(figures(&mut system, "q").delayed, 2);
+        assert_eq!(stats(&mut system, "q").delayed, 2);
         assert_eq!(system.call(delete(true)), Reply::Done(Err(QueueError::NotEmpty)));
         system.call_all(end.into_iter().chain([delayed("c", delay_ms)]));
         system.crash(0);
-        assert_eq!(figures(&mut system, "q").delayed, 1);
+        assert_eq!(stats(&mut system, "q").delayed, 1);
         system.advance(delay_ms + 10);
-        assert_eq!((system.take_all("q"), figures(&mut system, "q").delayed), (vec!["c".to_string()], 0));
+        assert_eq!((system.take_all("q"), stats(&mut system, "q").delayed), (vec!["c".to_string()], 0));
         system.call_all([delete(true)]);
         assert_eq!(system.call(delayed("d", delay_ms)), Reply::Routed(Ok(Routed { queues: 0, refused: 0 })));
     }

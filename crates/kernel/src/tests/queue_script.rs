@@ -4,7 +4,7 @@
 use super::route_script;
 use super::script::{Line, Script, describe};
 use crate::api::command::{Command, Origin};
-use crate::api::query::{ConsumerFigures, QueueFigures, Survey};
+use crate::api::query::{ConsumerStats, QueueQuery, QueueStats};
 use crate::api::queue::{
     Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, Lifetime, Notice, Pool, Queue,
     QueueSettings, Route, Settle, SettleAction,
@@ -13,14 +13,14 @@ use crate::api::reply::Reply;
 use crate::ledger::queue::{ConsumerId, Overflow, RecordState, Settings};
 use bytes::Bytes;
 use model::batch::Record;
-use model::{HolderId, PartitionId, ShardId};
+use model::{ConnectionId, PartitionId, ShardId};
 use std::fmt::Write;
 use std::sync::Arc;
 
-fn settings(line: &Line<'_>, holder: u64) -> QueueSettings {
+fn settings(line: &Line<'_>, connection: u64) -> QueueSettings {
     let is = |word: &str| line.words.contains(&word);
     let life = match () {
-        () if is("mine") => Lifetime::Holder(HolderId(holder)),
+        () if is("mine") => Lifetime::Connection(ConnectionId(connection)),
         () if is("volatile") => Lifetime::Volatile,
         () => Lifetime::Durable,
     };
@@ -66,17 +66,17 @@ fn pool(line: &Line<'_>) -> Option<Pool> {
     Some(Pool { id: id.parse().expect("an id"), records_max: max.parse().expect("a number") })
 }
 
-fn figures(figures: &QueueFigures) -> String {
-    let QueueFigures { queue, depth, consumer_count, consumers, unused_ms, flow, .. } = figures;
+fn stats(stats: &QueueStats) -> String {
+    let QueueStats { queue, depth, consumer_count, consumers, unused_ms, flow, .. } = stats;
     let mut text = format!(
         "{}: {} ready of {} B, {} leased, {consumer_count} consumers, unused for {unused_ms} ms",
         queue.name, depth.ready, depth.ready_bytes, depth.leased
     );
     for consumer in consumers {
-        let ConsumerFigures { holder, consumer, records_max, leases, is_active, .. } = consumer;
-        let holder = holder.0;
+        let ConsumerStats { connection, consumer, records_max, leases, is_active, .. } = consumer;
+        let connection = connection.0;
         let consumer = consumer.0;
-        write!(text, "\n  {consumer} of holder {holder} has {leases}").expect("text");
+        write!(text, "\n  {consumer} of holder {connection} has {leases}").expect("text");
         records_max.iter().for_each(|max| write!(text, " of {max}").expect("text"));
         text.push_str(if *is_active { "" } else { ", is not active" });
     }
@@ -104,24 +104,24 @@ impl Script {
         }
     }
 
-    fn leases(&self, holder: u64, values: &[&str], how: SettleAction) -> Settle {
-        let known = |value: &str| self.leases.get(&(holder, value.to_string())).copied();
-        let lease = |value: &&str| known(value).unwrap_or_else(|| panic!("holder {holder} never had {value}"));
+    fn leases(&self, connection: u64, values: &[&str], how: SettleAction) -> Settle {
+        let known = |value: &str| self.leases.get(&(connection, value.to_string())).copied();
+        let lease = |value: &&str| known(value).unwrap_or_else(|| panic!("holder {connection} never had {value}"));
         Settle { leases: values.iter().map(lease).collect(), how }
     }
 
-    pub(super) fn ask_queues(&mut self, line: &Line<'_>, holder: u64) {
+    pub(super) fn ask_queues(&mut self, line: &Line<'_>, connection: u64) {
         let name = || Arc::<str>::from(line.words[1]);
         let is = |word: &str| line.words.contains(&word);
         let command = match line.words[0] {
             "queue" => {
-                let settings = (!is("passive")).then(|| Arc::new(settings(line, holder)));
+                let settings = (!is("passive")).then(|| Arc::new(settings(line, connection)));
                 Command::DeclareQueue(DeclareQueue { name: name(), settings, by_policy: is("by_policy") })
             }
             // Changes a queue's settings, based on the settings last seen.
             "change" => {
                 let seen = self.seen.get(line.words[1]).expect("it was declared").clone();
-                Command::AlterQueue(Alter { name: name(), seen, settings: Arc::new(settings(line, holder)) })
+                Command::AlterQueue(Alter { name: name(), seen, settings: Arc::new(settings(line, connection)) })
             }
             "remove" => Command::DeleteQueue { name: name(), if_unused: is("unused"), if_empty: is("empty") },
             "purge" => Command::Purge { queue: name() },
@@ -134,20 +134,20 @@ impl Script {
                 exclusive: is("exclusive"),
                 records_max: line.number("max"),
                 pool: pool(line),
-                room_bytes: line.number("room").unwrap_or(1 << 20),
+                available_bytes: line.number("room").unwrap_or(1 << 20),
             }),
             "cancel" => Command::Cancel { consumer: consumer(line), is_listening: true },
             "credit" => Command::Credit(match (line.number("room"), pool(line)) {
-                (Some(bytes), _) => Credit::Room { consumer: consumer(line), bytes },
+                (Some(bytes), _) => Credit::Capacity { consumer: consumer(line), bytes },
                 (None, Some(pool)) if line.options.contains_key("consumer") => {
                     Credit::Join { consumer: consumer(line), pool }
                 }
                 (None, Some(pool)) => Credit::Pool(pool),
                 (None, None) => Credit::Records { consumer: consumer(line), records_max: line.number("max") },
             }),
-            "survey" => Command::Survey(match line.words.get(1) {
-                Some(name) => Survey::Queue { name: Arc::from(*name) },
-                None => Survey::Queues { from: PartitionId(0) },
+            "survey" => Command::DescribeQueues(match line.words.get(1) {
+                Some(name) => QueueQuery::Queue { name: Arc::from(*name) },
+                None => QueueQuery::Queues { from: PartitionId(0) },
             }),
             "get" => Command::Take { queue: name(), no_ack: is("no_ack") },
             // `peek q leased after=value`
@@ -158,27 +158,27 @@ impl Script {
                     () if is("held") => RecordState::Held,
                     () => RecordState::Ready,
                 },
-                after: line.options.get("after").map(|value| self.leases[&(holder, value.to_string())].handle),
+                after: line.options.get("after").map(|value| self.leases[&(connection, value.to_string())].handle),
             }),
-            "ack" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Ack)),
-            "release" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Release)),
-            "reject" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Reject)),
+            "ack" => Command::Settle(self.leases(connection, &line.words[1..], SettleAction::Ack)),
+            "release" => Command::Settle(self.leases(connection, &line.words[1..], SettleAction::Release)),
+            "reject" => Command::Settle(self.leases(connection, &line.words[1..], SettleAction::Reject)),
             // `commit q value ack=value` commits one publish and one ack.
             "commit" => Command::Atomic(Box::new(Atomic {
                 routes: vec![self.route(line, "")],
                 settles: line
                     .options
                     .get("ack")
-                    .map(|value| self.leases(holder, &[value], SettleAction::Ack))
+                    .map(|value| self.leases(connection, &[value], SettleAction::Ack))
                     .into_iter()
                     .collect(),
             })),
-            other => route_script::command(line, self.ticket).unwrap_or_else(|| panic!("unknown command {other}")),
+            other => route_script::command(line, self.request_id).unwrap_or_else(|| panic!("unknown command {other}")),
         };
-        self.system.submit(ShardId(line.number("shard").unwrap_or(0)), holder, self.ticket, command);
+        self.system.submit(ShardId(line.number("shard").unwrap_or(0)), connection, self.request_id, command);
     }
 
-    pub(super) fn describe(&mut self, holder: u64, reply: &Reply) -> String {
+    pub(super) fn describe(&mut self, connection: u64, reply: &Reply) -> String {
         match reply {
             Reply::Queue(Ok(Declared { object, existed, ready, consumers })) => {
                 let Queue { id, name, settings, .. } = &**object;
@@ -187,7 +187,7 @@ impl Script {
                 let how = if *existed { "there" } else { "made" };
                 format!("{name} {id} {how}: {ready} ready, {consumers} consumers")
             }
-            Reply::RoutedTopic(Ok(Declared { object, existed, .. })) => {
+            Reply::Exchange(Ok(Declared { object, existed, .. })) => {
                 format!("{} {:?} {}", object.name, object.settings.kind, if *existed { "there" } else { "made" })
             }
             Reply::Done(Ok(count)) => format!("done {count}"),
@@ -202,25 +202,25 @@ impl Script {
             }
             Reply::Taken(Ok(None)) => "empty".to_string(),
             Reply::Taken(Ok(Some(taken))) => {
-                let delivery = self.describe_deliveries(holder, std::slice::from_ref(&taken.delivery));
+                let delivery = self.describe_deliveries(connection, std::slice::from_ref(&taken.delivery));
                 format!("got{delivery}, {} more", taken.ready)
             }
-            Reply::Surveyed(Ok(surveyed)) => {
-                let queues: Vec<String> = surveyed.queues.iter().map(figures).collect();
+            Reply::QueuesDescribed(Ok(report)) => {
+                let queues: Vec<String> = report.queues.iter().map(stats).collect();
                 queues.join("\n")
             }
-            Reply::RoutedTopic(Err(error))
+            Reply::Exchange(Err(error))
             | Reply::Queue(Err(error))
             | Reply::Done(Err(error))
             | Reply::Routed(Err(error))
             | Reply::Committed(Err(error))
             | Reply::Taken(Err(error))
-            | Reply::Surveyed(Err(error)) => format!("error {error:?}"),
+            | Reply::QueuesDescribed(Err(error)) => format!("error {error:?}"),
             other => describe(other),
         }
     }
 
-    pub(super) fn describe_deliveries(&mut self, holder: u64, deliveries: &[Delivery]) -> String {
+    pub(super) fn describe_deliveries(&mut self, connection: u64, deliveries: &[Delivery]) -> String {
         let mut out = String::new();
         let mut last = None;
         for delivery in deliveries {
@@ -242,7 +242,7 @@ impl Script {
                 let keys = keys.collect::<Vec<_>>().join(",");
                 write!(out, " ({rows}; sent to '{}' with {keys})", deaths.sent.topic).expect("text");
             }
-            self.leases.insert((holder, value), delivery.lease);
+            self.leases.insert((connection, value), delivery.lease);
         }
         out
     }

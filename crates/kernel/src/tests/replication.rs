@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Two sites with other namespace ids and shard counts, and a plain link that mirrors everything but topics' records.
 
-use super::client::{ask_as, binding, queue, route, routed_topic, send, spill, topic};
+use super::client::{ask_as, binding, exchange, queue, route, send, spill, topic};
 use super::counter::{COUNTER, MIRRORED};
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Ctx, Isolation, Read};
 use crate::api::lease::{Acquire, Leased, Resolution, Resolve, Source};
 use crate::api::queue::{DeadLetter, Delivery, QueueSettings, Route, Settle, SettleAction};
 use crate::api::reply::Reply;
-use crate::auth::entries::{self, FactKey, Namespace};
+use crate::auth::entries::{self, AuthEntryKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
 use crate::catalog::Placement;
-use crate::format::v1::change::Fact;
+use crate::format::v1::change::Change;
 use crate::ledger::queue::Settings;
-use crate::mirror::state::{Answer, Error, Page, Piece, Place, Request, RoundEnd};
-use crate::mirror::{self, SiteId, SiteRole, Standing, logs};
+use crate::mirror::state::{Answer, ChangeChunk, Error, Page, Request, RoundEnd, TargetShard};
+use crate::mirror::{self, SiteId, SiteRole, SiteStatus, logs};
 use bytes::Bytes;
 use model::batch::{Record, first_key};
 use model::random::Random;
-use model::{HolderId, NamespaceId, Offset, PartitionId, ShardId, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, PartitionId, ShardId, TopicId};
 use std::sync::Arc;
 
-/// The holder of the links' requests.
+/// The connection of the links' requests.
 const LINK: u64 = 7;
 
 struct Site {
@@ -30,50 +30,50 @@ struct Site {
 }
 
 impl Site {
-    fn home() -> Site {
+    fn primary() -> Site {
         Site { system: System::new(2, 1 << 26), namespace: NamespaceId::DEFAULT }
     }
 
-    /// A mirror whose namespace, cell and queues all have other numbers than the home's.
+    /// A mirror whose namespace, home shard and queues all have other numbers than the primary's.
     fn mirror() -> Site {
         let mut system = System::new(3, 1 << 26);
         system.advance(5);
-        let change = (FactKey::Namespace("b".into()), Some(entries::Fact::Namespace(Namespace::default())));
+        let change = (AuthEntryKey::Namespace("b".into()), Some(entries::AuthEntry::Namespace(Namespace::default())));
         system.call(Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[change]) });
         let namespace = system.catalog.access.namespace("b").expect("a row").id;
         let mut site = Site { system, namespace };
-        assert_ne!(site.cell(), ShardId::META);
+        assert_ne!(site.home_shard(), ShardId::META);
         site.set(SiteRole::Mirror, 1, None);
         site
     }
 
-    fn ctx(&self, holder: u64) -> Ctx {
-        Ctx { namespace: self.namespace, ..ctx(holder) }
+    fn ctx(&self, connection: u64) -> Ctx {
+        Ctx { namespace: self.namespace, ..ctx(connection) }
     }
 
-    fn cell(&self) -> ShardId {
-        self.system.catalog.cell(self.namespace)
+    fn home_shard(&self) -> ShardId {
+        self.system.catalog.home_shard(self.namespace)
     }
 
-    /// All shards, the cell last.
+    /// All shards, the home shard last.
     fn shards(&self) -> Vec<ShardId> {
         let mut shards: Vec<ShardId> = (0..self.system.members.len() as u32).map(ShardId).collect();
-        shards.sort_by_key(|shard| *shard == self.cell());
+        shards.sort_by_key(|shard| *shard == self.home_shard());
         shards
     }
 
-    fn shard_of(&self, place: Place) -> Option<ShardId> {
-        let Place::Partition(id, index) = place else { return Some(self.cell()) };
+    fn shard_of(&self, place: TargetShard) -> Option<ShardId> {
+        let TargetShard::Partition(id, index) = place else { return Some(self.home_shard()) };
         Some(self.system.catalog.by_id(&self.ctx(1), id)?.partitions.get(index as usize)?.shard)
     }
 
-    fn ask_at(&mut self, shard: ShardId, holder: u64, command: Command) -> Reply {
-        let ctx = self.ctx(holder);
+    fn ask_at(&mut self, shard: ShardId, connection: u64, command: Command) -> Reply {
+        let ctx = self.ctx(connection);
         ask_as(&mut self.system, &ctx, shard, command)
     }
 
     fn ask(&mut self, command: Command) -> Reply {
-        self.ask_at(self.cell(), 1, command)
+        self.ask_at(self.home_shard(), 1, command)
     }
 
     fn succeed(&mut self, commands: impl IntoIterator<Item = Command>) {
@@ -95,9 +95,9 @@ impl Site {
     }
 
     fn set(&mut self, role: SiteRole, term: u64, gap_offsets: Option<u32>) {
-        let seen = self.system.catalog.standing(self.namespace);
-        let to = Standing { role, term, home: SiteId([term as u8; 16]) };
-        self.logs(self.cell(), logs::Request::SetStanding { seen, to, gap_offsets });
+        let seen = self.system.catalog.site_status(self.namespace);
+        let to = SiteStatus { role, term, primary: SiteId([term as u8; 16]) };
+        self.logs(self.home_shard(), logs::Request::SetSiteStatus { seen, to, gap_offsets });
         assert_eq!(self.system.catalog.site_role(self.namespace), role);
     }
 
@@ -107,10 +107,10 @@ impl Site {
         page
     }
 
-    fn apply(&mut self, pieces: &[Piece]) {
-        for run in pieces.chunk_by(|one, next| one.place == next.place) {
+    fn apply(&mut self, chunks: &[ChangeChunk]) {
+        for run in chunks.chunk_by(|one, next| one.place == next.place) {
             let Some(shard) = self.shard_of(run[0].place) else { continue };
-            let request = Request::Apply(run.iter().map(|piece| piece.bytes.clone()).collect());
+            let request = Request::Apply(run.iter().map(|chunk| chunk.bytes.clone()).collect());
             assert_eq!(self.request(shard, request), Ok(Answer::Done));
         }
     }
@@ -121,9 +121,9 @@ impl Site {
     }
 
     fn settle(&mut self, delivery: &Delivery, how: SettleAction) {
-        let cell = self.cell();
+        let home_shard = self.home_shard();
         let ctx = self.ctx(1);
-        self.system.submit_as(cell, &ctx, 1, Command::Settle(Settle { leases: vec![delivery.lease], how }));
+        self.system.submit_as(home_shard, &ctx, 1, Command::Settle(Settle { leases: vec![delivery.lease], how }));
         self.system.pump();
     }
 
@@ -135,24 +135,24 @@ impl Site {
     fn counter(&mut self, sign: &str, name: &str) -> Reply {
         let input = [sign.as_bytes(), &[MIRRORED], &self.namespace.0.to_be_bytes(), name.as_bytes()].concat().into();
         let ctx = self.ctx(1).as_system();
-        let cell = self.cell();
-        ask_as(&mut self.system, &ctx, cell, Command::Coordinator { which: COUNTER, input })
+        let home_shard = self.home_shard();
+        ask_as(&mut self.system, &ctx, home_shard, Command::Coordinator { which: COUNTER, input })
     }
 
     fn frame_count(&self) -> u64 {
-        self.system.members.iter().map(|member| member.shard.figures().applied.0).sum()
+        self.system.members.iter().map(|member| member.shard.stats().applied.0).sum()
     }
 
     /// Each queue of orphans, as its name and its records' keys.
     fn orphans(&mut self) -> Vec<(String, Vec<Route>)> {
-        let listed = self.request(self.cell(), Request::ListOrphans { from: PartitionId(0) });
+        let listed = self.request(self.home_shard(), Request::ListOrphans { from: PartitionId(0) });
         let Ok(Answer::OrphanQueues(rows)) = listed else { panic!("{listed:?}") };
         let mut found = Vec::new();
         for row in rows {
             let mut routes = Vec::new();
             let mut from = 0;
             while let Ok(Answer::Orphans(orphans)) =
-                self.request(self.cell(), Request::ReadOrphans { id: row.id, from })
+                self.request(self.home_shard(), Request::ReadOrphans { id: row.id, from })
                 && let Some(last) = orphans.last()
             {
                 from = last.offset + 1;
@@ -199,17 +199,17 @@ fn delete(name: &str) -> Command {
     Command::DeleteQueue { name: name.into(), if_unused: false, if_empty: false }
 }
 
-fn connect(home: &mut Site, mirror: &mut Site) {
-    for shard in home.shards() {
-        assert_eq!(home.request(shard, Request::Begin), Ok(Answer::Done));
+fn connect(primary: &mut Site, mirror: &mut Site) {
+    for shard in primary.shards() {
+        assert_eq!(primary.request(shard, Request::Begin), Ok(Answer::Done));
     }
     for shard in mirror.shards() {
         for is_first in std::iter::once(true).chain(std::iter::repeat(false)) {
             let answer = mirror.request(shard, Request::Inventory { is_first });
-            let Ok(Answer::Inventory { pieces, is_last }) = answer else { panic!("{answer:?}") };
-            for Piece { place, bytes } in pieces {
-                let Some(shard) = home.shard_of(place) else { continue };
-                assert_eq!(home.request(shard, Request::Compare(vec![bytes])), Ok(Answer::Done));
+            let Ok(Answer::Inventory { chunks, is_last }) = answer else { panic!("{answer:?}") };
+            for ChangeChunk { place, bytes } in chunks {
+                let Some(shard) = primary.shard_of(place) else { continue };
+                assert_eq!(primary.request(shard, Request::Compare(vec![bytes])), Ok(Answer::Done));
             }
             if is_last {
                 break;
@@ -219,14 +219,14 @@ fn connect(home: &mut Site, mirror: &mut Site) {
 }
 
 /// Steps 1 and 2 of a round. Returns the applied facts, and the joined ends of all shards.
-fn open_round(home: &mut Site, mirror: &mut Site) -> (Vec<Fact>, RoundEnd) {
-    let mut facts = Vec::new();
+fn open_round(primary: &mut Site, mirror: &mut Site) -> (Vec<Change>, RoundEnd) {
+    let mut changes = Vec::new();
     let mut joined = RoundEnd { is_complete: true, ..RoundEnd::default() };
-    for shard in home.shards() {
+    for shard in primary.shards() {
         let end = loop {
-            let page = home.follow(shard);
-            mirror.apply(&page.pieces);
-            facts.extend(page.pieces.iter().map(|piece| Fact::decode(&piece.bytes).expect("a fact")));
+            let page = primary.follow(shard);
+            mirror.apply(&page.chunks);
+            changes.extend(page.chunks.iter().map(|chunk| Change::decode(&chunk.bytes).expect("a fact")));
             if let Some(end) = page.end {
                 break end;
             }
@@ -235,38 +235,41 @@ fn open_round(home: &mut Site, mirror: &mut Site) -> (Vec<Fact>, RoundEnd) {
         joined.is_complete &= end.is_complete;
         joined.closing.extend(end.closing);
     }
-    (facts, joined)
+    (changes, joined)
 }
 
 /// A whole round for a namespace whose topics have no new records. Returns all facts.
-fn round(home: &mut Site, mirror: &mut Site) -> Vec<Fact> {
-    let (mut facts, end) = open_round(home, mirror);
+fn round(primary: &mut Site, mirror: &mut Site) -> Vec<Change> {
+    let (mut changes, end) = open_round(primary, mirror);
     assert!(end.is_complete);
     mirror.apply(&end.closing);
-    facts.extend(end.closing.iter().map(|piece| Fact::decode(&piece.bytes).expect("a fact")));
-    facts.retain(|fact| !matches!(fact, Fact::Fork(_) | Fact::Stamp { .. }));
-    facts
+    changes.extend(end.closing.iter().map(|chunk| Change::decode(&chunk.bytes).expect("a fact")));
+    changes.retain(|change| !matches!(change, Change::Fork(_) | Change::Stamp { .. }));
+    changes
 }
 
 fn linked(commands: impl IntoIterator<Item = Command>) -> (Site, Site) {
-    let mut home = Site::home();
+    let mut primary = Site::primary();
     let mut mirror = Site::mirror();
-    home.set(SiteRole::Home, 1, None);
-    home.succeed(commands);
-    connect(&mut home, &mut mirror);
-    round(&mut home, &mut mirror);
-    (home, mirror)
+    primary.set(SiteRole::Primary, 1, None);
+    primary.succeed(commands);
+    connect(&mut primary, &mut mirror);
+    round(&mut primary, &mut mirror);
+    (primary, mirror)
 }
 
-fn switch(home: &mut Site, mirror: &mut Site, term: u64) {
-    home.set(SiteRole::Stopped, term - 1, None);
-    round(home, mirror);
-    home.set(SiteRole::Mirror, term, None);
-    mirror.set(SiteRole::Home, term, None);
+fn switch(primary: &mut Site, mirror: &mut Site, term: u64) {
+    primary.set(SiteRole::Stopped, term - 1, None);
+    round(primary, mirror);
+    primary.set(SiteRole::Mirror, term, None);
+    mirror.set(SiteRole::Primary, term, None);
 }
 
-fn record_count(facts: &[Fact]) -> i32 {
-    facts.iter().map(|fact| if let Fact::Records(_, run) = fact { run.batch.header().record_count } else { 0 }).sum()
+fn record_count(changes: &[Change]) -> i32 {
+    changes
+        .iter()
+        .map(|change| if let Change::Records(_, run) = change { run.batch.header().record_count } else { 0 })
+        .sum()
 }
 
 fn below(random: &mut Random, bound: u64) -> u64 {
@@ -282,9 +285,9 @@ fn change(site: &mut Site, mut random: Random, text: &str) {
         0 | 1 => rich(name),
         2 if below(&mut random, 3) == 0 => delete(name),
         2 => Command::Purge { queue: name.into() },
-        3 => routed_topic("x"),
+        3 => exchange("x"),
         4 => Command::Bind(binding("x", name)),
-        5 if below(&mut random, 3) == 0 => Command::DeleteRoutedTopic { name: "x".into(), if_unused: false },
+        5 if below(&mut random, 3) == 0 => Command::DeleteExchange { name: "x".into(), if_unused: false },
         5 => Command::Unbind(binding("x", name)),
         6 | 7 => send(route("x", text)),
         8..=11 => send(Route { priority: below(&mut random, 3) as u8, ..to_queue(name, text) }),
@@ -309,66 +312,70 @@ fn observe(site: &mut Site) -> String {
     format!("{:?} {counters:?}", ["a", "b", "c", "dead"].map(|name| site.take_all(name)))
 }
 
-/// The oracle is a twin of the home that has no link, and that restarts when the home is switched.
+/// The oracle is a twin of the primary that has no link, and that restarts when the primary is switched.
 #[test]
-fn after_random_changes_crashes_and_a_switch_the_new_home_equals_a_restarted_twin() {
+fn after_random_changes_crashes_and_a_switch_the_new_primary_equals_a_restarted_twin() {
     for seed in 0..6 {
         let mut random = Random::new(seed);
-        let mut twin = Site::home();
-        let (mut home, mut mirror) = linked([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);
-        twin.succeed([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);
+        let mut twin = Site::primary();
+        let (mut primary, mut mirror) = linked([plain("dead"), rich("a"), rich("b"), exchange("x")]);
+        twin.succeed([plain("dead"), rich("a"), rich("b"), exchange("x")]);
         for step in 0..150 {
             let draw = random.u64();
-            [&mut home, &mut twin].into_iter().for_each(|site| change(site, Random::new(draw), &step.to_string()));
+            [&mut primary, &mut twin].into_iter().for_each(|site| change(site, Random::new(draw), &step.to_string()));
             match below(&mut random, 30) {
-                0..=2 => drop(round(&mut home, &mut mirror)),
-                3 => [&mut home, &mut twin].into_iter().for_each(|site| spill(&mut site.system)),
+                0..=2 => drop(round(&mut primary, &mut mirror)),
+                3 => [&mut primary, &mut twin].into_iter().for_each(|site| spill(&mut site.system)),
                 4 => spill(&mut mirror.system),
-                // The link breaks before the closing pieces.
+                // The link breaks before the closing chunks.
                 5 => {
-                    open_round(&mut home, &mut mirror);
+                    open_round(&mut primary, &mut mirror);
                     mirror.system.crash(0);
-                    connect(&mut home, &mut mirror);
+                    connect(&mut primary, &mut mirror);
                 }
                 6 => {
-                    [&mut home, &mut twin].into_iter().for_each(|site| site.system.crash(0));
-                    connect(&mut home, &mut mirror);
+                    [&mut primary, &mut twin].into_iter().for_each(|site| site.system.crash(0));
+                    connect(&mut primary, &mut mirror);
                 }
                 _ => {}
             }
-            mirror.system.advance(home.system.now.wall_ms.saturating_sub(mirror.system.now.wall_ms));
+            mirror.system.advance(primary.system.now.wall_ms.saturating_sub(mirror.system.now.wall_ms));
         }
-        switch(&mut home, &mut mirror, 2);
-        let cell = mirror.cell().0 as usize;
-        assert_eq!(mirror.system.replayed_hash(cell), mirror.system.members[cell].shard.state_hash(), "seed {seed}");
-        connect(&mut mirror, &mut home);
-        assert_eq!(round(&mut mirror, &mut home), [], "seed {seed}: the old home lacks nothing");
+        switch(&mut primary, &mut mirror, 2);
+        let home_shard = mirror.home_shard().0 as usize;
+        assert_eq!(
+            mirror.system.replayed_hash(home_shard),
+            mirror.system.members[home_shard].shard.state_hash(),
+            "seed {seed}"
+        );
+        connect(&mut mirror, &mut primary);
+        assert_eq!(round(&mut mirror, &mut primary), [], "seed {seed}: the old home lacks nothing");
 
         twin.system.crash(0);
         assert_eq!(observe(&mut mirror), observe(&mut twin), "seed {seed}");
-        assert!(home.orphans().is_empty() && mirror.orphans().is_empty(), "seed {seed}");
+        assert!(primary.orphans().is_empty() && mirror.orphans().is_empty(), "seed {seed}");
     }
 }
 
 #[test]
 fn an_idle_round_writes_nothing_and_a_comparison_sends_only_the_differences() {
     let declared = (0..50).map(|number| plain(&format!("q{number}")));
-    let others = [topic("t", 4), routed_topic("x"), Command::Bind(binding("x", "q1")), send(route("x", "old"))];
-    let (mut home, mut mirror) = linked(declared.chain(others).chain([Command::Bind(binding("t", "q2"))]));
-    let frames = (home.frame_count(), mirror.frame_count());
-    assert_eq!(round(&mut home, &mut mirror), []);
-    assert_eq!((home.frame_count(), mirror.frame_count()), frames);
+    let others = [topic("t", 4), exchange("x"), Command::Bind(binding("x", "q1")), send(route("x", "old"))];
+    let (mut primary, mut mirror) = linked(declared.chain(others).chain([Command::Bind(binding("t", "q2"))]));
+    let frames = (primary.frame_count(), mirror.frame_count());
+    assert_eq!(round(&mut primary, &mut mirror), []);
+    assert_eq!((primary.frame_count(), mirror.frame_count()), frames);
 
-    home.succeed([send(to_queue("q1", "new"))]);
-    [&mut home, &mut mirror].into_iter().for_each(|site| site.system.crash(0));
-    let cell = home.cell();
-    assert!(matches!(home.request(cell, Request::Follow), Err(Error::OutOfStep(_))));
-    connect(&mut home, &mut mirror);
-    let facts = round(&mut home, &mut mirror);
-    assert!(matches!(&facts[..], [Fact::Records(_, run), Fact::QueueState(..)] if run.first == 1), "{facts:?}");
+    primary.succeed([send(to_queue("q1", "new"))]);
+    [&mut primary, &mut mirror].into_iter().for_each(|site| site.system.crash(0));
+    let home_shard = primary.home_shard();
+    assert!(matches!(primary.request(home_shard, Request::Follow), Err(Error::OutOfStep(_))));
+    connect(&mut primary, &mut mirror);
+    let changes = round(&mut primary, &mut mirror);
+    assert!(matches!(&changes[..], [Change::Records(_, run), Change::QueueState(..)] if run.first == 1), "{changes:?}");
 
-    // The partitions on the other shards feed the bound queue at the new home.
-    switch(&mut home, &mut mirror, 2);
+    // The partitions on the other shards feed the bound queue at the new primary.
+    switch(&mut primary, &mut mirror, 2);
     for index in 0..4 {
         let at = mirror.system.catalog.by_name(&mirror.ctx(1), "t").expect("a topic").partitions[index];
         assert!(matches!(mirror.ask_at(at.shard, 1, publish(at.partition, "fed")), Reply::Published(Ok(_))));
@@ -388,32 +395,32 @@ fn publish(partition: PartitionId, text: &str) -> Command {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer,
+        transaction: writer,
     };
     Command::Publish(publish)
 }
 
 #[test]
 fn settled_records_stay_behind_and_unacknowledged_deliveries_return() {
-    let (mut home, mut mirror) = linked([plain("q")]);
-    home.succeed(["1", "2", "3", "4"].map(|text| send(to_queue("q", text))));
-    let taken = [(); 3].map(|()| home.take("q", false).expect("a record"));
-    [&taken[0], &taken[2]].into_iter().for_each(|delivery| home.settle(delivery, SettleAction::Ack));
-    spill(&mut home.system);
-    assert_eq!(record_count(&round(&mut home, &mut mirror)), 2);
-    switch(&mut home, &mut mirror, 2);
+    let (mut primary, mut mirror) = linked([plain("q")]);
+    primary.succeed(["1", "2", "3", "4"].map(|text| send(to_queue("q", text))));
+    let taken = [(); 3].map(|()| primary.take("q", false).expect("a record"));
+    [&taken[0], &taken[2]].into_iter().for_each(|delivery| primary.settle(delivery, SettleAction::Ack));
+    spill(&mut primary.system);
+    assert_eq!(record_count(&round(&mut primary, &mut mirror)), 2);
+    switch(&mut primary, &mut mirror, 2);
     let again = mirror.take("q", true).expect("a record");
     assert_eq!((value_of(&again).as_str(), again.redelivered), ("2", true));
     assert_eq!(mirror.take_all("q"), ["4"]);
 }
 
 #[test]
-fn a_mirror_lets_no_delay_end_and_the_new_home_delivers_each_record_once() {
-    let (mut home, mut mirror) = linked([plain("q"), delayed("q", "soon", 1_000), delayed("q", "later", 60_000)]);
+fn a_mirror_lets_no_delay_end_and_the_new_primary_delivers_each_record_once() {
+    let (mut primary, mut mirror) = linked([plain("q"), delayed("q", "soon", 1_000), delayed("q", "later", 60_000)]);
     let frames = mirror.frame_count();
     mirror.system.advance(30_000);
     assert_eq!(mirror.frame_count(), frames);
-    switch(&mut home, &mut mirror, 2);
+    switch(&mut primary, &mut mirror, 2);
     assert_eq!(mirror.take_all("q"), ["soon"]);
     mirror.system.advance(40_000);
     assert_eq!(mirror.take_all("q"), ["later"]);
@@ -425,47 +432,47 @@ fn a_round_that_misses_a_record_removes_nothing() {
     let dead_letter = Some(DeadLetter { topic: "".into(), key: Some(Arc::from(*b"second")) });
     let ledger = Arc::new(Settings { has_dead_letters: true, ..Settings::default() });
     let first = queue("first", QueueSettings { dead_letter, ledger, ..QueueSettings::default() });
-    let (mut home, mut mirror) =
+    let (mut primary, mut mirror) =
         linked([plain("big"), first, rich("second"), plain("dead"), send(to_queue("first", "old"))]);
-    let delivery = home.take("first", false).expect("a record");
-    home.settle(&delivery, SettleAction::Reject);
-    home.succeed(vec![send(to_queue("big", &"b".repeat(500_000))); 5]);
+    let delivery = primary.take("first", false).expect("a record");
+    primary.settle(&delivery, SettleAction::Reject);
+    primary.succeed(vec![send(to_queue("big", &"b".repeat(500_000))); 5]);
 
-    let cell = home.cell();
-    let page = home.follow(cell);
+    let home_shard = primary.home_shard();
+    let page = primary.follow(home_shard);
     assert!(page.end.is_none(), "the page is full before it reaches `second`");
-    mirror.apply(&page.pieces);
-    let delivery = home.take("second", false).expect("a record");
-    home.settle(&delivery, SettleAction::Reject);
-    let (_, end) = open_round(&mut home, &mut mirror);
+    mirror.apply(&page.chunks);
+    let delivery = primary.take("second", false).expect("a record");
+    primary.settle(&delivery, SettleAction::Reject);
+    let (_, end) = open_round(&mut primary, &mut mirror);
     assert_eq!((end.closing, end.is_complete), (Vec::new(), false));
 
-    round(&mut home, &mut mirror);
-    mirror.set(SiteRole::Home, 2, Some(2_000));
+    round(&mut primary, &mut mirror);
+    mirror.set(SiteRole::Primary, 2, Some(2_000));
     assert_eq!(["first", "second", "dead"].map(|name| mirror.take_all(name).len()), [0, 0, 1]);
 }
 
 #[test]
 fn a_round_ends_only_after_the_outbox_has_delivered() {
-    let (mut home, _) = linked([topic("t", 2), routed_topic("x"), Command::Bind(binding("x", "t"))]);
-    home.system.hold_messages = true;
-    home.succeed((0..8).map(|number| send(route("x", &number.to_string()))));
-    let cell = home.cell();
-    let ctx = home.ctx(LINK);
-    let is_answered = |site: &Site| site.system.out.iter().any(|out| matches!(out, Out::Reply(HolderId(LINK), ..)));
-    home.system.submit_as(cell, &ctx, 1, Request::Follow.command());
-    home.system.pump();
-    assert!(!is_answered(&home));
-    home.system.hold_messages = false;
-    home.system.pump();
-    assert!(is_answered(&home));
+    let (mut primary, _) = linked([topic("t", 2), exchange("x"), Command::Bind(binding("x", "t"))]);
+    primary.system.hold_messages = true;
+    primary.succeed((0..8).map(|number| send(route("x", &number.to_string()))));
+    let home_shard = primary.home_shard();
+    let ctx = primary.ctx(LINK);
+    let is_answered = |site: &Site| site.system.out.iter().any(|out| matches!(out, Out::Reply(ConnectionId(LINK), ..)));
+    primary.system.submit_as(home_shard, &ctx, 1, Request::Follow.command());
+    primary.system.pump();
+    assert!(!is_answered(&primary));
+    primary.system.hold_messages = false;
+    primary.system.pump();
+    assert!(is_answered(&primary));
 }
 
 #[test]
 fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() {
     let names = ["quiet", "busy", "eaten", "gone"];
     let (mut old, mut new) = linked(names.map(plain).into_iter().chain(names.map(|name| send(to_queue(name, "both")))));
-    old.succeed([routed_topic("x"), Command::Bind(binding("x", "busy"))]);
+    old.succeed([exchange("x"), Command::Bind(binding("x", "busy"))]);
     round(&mut old, &mut new);
     // The link is broken.
     old.succeed(["seen", "orphan"].map(|text| send(Route { priority: 1, ..to_queue("busy", text) })));
@@ -475,14 +482,14 @@ fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() 
     old.succeed([send(to_queue("gone", "left"))]);
     assert_eq!(old.take_all("eaten"), ["both"]);
     spill(&mut old.system);
-    new.set(SiteRole::Home, 2, Some(2_000));
+    new.set(SiteRole::Primary, 2, Some(2_000));
     new.succeed([send(to_queue("busy", "new")), send(to_queue("quiet", "new")), delete("gone")]);
 
     old.set(SiteRole::Mirror, 2, None);
     connect(&mut new, &mut old);
     // A failback may stop halfway.
-    let (facts, _) = open_round(&mut new, &mut old);
-    assert_eq!(record_count(&facts), 4, "one new record of `quiet`, and all of `busy` and `eaten`");
+    let (changes, _) = open_round(&mut new, &mut old);
+    assert_eq!(record_count(&changes), 4, "one new record of `quiet`, and all of `busy` and `eaten`");
     old.system.crash(0);
     connect(&mut new, &mut old);
     assert_eq!(record_count(&round(&mut new, &mut old)), 0);
@@ -502,20 +509,20 @@ fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() 
     assert_eq!(old.take_all("quiet"), ["both", "new", "late"]);
     assert_eq!(old.take_all("eaten"), ["both"]);
 
-    let cell = old.cell();
-    let Ok(Answer::OrphanQueues(rows)) = old.request(cell, Request::ListOrphans { from: PartitionId(0) }) else {
+    let home_shard = old.home_shard();
+    let Ok(Answer::OrphanQueues(rows)) = old.request(home_shard, Request::ListOrphans { from: PartitionId(0) }) else {
         panic!()
     };
     for row in rows {
-        assert_eq!(old.request(cell, Request::DropOrphans { id: row.id, before: u64::MAX }), Ok(Answer::Done));
+        assert_eq!(old.request(home_shard, Request::DropOrphans { id: row.id, before: u64::MAX }), Ok(Answer::Done));
     }
     assert!(old.orphans().is_empty());
 }
 
 #[test]
-fn a_failback_keeps_the_messages_of_the_notes_that_the_new_home_has_never_had() {
+fn a_failback_keeps_the_messages_of_the_pairs_that_the_new_primary_has_never_had() {
     let count = |site: &mut Site, names: &[&str]| names.iter().for_each(|name| drop(site.counter("", name)));
-    let (mut old, mut new) = linked([plain("q"), routed_topic("x"), Command::Bind(binding("x", "q"))]);
+    let (mut old, mut new) = linked([plain("q"), exchange("x"), Command::Bind(binding("x", "q"))]);
     count(&mut old, &["!same", "!replaced", "!deleted", "!changed"]);
     round(&mut old, &mut new);
     // A mirror that is only behind keeps nothing.
@@ -525,7 +532,7 @@ fn a_failback_keeps_the_messages_of_the_notes_that_the_new_home_has_never_had() 
     assert!(new.orphans().is_empty());
 
     count(&mut old, &["!changed", "!lost", "!lost", "!lost", "plain"]);
-    new.set(SiteRole::Home, 2, Some(2_000));
+    new.set(SiteRole::Primary, 2, Some(2_000));
     count(&mut new, &["!replaced"]);
     new.counter("-", "!deleted");
     old.set(SiteRole::Mirror, 2, None);
@@ -549,16 +556,16 @@ fn a_failback_keeps_the_messages_of_the_notes_that_the_new_home_has_never_had() 
     assert_eq!(old.take_all("q"), ["2", "3"]);
 }
 
-/// The restored site is a twin of the home that has missed the last round.
+/// The restored site is a twin of the primary that has missed the last round.
 #[test]
 fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {
     for is_promoted in [false, true] {
-        let [(mut home, mut mirror), (mut restored, _)] = [(); 2].map(|()| linked([plain("q")]));
-        home.succeed([send(to_queue("q", "before"))]);
-        round(&mut home, &mut mirror);
+        let [(mut primary, mut mirror), (mut restored, _)] = [(); 2].map(|()| linked([plain("q")]));
+        primary.succeed([send(to_queue("q", "before"))]);
+        round(&mut primary, &mut mirror);
         restored.succeed([send(to_queue("q", "after"))]);
         let (mut leader, mut follower, wanted) = if is_promoted {
-            mirror.set(SiteRole::Home, 2, Some(2_000));
+            mirror.set(SiteRole::Primary, 2, Some(2_000));
             restored.set(SiteRole::Mirror, 2, None);
             (mirror, restored, "before")
         } else {
@@ -569,21 +576,21 @@ fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {
             assert_eq!(record_count(&round(&mut leader, &mut follower)), sent_count);
         }
         assert!(matches!(&follower.orphans()[..], [(name, routes)] if name == "q" && routes.len() == 1));
-        follower.set(SiteRole::Home, 3, None);
+        follower.set(SiteRole::Primary, 3, None);
         assert_eq!(follower.take_all("q"), [wanted]);
     }
 }
 
 #[test]
 fn a_namespace_that_becomes_a_mirror_keeps_its_own_messages_as_orphans() {
-    let mut home = Site::home();
-    let mut mirror = Site::home();
+    let mut primary = Site::primary();
+    let mut mirror = Site::primary();
     mirror.system.advance(3);
-    home.succeed([plain("q"), send(to_queue("q", "theirs"))]);
+    primary.succeed([plain("q"), send(to_queue("q", "theirs"))]);
     mirror.succeed([plain("q"), send(to_queue("q", "own"))]);
     mirror.set(SiteRole::Mirror, 1, None);
-    connect(&mut home, &mut mirror);
-    round(&mut home, &mut mirror);
+    connect(&mut primary, &mut mirror);
+    round(&mut primary, &mut mirror);
     assert!(matches!(&mirror.orphans()[..], [(name, routes)] if name == "q" && routes.len() == 1));
 }
 
@@ -605,14 +612,14 @@ fn poll(site: &mut Site, index: usize) -> Vec<Leased> {
     acquired.records
 }
 
-fn copy_records(home: &mut Site, mirror: &mut Site, index: usize) {
-    let from = at(home, index);
+fn copy_records(primary: &mut Site, mirror: &mut Site, index: usize) {
+    let from = at(primary, index);
     let to = at(mirror, index);
     let partition = from.partition;
     let isolation = Isolation::High;
     let read = Read { partition, from: Offset(0), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
-    let Reply::Read(Ok(read)) = home.ask_at(from.shard, LINK, Command::Read(read)) else { panic!() };
-    let batches = logs::Batches::check(read.pieces).expect("batches");
+    let Reply::Read(Ok(read)) = primary.ask_at(from.shard, LINK, Command::Read(read)) else { panic!() };
+    let batches = logs::Batches::check(read.chunks).expect("batches");
     let start = Offset(0);
     let append = logs::Append { partition: to.partition, from: start, next: read.next, start, batches, foreign: None };
     mirror.logs(to.shard, logs::Request::Append { term: 1, appends: vec![append] });
@@ -620,14 +627,14 @@ fn copy_records(home: &mut Site, mirror: &mut Site, index: usize) {
 
 #[test]
 fn a_group_continues_its_timed_leases_on_whichever_shard() {
-    let (mut home, mut mirror) = linked([topic("t", 3)]);
+    let (mut primary, mut mirror) = linked([topic("t", 3)]);
     for index in 0..3 {
-        ["acked", "leased"].into_iter().for_each(|text| write(&mut home, index, text));
-        let resolve = Resolve::each("g".into(), vec![poll(&mut home, index)[0].receipt], Resolution::Ack);
-        home.ask_at(at(&home, index).shard, 1, Command::Resolve(Box::new(resolve)));
-        copy_records(&mut home, &mut mirror, index);
+        ["acked", "leased"].into_iter().for_each(|text| write(&mut primary, index, text));
+        let resolve = Resolve::each("g".into(), vec![poll(&mut primary, index)[0].receipt], Resolution::Ack);
+        primary.ask_at(at(&primary, index).shard, 1, Command::Resolve(Box::new(resolve)));
+        copy_records(&mut primary, &mut mirror, index);
     }
-    switch(&mut home, &mut mirror, 2);
+    switch(&mut primary, &mut mirror, 2);
     mirror.system.advance(1_000);
     for index in 0..3 {
         let leased = poll(&mut mirror, index);
@@ -636,7 +643,7 @@ fn a_group_continues_its_timed_leases_on_whichever_shard() {
 }
 
 #[test]
-fn a_former_home_whose_group_was_ahead_starts_again_after_the_failback() {
+fn a_former_primary_whose_group_was_ahead_starts_again_after_the_failback() {
     let (mut old, mut new) = linked([topic("t", 1)]);
     write(&mut old, 0, "both");
     assert_eq!(poll(&mut old, 0).len(), 1);
@@ -645,9 +652,9 @@ fn a_former_home_whose_group_was_ahead_starts_again_after_the_failback() {
     write(&mut old, 0, "orphan");
     assert_eq!(poll(&mut old, 0).len(), 1);
 
-    new.set(SiteRole::Home, 2, Some(2_000));
+    new.set(SiteRole::Primary, 2, Some(2_000));
     old.set(SiteRole::Mirror, 2, None);
-    let has_ledger = |facts: Vec<Fact>| facts.iter().any(|fact| matches!(fact, Fact::Ledger { .. }));
+    let has_ledger = |changes: Vec<Change>| changes.iter().any(|change| matches!(change, Change::Ledger { .. }));
     for is_due in [true, false] {
         connect(&mut new, &mut old);
         assert_eq!(has_ledger(round(&mut new, &mut old)), is_due);
@@ -657,63 +664,69 @@ fn a_former_home_whose_group_was_ahead_starts_again_after_the_failback() {
 
 #[test]
 fn a_deleted_topic_is_set_aside_and_its_successor_takes_the_name() {
-    let (mut home, mut mirror) = linked([topic("t", 2), topic("u", 1)]);
+    let (mut primary, mut mirror) = linked([topic("t", 2), topic("u", 1)]);
     let Command::DeclareTopic(mut again) = topic("t", 3) else { unreachable!() };
     again.topic = TopicId([1; 16]);
     let deletions = [b't', b'u'].map(|letter| Command::DeleteTopic { topic: TopicId([letter; 16]) });
-    home.succeed(deletions.into_iter().chain([Command::DeclareTopic(again)]));
-    round(&mut home, &mut mirror);
+    primary.succeed(deletions.into_iter().chain([Command::DeclareTopic(again)]));
+    round(&mut primary, &mut mirror);
     let ctx = mirror.ctx(1);
     let shown: Vec<_> = mirror.system.catalog.topics(&ctx).map(|topic| (topic.id, topic.partitions.len())).collect();
     assert_eq!(shown, [(TopicId([1; 16]), 3)]);
-    let logs::Answer::Kept(kept) = mirror.logs(mirror.cell(), logs::Request::Kept) else { panic!() };
+    let logs::Answer::Kept(kept) = mirror.logs(mirror.home_shard(), logs::Request::Kept) else { panic!() };
     assert_eq!(kept.iter().map(|kept| kept.why).collect::<Vec<_>>(), [logs::KeptFor::Deletion; 2]);
 }
 
 #[test]
-fn a_stale_connection_a_lost_piece_and_a_home_get_no_apply() {
-    let (mut home, mut mirror) = linked([plain("q")]);
-    let pieces_of = |home: &mut Site, text| {
-        home.succeed([send(to_queue("q", text))]);
-        home.follow(home.cell()).pieces.into_iter().map(|piece| piece.bytes).collect::<Vec<_>>()
+fn a_stale_connection_a_lost_chunk_and_a_primary_get_no_apply() {
+    let (mut primary, mut mirror) = linked([plain("q")]);
+    let chunks_of = |primary: &mut Site, text| {
+        primary.succeed([send(to_queue("q", text))]);
+        primary.follow(primary.home_shard()).chunks.into_iter().map(|chunk| chunk.bytes).collect::<Vec<_>>()
     };
-    let first = pieces_of(&mut home, "1");
-    let second = pieces_of(&mut home, "2");
-    let cell = mirror.cell();
-    assert_eq!(home.request(home.cell(), Request::Apply(first.clone())), Err(Error::NotMirror));
-    let stale = state_answer(mirror.ask_at(cell, LINK + 1, Request::Apply(first.clone()).command()));
+    let first = chunks_of(&mut primary, "1");
+    let second = chunks_of(&mut primary, "2");
+    let home_shard = mirror.home_shard();
+    assert_eq!(primary.request(primary.home_shard(), Request::Apply(first.clone())), Err(Error::NotMirror));
+    let stale = state_answer(mirror.ask_at(home_shard, LINK + 1, Request::Apply(first.clone()).command()));
     assert!(matches!(stale, Err(Error::OutOfStep(_))));
-    assert!(matches!(mirror.request(cell, Request::Apply(second)), Err(Error::OutOfStep(_))));
-    assert!(matches!(mirror.request(cell, Request::Apply(first)), Err(Error::OutOfStep(_))), "an error ends the fence");
-    connect(&mut home, &mut mirror);
-    assert!(matches!(mirror.request(cell, Request::Apply(vec![Bytes::from_static(&[99])])), Err(Error::Newer(_))));
+    assert!(matches!(mirror.request(home_shard, Request::Apply(second)), Err(Error::OutOfStep(_))));
+    assert!(
+        matches!(mirror.request(home_shard, Request::Apply(first)), Err(Error::OutOfStep(_))),
+        "an error ends the fence"
+    );
+    connect(&mut primary, &mut mirror);
+    assert!(matches!(
+        mirror.request(home_shard, Request::Apply(vec![Bytes::from_static(&[99])])),
+        Err(Error::Newer(_))
+    ));
 }
 
 #[test]
-fn no_damaged_piece_breaks_a_mirror_or_a_home() {
-    let (mut home, mut mirror) = linked([]);
-    home.succeed([plain("dead"), rich("q"), topic("t", 1), routed_topic("x"), Command::Bind(binding("x", "q"))]);
-    home.succeed([send(route("x", "1")), send(route("x", "2")), delayed("q", "3", 1_000)]);
-    home.take("q", true);
-    home.counter("", "n");
-    let page = home.follow(home.cell());
-    let pieces: Vec<Piece> = page.pieces.into_iter().chain(page.end.expect("an end").closing).collect();
+fn no_damaged_chunk_breaks_a_mirror_or_a_primary() {
+    let (mut primary, mut mirror) = linked([]);
+    primary.succeed([plain("dead"), rich("q"), topic("t", 1), exchange("x"), Command::Bind(binding("x", "q"))]);
+    primary.succeed([send(route("x", "1")), send(route("x", "2")), delayed("q", "3", 1_000)]);
+    primary.take("q", true);
+    primary.counter("", "n");
+    let page = primary.follow(primary.home_shard());
+    let chunks: Vec<ChangeChunk> = page.chunks.into_iter().chain(page.end.expect("an end").closing).collect();
     let mut random = Random::new(1);
-    let cell = mirror.cell();
-    for piece in &pieces {
-        assert_eq!(Fact::decode(&piece.bytes).expect("a fact").encode(), piece.bytes);
+    let home_shard = mirror.home_shard();
+    for chunk in &chunks {
+        assert_eq!(Change::decode(&chunk.bytes).expect("a fact").encode(), chunk.bytes);
     }
     for _ in 0..200 {
-        let mut bytes: Vec<Vec<u8>> = pieces.iter().map(|piece| piece.bytes.to_vec()).collect();
-        let victim = &mut bytes[below(&mut random, pieces.len() as u64) as usize];
+        let mut bytes: Vec<Vec<u8>> = chunks.iter().map(|chunk| chunk.bytes.to_vec()).collect();
+        let victim = &mut bytes[below(&mut random, chunks.len() as u64) as usize];
         let at = below(&mut random, victim.len() as u64) as usize;
         victim[at] ^= 1 << below(&mut random, 8);
         let bytes: Vec<Bytes> = bytes.into_iter().map(Bytes::from).collect();
         // Every drain checks the invariants.
-        mirror.request(cell, Request::Inventory { is_first: true }).expect("an inventory");
-        drop(mirror.request(cell, Request::Apply(bytes)));
+        mirror.request(home_shard, Request::Inventory { is_first: true }).expect("an inventory");
+        drop(mirror.request(home_shard, Request::Apply(bytes)));
     }
     mirror.system.crash(0);
-    connect(&mut home, &mut mirror);
-    round(&mut home, &mut mirror);
+    connect(&mut primary, &mut mirror);
+    round(&mut primary, &mut mirror);
 }

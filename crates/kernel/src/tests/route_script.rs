@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Script commands for routed topics.
+//! Script commands for exchanges.
 //!
 //! ```text
 //! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays]
@@ -12,7 +12,7 @@
 
 use super::script::Line;
 use crate::api::command::Command;
-use crate::api::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Lifetime, RoutedTopicSettings};
+use crate::api::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareExchange, ExchangeSettings, Lifetime};
 use crate::routing::{Arguments, Destination, HashOf, HeaderConditions, Kind, Matching, Value};
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 /// Parses a line if it is a routing command.
-pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
+pub(super) fn command(line: &Line<'_>, request_id: u64) -> Option<Command> {
     let name = || Arc::<str>::from(line.words.get(1).copied().unwrap_or_default());
     let is = |word: &str| line.words.contains(&word);
     Some(match line.words[0] {
@@ -34,7 +34,7 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
                 Some(&"hash") => Kind::Hash(HashOf::Key),
                 other => panic!("kind {other:?}"),
             };
-            let settings = RoutedTopicSettings {
+            let settings = ExchangeSettings {
                 kind,
                 life: if is("volatile") { Lifetime::Volatile } else { Lifetime::Durable },
                 auto_delete: is("auto_delete"),
@@ -44,23 +44,23 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
                 alternate: line.options.get("alternate").map(|name| Arc::from(*name)),
                 stored: Bytes::new(),
             };
-            declare(id(ticket), name(), Some(settings.into()))
+            declare(id(request_id), name(), Some(settings.into()))
         }
-        "look" => declare(id(ticket), name(), None),
-        "delete_routed_topic" => Command::DeleteRoutedTopic { name: name(), if_unused: is("unused") },
+        "look" => declare(id(request_id), name(), None),
+        "delete_routed_topic" => Command::DeleteExchange { name: name(), if_unused: is("unused") },
         "bind" => Command::Bind(bind(line)),
         "unbind" => Command::Unbind(bind(line)),
         _ => return None,
     })
 }
 
-fn declare(id: TopicId, name: Arc<str>, settings: Option<Arc<RoutedTopicSettings>>) -> Command {
-    Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
+fn declare(id: TopicId, name: Arc<str>, settings: Option<Arc<ExchangeSettings>>) -> Command {
+    Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: false, is_given: false })
 }
 
-fn id(ticket: u64) -> TopicId {
+fn id(request_id: u64) -> TopicId {
     let mut id = [0; 16];
-    id[8..].copy_from_slice(&ticket.to_be_bytes());
+    id[8..].copy_from_slice(&request_id.to_be_bytes());
     TopicId::from_random(id)
 }
 
@@ -92,13 +92,13 @@ pub(super) fn attributes(line: &Line<'_>) -> Option<Box<Attributes>> {
     Some(Box::new(Attributes { headers, ..Attributes::default() }))
 }
 
-/// Lists the shard's routed topics and bindings.
+/// Lists the shard's exchanges and bindings.
 pub(super) fn list(shard: &Shard) -> String {
     let mut out = String::new();
     let routes = &shard.journal().state().routes;
-    for routed_topic in routes.of(NamespaceId::DEFAULT) {
-        writeln!(out, "{} {:?}", routed_topic.name, routed_topic.settings.kind).expect("text");
-        for binding in routes.router().from(routed_topic.id) {
+    for exchange in routes.of(NamespaceId::DEFAULT) {
+        writeln!(out, "{} {:?}", exchange.name, exchange.settings.kind).expect("text");
+        for binding in routes.router().from(exchange.id) {
             let to = match binding.destination {
                 Destination::Queue(queue) => format!("queue {queue}"),
                 Destination::Topic(topic) => routes.get(topic).map_or("nowhere".into(), |topic| topic.name.to_string()),

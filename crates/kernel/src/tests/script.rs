@@ -14,7 +14,9 @@ use crate::api::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records, build, inflate};
 use model::storage::{BlobKind, BlobName, blob_number};
-use model::{HolderId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId, TopicId, crc};
+use model::{
+    ConnectionId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId, TopicId, crc,
+};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
@@ -22,9 +24,9 @@ use std::sync::Arc;
 
 pub(super) struct Script {
     pub system: System,
-    pub ticket: u64,
+    pub request_id: u64,
     topics: BTreeMap<String, TopicId>,
-    /// Leases by holder and the record's value.
+    /// Leases by connection and the record's value.
     pub leases: BTreeMap<(u64, String), Lease>,
     /// Each queue's settings at its last declare.
     pub seen: BTreeMap<String, Arc<QueueSettings>>,
@@ -56,12 +58,12 @@ impl<'a> Line<'a> {
     }
 }
 
-pub fn values(piece: &Bytes) -> Vec<(u64, String)> {
+pub fn values(chunk: &Bytes) -> Vec<(u64, String)> {
     let mut found = Vec::new();
     let mut at = 0;
-    while at < piece.len() {
-        let header = Header::read(&piece[at..]).expect("a header");
-        let batch = piece.slice(at..at + header.bytes);
+    while at < chunk.len() {
+        let header = Header::read(&chunk[at..]).expect("a header");
+        let batch = chunk.slice(at..at + header.bytes);
         let records = inflate(&batch, &header).expect("records");
         for record in Records::of(&records, &header) {
             let record = record.expect("a record");
@@ -127,16 +129,16 @@ impl Script {
 
     fn run(&mut self, text: &str) -> String {
         let line = Line::of(text);
-        let holder = line.number("as").unwrap_or(1);
-        self.ticket += 1;
-        let ticket = self.ticket;
+        let connection = line.number("as").unwrap_or(1);
+        self.request_id += 1;
+        let request_id = self.request_id;
         let leader_epoch = line.number("leader").map(LeaderEpoch);
         let mut extra = String::new();
         match line.words[0] {
             "declare" => {
                 let name = line.words[1];
                 let mut id = [0; 16];
-                let bytes = format!("{name}{ticket}");
+                let bytes = format!("{name}{request_id}");
                 let count = bytes.len().min(16);
                 id[..count].copy_from_slice(&bytes.as_bytes()[..count]);
                 let id = TopicId::from_random(id);
@@ -155,7 +157,7 @@ impl Script {
                     settings,
                     validate_only: line.options.contains_key("validate"),
                 };
-                self.system.submit(ShardId(0), holder, ticket, Command::DeclareTopic(declare));
+                self.system.submit(ShardId(0), connection, request_id, Command::DeclareTopic(declare));
             }
             "alter" => {
                 let topic = self.topics.get(line.words[1]).copied().unwrap_or(TopicId::NONE);
@@ -184,12 +186,12 @@ impl Script {
                     validate_only: line.options.contains_key("validate"),
                 };
                 let shard = ShardId(line.number("shard").unwrap_or(0));
-                self.system.submit(shard, holder, ticket, Command::AlterTopic(alter));
+                self.system.submit(shard, connection, request_id, Command::AlterTopic(alter));
             }
             "describe" => {
                 let (shard, partition) = self.partition(line.words[1]);
                 let describe = Describe { partition, producers_max: line.number("max").unwrap_or(10) };
-                self.system.submit(shard, holder, ticket, Command::Describe(describe));
+                self.system.submit(shard, connection, request_id, Command::Describe(describe));
             }
             "settings" => {
                 for topic in self.system.catalog.topics(&super::system::ctx(1)) {
@@ -201,7 +203,7 @@ impl Script {
             }
             "delete" => {
                 let topic = self.topics.remove(line.words[1]).unwrap_or(TopicId::NONE);
-                self.system.submit(ShardId(0), holder, ticket, Command::DeleteTopic { topic });
+                self.system.submit(ShardId(0), connection, request_id, Command::DeleteTopic { topic });
             }
             "publish" => {
                 let (shard, partition) = self.partition(line.words[1]);
@@ -216,7 +218,7 @@ impl Script {
                     origin: Origin::VERBATIM,
                     feeds_queues: true,
                     needs_sync: false,
-                    writer: None,
+                    transaction: None,
                 };
                 let command = match line.options.get("if") {
                     Some(&"stored") => Command::PublishIf { condition: Condition::Stored, publish: Box::new(publish) },
@@ -224,7 +226,7 @@ impl Script {
                     Some(other) => panic!("if={other}"),
                     None => Command::Publish(publish),
                 };
-                self.system.submit(shard, holder, ticket, command);
+                self.system.submit(shard, connection, request_id, command);
             }
             "read" => {
                 let (shard, partition) = self.partition(line.words[1]);
@@ -236,7 +238,7 @@ impl Script {
                     leader_epoch,
                     watch: line.number("watch"),
                 };
-                self.system.submit(shard, holder, ticket, Command::Read(read));
+                self.system.submit(shard, connection, request_id, Command::Read(read));
             }
             "locate" => {
                 let (shard, partition) = self.partition(line.words[1]);
@@ -251,22 +253,22 @@ impl Script {
                     other => panic!("locate by {other:?}"),
                 };
                 let locate = Locate { partition, by, isolation: Isolation::High, leader_epoch };
-                self.system.submit(shard, holder, ticket, Command::Locate(locate));
+                self.system.submit(shard, connection, request_id, Command::Locate(locate));
             }
             "trim" => {
                 let (shard, partition) = self.partition(line.words[1]);
                 let before = line.number("before").map(Offset);
-                self.system.submit(shard, holder, ticket, Command::Trim(Trim { partition, before }));
+                self.system.submit(shard, connection, request_id, Command::Trim(Trim { partition, before }));
             }
-            "init" => self.system.submit(ShardId(0), holder, ticket, Command::InitProducer),
+            "init" => self.system.submit(ShardId(0), connection, request_id, Command::InitProducer),
             "count" => {
                 let input = Bytes::copy_from_slice(line.words[1].as_bytes());
                 let which = line.number("which").unwrap_or(COUNTER);
-                self.system.submit(ShardId(0), holder, ticket, Command::Coordinator { which, input });
+                self.system.submit(ShardId(0), connection, request_id, Command::Coordinator { which, input });
             }
             "gone" => {
                 for shard in 0..self.system.members.len() {
-                    self.system.submit(ShardId(shard as u32), holder, ticket, Command::Gone);
+                    self.system.submit(ShardId(shard as u32), connection, request_id, Command::Gone);
                 }
             }
             "hold" => match line.words[1] {
@@ -286,7 +288,7 @@ impl Script {
             }
             "fail" => self.system.fail_wal(0),
             // The WAL reports whether it has space.
-            "room" => self.system.tell_room(line.words[1] == "some"),
+            "room" => self.system.tell_capacity(line.words[1] == "some"),
             // Steps the wall clock.
             "jump" => {
                 let ms = line.words[1].parse().expect("milliseconds");
@@ -299,7 +301,7 @@ impl Script {
             "space" => {
                 for member in &mut self.system.members {
                     member.blobs.no_space = line.words[1] == "none";
-                    member.blobs.room = line.words[1].parse().ok();
+                    member.blobs.capacity = line.words[1].parse().ok();
                 }
             }
             "rot" => {
@@ -328,7 +330,8 @@ impl Script {
             }
             "reserve" => {
                 for member in &self.system.members {
-                    writeln!(extra, "{} set aside, {:?} free", member.blobs.reserve, member.blobs.room).expect("text");
+                    writeln!(extra, "{} set aside, {:?} free", member.blobs.reserve, member.blobs.capacity)
+                        .expect("text");
                 }
             }
             "topics" => {
@@ -339,30 +342,30 @@ impl Script {
                 }
             }
             "figures" => {
-                let figures = format!("{:?}", self.system.members[0].shard.figures());
+                let stats = format!("{:?}", self.system.members[0].shard.stats());
                 for name in &line.words[1..] {
-                    let at = figures.find(&format!(" {name}: ")).unwrap_or_else(|| panic!("no figure {name}"));
-                    let value = figures[at + name.len() + 3..].split([',', ' ']).next().expect("a value");
+                    let at = stats.find(&format!(" {name}: ")).unwrap_or_else(|| panic!("no figure {name}"));
+                    let value = stats[at + name.len() + 3..].split([',', ' ']).next().expect("a value");
                     writeln!(extra, "{name} {value}").expect("text");
                 }
             }
             "routed_topics" => extra = super::route_script::list(&self.system.members[0].shard),
-            _ => self.ask_queues(&line, holder),
+            _ => self.ask_queues(&line, connection),
         }
         self.system.pump();
         let mut out = String::new();
         for event in std::mem::take(&mut self.system.out) {
-            let told = |of: u64| if of == ticket { String::new() } else { format!("line {of}: ") };
+            let told = |of: u64| if of == request_id { String::new() } else { format!("line {of}: ") };
             match event {
-                Out::Reply(HolderId(holder), of, reply) => {
-                    writeln!(out, "{}{}", told(of.0), self.describe(holder, &reply))
+                Out::Reply(ConnectionId(connection), of, reply) => {
+                    writeln!(out, "{}{}", told(of.0), self.describe(connection, &reply))
                 }
-                Out::Wake(HolderId(holder), watch) => writeln!(out, "wake {holder} watch {watch}"),
-                Out::Deliver(HolderId(holder), deliveries) => {
-                    writeln!(out, "holder {holder} gets{}", self.describe_deliveries(holder, &deliveries))
+                Out::Wake(ConnectionId(connection), watch) => writeln!(out, "wake {connection} watch {watch}"),
+                Out::Deliver(ConnectionId(connection), deliveries) => {
+                    writeln!(out, "holder {connection} gets{}", self.describe_deliveries(connection, &deliveries))
                 }
-                Out::Notice(HolderId(holder), notice) => {
-                    writeln!(out, "holder {holder} is told {}", self.describe_notice(&notice))
+                Out::Notice(ConnectionId(connection), notice) => {
+                    writeln!(out, "holder {connection} is told {}", self.describe_notice(&notice))
                 }
                 Out::Fatal => writeln!(out, "fatal"),
             }
@@ -417,7 +420,7 @@ pub(super) fn describe(reply: &Reply) -> String {
 
 fn describe_read(reply: &ReadReply) -> String {
     let mut out = format!("{}..{}", reply.start, reply.high);
-    for (offset, value) in reply.pieces.iter().flat_map(values) {
+    for (offset, value) in reply.chunks.iter().flat_map(values) {
         let value = if value.len() > 20 { format!("*{}", value.len()) } else { value };
         write!(out, " {offset}:{value}").expect("text");
     }
@@ -455,7 +458,7 @@ fn check(name: &str) {
             system.members[0].wal.frames_a_slot = parsed.number("slots").unwrap_or(0);
             script = Some(Script {
                 system,
-                ticket: 0,
+                request_id: 0,
                 topics: BTreeMap::new(),
                 leases: BTreeMap::new(),
                 seen: BTreeMap::new(),
@@ -503,7 +506,7 @@ scripts!(
     disk_full,
     producer_ids,
     coordinator,
-    coordinator_room,
+    coordinator_capacity,
     log_failure,
     altered_topics,
     keys,
@@ -511,15 +514,15 @@ scripts!(
     queue_waits,
     queues,
     queue_consumers,
-    queue_figures,
+    queue_stats,
     queue_logs,
     queue_restarts,
     queue_cold,
     queue_peeks,
     queue_volatile,
     queue_scratch,
-    routed_topic_logs,
-    routed_topics,
+    exchange_logs,
+    exchanges,
     fanout,
     fanout_large,
     fanout_spill,

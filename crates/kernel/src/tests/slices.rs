@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Fan-outs in slices of one queue, with every cause, and with crashes between the slices.
 
-use super::client::{WRITER, batch, binding, queue, route, routed_topic, send, topic};
+use super::client::{WRITER, batch, binding, exchange, queue, route, send, topic};
 use super::system::{Out, System, ctx};
 use crate::Reply;
 use crate::api::command::{Command, Publish};
-use crate::api::coordinator::Act;
+use crate::api::coordinator::InlineCommand;
 use crate::api::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
 use crate::ledger::queue::{Overflow, Settings};
 use crate::shard::ShardConfig;
-use crate::tables::fanouts::{FANOUTS, FanoutNotes};
+use crate::tables::fanouts::{FANOUTS, FanoutTable};
 use model::format::{Format, FormatGate};
-use model::{ShardId, Ticket};
+use model::{RequestId, ShardId};
 use proptest::prelude::*;
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ fn config() -> ShardConfig {
     ShardConfig { whole_queues_max: 1, ..ShardConfig::default() }
 }
 
-/// `QUEUES`, bound to the topic `t` and to the routed topic `r`.
+/// `QUEUES`, bound to the topic `t` and to the exchange `r`.
 fn bound(config: ShardConfig) -> System {
     let mut system = System::with(1, config);
-    system.call_all([topic("t", 1), routed_topic("r")]);
+    system.call_all([topic("t", 1), exchange("r")]);
     for name in QUEUES {
         let life = if name == "volatile" { Lifetime::Volatile } else { Lifetime::Durable };
         system.call_all([queue(name, QueueSettings { life, ..QueueSettings::default() })]);
@@ -42,8 +42,9 @@ fn commit(route: Route) -> Command {
     Command::Atomic(Box::new(Atomic { routes: vec![route], settles: Vec::new() }))
 }
 
-fn act(system: &mut System, route: Route) -> Command {
-    system.counter().acts = vec![Act { ctx: ctx(1), ticket: Ticket(0), command: send(route) }];
+fn run_inline(system: &mut System, route: Route) -> Command {
+    system.counter().inline_commands =
+        vec![InlineCommand { ctx: ctx(1), request_id: RequestId(0), command: send(route) }];
     Command::PublishVia { which: super::counter::COUNTER, input: "decided".into() }
 }
 
@@ -61,7 +62,7 @@ fn append(system: &System, text: &str) -> Command {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer,
+        transaction: writer,
     })
 }
 
@@ -72,18 +73,18 @@ fn tick(system: &mut System) {
 }
 
 fn appended_count(system: &System) -> u64 {
-    system.members[0].shard.figures().queue_flow.published
+    system.members[0].shard.stats().queue_flow.published
 }
 
-fn has_notes(system: &System) -> bool {
-    system.members[0].shard.journal().state().machine::<FanoutNotes>(FANOUTS).unwrap().number_next() > 0
+fn has_pairs(system: &System) -> bool {
+    system.members[0].shard.journal().state().machine::<FanoutTable>(FANOUTS).unwrap().number_next() > 0
 }
 
 #[test]
 fn each_cause_of_a_wide_copy_yields_between_slices_and_a_start_resumes_the_copy() {
     let causes: [fn(&mut System) -> Command; 6] = [
         |_| send(route("t", "x")),
-        |system| act(system, route("t", "x")),
+        |system| run_inline(system, route("t", "x")),
         |_| commit(route("t", "x")),
         |system| append(system, "x"),
         |_| send(Route { delay_ms: Some(1), insists_on_delay: true, ..route("t", "x") }),
@@ -99,16 +100,16 @@ fn each_cause_of_a_wide_copy_yields_between_slices_and_a_start_resumes_the_copy(
         let command = cause(&mut system);
         system.submit(ShardId::META, 1, 1, command);
         (system.now.mono_us, system.now.wall_ms) = (system.now.mono_us + 5_000, system.now.wall_ms + 5);
-        if !has_notes(&system) {
+        if !has_pairs(&system) {
             tick(&mut system);
         }
         let before = appended_count(&system);
         system.submit(ShardId::META, 2, 0, Command::Gone);
         (0..2).for_each(|_| tick(&mut system));
-        assert_eq!((has_notes(&system), appended_count(&system) - before), (true, 2), "cause {number}");
+        assert_eq!((has_pairs(&system), appended_count(&system) - before), (true, 2), "cause {number}");
         while system.sync(usize::MAX) {}
         system.crash(0);
-        assert!(!has_notes(&system));
+        assert!(!has_pairs(&system));
         QUEUES[..5].iter().for_each(|name| assert_eq!(system.take_all(name), ["x"], "cause {number}"));
     }
 }
@@ -171,11 +172,11 @@ fn a_hand_over_completes_a_copy_and_an_older_format_stores_none() {
     system.submit(ShardId::META, 1, 1, commit(route("t", "x")));
     system.members[0].shard.quiesce();
     while system.sync(usize::MAX) {}
-    assert_eq!((system.members[0].shard.is_quiet(), has_notes(&system), appended_count(&system)), (true, false, 6));
+    assert_eq!((system.members[0].shard.is_quiet(), has_pairs(&system), appended_count(&system)), (true, false, 6));
 
     let mut system = bound(ShardConfig { format: FormatGate::new(Format::V3), ..config() });
     system.submit(ShardId::META, 1, 1, commit(route("t", "x")));
-    assert_eq!((has_notes(&system), appended_count(&system)), (false, 6));
+    assert_eq!((has_pairs(&system), appended_count(&system)), (false, 6));
 }
 
 #[test]
@@ -197,7 +198,7 @@ fn a_publisher_pauses_behind_its_fanout() {
     assert_eq!(notices(&system), [true, false]);
 }
 
-/// One message of a random run. Its number is its text, its ticket and its holder.
+/// One message of a random run. Its number is its text, its request id and its connection.
 struct Sent {
     number: u64,
     /// `None` for all queues.
@@ -217,7 +218,7 @@ fn check_run(steps: &[(u8, usize)]) {
             queue.map_or_else(|| route(if is_wide_publish { "r" } else { "t" }, &text), |queue| to(queue, &text));
         let command = match what {
             0 => send(route),
-            1 => act(&mut system, route),
+            1 => run_inline(&mut system, route),
             2 => commit(route),
             3 => append(&system, &text),
             _ => {
@@ -235,8 +236,8 @@ fn check_run(steps: &[(u8, usize)]) {
         sent.push(Sent { number, queue, is_wide_publish });
     }
     system.crash(0);
-    let ticket = |out: &Out| if let Out::Reply(_, ticket, _) = out { Some(ticket.0) } else { None };
-    let confirmed: Vec<u64> = system.out.iter().filter_map(ticket).collect();
+    let request_id = |out: &Out| if let Out::Reply(_, request_id, _) = out { Some(request_id.0) } else { None };
+    let confirmed: Vec<u64> = system.out.iter().filter_map(request_id).collect();
     let numbers = |texts: Vec<String>| -> Vec<u64> { texts.iter().map(|text| text.parse().unwrap()).collect() };
     let logged = numbers(system.read_all("t", 0));
     for name in &QUEUES[..5] {
@@ -254,7 +255,7 @@ fn check_run(steps: &[(u8, usize)]) {
         }
         assert!(found.is_sorted(), "{name}: {found:?}");
     }
-    assert!(!has_notes(&system));
+    assert!(!has_pairs(&system));
 }
 
 proptest! {

@@ -96,7 +96,7 @@ fn trips_of_a_start(segment_count: u64) -> Vec<usize> {
 }
 
 #[test]
-fn a_start_reads_64_pieces_at_a_time_and_waits_for_an_answer_at_most_10_times() {
+fn a_start_reads_64_chunks_at_a_time_and_waits_for_an_answer_at_most_10_times() {
     for segment_count in [32, 500] {
         let trips = trips_of_a_start(segment_count);
         // A trip with room to spare means that the next read needed an answer.

@@ -21,7 +21,7 @@ use model::layout::{Layout, ShardRow};
 use model::storage::{
     BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, LentSlot, StorageError, WalDone, WalOp, WalOpened,
 };
-use model::{HolderId, Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, Offset, PartitionId, RequestId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -102,10 +102,10 @@ pub struct TestBlobs {
     pub no_space: bool,
     /// Puts of this kind store the blob and then report a failure.
     pub loses_answers: Option<BlobKind>,
-    /// Fails the last piece of a multi-part blob for lack of space.
-    pub no_space_for_pieces: bool,
+    /// Fails the last chunk of a multi-part blob for lack of space.
+    pub no_space_for_chunks: bool,
     /// Free bytes. Deletes give space back.
-    pub room: Option<u64>,
+    pub capacity: Option<u64>,
     /// Current size of the reserve; `reserve_bytes` is its target.
     pub reserve: u64,
     reserve_bytes: u64,
@@ -125,28 +125,28 @@ impl TestBlobs {
             BlobOp::Put { name, .. } if self.no_space => {
                 BlobDone::Put(Err(StorageError::NoSpace { name: name.to_string() }))
             }
-            BlobOp::PutPiece { name, is_last: true, .. } if self.no_space_for_pieces => {
-                BlobDone::PutPiece(Err(StorageError::NoSpace { name: name.to_string() }))
+            BlobOp::PutChunk { name, is_last: true, .. } if self.no_space_for_chunks => {
+                BlobDone::PutChunk(Err(StorageError::NoSpace { name: name.to_string() }))
             }
-            BlobOp::PutPiece { name, at, parts, is_last } => {
+            BlobOp::PutChunk { name, at, parts, is_last } => {
                 let mut bytes = self.begun.remove(&name).unwrap_or_default();
                 assert_eq!(bytes.len() as u64, at, "pieces come one after another");
                 bytes.extend_from_slice(&parts.concat());
                 if is_last {
                     return match self.run(BlobOp::Put { name, parts: vec![bytes.into()] }) {
-                        BlobDone::Put(outcome) => BlobDone::PutPiece(outcome),
+                        BlobDone::Put(outcome) => BlobDone::PutChunk(outcome),
                         other => other,
                     };
                 }
                 self.begun.insert(name, bytes);
-                BlobDone::PutPiece(Ok(()))
+                BlobDone::PutChunk(Ok(()))
             }
             BlobOp::Put { name, parts } => {
                 let bytes = parts.concat();
                 if self.files.contains_key(&name) {
                     return BlobDone::Put(Err(StorageError::Exists { name: name.to_string() }));
                 }
-                if !self.take_room(bytes.len() as u64) {
+                if !self.take_capacity(bytes.len() as u64) {
                     return BlobDone::Put(Err(StorageError::NoSpace { name: name.to_string() }));
                 }
                 self.files.insert(name, bytes);
@@ -169,14 +169,14 @@ impl TestBlobs {
             BlobOp::Delete { name } => {
                 self.begun.remove(&name);
                 let bytes = self.files.remove(&name).map_or(0, |file| file.len() as u64);
-                self.room = self.room.map(|room| room + bytes);
+                self.capacity = self.capacity.map(|capacity| capacity + bytes);
                 BlobDone::Deleted(Ok(()))
             }
             BlobOp::Reserve { bytes, .. } => {
                 self.reserve_bytes = bytes;
                 let missing = bytes.saturating_sub(self.reserve);
-                let taken = if self.no_space { 0 } else { missing.min(self.room.unwrap_or(missing)) };
-                self.room = self.room.map(|room| room - taken);
+                let taken = if self.no_space { 0 } else { missing.min(self.capacity.unwrap_or(missing)) };
+                self.capacity = self.capacity.map(|capacity| capacity - taken);
                 self.reserve += taken;
                 self.reserve_in_use &= taken < missing;
                 BlobDone::Reserved(match taken < missing {
@@ -194,14 +194,14 @@ impl TestBlobs {
 
 impl TestBlobs {
     /// Allocates space for a blob, from the reserve if that is in use.
-    fn take_room(&mut self, bytes: u64) -> bool {
-        let Some(room) = self.room else { return true };
-        let from_reserve = bytes.saturating_sub(room);
+    fn take_capacity(&mut self, bytes: u64) -> bool {
+        let Some(capacity) = self.capacity else { return true };
+        let from_reserve = bytes.saturating_sub(capacity);
         if from_reserve > 0 && (!self.reserve_in_use || from_reserve > self.reserve) {
             return false;
         }
         self.reserve -= from_reserve;
-        self.room = Some(room - (bytes - from_reserve));
+        self.capacity = Some(capacity - (bytes - from_reserve));
         true
     }
 }
@@ -231,13 +231,13 @@ pub struct Member {
     pub config: ShardConfig,
 }
 
-/// An effect addressed to a holder.
+/// An effect addressed to a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Out {
-    Reply(HolderId, Ticket, Reply),
-    Wake(HolderId, u64),
-    Deliver(HolderId, Vec<Delivery>),
-    Notice(HolderId, Notice),
+    Reply(ConnectionId, RequestId, Reply),
+    Wake(ConnectionId, u64),
+    Deliver(ConnectionId, Vec<Delivery>),
+    Notice(ConnectionId, Notice),
     Fatal,
 }
 
@@ -261,8 +261,8 @@ fn coordinators() -> Vec<Box<dyn Coordinator>> {
     vec![Box::<Counter>::default()]
 }
 
-pub fn ctx(holder: u64) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) }
+pub fn ctx(connection: u64) -> Ctx {
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) }
 }
 
 fn open(config: &ShardConfig, wal: &mut TestWal, blobs: &mut TestBlobs, now: Now) -> Result<Shard, OpenError> {
@@ -362,7 +362,7 @@ impl System {
         let shard_id = ShardId(index as u32);
         let member = &mut self.members[index];
         member.shard.finish(self.now);
-        let applied = member.shard.figures().applied;
+        let applied = member.shard.stats().applied;
         if !member.shard.has_open_frame() {
             let hash = member.shard.state_hash();
             assert_eq!(*self.hashes.entry((shard_id, applied)).or_insert(hash), hash, "state at frame {applied}");
@@ -375,10 +375,12 @@ impl System {
         }
         while let Some(effect) = member.shard.poll_effect() {
             match effect {
-                Effect::Reply { holder, ticket, reply } => self.out.push(Out::Reply(holder, ticket, reply)),
-                Effect::Wake { holder, watch } => self.out.push(Out::Wake(holder, watch)),
-                Effect::Deliver { holder, deliveries } => self.out.push(Out::Deliver(holder, deliveries)),
-                Effect::Notice { holder, notice } => self.out.push(Out::Notice(holder, notice)),
+                Effect::Reply { connection, request_id, reply } => {
+                    self.out.push(Out::Reply(connection, request_id, reply))
+                }
+                Effect::Wake { connection, watch } => self.out.push(Out::Wake(connection, watch)),
+                Effect::Deliver { connection, deliveries } => self.out.push(Out::Deliver(connection, deliveries)),
+                Effect::Notice { connection, notice } => self.out.push(Out::Notice(connection, notice)),
                 Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(WalOp::Append { lsn, body }) => {
                     assert_eq!(lsn, Lsn(member.wal.next.0 + member.wal.staged.len() as u64), "frames are dense");
@@ -411,13 +413,13 @@ impl System {
         }
     }
 
-    pub fn submit(&mut self, shard: ShardId, holder: u64, ticket: u64, command: Command) {
-        self.submit_as(shard, &ctx(holder), ticket, command);
+    pub fn submit(&mut self, shard: ShardId, connection: u64, request_id: u64, command: Command) {
+        self.submit_as(shard, &ctx(connection), request_id, command);
     }
 
-    pub fn submit_as(&mut self, shard: ShardId, ctx: &Ctx, ticket: u64, command: Command) {
+    pub fn submit_as(&mut self, shard: ShardId, ctx: &Ctx, request_id: u64, command: Command) {
         let index = shard.0 as usize;
-        self.members[index].shard.submit(self.now, ctx, Ticket(ticket), command);
+        self.members[index].shard.submit(self.now, ctx, RequestId(request_id), command);
         self.drain(index);
     }
 
@@ -450,9 +452,9 @@ impl System {
     }
 
     /// Makes every WAL report whether it has space.
-    pub fn tell_room(&mut self, is_there: bool) {
+    pub fn tell_capacity(&mut self, is_there: bool) {
         for index in 0..self.members.len() {
-            self.members[index].shard.handle_wal(self.now, WalDone::Room { is_there, left_bytes: 0 });
+            self.members[index].shard.handle_wal(self.now, WalDone::Capacity { is_there, left_bytes: 0 });
             self.drain(index);
         }
     }
@@ -646,10 +648,10 @@ impl System {
             self.submit(ShardId(0), 1, 4, Command::Read(read));
             self.pump();
             let Some(Out::Reply(_, _, Reply::Read(Ok(reply)))) = self.out.first() else { panic!("{:?}", self.out) };
-            if reply.pieces.is_empty() {
+            if reply.chunks.is_empty() {
                 return found;
             }
-            let headers = reply.pieces.iter().flat_map(|piece| Walk::of(piece)).map(|batch| batch.unwrap().1);
+            let headers = reply.chunks.iter().flat_map(|chunk| Walk::of(chunk)).map(|batch| batch.unwrap().1);
             found.extend(headers.filter(|header| header.base_offset >= from).map(|header| header.base_offset.0));
         }
     }

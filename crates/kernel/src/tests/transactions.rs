@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives writers through commits, aborts, spills and crashes, and compares every kind of reader with plain lists.
 
-use super::client::{WRITER, ask, ask_as, binding, declare, queue, replies, route, routed_topic, send, spill};
+use super::client::{WRITER, ask, ask_as, binding, declare, exchange, queue, replies, route, send, spill};
 use super::system::{Out, System, ctx};
 use crate::api::command::{Command, Compaction, Isolation, Origin, Publish, Read, TopicSettings, Trim};
 use crate::api::config::{DeclaredBudget, ShardConfig};
-use crate::api::error::{PublishError, WriterError};
+use crate::api::error::{PublishError, TransactionalIdError};
 use crate::api::lease::{
     Acquire, Acquired, DeadLetters, Leased, LedgerAction, Manage, Receipt, ReceiptError, Resolution, Resolve, Source,
 };
@@ -17,7 +17,7 @@ use crate::api::transaction::{
 use crate::catalog::Placement;
 use crate::format::v1::entry::Entry;
 use crate::log::read::Walk;
-use crate::tables::transactions::{Key, WRITERS, Writer, WriterName, Writers};
+use crate::tables::transactions::{Key, TRANSACTIONS, TransactionMetadata, TransactionTable, TransactionalId};
 use model::batch::{NewRecord, Numbering, Record, Records, build, inflate, transactional};
 use model::{NamespaceId, Offset, ProducerEpoch, ShardId, TopicId};
 use proptest::prelude::*;
@@ -29,14 +29,14 @@ const TOPIC: TopicId = TopicId([b't'; 16]);
 /// A writer's client. Without `bumps`, the client joins explicitly.
 pub(super) struct Client {
     name: &'static str,
-    holder: u64,
+    connection: u64,
     producer: Identity,
     bumps: bool,
     sequences: BTreeMap<u64, i32>,
 }
 
-fn request(system: &mut System, holder: u64, request: Request) -> Result<Identity, TransactionError> {
-    match ask_as(system, &ctx(holder), ShardId::META, Command::Transaction(Box::new(request))) {
+fn request(system: &mut System, connection: u64, request: Request) -> Result<Identity, TransactionError> {
+    match ask_as(system, &ctx(connection), ShardId::META, Command::Transaction(Box::new(request))) {
         Reply::Transaction(Ok(Answer::Done(producer))) => Ok(producer),
         Reply::Transaction(Err(error)) => Err(error),
         other => panic!("{other:?}"),
@@ -50,7 +50,7 @@ fn begin(name: &str, seen: Option<Identity>) -> Request {
 impl Client {
     pub(super) fn begin(system: &mut System, name: &'static str, bumps: bool) -> Client {
         let producer = request(system, 1, begin(name, None)).unwrap();
-        Client { name, holder: 1, producer, bumps, sequences: BTreeMap::new() }
+        Client { name, connection: 1, producer, bumps, sequences: BTreeMap::new() }
     }
 
     /// The command for one record. A text `key=value` has a key of its own, and `key=` is a tombstone.
@@ -59,8 +59,11 @@ impl Client {
         let Identity { id: producer_id, epoch: producer_epoch } = self.producer;
         let numbering = Numbering { producer_id, producer_epoch, base_sequence: *sequence };
         *sequence += 1;
-        let writer = Some(Box::new(InTransaction { name: self.name.into(), joins: self.bumps }));
-        Command::Publish(Publish { writer, ..publish(to, transactional(&build(&[record(text)], numbering))) })
+        let metadata = Some(Box::new(InTransaction { name: self.name.into(), joins: self.bumps }));
+        Command::Publish(Publish {
+            transaction: metadata,
+            ..publish(to, transactional(&build(&[record(text)], numbering)))
+        })
     }
 
     fn join(&self, index: usize) -> Request {
@@ -69,7 +72,7 @@ impl Client {
 
     pub(super) fn write(&mut self, system: &mut System, index: usize, text: &str) {
         if !self.bumps {
-            request(system, self.holder, self.join(index)).unwrap();
+            request(system, self.connection, self.join(index)).unwrap();
         }
         let to = system.placement("t", index);
         let reply = ask(system, to.shard, self.batch(to, text));
@@ -81,8 +84,10 @@ impl Client {
     }
 
     pub(super) fn end(&mut self, system: &mut System, marker: Marker) {
-        let ended = match request(system, self.holder, self.ending(marker)) {
-            Err(TransactionError::Writer(WriterError::Challenged)) => request(system, self.holder, self.ending(marker)),
+        let ended = match request(system, self.connection, self.ending(marker)) {
+            Err(TransactionError::TransactionalId(TransactionalIdError::Challenged)) => {
+                request(system, self.connection, self.ending(marker))
+            }
             ended => ended,
         };
         if std::mem::replace(&mut self.producer, ended.unwrap()) != self.producer {
@@ -113,7 +118,7 @@ fn publish(to: Placement, batch: model::batch::Batch) -> Publish {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     }
 }
 
@@ -146,14 +151,14 @@ pub(super) fn values(
         }
         let mut listed = reply.aborted;
         let mut aborting = BTreeSet::new();
-        for piece in &reply.pieces {
-            for (at, header) in Walk::of(piece).map(Result::unwrap) {
+        for chunk in &reply.chunks {
+            for (at, header) in Walk::of(chunk).map(Result::unwrap) {
                 aborting.extend(listed.extract_if(.., |(_, first)| *first < header.next_offset()).map(|(id, _)| id));
                 if header.control() {
                     assert_ne!(isolation, Isolation::Committed);
                     aborting.remove(&header.producer_id);
                 } else if !aborting.contains(&header.producer_id) {
-                    let inner = inflate(&piece.slice(at..at + header.bytes), &header).unwrap();
+                    let inner = inflate(&chunk.slice(at..at + header.bytes), &header).unwrap();
                     let records = Records::of(&inner, &header).map(Result::unwrap);
                     values.extend(records.map(|one| String::from_utf8_lossy(one.value.unwrap_or(b"-")).into_owned()));
                 }
@@ -181,12 +186,12 @@ fn system_with(shard_count: u32, config: ShardConfig, compaction: Option<Compact
 /// Such a topic with the bound queue `q`.
 fn bound_system(shard_count: u32) -> System {
     let mut system = system_with(shard_count, ShardConfig::default(), None);
-    system.call_all([routed_topic("t"), queue("q", QueueSettings::default()), Command::Bind(binding("t", "q"))]);
+    system.call_all([exchange("t"), queue("q", QueueSettings::default()), Command::Bind(binding("t", "q"))]);
     system.out.clear();
     system
 }
 
-fn refused(error: WriterError) -> Result<Identity, TransactionError> {
+fn refused(error: TransactionalIdError) -> Result<Identity, TransactionError> {
     Err(error.into())
 }
 
@@ -200,7 +205,8 @@ enum Step {
         client: usize,
         commits: bool,
     },
-    /// The cell decides, and a shard crashes after this many rounds of syncs and messages. The client then retries.
+    /// The home shard decides, and a shard crashes after this many rounds of syncs and messages.
+    /// The client then retries.
     EndAndCrash {
         client: usize,
         commits: bool,
@@ -341,8 +347,8 @@ fn a_routed_publish_that_a_spill_packs_with_owed_records_arrives_once() {
     let mut client = Client::begin(&mut system, "a", true);
     let to = system.placement("t", 0);
     client.write(&mut system, 0, "first");
-    for (owed, routed) in [("second", "one"), ("third", "two")] {
-        let built = Publish { origin: WRITER, ..publish(to, build(&[record(owed)], WRITER.numbering())) };
+    for (pending_feed, routed) in [("second", "one"), ("third", "two")] {
+        let built = Publish { origin: WRITER, ..publish(to, build(&[record(pending_feed)], WRITER.numbering())) };
         assert!(matches!(ask(&mut system, to.shard, Command::Publish(built)), Reply::Published(Ok(_))));
         system.call_all([send(route("t", routed))]);
     }
@@ -364,18 +370,18 @@ fn a_delayed_batch_is_refused_after_its_abort_in_both_protocols() {
         let error = if bumps { PublishError::ProducerFenced } else { PublishError::NotInTransaction };
         assert_eq!(ask(&mut system, to.shard, delayed), Reply::Published(Err(error)));
         let reply = read(&mut system, index, Offset(0), Isolation::Committed, 1 << 20);
-        assert_eq!((reply.stable, reply.high, reply.pieces.len()), (Offset(2), Offset(2), 0));
+        assert_eq!((reply.stable, reply.high, reply.chunks.len()), (Offset(2), Offset(2), 0));
     }
 }
 
 #[test]
 fn a_delayed_end_never_ends_the_next_transaction() {
-    for (bumps, error) in [(true, WriterError::Fenced), (false, WriterError::Challenged)] {
+    for (bumps, error) in [(true, TransactionalIdError::Fenced), (false, TransactionalIdError::Challenged)] {
         let mut system = system_with(1, ShardConfig::default(), None);
         let mut client = Client::begin(&mut system, "a", bumps);
         client.write(&mut system, 0, "first");
         let delayed = client.ending(Marker::Commit);
-        client.holder = 2;
+        client.connection = 2;
         client.end(&mut system, Marker::Commit);
         client.write(&mut system, 0, "second");
         assert_eq!(request(&mut system, 1, delayed), refused(error));
@@ -404,7 +410,7 @@ fn a_join_waits_for_the_previous_end_on_a_stalled_link() {
 }
 
 #[test]
-fn batches_that_wait_for_a_silent_cell_are_refused_and_keep_their_order() {
+fn batches_that_wait_for_a_silent_home_shard_are_refused_and_keep_their_order() {
     let mut system = system_with(2, ShardConfig::default(), None);
     let mut client = Client::begin(&mut system, "a", true);
     let to = system.placement("t", 1);
@@ -431,7 +437,7 @@ fn a_zombie_never_learns_its_successors_epoch() {
     let successor = Client::begin(&mut system, "a", true);
     assert_eq!(successor.producer, Identity { epoch: ProducerEpoch(1), ..zombie.producer });
     for stale in [zombie.ending(Marker::Abort), zombie.ending(Marker::Commit), begin("a", Some(zombie.producer))] {
-        assert_eq!(request(&mut system, 1, stale), refused(WriterError::Fenced));
+        assert_eq!(request(&mut system, 1, stale), refused(TransactionalIdError::Fenced));
     }
 }
 
@@ -440,11 +446,11 @@ fn the_last_epoch_gives_way_to_a_new_id_and_the_retry_succeeds() {
     let mut system = system_with(1, ShardConfig::default(), None);
     let mut client = Client::begin(&mut system, "a", true);
     client.producer.epoch = ProducerEpoch(i16::MAX - 1);
-    let name = WriterName { namespace: NamespaceId::DEFAULT, name: "a".into() };
+    let name = TransactionalId { namespace: NamespaceId::DEFAULT, name: "a".into() };
     let journal = system.members[0].shard.journal_mut();
-    let writer = journal.state().machine::<Writers>(WRITERS).unwrap().get(&name).unwrap();
-    let note = Key::Writer(name).note(Some(Writer { producer: client.producer, ..writer }.encode()));
-    journal.log(Entry::Note { which: WRITERS, note });
+    let metadata = journal.state().machine::<TransactionTable>(TRANSACTIONS).unwrap().get(&name).unwrap();
+    let pair = Key::Metadata(name).pair(Some(TransactionMetadata { producer: client.producer, ..metadata }.encode()));
+    journal.log(Entry::KvPair { which: TRANSACTIONS, pair });
     client.write(&mut system, 0, "x");
     let old = client.producer;
     let end = client.ending(Marker::Commit);
@@ -467,7 +473,7 @@ fn a_restart_never_prolongs_a_transaction() {
     assert!(committed(&mut system, 1).is_empty());
     system.advance(1);
     assert_eq!(committed(&mut system, 1), ["behind"]);
-    assert_eq!(request(&mut system, 1, client.ending(Marker::Commit)), refused(WriterError::NotOpen));
+    assert_eq!(request(&mut system, 1, client.ending(Marker::Commit)), refused(TransactionalIdError::NotOpen));
 }
 
 #[test]
@@ -488,7 +494,7 @@ fn an_operator_lists_and_aborts_a_transaction_whose_topic_is_gone() {
     request(&mut system, 2, Request::Abort(Target::Name("a".into()))).unwrap();
     assert_eq!(list(&mut system, Selection::Open), []);
     assert_eq!(list(&mut system, Selection::All)[0].status, Status::Ended(Marker::Abort));
-    assert!(system.members.iter().all(|member| member.shard.figures().outbox_bytes == 0));
+    assert!(system.members.iter().all(|member| member.shard.stats().outbox_bytes == 0));
 }
 
 #[test]
@@ -497,7 +503,7 @@ fn a_transaction_ends_on_a_full_disk() {
     let mut client = Client::begin(&mut system, "a", true);
     (0..2).for_each(|index| client.write(&mut system, index, "x"));
     for index in 0..2 {
-        system.tell_wal(index, model::storage::WalDone::Room { is_there: false, left_bytes: 1 << 20 });
+        system.tell_wal(index, model::storage::WalDone::Capacity { is_there: false, left_bytes: 1 << 20 });
     }
     client.end(&mut system, Marker::Commit);
     system.advance(2_000);
@@ -550,7 +556,7 @@ fn compaction_keeps_exactly_the_committed_values_and_removes_the_rest() {
     }
     assert_eq!(values(&mut system, 0, Offset(0), Isolation::High, 1 << 20), ["2", "5", "c"]);
     let reply = read(&mut system, 0, Offset(0), Isolation::Stable, 1 << 20);
-    let markers = reply.pieces.iter().flat_map(|piece| Walk::of(piece)).filter(|batch| batch.unwrap().1.control());
+    let markers = reply.chunks.iter().flat_map(|chunk| Walk::of(chunk)).filter(|batch| batch.unwrap().1.control());
     assert_eq!((markers.count(), reply.aborted), (2, vec![]));
 
     slow.write(&mut system, 0, "k=open");
@@ -586,7 +592,7 @@ fn no_other_batch_enters_under_an_open_producer_id() {
     let plain = Command::Publish(publish(to, build(&[record("plain")], numbering)));
     assert_eq!(ask(&mut system, to.shard, plain), Reply::Published(Err(PublishError::NotInTransaction)));
     let foreign = Client { name: "other", ..client }.batch(to, "foreign");
-    assert_eq!(ask(&mut system, to.shard, foreign), Reply::Published(Err(PublishError::UnknownWriter)));
+    assert_eq!(ask(&mut system, to.shard, foreign), Reply::Published(Err(PublishError::UnknownTransactionalId)));
 }
 
 #[test]
@@ -599,7 +605,7 @@ fn a_full_budget_forgets_idle_writers_and_refuses_new_transactions_but_never_an_
     for number in 0..100 {
         request(&mut system, 1, begin(&format!("idle-{number}"), None)).unwrap();
     }
-    assert!(system.members[0].shard.figures().transactions.writers < 25);
+    assert!(system.members[0].shard.stats().transactions.transactional_ids < 25);
     let mut aborting = Client::begin(&mut system, "aborting", true);
     let refusal = (0..1_000).find_map(|_| match ask(&mut system, to.shard, aborting.batch(to, "y")) {
         Reply::Published(Ok(_)) => {
@@ -623,13 +629,13 @@ fn a_purge_aborts_and_forgets_every_writer() {
         let reply = ask(&mut system, ShardId::META, Command::Transaction(Box::new(Request::Purge)));
         assert!(matches!(&reply, Reply::Transaction(Ok(Answer::Listed(rows))) if rows.len() == count), "{reply:?}");
     }
-    assert_eq!(system.members[0].shard.figures().transactions.writers, 0);
+    assert_eq!(system.members[0].shard.stats().transactions.transactional_ids, 0);
     assert_eq!(committed(&mut system, 1), ["behind"]);
 }
 
 #[test]
 fn an_idle_writer_expires_and_a_waiting_reader_wakes_at_the_commit() {
-    let config = ShardConfig { writer_expiry_ms: 100_000, ..ShardConfig::default() };
+    let config = ShardConfig { transactional_id_expiry_ms: 100_000, ..ShardConfig::default() };
     let mut system = system_with(1, config, None);
     let mut client = Client::begin(&mut system, "a", true);
     let to = system.placement("t", 0);
@@ -641,7 +647,7 @@ fn an_idle_writer_expires_and_a_waiting_reader_wakes_at_the_commit() {
     client.end(&mut system, Marker::Commit);
     assert!(system.out.iter().any(|out| matches!(out, Out::Wake(_, 5))));
     system.advance(200_000);
-    assert_eq!(request(&mut system, 1, client.ending(Marker::Abort)), refused(WriterError::Unknown));
+    assert_eq!(request(&mut system, 1, client.ending(Marker::Abort)), refused(TransactionalIdError::Unknown));
 }
 
 /// Leases up to the end for the group `g`, and returns the keys with their receipts.
@@ -682,9 +688,9 @@ fn an_open_or_aborted_record_that_a_group_has_read_uncommitted_never_becomes_a_d
         assert_eq!([lease(&mut system, &exhausting).0, lease(&mut system, &poll(dead)).0], ["", "c"]);
         let action = LedgerAction::Describe { leases_max: 0 };
         let describe = Manage { group: Some("g".into()), partitions: vec![system.placement("t", 0).partition], action };
-        let Reply::Ledgers(Ok(figures)) = ask(&mut system, ShardId::META, Command::Ledgers(Box::new(describe))) else {
+        let Reply::Ledgers(Ok(stats)) = ask(&mut system, ShardId::META, Command::Ledgers(Box::new(describe))) else {
             panic!()
         };
-        assert_eq!((figures[0].floor, figures[0].backlog + figures[0].leased), (Offset(6), 0));
+        assert_eq!((stats[0].floor, stats[0].backlog + stats[0].leased), (Offset(6), 0));
     }
 }

@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Publishes to thousands of queues.
 
-use super::client::{batch, binding, queue, route, routed_topic, send};
+use super::client::{batch, binding, exchange, queue, route, send};
 use super::system::{Out, System, ctx};
 use crate::Reply;
 use crate::api::command::Command;
 use crate::api::queue::{Consume, Lifetime, QueueError, QueueSettings, Route, Routed};
 use crate::ledger::queue::{ConsumerId, Settings};
 use crate::shard::ShardConfig;
-use model::{ShardId, Ticket};
+use model::{RequestId, ShardId};
 use std::sync::Arc;
 
 const WIDE: u32 = 2_100;
 
 /// Submits without ending the drain, because the checks after each drain visit every queue.
-fn post(system: &mut System, holder: u64, command: Command) {
-    system.members[0].shard.submit(system.now, &ctx(holder), Ticket(0), command);
+fn post(system: &mut System, connection: u64, command: Command) {
+    system.members[0].shard.submit(system.now, &ctx(connection), RequestId(0), command);
 }
 
 /// Queues named by number and bound to `r`. The first `durable` queues are durable.
 fn bound(count: u32, durable: u32) -> System {
     let config = ShardConfig { volatile_bytes_max: 1 << 20, tail_bytes_max: 8 << 20, ..ShardConfig::default() };
     let mut system = System::with(1, config);
-    post(&mut system, 1, routed_topic("r"));
+    post(&mut system, 1, exchange("r"));
     for number in 0..count {
         let life = if number < durable { Lifetime::Durable } else { Lifetime::Volatile };
         post(&mut system, 1, queue(&number.to_string(), QueueSettings { life, ..QueueSettings::default() }));
@@ -45,8 +45,8 @@ fn consume(name: &str) -> Command {
     let priority = 0;
     let no_ack = false;
     let exclusive = true;
-    let room_bytes = 1 << 16;
-    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+    let available_bytes = 1 << 16;
+    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, available_bytes })
 }
 
 fn accepted(queues: u32) -> Reply {
@@ -66,7 +66,7 @@ fn a_batch_is_charged_once_until_its_last_queue_lets_go() {
 }
 
 #[test]
-fn other_holders_pass_a_wide_publish_and_its_own_holder_stays_in_order() {
+fn other_connections_pass_a_wide_publish_and_its_own_connection_stays_in_order() {
     let mut system = bound(WIDE, 600);
     let to_last = |text| send(Route { batch: batch(text), ..route("", "2099") });
     for command in [send(route("r", "first")), to_last("second"), send(route("r", "third")), Command::Gone] {
@@ -79,7 +79,7 @@ fn other_holders_pass_a_wide_publish_and_its_own_holder_stays_in_order() {
     assert_eq!(system.out.iter().filter(is_whole).count(), 2);
     assert_eq!(system.take_all("2099"), ["other", "first", "second", "third"]);
     system.crash(0);
-    assert_eq!(system.members[0].shard.figures().queue_ready, 2 * 600);
+    assert_eq!(system.members[0].shard.stats().queue_ready, 2 * 600);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_wide_publish_ends_at_once_when_the_commands_behind_it_reach_their_bound() {
     let mut system = bound(WIDE, 0);
     post(&mut system, 1, send(route("r", "first")));
     post(&mut system, 1, send(Route { batch: batch(&"x".repeat(600_000)), ..route("", "nowhere") }));
-    assert_eq!(system.members[0].shard.figures().queue_flow.published, u64::from(WIDE));
+    assert_eq!(system.members[0].shard.stats().queue_flow.published, u64::from(WIDE));
 }
 
 #[test]

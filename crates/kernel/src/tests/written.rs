@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Topics that acknowledge before the sync.
 
-use super::client::{WRITER, ask, batch, binding, declare, queue, route, routed_topic, send, spill};
+use super::client::{WRITER, ask, batch, binding, declare, exchange, queue, route, send, spill};
 use super::system::{Out, System};
 use crate::api::command::{
     ACK_SETTING, AlterTopic, Command, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings,
@@ -41,20 +41,20 @@ fn publish(system: &System, topic: &str, batch: Batch) -> Command {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     })
 }
 
-fn append(system: &mut System, ticket: u64, topic: &str) {
-    system.submit(ShardId::META, 1, ticket, publish(system, topic, batch("x")));
+fn append(system: &mut System, request_id: u64, topic: &str) {
+    system.submit(ShardId::META, 1, request_id, publish(system, topic, batch("x")));
 }
 
-fn read(system: &mut System, ticket: u64, topic: &str, from: u64) {
+fn read(system: &mut System, request_id: u64, topic: &str, from: u64) {
     let partition = system.placement(topic, 0).partition;
     let isolation = Isolation::High;
     let read =
         Read { partition, from: Offset(from), bytes_max: 1 << 20, isolation, leader_epoch: None, watch: Some(7) };
-    system.submit(ShardId::META, 2, ticket, Command::Read(read));
+    system.submit(ShardId::META, 2, request_id, Command::Read(read));
 }
 
 fn alter(from: TopicSettings, to: TopicSettings, name: u8) -> Command {
@@ -76,10 +76,10 @@ fn write(system: &mut System) {
     }
 }
 
-/// The tickets of the replies since the last call. A wake counts as 0.
+/// The request ids of the replies since the last call. A wake counts as 0.
 fn answered(system: &mut System) -> Vec<u64> {
-    let ticket = |out| if let Out::Reply(_, ticket, _) = out { ticket.0 } else { 0 };
-    system.out.drain(..).map(ticket).collect()
+    let request_id = |out| if let Out::Reply(_, request_id, _) = out { request_id.0 } else { 0 };
+    system.out.drain(..).map(request_id).collect()
 }
 
 #[test]
@@ -98,8 +98,8 @@ fn only_the_written_topic_answers_before_the_sync_and_its_frame_passes_a_running
     assert_eq!(answered(system), [3, 4, 5]);
     system.pump();
     assert_eq!(answered(system), [1, 2]);
-    let figures = system.members[0].shard.figures();
-    assert_eq!((figures.written_topics, figures.early_acks, figures.unsynced_bytes), (1, 3, 0));
+    let stats = system.members[0].shard.stats();
+    assert_eq!((stats.written_topics, stats.early_acks, stats.unsynced_bytes), (1, 3, 0));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_reader_waits_for_the_sync_of_acknowledged_records_and_no_watch_hides_them()
     else {
         panic!("{:?}", system.out)
     };
-    assert_eq!((read.pieces.len(), read.high, end.offset), (1, Offset(1), Some(Offset(1))));
+    assert_eq!((read.chunks.len(), read.high, end.offset), (1, Offset(1), Some(Offset(1))));
     system.out.clear();
     system.pump();
     assert!(matches!(system.last_reply(), Some(Reply::Trimmed(Ok(_)))));
@@ -165,7 +165,7 @@ fn a_reader_still_waits_while_the_topic_returns_to_synced() {
 #[test]
 fn a_publish_that_reaches_more_than_written_topics_waits_for_the_sync() {
     let system = &mut system();
-    system.call_all([routed_topic("w"), routed_topic("x"), Command::Bind(binding("x", "w"))]);
+    system.call_all([exchange("w"), exchange("x"), Command::Bind(binding("x", "w"))]);
     system.out.clear();
     system.submit(ShardId::META, 1, 1, send(route("x", "a")));
     let atomic = Atomic { routes: vec![route("x", "a")], settles: Vec::new() };
@@ -191,8 +191,8 @@ fn replies_wait_at_the_bound_of_unsynced_bytes() {
     let system = &mut system();
     let value = Some(vec![0; TAIL_BYTES_MAX as usize / 10].into());
     let large = build(&[NewRecord { value, ..NewRecord::default() }], WRITER.numbering());
-    for ticket in 1..=4 {
-        system.submit(ShardId::META, 1, ticket, publish(system, "w", large.clone()));
+    for request_id in 1..=4 {
+        system.submit(ShardId::META, 1, request_id, publish(system, "w", large.clone()));
     }
     write(system);
     assert_eq!(answered(system), [1, 2]);
@@ -243,9 +243,14 @@ fn the_choice_reaches_every_shard_and_survives_the_wal_and_a_checkpoint() {
     for _ in 0..2 {
         system.crash(0);
         system.out.clear();
-        for (ticket, place) in (1..).zip(&places) {
+        for (request_id, place) in (1..).zip(&places) {
             let Command::Publish(first) = publish(system, "w", batch("x")) else { unreachable!() };
-            system.submit(place.shard, 1, ticket, Command::Publish(Publish { partition: place.partition, ..first }));
+            system.submit(
+                place.shard,
+                1,
+                request_id,
+                Command::Publish(Publish { partition: place.partition, ..first }),
+            );
         }
         write(system);
         assert_eq!(answered(system).len(), 2);

@@ -400,9 +400,9 @@ fn nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     if length == -1 {
         return Some(None);
     }
-    let (piece, rest) = bytes.split_at_checked(usize::try_from(length).ok()?)?;
+    let (chunk, rest) = bytes.split_at_checked(usize::try_from(length).ok()?)?;
     *bytes = rest;
-    Some(Some(piece))
+    Some(Some(chunk))
 }
 
 impl<'a> Iterator for Records<'a> {
@@ -499,7 +499,7 @@ pub struct Builder {
 
 impl Builder {
     /// A builder with capacity for `bytes`.
-    pub fn with_room(bytes: usize) -> Builder {
+    pub fn with_spare_capacity(bytes: usize) -> Builder {
         Builder { out: Vec::with_capacity(bytes), ..Builder::default() }
     }
 
@@ -520,8 +520,8 @@ impl Builder {
         self.max_ms = self.max_ms.max(timestamp_ms);
         let (header_count, headers) = headers;
         let deltas = (timestamp_ms.wrapping_sub(self.base_ms), i64::from(self.count));
-        let nullable_bytes = |piece: Option<&[u8]>| {
-            piece.map_or(varint::i64_bytes(-1), |piece| varint::i64_bytes(piece.len() as i64) + piece.len())
+        let nullable_bytes = |chunk: Option<&[u8]>| {
+            chunk.map_or(varint::i64_bytes(-1), |chunk| varint::i64_bytes(chunk.len() as i64) + chunk.len())
         };
         // The first byte holds the attributes.
         let body_bytes = 1
@@ -583,11 +583,11 @@ pub fn write_header(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
     write_nullable(out, value);
 }
 
-/// Like `write_header`, for a value in several pieces.
+/// Like `write_header`, for a value in several chunks.
 pub fn write_header_of(out: &mut Vec<u8>, key: &[u8], value: &[&[u8]]) {
     write_nullable(out, Some(key));
-    varint::write_i64(out, value.iter().map(|piece| piece.len() as i64).sum());
-    value.iter().for_each(|piece| out.extend_from_slice(piece));
+    varint::write_i64(out, value.iter().map(|chunk| chunk.len() as i64).sum());
+    value.iter().for_each(|chunk| out.extend_from_slice(chunk));
 }
 
 /// Compresses a batch's records. Returns the batch unchanged if compression saves nothing.
@@ -693,12 +693,12 @@ pub fn thinned(
     Ok(Thinned::Thinner(out.into()))
 }
 
-fn write_nullable(out: &mut Vec<u8>, piece: Option<&[u8]>) {
-    match piece {
+fn write_nullable(out: &mut Vec<u8>, chunk: Option<&[u8]>) {
+    match chunk {
         None => varint::write_i64(out, -1),
-        Some(piece) => {
-            varint::write_i64(out, piece.len() as i64);
-            out.extend_from_slice(piece);
+        Some(chunk) => {
+            varint::write_i64(out, chunk.len() as i64);
+            out.extend_from_slice(chunk);
         }
     }
 }

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 
 const WINDOW_BYTES: usize = 16 * 1024;
 /// The longest field read at once: a 64-bit varint.
-const PIECE_BYTES_MAX: usize = 10;
+const CHUNK_BYTES_MAX: usize = 10;
 /// Maximum keyless records listed for one batch.
 const KEYLESS_MAX: usize = 4_096;
 /// The size of the smallest uncompressed record.
@@ -115,14 +115,14 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Buffers at least `PIECE_BYTES_MAX` bytes, or all that remain.
+    /// Buffers at least `CHUNK_BYTES_MAX` bytes, or all that remain.
     fn fill(&mut self) -> Result<(), InflateError> {
-        if self.to - self.from >= PIECE_BYTES_MAX || self.is_last {
+        if self.to - self.from >= CHUNK_BYTES_MAX || self.is_last {
             return Ok(());
         }
         self.bytes.copy_within(self.from..self.to, 0);
         (self.from, self.to) = (0, self.to - self.from);
-        while self.to < PIECE_BYTES_MAX && !self.is_last {
+        while self.to < CHUNK_BYTES_MAX && !self.is_last {
             let count = match self.source.read(&mut self.bytes[self.to..]) {
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
                 outcome => outcome.map_err(|error| compression::reason(&error))?,

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
-    // Unchecked: only the node's own upkeep calls this function, never a client's request.
+    // Unchecked: only the node's own maintenance calls this function, never a client's request.
     change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
 }
 
@@ -34,12 +34,12 @@ pub async fn change_access_as(
     seen: &[Change],
     changes: &[Change],
 ) -> Result<Vec<Changed>, AdminError> {
-    let mut asker = ShardClient::join_in(node, caller, namespace, TIMEOUT);
+    let mut client = ShardClient::join_in(node, caller, namespace, TIMEOUT);
     let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
-    let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
+    let Reply::Coordinated(answer) = client.ask(ShardId::META, ask).await? else {
         return Err(AdminError::wrong_reply());
     };
     let changed = registry::read_answer(&answer?).map_err(AdminError::invalid)?;
-    node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
+    node.mailboxes.each(|mailbox| mailbox.tell(ConnectionMail::Access));
     Ok(changed)
 }

@@ -7,7 +7,7 @@ use super::changes::change_access_as;
 use crate::node::Node;
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::access::{ADMINISTRATOR, DISABLED, SUPERUSER};
-use kernel::auth::entries::{Account, Fact, FactKey};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use kernel::auth::{Action, Resource};
 use ops::admin::{AdminError, ErrorKind};
 use secrets::keys::Keyring;
@@ -21,8 +21,8 @@ pub async fn run(node: &Arc<Node>, EditUser { by, user, edits }: EditUser) -> Re
     if !by.may(Resource::Node, Action::Alter) {
         return Err(EditError::NotAllowed);
     }
-    let current = || node.catalog.load().access.user(&user).map(|account| Account::clone(account));
-    let change = |account: Option<Account>| [(FactKey::User(user.clone()), account.map(Fact::User))];
+    let current = || node.catalog.load().access.user(&user).map(|account| UserDefinition::clone(account));
+    let change = |account: Option<UserDefinition>| [(AuthEntryKey::User(user.clone()), account.map(AuthEntry::User))];
     for _ in 0..ATTEMPTS_MAX {
         let seen = current();
         let edit = |account, edit| apply(&node.logins.keyring, &user, account, edit);
@@ -36,9 +36,14 @@ pub async fn run(node: &Arc<Node>, EditUser { by, user, edits }: EditUser) -> Re
     Err(EditError::Unavailable)
 }
 
-fn apply(keyring: &Keyring, user: &str, account: Option<Account>, edit: &Edit) -> Result<Option<Account>, EditError> {
+fn apply(
+    keyring: &Keyring,
+    user: &str,
+    account: Option<UserDefinition>,
+    edit: &Edit,
+) -> Result<Option<UserDefinition>, EditError> {
     let creates = matches!(edit, Edit::SetAccessKey { .. } | Edit::SetScram { .. });
-    let mut account = account.or_else(|| creates.then(Account::default)).ok_or(EditError::NotFound)?;
+    let mut account = account.or_else(|| creates.then(UserDefinition::default)).ok_or(EditError::NotFound)?;
     match edit {
         Edit::SetAccessKey { name, secret } => {
             if !users::put_key(&mut account, keyring.access_key(user, name, &secret.0).map_err(edit_error)?) {
@@ -78,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_demoted_superuser_keeps_no_privilege() {
-        let account = Account { tags: vec![SUPERUSER.into(), "management".into()], ..Account::default() };
+        let account = UserDefinition { tags: vec![SUPERUSER.into(), "management".into()], ..UserDefinition::default() };
         let demoted = apply(&Keyring::open(None).unwrap(), "ann", Some(account), &Edit::SetAdministrator(false));
         assert_eq!(demoted.unwrap().unwrap().tags, [Arc::from("management")]);
     }

@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::settings::{ADMIN_PASSWORD, Settings};
 use contract::users::{ANONYMOUS, DEFAULT_EXCHANGE, GUEST};
 use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::entries::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, NameGrant, Namespace, UserDefinition};
 use kernel::auth::registry::{Change, DEFAULT_NAMESPACE};
 use model::NamespaceId;
 use secrets::passwords;
@@ -20,17 +20,18 @@ use std::sync::Arc;
 pub async fn create(node: &Arc<Node>, settings: &Settings) -> Result<(), String> {
     if are_missing(node) {
         let (name, credentials) = administrator(settings)?;
-        let namespace = (FactKey::Namespace(DEFAULT_NAMESPACE.into()), Some(Fact::Namespace(Namespace::default())));
+        let namespace =
+            (AuthEntryKey::Namespace(DEFAULT_NAMESPACE.into()), Some(AuthEntry::Namespace(Namespace::default())));
         add(
             node,
             name,
-            Account { credentials, tags: vec![ADMINISTRATOR.into()], ..Account::default() },
+            UserDefinition { credentials, tags: vec![ADMINISTRATOR.into()], ..UserDefinition::default() },
             vec![namespace],
         )
         .await;
     }
     if settings.insecure_allow_anonymous && node.catalog.load().access.user(ANONYMOUS).is_none() {
-        add(node, ANONYMOUS, Account::default(), Vec::new()).await;
+        add(node, ANONYMOUS, UserDefinition::default(), Vec::new()).await;
     }
     Ok(())
 }
@@ -56,12 +57,12 @@ fn administrator(settings: &Settings) -> Result<(&str, Vec<Arc<str>>), String> {
 }
 
 /// Applies `changes`, and adds a user with every permission in the default namespace.
-async fn add(node: &Arc<Node>, name: &str, account: Account, mut changes: Vec<Change>) {
+async fn add(node: &Arc<Node>, name: &str, account: UserDefinition, mut changes: Vec<Change>) {
     let [change, write, read] = [".*"; 3].map(Arc::from);
     let names = NameGrant { change, write, read, nameless_topic: DEFAULT_EXCHANGE.into() };
     let grant = Grant { names: Some(names), keys: Vec::new() };
-    changes.push((FactKey::User(name.into()), Some(Fact::User(account))));
-    changes.push((FactKey::Grant(NamespaceId::DEFAULT, name.into()), Some(Fact::Grant(grant))));
+    changes.push((AuthEntryKey::User(name.into()), Some(AuthEntry::User(account))));
+    changes.push((AuthEntryKey::Grant(NamespaceId::DEFAULT, name.into()), Some(AuthEntry::Grant(grant))));
     let nothing: Vec<Change> = changes.iter().map(|(key, _)| (key.clone(), None)).collect();
     if let Err(why) = change_access(node, &nothing, &changes).await
         && node.catalog.load().access.user(name).is_none()

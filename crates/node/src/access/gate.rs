@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers the login questions of one client, whatever its protocol. `contract::login` defines the dialogue.
+//! Answers the login requests of one client, whatever its protocol. `contract::login` defines the dialogue.
 //!
 //! Owns: the client's proven identity, the choice of its namespace, its slots under the connection limits, and
 //! the owner of its memory.
@@ -18,7 +18,7 @@ use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
 use crate::settings::Grants;
-use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
+use contract::login::{self, DriverReply, DriverRequest, Mechanism, Proof, Refusal, Revocation, Secret};
 use contract::memory::{self, ClientMemory, Owner};
 use contract::users::{GUEST, NAMESPACE_SETTING};
 use kernel::Ctx;
@@ -26,14 +26,14 @@ use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
 use kernel::telemetry::refusal::Requester;
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use ops::admin::OPERATOR;
 use secrets::random;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-const REFUSED: Verdict = Verdict::Refused(Refusal::Credentials);
+const REFUSED: DriverReply = DriverReply::Refused(Refusal::Credentials);
 /// A proxy may sign for many users on one connection. Beyond this many identities, the oldest further slot is freed.
 const SLOTS_MAX: usize = 64;
 
@@ -41,7 +41,7 @@ const SLOTS_MAX: usize = 64;
 type Admit = fn(&Access, NamespaceId, &str) -> Option<Principal>;
 
 pub struct Gate {
-    holder: HolderId,
+    connection: ConnectionId,
     peer: IpAddr,
     endpoint: Arc<Endpoint>,
     memory: ClientMemory,
@@ -59,7 +59,7 @@ pub struct Gate {
 
 /// The outcome of [`Gate::ask`].
 pub enum Step {
-    Done(Verdict),
+    Done(DriverReply),
     /// The caller runs this work as a task of its own, and then calls [`Gate::checked`].
     Later(Pin<Box<dyn Future<Output = Checked> + Send>>),
 }
@@ -102,9 +102,9 @@ impl Identity {
 }
 
 impl Gate {
-    pub fn new(holder: HolderId, peer: IpAddr, endpoint: Arc<Endpoint>, memory: ClientMemory) -> Gate {
+    pub fn new(connection: ConnectionId, peer: IpAddr, endpoint: Arc<Endpoint>, memory: ClientMemory) -> Gate {
         Gate {
-            holder,
+            connection,
             peer,
             endpoint,
             memory,
@@ -130,7 +130,7 @@ impl Gate {
         self.identity.as_ref().map(|identity| &identity.user)
     }
 
-    /// True during a [`Step::Later`]. The next question must wait, so that verdicts keep their order.
+    /// True during a [`Step::Later`]. The next request must wait, so that verdicts keep their order.
     pub fn is_busy(&self) -> bool {
         self.is_busy
     }
@@ -140,31 +140,34 @@ impl Gate {
         self.has_granted
     }
 
-    pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, question: Question) -> Step {
+    pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, query: DriverRequest) -> Step {
         let refusal_time = node.logins.refusal_time();
-        let claimed = self.claimed_user(&question);
-        let step = match question {
-            Question::Login(proof) => {
+        let claimed = self.claimed_user(&query);
+        let step = match query {
+            DriverRequest::Login(proof) => {
                 self.scram = None;
                 self.prove(node, access, proof, Purpose::Login)
             }
-            Question::Request { proof, namespace } => self.prove(node, access, proof, Purpose::Request { namespace }),
-            Question::Respond(message) => self.finish_scram(node, access, &message).map(Step::Done),
-            Question::Enter { namespace } => {
+            DriverRequest::Request { proof, namespace } => {
+                self.prove(node, access, proof, Purpose::Request { namespace })
+            }
+            DriverRequest::Respond(message) => self.finish_scram(node, access, &message).map(Step::Done),
+            DriverRequest::Enter { namespace } => {
                 let ctx = self.enter(node, access, namespace.as_deref(), Access::principal);
                 Some(Step::Done(self.verdict(ctx)))
             }
-            Question::Visit => {
-                // A stranger must not take the connection slots of any namespace that the stranger can name.
+            DriverRequest::Visit => {
+                // An unauthenticated client must not take the connection slots of any namespace that the
+                // unauthenticated client can name.
                 let has_picked = self.identity.as_ref().is_some_and(|identity| identity.namespace.is_some());
                 let ctx = self.enter(node, access, None, if has_picked { Access::principal } else { Access::visitor });
                 Some(Step::Done(self.verdict(ctx)))
             }
-            Question::EditUser(request) => {
+            DriverRequest::EditUser(request) => {
                 let node = node.clone();
                 Some(Step::Later(Box::pin(async move { Checked::Edited(edits::run(&node, request).await) })))
             }
-            Question::Redrive(request) => {
+            DriverRequest::Redrive(request) => {
                 let node = node.clone();
                 let peer = self.peer;
                 Some(Step::Later(Box::pin(async move { Checked::Redriven(redrives::run(&node, peer, request).await) })))
@@ -181,7 +184,7 @@ impl Gate {
     /// Admits `user` without a proof, for a session that the node opens by itself. `None` stands for the operator.
     ///
     /// # Errors
-    /// As for [`Question::Enter`]. [`Refusal::Credentials`] means that the user does not exist.
+    /// As for [`DriverRequest::Enter`]. [`Refusal::Credentials`] means that the user does not exist.
     pub fn vouch(&mut self, node: &Node, user: Option<&str>, namespace: &str) -> Result<Arc<Ctx>, Refusal> {
         let access = node.catalog.load().access.clone();
         let ctx = if let Some(user) = user {
@@ -193,21 +196,21 @@ impl Gate {
             self.memory.try_assign(Owner::Administrator(OPERATOR.into())).map_err(|_| Refusal::NodeFull)?;
             // Unchecked: the operator, who has every right, has ordered this session.
             let principal = Principal::trusted(OPERATOR).with_labels(self.endpoint.protocol.name, namespace);
-            Arc::new(Ctx { principal: principal.owning_nothing(), namespace: id, holder: self.holder })
+            Arc::new(Ctx { principal: principal.owning_nothing(), namespace: id, connection: self.connection })
         };
         self.has_granted = true;
         Ok(ctx)
     }
 
     /// Takes the result of [`Step::Later`].
-    pub fn checked(&mut self, node: &Node, access: &Access, checked: Checked) -> Verdict {
+    pub fn checked(&mut self, node: &Node, access: &Access, checked: Checked) -> DriverReply {
         self.is_busy = false;
         match (checked, self.checking.take().map(|claim| *claim)) {
             (Checked::RightPassword, Some((identity, purpose))) => {
                 self.accept(node, access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
             }
-            (Checked::Edited(result), _) => Verdict::Edited(result),
-            (Checked::Redriven(result), _) => Verdict::Redriven(result),
+            (Checked::Edited(result), _) => DriverReply::Edited(result),
+            (Checked::Redriven(result), _) => DriverReply::Redriven(result),
             (Checked::RightPassword | Checked::Refused, _) => REFUSED,
         }
     }
@@ -220,11 +223,14 @@ impl Gate {
     }
 
     /// The name that a proof claims, for the log. A token claims no name before its check.
-    fn claimed_user(&self, question: &Question) -> Option<Arc<str>> {
-        let proof = match question {
-            Question::Login(proof) | Question::Request { proof, .. } => proof,
-            Question::Respond(_) => return Some(self.scram.as_ref()?.user.clone()),
-            Question::Enter { .. } | Question::Visit | Question::EditUser(_) | Question::Redrive(_) => return None,
+    fn claimed_user(&self, request: &DriverRequest) -> Option<Arc<str>> {
+        let proof = match request {
+            DriverRequest::Login(proof) | DriverRequest::Request { proof, .. } => proof,
+            DriverRequest::Respond(_) => return Some(self.scram.as_ref()?.user.clone()),
+            DriverRequest::Enter { .. }
+            | DriverRequest::Visit
+            | DriverRequest::EditUser(_)
+            | DriverRequest::Redrive(_) => return None,
         };
         match proof {
             Proof::Absent | Proof::Certificate => self.certificate.clone(),
@@ -351,15 +357,21 @@ impl Gate {
         })))
     }
 
-    fn start_scram(&mut self, node: &Node, access: &Access, mechanism: Mechanism, message: &Secret) -> Option<Verdict> {
+    fn start_scram(
+        &mut self,
+        node: &Node,
+        access: &Access,
+        mechanism: Mechanism,
+        message: &Secret,
+    ) -> Option<DriverReply> {
         let first = ClientFirst::parse(&message.0)?;
         let verifier = verifier(node, access, &Identity::parse(access, first.user.clone()).user, mechanism);
         let (scram, challenge) = Scram::start(mechanism, &first, &verifier, &random::secret());
         self.scram = Some(Box::new(scram));
-        Some(Verdict::Challenge(challenge))
+        Some(DriverReply::Challenge(challenge))
     }
 
-    fn finish_scram(&mut self, node: &Node, access: &Access, message: &Secret) -> Option<Verdict> {
+    fn finish_scram(&mut self, node: &Node, access: &Access, message: &Secret) -> Option<DriverReply> {
         let scram = self.scram.take()?;
         let identity = self.admitted(node, Identity::parse(access, scram.user.clone()))?;
         // The second lookup makes a password change between the two steps fail the login.
@@ -379,14 +391,14 @@ impl Gate {
         identity: Identity,
         purpose: Purpose,
         message: Secret,
-    ) -> Option<Verdict> {
+    ) -> Option<DriverReply> {
         if !identity.lacks_account {
             access.user(&identity.user)?;
         }
         match purpose {
             Purpose::Login if self.user().is_some_and(|user| *user != identity.user) => None,
             Purpose::Login => {
-                Some(Verdict::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
+                Some(DriverReply::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
             }
             Purpose::Request { namespace } => {
                 let user = &identity.user;
@@ -402,9 +414,9 @@ impl Gate {
         }
     }
 
-    fn verdict(&mut self, ctx: Result<Arc<Ctx>, Refusal>) -> Verdict {
+    fn verdict(&mut self, ctx: Result<Arc<Ctx>, Refusal>) -> DriverReply {
         self.has_granted |= ctx.is_ok();
-        ctx.map_or_else(Verdict::Refused, Verdict::Granted)
+        ctx.map_or_else(DriverReply::Refused, DriverReply::Granted)
     }
 
     fn context(&self, access: &Access, who: &Identity, namespace: &str, admit: Admit) -> Result<Arc<Ctx>, Refusal> {
@@ -424,7 +436,7 @@ impl Gate {
             }
             Some(address) => principal.with_address(address).with_labels(ops::admin::claims::PROTOCOL, namespace),
         };
-        Ok(Arc::new(Ctx { principal, namespace: id, holder: self.holder }))
+        Ok(Arc::new(Ctx { principal, namespace: id, connection: self.connection }))
     }
 
     fn enter(

@@ -12,7 +12,7 @@ use super::password_check;
 use crate::node::Node;
 use contract::users;
 use kernel::auth::Access;
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use model::base64;
 use ops::admin::claims::{Basis, Claim};
 use secrets::passwords;
@@ -32,7 +32,7 @@ enum Coverage {
     WithoutPassword,
 }
 
-pub fn sign(logins: &Logins, claim: &Claim, account: &Account) -> String {
+pub fn sign(logins: &Logins, claim: &Claim, account: &UserDefinition) -> String {
     let text = base64::write_id(&serde_json::to_vec(claim).unwrap_or_default());
     // The user's next login replaces a weak hash, and that must not end a query or a job.
     let coverage = if logins.must_upgrade(account) { Coverage::WithoutPassword } else { Coverage::WithPassword };
@@ -46,7 +46,8 @@ pub fn verify(logins: &Logins, access: &Access, token: &str, now_ms: u64) -> Opt
     let account = access.user(&claim.user).cloned();
     // An unknown user costs a signature too, so timing reveals no names.
     let is_signed = [Coverage::WithPassword, Coverage::WithoutPassword].into_iter().any(|coverage| {
-        let wanted = signature(logins, text, claim.basis, account.as_deref().unwrap_or(&Account::default()), coverage);
+        let wanted =
+            signature(logins, text, claim.basis, account.as_deref().unwrap_or(&UserDefinition::default()), coverage);
         passwords::is_same(given.as_bytes(), wanted.as_bytes())
     });
     let is_valid = is_signed
@@ -94,7 +95,7 @@ pub async fn await_upgrade(node: &Node, user: &str) {
     }
 }
 
-fn signature(logins: &Logins, text: &str, basis: Basis, account: &Account, coverage: Coverage) -> String {
+fn signature(logins: &Logins, text: &str, basis: Basis, account: &UserDefinition, coverage: Coverage) -> String {
     let covered = account.credentials.iter().map(|credential| &**credential).filter(|credential| {
         let is_key = users::key_name(credential).is_some();
         if is_key { matches!(basis, Basis::Key { .. }) } else { coverage == Coverage::WithPassword }

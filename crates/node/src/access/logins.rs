@@ -14,7 +14,7 @@ use crate::settings::{ListenerLogin, Settings};
 use contract::users::{ANONYMOUS, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::Access;
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use parking_lot::Mutex;
 use secrets::keys::{self, Keyring, MASTER_KEY_FILE};
 use secrets::{passwords, random};
@@ -108,7 +108,7 @@ impl Logins {
     }
 
     /// The quick check: whether `password` is an access key, or was right before under the current credentials.
-    pub fn is_known(&self, name: &str, account: &Account, password: &[u8]) -> bool {
+    pub fn is_known(&self, name: &str, account: &UserDefinition, password: &[u8]) -> bool {
         if self.keyring.is_access_key(name, account, password) {
             return true;
         }
@@ -132,22 +132,22 @@ impl Logins {
     }
 
     /// Whether the user's next login replaces a weak hash.
-    pub fn must_upgrade(&self, account: &Account) -> bool {
+    pub fn must_upgrade(&self, account: &UserDefinition) -> bool {
         passwords::is_old(&account.credentials)
             && (self.upgrades_mosquitto_hashes || !passwords::is_from_mosquitto(&account.credentials))
     }
 
     /// A stable, unguessable salt for a user without a SCRAM credential, so that a challenge does not reveal the gap.
     pub fn decoy_salt(&self, name: &str, mechanism: &str) -> Vec<u8> {
-        self.seal(name, &Account::default(), mechanism.as_bytes())[..passwords::SALT_BYTES].to_vec()
+        self.seal(name, &UserDefinition::default(), mechanism.as_bytes())[..passwords::SALT_BYTES].to_vec()
     }
 
-    pub(super) fn seal(&self, name: &str, account: &Account, password: &[u8]) -> [u8; 32] {
+    pub(super) fn seal(&self, name: &str, account: &UserDefinition, password: &[u8]) -> [u8; 32] {
         let Ok(mut mac) = <Hmac<Sha256> as KeyInit>::new_from_slice(&self.key) else { return random::bytes() };
         let texts = account.credentials.iter().map(|credential| credential.as_bytes());
-        for piece in [name.as_bytes()].into_iter().chain(texts).chain([password]) {
-            mac.update(&(piece.len() as u64).to_le_bytes());
-            mac.update(piece);
+        for chunk in [name.as_bytes()].into_iter().chain(texts).chain([password]) {
+            mac.update(&(chunk.len() as u64).to_le_bytes());
+            mac.update(chunk);
         }
         mac.finalize().into_bytes().into()
     }

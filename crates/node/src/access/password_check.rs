@@ -9,7 +9,7 @@ use crate::access::changes::change_access;
 use crate::access::login_queue::Overloaded;
 use crate::node::Node;
 use contract::{memory, users};
-use kernel::auth::entries::{Account, Fact, FactKey};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use secrets::passwords;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
         return Ok(true);
     }
     // An equal login ahead of this login fills the cache.
-    let _member = logins.queue.behind_equals(logins.seal(name, &Account::default(), password)).await?;
+    let _member = logins.queue.behind_equals(logins.seal(name, &UserDefinition::default(), password)).await?;
     let account = node.catalog.load().access.user(name).cloned();
     if account.as_ref().is_some_and(|account| logins.is_known(name, account, password)) {
         return Ok(true);
@@ -47,7 +47,7 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
     let (Ok((true, better)), Some(account)) = (checking.await, account) else { return Ok(false) };
     logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
     if let Some(credentials) = better {
-        let seen = Account::clone(&account);
+        let seen = UserDefinition::clone(&account);
         let mut account = seen.clone();
         users::put_password(&mut account, &credentials);
         logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
@@ -57,13 +57,14 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
 }
 
 /// Stores stronger credentials in the background. After a failure, a later uncached login retries.
-fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
+fn upgrade(node: Arc<Node>, name: Arc<str>, seen: UserDefinition, account: UserDefinition) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
-        let [seen, change] = [seen, account].map(|account| (FactKey::User(name.clone()), Some(Fact::User(account))));
+        let [seen, change] =
+            [seen, account].map(|account| (AuthEntryKey::User(name.clone()), Some(AuthEntry::User(account))));
         let outcome = change_access(&for_task, &[seen], &[change]).await;
         // A concurrent login may have upgraded the credentials first.
-        let is_old = |account: &Arc<Account>| passwords::is_old(&account.credentials);
+        let is_old = |account: &Arc<UserDefinition>| passwords::is_old(&account.credentials);
         if let Err(why) = outcome
             && for_task.catalog.load().access.user(&name).is_some_and(is_old)
         {

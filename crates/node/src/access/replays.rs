@@ -37,14 +37,14 @@ impl SeenSignatures {
     pub(super) fn admit(&mut self, proof: &SigV4, now_ms: u64) -> bool {
         let attempt = self.hasher.hash_one((&proof.signature.0, &proof.attempt));
         let this = FirstUse { at_s: (now_ms / 1000) as u32, attempt: attempt as u32 };
-        let Some(first) = self.find_or_note(self.hasher.hash_one(&proof.signature.0), this) else { return true };
+        let Some(first) = self.find_or_insert(self.hasher.hash_one(&proof.signature.0), this) else { return true };
         if this.at_s.saturating_sub(first.at_s) > TWINS_S_MAX {
             return false;
         }
-        proof.attempt.is_none() || (first.attempt != this.attempt && self.find_or_note(attempt, this).is_none())
+        proof.attempt.is_none() || (first.attempt != this.attempt && self.find_or_insert(attempt, this).is_none())
     }
 
-    fn find_or_note(&mut self, key: u64, this: FirstUse) -> Option<FirstUse> {
+    fn find_or_insert(&mut self, key: u64, this: FirstUse) -> Option<FirstUse> {
         if let Some(first) = self.young.get(&key).or_else(|| self.old.get(&key)) {
             return Some(*first);
         }

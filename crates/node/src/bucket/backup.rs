@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The task that drives the node's part in backups.
 //!
-//! Owns: only the wiring between `cluster::backup`, the store, the questions and the shards.
+//! Owns: only the wiring between `cluster::backup`, the store, the requests and the shards.
 //! Invariant: the shards' tasks can see a hold before the answer that reports the hold leaves.
 
 use super::host::Host;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::block_in_place;
 
-/// Each leader has one question open. Further questions wait within the bounds of the questions' lane.
-const QUESTIONS_MAX: usize = 4;
+/// Each leader has one request open. Further requests wait within the bounds of the requests' lane.
+const REQUESTS_MAX: usize = 4;
 
 type Answers = Vec<(NodeId, Option<Bytes>)>;
 type Asked = mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>;
@@ -28,12 +28,12 @@ type Asked = mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>;
 /// Never returns. The node must have joined its cluster.
 pub async fn run(host: Arc<Host>) {
     let node = &host.node;
-    let (asked, mut questions) = mpsc::channel(QUESTIONS_MAX);
+    let (asked, mut requests) = mpsc::channel(REQUESTS_MAX);
     let answerer = asked.clone();
-    node.questions.backup_answerer.get_or_init(|| {
-        Box::new(move |question| {
+    node.peer_requests.backup_answerer.get_or_init(|| {
+        Box::new(move |request| {
             let asked = answerer.clone();
-            Box::pin(async move { ask_self(&asked, question).await.unwrap_or_default().to_vec() })
+            Box::pin(async move { ask_self(&asked, request).await.unwrap_or_default().to_vec() })
         })
     });
     let mut agent = Agent::new(secrets::random::seed()).with_cipher(&node.encryption.cipher);
@@ -43,16 +43,16 @@ pub async fn run(host: Arc<Host>) {
         agent.is_leader = *node.shards[ShardId::META.0 as usize].is_served.borrow();
         driver.pump(&mut agent);
         publish(&host, &agent);
-        if let Some(question) = agent.poll_question() {
-            asking = Box::pin(ask_owners(node, &asked, question.into()));
+        if let Some(request) = agent.poll_driver_request() {
+            asking = Box::pin(ask_owners(node, &asked, request.into()));
         }
         tokio::select! {
             () = driver.turn(&mut agent) => {}
-            Some((question, reply)) = questions.recv() => {
+            Some((request, reply)) = requests.recv() => {
                 // Each shard's token may be busy for a moment.
-                let answer = block_in_place(|| agent.answer(now_us(), &question, &*host));
+                let answer = block_in_place(|| agent.answer(now_us(), &request, &*host));
                 publish(&host, &agent);
-                // The asker may have left.
+                // The requester may have left.
                 let _ = reply.send(answer);
             }
             answers = &mut asking => {
@@ -63,19 +63,19 @@ pub async fn run(host: Arc<Host>) {
     }
 }
 
-async fn ask_self(asked: &Asked, question: Bytes) -> Option<Bytes> {
+async fn ask_self(asked: &Asked, request: Bytes) -> Option<Bytes> {
     let (reply, answer) = oneshot::channel();
-    asked.send((question, reply)).await.ok()?;
+    asked.send((request, reply)).await.ok()?;
     answer.await.ok()
 }
 
-async fn ask_owners(node: &Node, asked: &Asked, question: Bytes) -> Answers {
+async fn ask_owners(node: &Node, asked: &Asked, request: Bytes) -> Answers {
     let Some(peers) = node.peers.get() else { return Vec::new() };
     let own = peers.node_id();
     let view = peers.view();
     let others: BTreeSet<NodeId> = view.shards.iter().filter_map(|shard| shard.node).filter(|id| *id != own).collect();
-    let remote = node.questions.ask(others.into_iter().collect(), &question);
-    let local = ask_self(asked, question.clone()).await;
+    let remote = node.peer_requests.ask(others.into_iter().collect(), &request);
+    let local = ask_self(asked, request.clone()).await;
     remote.await.into_iter().chain([(own, local)]).collect()
 }
 

@@ -18,7 +18,7 @@ use storage::identity::Identity;
 
 /// No node can start while a value is missing, so these checks are more frequent than those of a shard's inventory.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-const PATIENCE_US: u64 = 1_000_000;
+const TIMEOUT_US: u64 = 1_000_000;
 
 /// The shared values, as this node found them at its start.
 pub struct Constants {
@@ -87,7 +87,7 @@ impl Constants {
     async fn try_mend(&self, node: &Node) -> Result<(), StoreError> {
         let identity = Constant::of(Identity { format: node.format.get(), ..self.identity });
         for value in [&identity].into_iter().chain(&self.values) {
-            let read = || self.store.ask(value.read(), PATIENCE_US);
+            let read = || self.store.ask(value.read(), TIMEOUT_US);
             let found = read().await?;
             if let (names::IDENTITY, Answer::Object { bytes, .. }) = (value.key, &found) {
                 node.upgrade.follow(bytes, &node.failure);
@@ -96,7 +96,7 @@ impl Constants {
             if value.mend(&found).is_some()
                 && let Some(put) = value.mend(&read().await?)
             {
-                self.store.ask(put, PATIENCE_US).await?;
+                self.store.ask(put, TIMEOUT_US).await?;
                 damage::mended(&node.metrics, value.key);
             }
         }

@@ -179,7 +179,7 @@ impl Host {
             .zip(self.log_ends.iter().map(|end| Lsn(end.load(Ordering::Relaxed))))
     }
 
-    pub(super) fn note_durable(&self, shard: ShardId, through: Lsn) {
+    pub(super) fn track_durable(&self, shard: ShardId, through: Lsn) {
         self.log_ends[shard.0 as usize].fetch_max(through.0, Ordering::Relaxed);
     }
 

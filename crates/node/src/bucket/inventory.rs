@@ -16,7 +16,7 @@ use storage::bucket::owner::Owner;
 use storage::bucket::store::{Answer, Request};
 use tokio::task::JoinSet;
 
-const PATIENCE_US: u64 = 10_000_000;
+const TIMEOUT_US: u64 = 10_000_000;
 /// One request lists this many keys. The pause grows with the requests, so all shards cost the same.
 const PAGE_KEYS: usize = 1_000;
 
@@ -58,7 +58,7 @@ impl Inventory {
         let list = Request::List { prefix: names::shard(self.shard), after: None };
         (self.running, self.due_us) = (JoinSet::new(), now_us() + self.pause_us);
         self.running.spawn(async move {
-            let Ok(Answer::Listed(listed)) = store.ask(list, PATIENCE_US).await else { return None };
+            let Ok(Answer::Listed(listed)) = store.ask(list, TIMEOUT_US).await else { return None };
             let keys: BTreeSet<String> = listed.into_iter().map(|(key, _)| key).collect();
             Some(Listing {
                 blobs: blobs.into_iter().filter(|name| !keys.contains(&names::blob(*name))).collect(),

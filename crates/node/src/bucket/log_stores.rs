@@ -23,7 +23,7 @@ use storage::bucket::owner::LogStoreHealth;
 
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 /// A check repeats a failed request for this long.
-const PATIENCE_US: u64 = 500_000;
+const TIMEOUT_US: u64 = 500_000;
 /// A store that leaves the read of its id unanswered for this long is unreachable.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 const REPORT_PAUSE: Duration = Duration::from_millis(250);
@@ -102,7 +102,7 @@ impl LogStores {
     }
 
     /// Takes an owner's view of the stores. An empty view ends the shard's reports.
-    pub fn note_shard(&self, shard: ShardId, health: &[LogStoreHealth]) {
+    pub fn track_shard(&self, shard: ShardId, health: &[LogStoreHealth]) {
         match health {
             [] => self.uses.lock().remove(&shard),
             _ => self.uses.lock().insert(shard, health.iter().map(|store| store.is_in_use).collect()),
@@ -113,13 +113,16 @@ impl LogStores {
         let began = Instant::now();
         loop {
             let seen = self.report();
-            let Some(trouble) = seen.trouble().filter(|_| seen.is_failing()) else { return Ok(()) };
+            let Some(problem) = seen.problem().filter(|_| seen.is_failing()) else { return Ok(()) };
             let refusing = seen.stores.iter().filter(|store| store.state > LogStoreWord::Unreachable).count();
             if 2 * refusing > seen.stores.len() {
-                return Err(trouble);
+                return Err(problem);
             }
             if began.elapsed() > START_WAIT_MAX {
-                tracing::warn!(trouble, "starting without the log stores: the bucket takes the log meanwhile");
+                tracing::warn!(
+                    trouble = problem,
+                    "starting without the log stores: the bucket takes the log meanwhile"
+                );
                 return Ok(());
             }
             self.health.starting("waiting for the log stores");
@@ -142,15 +145,15 @@ impl LogStores {
     fn check(&self, at: usize) -> Result<Option<StoreId>, LogStoreError> {
         let Watched { store, seen } = &self.watched[at];
         seen.lock().asked = Some(Instant::now());
-        let found = store.log_id(self.cluster_id, PATIENCE_US)?;
+        let found = store.log_id(self.cluster_id, TIMEOUT_US)?;
         seen.lock().asked = None;
         let known = seen.lock().id;
         // An idle log never shows that puts work again, but the probe does.
-        let do_puts_fail = store.metrics().of(RequestKind::Put).trouble(Instant::now()).is_some();
+        let do_puts_fail = store.metrics().of(RequestKind::Put).problem(Instant::now()).is_some();
         if !self.format.allows(Format::V4) || (found.is_some() && found == known && !do_puts_fail) {
             return Ok(found);
         }
-        let id = store.adopt_log(self.cluster_id, PATIENCE_US);
+        let id = store.adopt_log(self.cluster_id, TIMEOUT_US);
         // The probe's puts wait for each other, and say nothing about the store's speed.
         self.watched[at].end_window();
         seen.lock().put_us = None;
@@ -161,7 +164,7 @@ impl LogStores {
         Ok(Some(id))
     }
 
-    fn note(&self, at: usize, outcome: Result<Option<StoreId>, LogStoreError>) {
+    fn track(&self, at: usize, outcome: Result<Option<StoreId>, LogStoreError>) {
         // With all locks held, two entries never take one id at once.
         let mut all: Vec<_> = self.watched.iter().map(|it| it.seen.lock()).collect();
         let is_twin = |id| all.iter().enumerate().any(|(other, seen)| other != at && seen.id == Some(id));
@@ -183,7 +186,7 @@ impl LogStores {
 /// Ends with the last handle of the stores.
 fn watch(stores: &Weak<LogStores>, at: usize) {
     while let Some(stores) = stores.upgrade() {
-        stores.note(at, stores.check(at));
+        stores.track(at, stores.check(at));
         let (began, _) = stores.watched[at].seen.lock().window;
         if began.elapsed() >= PUT_WINDOW {
             stores.watched[at].end_window();
@@ -204,7 +207,7 @@ impl Watched {
     fn describe(&self, shard_count: u32) -> NodeLogStore {
         let Seen { id, verdict, asked, put_us, .. } = self.seen.lock().clone();
         let metrics = self.store.metrics();
-        let (state, trouble) = match verdict {
+        let (state, problem) = match verdict {
             Err(LogStoreError::Foreign(why)) => (LogStoreWord::Foreign, Some(why)),
             Err(LogStoreError::Unusable(why)) => (LogStoreWord::Unusable, Some(why)),
             Err(LogStoreError::Away(why)) => (LogStoreWord::Unreachable, Some(why)),
@@ -218,7 +221,7 @@ impl Watched {
             url: self.store.to_string(),
             id: id.map(|id| id.to_string()),
             state,
-            trouble,
+            problem,
             shard_count,
             put_us: put_us.filter(|_| state.is_usable()),
             failures: metrics.failure_count(),

@@ -15,7 +15,7 @@ use secrets::random;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use storage::bucket::cache::{CacheFigures, ReadCache};
+use storage::bucket::cache::{CacheStats, ReadCache};
 use storage::encrypted::Cipher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -56,7 +56,7 @@ impl BucketReads {
         done.await.unwrap_or(BlobDone::Got(Err(StorageError::Closed)))
     }
 
-    /// Reads and verifies the remaining blocks. Damaged pieces leave the cache, and are downloaded again.
+    /// Reads and verifies the remaining blocks. Damaged chunks leave the cache, and are downloaded again.
     pub async fn blocks(&self, mut read: BlockRead) -> VerifiedBlocks {
         loop {
             while let Some(BlobOp::Get { name, at, len }) = read.next_op() {
@@ -81,7 +81,7 @@ async fn serve(
 ) {
     let mut readers = HashMap::new();
     for tag in (0..).map(BlobTag) {
-        let before = cache.figures();
+        let before = cache.stats();
         tokio::select! {
             () = driver.turn(&mut cache) => {}
             order = inbox.recv() => match order {
@@ -100,7 +100,7 @@ async fn serve(
                 let _ = reader.send(done);
             }
         }
-        count_cache(&metrics, before, cache.figures());
+        count_cache(&metrics, before, cache.stats());
     }
 }
 
@@ -118,7 +118,7 @@ fn count_read(metrics: &Metrics, done: &BlobDone) {
     }
 }
 
-fn count_cache(metrics: &Metrics, before: CacheFigures, now: CacheFigures) {
+fn count_cache(metrics: &Metrics, before: CacheStats, now: CacheStats) {
     metrics.tier.cache_bytes.set(now.held_bytes);
     metrics.tier.cache_hits.add(now.hits - before.hits);
     metrics.tier.cache_misses.add(now.misses - before.misses);

@@ -118,7 +118,7 @@ impl ShardIo<'_> {
 
     pub fn finish_wal(&mut self, done: WalDone) -> Option<Mail> {
         if let WalDone::Durable { through } = done {
-            self.host.note_durable(self.shard, through);
+            self.host.track_durable(self.shard, through);
             let node = &self.host.node;
             let count = self.appended.partition_point(|(lsn, _)| *lsn <= through);
             for (_, submitted_us) in self.appended.drain(..count) {

@@ -147,10 +147,10 @@ impl ShardTask<'_> {
     /// no older object but the segments.
     async fn shorten_log(&mut self) -> Result<(), End> {
         let deadline_us = now_us() + SHORTEN_US_MAX;
-        let figures = self.mailbox.with(self.node, Shard::figures).unwrap_or_default();
+        let stats = self.mailbox.with(self.node, Shard::stats).unwrap_or_default();
         // A running spill may write a delta, so the base is the checkpoint after that one.
-        let count = figures.checkpoints + 1 + u64::from(figures.spill_running);
-        let is_written = |shard: &Shard| shard.idle() || shard.figures().checkpoints >= count;
+        let count = stats.checkpoints + 1 + u64::from(stats.spill_running);
+        let is_written = |shard: &Shard| shard.idle() || shard.stats().checkpoints >= count;
         self.begin_check();
         self.owner.mend_claim();
         self.owner.bypass_log_stores(true);
@@ -205,8 +205,8 @@ impl ShardTask<'_> {
         if keeps_state {
             self.serve_until(now_us() + PAUSE_US_MAX, |_| node.router().is_paused(shard)).await?;
         }
-        let holders = node.router().releasing(node, shard);
-        self.mailbox.send(node, if keeps_state { Mail::QuiesceForMove(holders) } else { Mail::Quiesce });
+        let connections = node.router().releasing(node, shard);
+        self.mailbox.send(node, if keeps_state { Mail::QuiesceForMove(connections) } else { Mail::Quiesce });
         self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await?;
         match self.mailbox.with(node, Shard::left_state).filter(|_| keeps_state) {
             Some(Ok(bytes)) => {
@@ -326,7 +326,7 @@ impl ShardTask<'_> {
         self.node.metrics.live_states_taken.add(inherited.is_some().into());
         self.mailbox.occupy(shard, self.effect_sender.clone());
         self.host.brief(id);
-        *self.mailbox.trouble.lock() = None;
+        *self.mailbox.problem.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
         self.node.router().opened(self.node, id, epoch, inherited.unwrap_or_default());
         self.mailbox.is_served.send_replace(true);
@@ -349,28 +349,28 @@ impl ShardTask<'_> {
         }
         if std::mem::replace(lease_end_us, window.end) != window.end {
             self.mailbox.set_lease(window.end);
-            self.host.resources.log_stores.note_shard(shard, &self.owner.log_stores());
+            self.host.resources.log_stores.track_shard(shard, &self.owner.log_stores());
             self.mailbox.drain(self.node);
         }
         let had_expired = std::mem::replace(has_expired, window.end <= now_us);
         if *has_expired {
-            let why = self.owner.trouble().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
+            let why = self.owner.problem().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
             if !had_expired {
                 tracing::warn!(%shard, why, "the lease has expired; commands wait for its renewal");
             }
-            *self.mailbox.trouble.lock() = Some(format!("shard {shard} cannot renew its lease: {why}"));
+            *self.mailbox.problem.lock() = Some(format!("shard {shard} cannot renew its lease: {why}"));
             return None;
         }
         if had_expired {
             tracing::info!(%shard, "the lease is renewed");
-            *self.mailbox.trouble.lock() = None;
+            *self.mailbox.problem.lock() = None;
         }
         Some(window.end)
     }
 
     /// Vacates the mailbox, and frees the shard's memory, budget and scratch files.
     fn vacate(&mut self) {
-        self.host.resources.log_stores.note_shard(self.config.shard, &[]);
+        self.host.resources.log_stores.track_shard(self.config.shard, &[]);
         self.stage = Stage::Empty;
         self.mailbox.is_served.send_replace(false);
         let Some(shard) = self.mailbox.vacate() else { return };
@@ -386,7 +386,7 @@ impl ShardTask<'_> {
     /// Tells the operator how the epoch ended.
     fn explain(&self, end: End) -> Closed {
         let shard = self.config.shard;
-        *self.mailbox.trouble.lock() = None;
+        *self.mailbox.problem.lock() = None;
         match end {
             End::Overtaken { epoch, node } => Closed::Overtaken { epoch, node: NodeId(node) },
             End::Released => {
@@ -399,14 +399,14 @@ impl ShardTask<'_> {
             }
             End::Lapsed => {
                 let why =
-                    self.owner.trouble().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
+                    self.owner.problem().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
                 tracing::warn!(%shard, why, "the shard is lost, because its lease was not renewed");
                 Closed::Lost
             }
             End::Damaged(why) | End::Refused(why) => {
                 let advice = "restore the named object, or accept the loss with `polylog salvage BUCKET`";
                 tracing::error!(%shard, why, advice, "cannot open the shard");
-                *self.mailbox.trouble.lock() = Some(format!("cannot open shard {shard}: {why}"));
+                *self.mailbox.problem.lock() = Some(format!("cannot open shard {shard}: {why}"));
                 Closed::Failed
             }
         }

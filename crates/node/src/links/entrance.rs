@@ -43,10 +43,10 @@ pub fn enter<S: Session>(
     let loopback = Ipv4Addr::LOCALHOST.into();
     let endpoint = Arc::new(Endpoint::outgoing(PROTOCOL, definition.name.as_str().into()));
     let memory = shared.sessions.open(loopback, PROTOCOL.name);
-    let (holder, mailbox) = node.holders.join();
-    let mut gate = Gate::new(holder, loopback, endpoint.clone(), memory.clone());
+    let (connection, mailbox) = node.mailboxes.join();
+    let mut gate = Gate::new(connection, loopback, endpoint.clone(), memory.clone());
     let ctx = gate.vouch(node, definition.local_user.as_deref(), namespace).map_err(|refusal| {
-        node.holders.leave(holder);
+        node.mailboxes.leave(connection);
         explain(refusal, definition.local_user.as_deref().unwrap_or_default())
     })?;
     let now = node.clock.now();
@@ -56,7 +56,7 @@ pub fn enter<S: Session>(
         local_port: ends.local.port(),
         is_encrypted: definition.remote.as_ref().is_some_and(|remote| remote.tls.is_some()),
         memory: memory.clone(),
-        ..Peer::local(holder, random::seed(), now)
+        ..Peer::local(connection, random::seed(), now)
     };
     let arrival = Arrival { endpoint, peer: ends.remote, local: ends.local, since_ms: now.wall_ms, memory };
     let mut driver = Driver::behind(gate, node.clone(), open(&peer, ctx), mailbox, arrival);

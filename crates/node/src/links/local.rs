@@ -6,14 +6,14 @@
 //! Bound: the caller limits its commands in flight, and awaits [`Local::ready`] before each further batch.
 
 use crate::net::driver::Driver;
-use crate::net::fetches::Appetite;
+use crate::net::fetches::Readiness;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use contract::memory::ClientMemory;
 use contract::{Close, Event, Served, Session, Submission};
-use kernel::api::demand::deliveries_price;
+use kernel::api::demand::deliveries_memory_bytes;
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use std::time::Duration;
 const CONGESTION_WAIT_US: u64 = 1_000;
 const STOPPING: &str = "the node has closed the link's session";
 
-/// One holder in the kernel. Dropping the value returns its unsettled deliveries, as a lost connection does.
+/// One connection in the kernel. Dropping the value returns its unsettled deliveries, as a lost connection does.
 ///
 /// Commands and events move only while the caller awaits a method. Every method is safe to cancel in a `select!`.
 /// Every error is final, and is a sentence for the operator: the user lost its access, or the node stops.
 pub struct Local {
     node: Arc<Node>,
     driver: Driver<Relay>,
-    last_ticket: u64,
+    last_request_id: u64,
     /// The records that the caller has taken and not passed on.
     held_bytes: usize,
 }
@@ -48,7 +48,7 @@ pub(super) struct Relay {
 
 impl Local {
     pub(super) fn new(node: Arc<Node>, driver: Driver<Relay>) -> Local {
-        Local { node, driver, last_ticket: 0, held_bytes: 0 }
+        Local { node, driver, last_request_id: 0, held_bytes: 0 }
     }
 
     /// The user's present rights, and the link's namespace.
@@ -65,8 +65,8 @@ impl Local {
     }
 
     /// The shard of the namespace's queues, topic names and coordinators.
-    pub fn cell(&self) -> ShardId {
-        self.node.catalog.load().cell(self.ctx().namespace)
+    pub fn home_shard(&self) -> ShardId {
+        self.node.catalog.load().home_shard(self.ctx().namespace)
     }
 
     /// The user's memory for sessions. Charge the link's tables and buffers here.
@@ -79,16 +79,16 @@ impl Local {
         self.held_bytes = bytes;
     }
 
-    /// Queues a command. Its [`Event::Reply`] carries the returned ticket.
-    pub fn submit(&mut self, shard: ShardId, command: Command) -> Ticket {
-        self.last_ticket += 1;
+    /// Queues a command. Its [`Event::Reply`] carries the returned request id.
+    pub fn submit(&mut self, shard: ShardId, command: Command) -> RequestId {
+        self.last_request_id += 1;
         let ctx = self.ctx().clone();
-        let ticket = Ticket(self.last_ticket);
-        self.driver.session.commands.push_back(Submission { shard, ctx, ticket, command });
-        ticket
+        let request_id = RequestId(self.last_request_id);
+        self.driver.session.commands.push_back(Submission { shard, ctx, request_id, command });
+        request_id
     }
 
-    /// Queues a command of a head's session, which has its own contexts and tickets. Do not mix this with `submit`.
+    /// Queues a command of a head's session, which has its own contexts and request ids. Do not mix this with `submit`.
     pub fn pass(&mut self, submission: Submission) {
         self.driver.session.commands.push_back(submission);
     }
@@ -105,15 +105,16 @@ impl Local {
 
     /// Sends a command that has a reply, and waits for that reply. Other events stay for [`Local::next`].
     pub async fn ask(&mut self, shard: ShardId, command: Command) -> Result<Reply, String> {
-        let ticket = self.submit(shard, command);
-        self.reply(ticket).await
+        let request_id = self.submit(shard, command);
+        self.reply(request_id).await
     }
 
     /// Waits for the reply to a command of [`Local::submit`]. Other events stay for [`Local::next`].
-    pub async fn reply(&mut self, ticket: Ticket) -> Result<Reply, String> {
+    pub async fn reply(&mut self, request_id: RequestId) -> Result<Reply, String> {
         self.until(|local| {
             let relay = &mut local.driver.session;
-            let at = relay.events.iter().position(|event| matches!(event, Event::Reply(own, _) if *own == ticket))?;
+            let at =
+                relay.events.iter().position(|event| matches!(event, Event::Reply(own, _) if *own == request_id))?;
             let Some(Event::Reply(_, reply)) = relay.take(at) else { return None };
             Some(reply)
         })
@@ -140,9 +141,9 @@ impl Local {
     }
 
     fn is_congested(&self) -> bool {
-        let holder = self.ctx().holder;
+        let connection = self.ctx().connection;
         self.node.shards.has_full_mailbox()
-            || self.node.forwarding.get().is_some_and(|router| router.is_congested() || router.must_pause(holder))
+            || self.node.forwarding.get().is_some_and(|router| router.is_congested() || router.must_pause(connection))
     }
 
     async fn until<T>(&mut self, mut found: impl FnMut(&mut Local) -> Option<T>) -> Result<T, String> {
@@ -187,7 +188,7 @@ impl Local {
             return Err(STOPPING.to_owned());
         }
         self.send_commands(now);
-        self.driver.settle_fetches(self.held_bytes + self.driver.session.event_bytes, Appetite::Ordinary);
+        self.driver.settle_fetches(self.held_bytes + self.driver.session.event_bytes, Readiness::Ordinary);
         self.send_commands(now);
         self.driver.report(now);
         Ok(())
@@ -207,14 +208,14 @@ impl Relay {
     }
 
     fn take(&mut self, at: usize) -> Option<Event> {
-        self.events.remove(at).inspect(|event| self.event_bytes -= price(event))
+        self.events.remove(at).inspect(|event| self.event_bytes -= memory_bytes(event))
     }
 }
 
-fn price(event: &Event) -> usize {
+fn memory_bytes(event: &Event) -> usize {
     match event {
-        Event::Reply(_, reply) => reply.price() as usize,
-        Event::Records(deliveries) => deliveries_price(deliveries) as usize,
+        Event::Reply(_, reply) => reply.memory_bytes() as usize,
+        Event::Records(deliveries) => deliveries_memory_bytes(deliveries) as usize,
         _ => 0,
     }
 }
@@ -231,7 +232,7 @@ impl Session for Relay {
             Event::Disconnect(reason) => self.failure = Some(format!("the link's session was closed: {reason}")),
             Event::Certificate(_) | Event::Verdict(_) | Event::MemoryPressure => {}
             Event::Reply(..) | Event::Wake(_) | Event::Records(_) | Event::Notice(_) | Event::ShardLost(_) => {
-                self.event_bytes += price(&event);
+                self.event_bytes += memory_bytes(&event);
                 self.events.push_back(event);
             }
         }

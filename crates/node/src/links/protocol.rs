@@ -19,6 +19,6 @@ pub const PROTOCOL: &Protocol = &Protocol {
     origin: Origin::of_head(service_links::requests::LINKS),
     settings: Settings::LIST,
     is_example: false,
-    start_note: "for other sites",
+    start_remark: "for other sites",
     try_it: &[],
 };

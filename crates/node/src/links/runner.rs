@@ -176,7 +176,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Everything that [`Runner::note`] has stored for this link.
+    /// Everything that [`Runner::save_progress`] has stored for this link.
     pub async fn progress(&self) -> Result<BTreeMap<String, String>, String> {
         match self.ask(Change::Progress).await? {
             Answer::Progress(progress) => Ok(progress),
@@ -185,8 +185,8 @@ impl Runner {
     }
 
     /// Stores values of the link's progress, all or none, and returns once they are durable. `None` removes a key.
-    pub async fn note(&self, values: Vec<(String, Option<String>)>) -> Result<(), String> {
-        self.ask(Change::Note(values)).await.map(drop)
+    pub async fn save_progress(&self, values: Vec<(String, Option<String>)>) -> Result<(), String> {
+        self.ask(Change::SaveProgress(values)).await.map(drop)
     }
 
     /// True once the supervisor has dropped the attempt. A blocking thread of the attempt must then end.
@@ -216,7 +216,7 @@ impl Runner {
         }
     }
 
-    /// The growth of the counts since the last call. Each request has a holder of its own, whose totals begin at 0.
+    /// The growth of the counts since the last call. Each request has a connection of its own, whose totals begin at 0.
     pub(super) fn take_counts(&self) -> Counts {
         let mut reported = self.0.reported.lock();
         let now = self.0.report.lock().counts;
@@ -233,7 +233,7 @@ impl Runner {
     async fn send_report(&self) {
         let counts = self.take_counts();
         let report = Report { counts, ..self.0.report.lock().clone() };
-        // A cell that cannot answer shows the link as silent, and the next report follows within a second.
+        // A home shard that cannot answer shows the link as silent, and the next report follows within a second.
         _ = self.ask(Change::Report(Box::new(report))).await;
     }
 
@@ -247,10 +247,10 @@ impl Runner {
     }
 }
 
-/// Asks the coordinator of the namespace's cell.
+/// Asks the coordinator of the namespace's home shard.
 pub(super) async fn ask(node: &Arc<Node>, namespace: NamespaceId, request: &Request) -> Result<Answer, Refusal> {
     // Unchecked: an administrator has defined the link, and the node asks only about that link.
     let mut client = ShardClient::join_in(node, Principal::System, namespace, ANSWER_TIME_MAX);
-    let cell = node.catalog.load().cell(namespace);
-    Answer::of(client.ask(cell, request.command()).await.map_err(|_| Refusal::Unavailable)?)
+    let home_shard = node.catalog.load().home_shard(namespace);
+    Answer::of(client.ask(home_shard, request.command()).await.map_err(|_| Refusal::Unavailable)?)
 }

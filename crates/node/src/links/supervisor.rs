@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps one thread for each link whose cell this node serves, and repeats the link's attempts.
+//! Keeps one thread for each link whose home shard this node serves, and repeats the link's attempts.
 //!
 //! Must not know: what an attempt does.
-//! A link may still run for a moment on the cell's former owner. The kernel's terms and offsets make that harmless.
+//! A link may still run for a moment on the home shard's former owner.
+//! The kernel's terms and offsets make that harmless.
 
 use super::runner::{Runner, ask};
 use super::{Import, Start, site};
@@ -59,15 +60,15 @@ pub fn start(shared: &Arc<Shared>, import: Import) {
 
 async fn supervise(shared: &Arc<Shared>, import: Import) {
     let node = &shared.node;
-    let mut by_cell = BTreeMap::<ShardId, Threads>::new();
+    let mut by_home_shard = BTreeMap::<ShardId, Threads>::new();
     loop {
-        let cells = served_cells(node);
-        by_cell.retain(|cell, _| cells.contains_key(cell));
-        for (cell, namespace) in cells {
-            // A cell that does not answer keeps its links.
+        let home_shards = served_home_shards(node);
+        by_home_shard.retain(|home_shard, _| home_shards.contains_key(home_shard));
+        for (home_shard, namespace) in home_shards {
+            // A home shard that does not answer keeps its links.
             let Ok(Answer::Runners(mut wanted)) = ask(node, namespace, &Request::Runners).await else { continue };
             wanted.sort();
-            let threads = by_cell.entry(cell).or_default();
+            let threads = by_home_shard.entry(home_shard).or_default();
             threads.retain(|running, stop| wanted.binary_search(running).is_ok() && !stop.is_closed());
             wanted.retain(|wanted| !threads.contains_key(wanted));
             for wanted in wanted {
@@ -84,12 +85,13 @@ async fn supervise(shared: &Arc<Shared>, import: Import) {
     }
 }
 
-/// Each cell that this node serves, with one of the cell's namespaces.
-fn served_cells(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
+/// Each home shard that this node serves, with one of the home shard's namespaces.
+fn served_home_shards(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
     let catalog = node.catalog.load();
-    let is_served = |cell: ShardId| node.shard(cell).is_some_and(|shard| *shard.is_served.borrow());
-    let cells = catalog.access.namespaces().map(|(_, namespace)| (catalog.cell(namespace.id), namespace.id));
-    cells.filter(|(cell, _)| node.format.get() >= Format::V4 && is_served(*cell)).collect()
+    let is_served = |home_shard: ShardId| node.shard(home_shard).is_some_and(|shard| *shard.is_served.borrow());
+    let home_shards =
+        catalog.access.namespaces().map(|(_, namespace)| (catalog.home_shard(namespace.id), namespace.id));
+    home_shards.filter(|(home_shard, _)| node.format.get() >= Format::V4 && is_served(*home_shard)).collect()
 }
 
 impl Post {

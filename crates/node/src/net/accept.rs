@@ -7,7 +7,7 @@
 //! The accept loop waits only for the next connection. When file descriptors run out, the loop evicts a silent
 //! connection and backs off. Silent connections also give way when users need their memory.
 
-use crate::net::admission::{Admission, Entrant, Verdict};
+use crate::net::admission::{AcceptDecision, Admission, Entrant};
 use crate::net::connection::{Bounds, Connection, End, Outcome};
 use crate::net::driver::{Arrival, Driver};
 use crate::net::linger;
@@ -97,7 +97,7 @@ async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, head: H, shared: Ar
                 if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
                     let requester = Requester { protocol: Some(endpoint.protocol.name), ..Requester::default() };
                     requester.refused("new connections", "open files", format_args!("delayed: {error}"));
-                    shared.admission.make_room(None, "open files");
+                    shared.admission.free_capacity(None, "open files");
                     tokio::time::sleep(ERROR_BACKOFF).await;
                 }
             }
@@ -109,9 +109,9 @@ async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, head: H, shared: Ar
 pub async fn reclaim(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(RECLAIM_INTERVAL).await;
-        let mut excess_bytes = shared.sessions.stranger_excess_bytes();
+        let mut excess_bytes = shared.sessions.unauthenticated_excess_bytes();
         while excess_bytes > 0
-            && let Some(bytes) = shared.admission.make_room(None, shared.sessions.setting())
+            && let Some(bytes) = shared.admission.free_capacity(None, shared.sessions.setting())
         {
             shared.node.metrics.connections_evicted.add(1);
             excess_bytes = excess_bytes.saturating_sub(bytes);
@@ -130,19 +130,19 @@ fn admit<S: Session>(
     let local = stream.local_addr().unwrap_or(endpoint.address);
     let network = memory::network(peer.ip());
     let memory = shared.sessions.open(peer.ip(), endpoint.protocol.name);
-    let blamed = (4 * memory.owner_bytes() > shared.sessions.stranger_bytes()).then_some(network);
+    let blamed = (4 * memory.owner_bytes() > shared.sessions.unauthenticated_bytes()).then_some(network);
     let mut charge = memory.charge();
     if !reserve::<S>(shared, endpoint, &mut charge, blamed) {
         node.metrics.connections_refused.add(1);
         return None;
     }
-    let (holder, mailbox) = node.holders.join();
+    let (connection, mailbox) = node.mailboxes.join();
     let entrant = Entrant { network, mailbox: mailbox.clone(), memory: memory.clone() };
     match shared.admission.enter(&entrant, node.connection_limits.logged_in(network), blamed) {
-        Verdict::Admitted => {}
-        Verdict::AdmittedByEviction => node.metrics.connections_evicted.add(1),
-        Verdict::Refused => {
-            node.holders.leave(holder);
+        AcceptDecision::Admitted => {}
+        AcceptDecision::AdmittedByEviction => node.metrics.connections_evicted.add(1),
+        AcceptDecision::Refused => {
+            node.mailboxes.leave(connection);
             node.metrics.connections_refused.add(1);
             return None;
         }
@@ -155,7 +155,7 @@ fn admit<S: Session>(
     let requires_credentials =
         node.logins.implicit_user(&node.catalog.load().access, peer.ip(), &endpoint.login).is_none();
     let client = Peer {
-        holder,
+        connection,
         address: peer.ip(),
         port: peer.port(),
         local_port: local.port(),
@@ -177,8 +177,9 @@ fn admit<S: Session>(
 /// Pays for a new connection. When memory is short, the connection takes the place of a silent connection.
 fn reserve<S: Session>(shared: &Shared, endpoint: &Endpoint, charge: &mut Charge, blamed: Option<IpAddr>) -> bool {
     let bytes = size_of::<Driver<S>>() + CONNECTION_BYTES + endpoint.tls.as_ref().map_or(0, |_| TLS_BYTES);
-    let is_short = shared.sessions.stranger_excess_bytes() > 0 || !charge.memory().has_room(Size::Small, bytes);
-    if is_short && shared.admission.make_room(blamed, shared.sessions.setting()).is_some() {
+    let is_short =
+        shared.sessions.unauthenticated_excess_bytes() > 0 || !charge.memory().has_capacity(Size::Small, bytes);
+    if is_short && shared.admission.free_capacity(blamed, shared.sessions.setting()).is_some() {
         shared.node.metrics.connections_evicted.add(1);
         charge.resize(bytes);
     }

@@ -4,8 +4,8 @@
 //! Owns: the counts, and the choice of the connection to evict.
 //! Must not know: sockets.
 //!
-//! At a limit, a *silent* connection, which has no login, is evicted. Strangers therefore cannot lock out real
-//! clients. The oldest goes first; an address that holds much evicts its own connections.
+//! At a limit, a *silent* connection, which has no login, is evicted. Unauthenticated clients therefore cannot lock out
+//! real clients. The oldest goes first; an address that holds much evicts its own connections.
 //!
 //! The same limits refuse a client at its login (`access/connection_limits.rs`), where its protocol can say why.
 //! `SPARE_COUNT` sockets beyond the logged-in connections keep that answer possible on a full node.
@@ -22,7 +22,7 @@ pub const SPARE_COUNT: usize = 16;
 
 /// The outcome for a new connection.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcceptDecision {
     Admitted,
     /// Admitted by evicting a silent connection.
     AdmittedByEviction,
@@ -77,7 +77,7 @@ struct Candidate {
 impl Candidate {
     /// `None` after the connection's login or end.
     fn if_silent(&self) -> Option<Entrant> {
-        let mailbox = self.memory.is_stranger().then(|| self.mailbox.upgrade())??;
+        let mailbox = self.memory.is_unauthenticated().then(|| self.mailbox.upgrade())??;
         Some(Entrant { network: self.network, mailbox, memory: self.memory.clone() })
     }
 }
@@ -146,7 +146,7 @@ impl Admission {
     /// Admits or refuses a connection. Call `leave` once for each admitted connection.
     ///
     /// `logged_in` counts the connections that have a login. `blamed` is an address that evicts its own connections.
-    pub fn enter(&self, entrant: &Entrant, logged_in: Counts, blamed: Option<IpAddr>) -> Verdict {
+    pub fn enter(&self, entrant: &Entrant, logged_in: Counts, blamed: Option<IpAddr>) -> AcceptDecision {
         let mut inner = self.inner.lock();
         let address_count = inner.by_address.get(&entrant.network).map_or(0, |of_address| of_address.count);
         let at_limit = if address_count >= inner.limits.of_address.max(logged_in.of_address + SPARE_COUNT) {
@@ -165,20 +165,20 @@ impl Admission {
         }
         drop(inner);
         match at_limit {
-            None => Verdict::Admitted,
+            None => AcceptDecision::Admitted,
             Some((setting, Some(evicted))) => {
                 evicted.evict(setting);
-                Verdict::AdmittedByEviction
+                AcceptDecision::AdmittedByEviction
             }
             Some((setting, None)) => {
                 entrant.memory.refused("a connection", setting, "refused: the limit of connections is reached");
-                Verdict::Refused
+                AcceptDecision::Refused
             }
         }
     }
 
     /// Evicts one silent connection, if possible from `blamed`. Returns the memory that the connection will free.
-    pub fn make_room(&self, blamed: Option<IpAddr>, setting: &'static str) -> Option<usize> {
+    pub fn free_capacity(&self, blamed: Option<IpAddr>, setting: &'static str) -> Option<usize> {
         let evicted = self.inner.lock().pop_preferring(blamed)?;
         let bytes = evicted.memory.bytes();
         evicted.evict(setting);
@@ -206,7 +206,7 @@ mod tests {
         Entrant { network: IpAddr::from([127, 0, 0, last]), mailbox, memory: ClientMemory::default() }
     }
 
-    fn enter(admission: &Admission, last: u8) -> (Verdict, Entrant) {
+    fn enter(admission: &Admission, last: u8) -> (AcceptDecision, Entrant) {
         let entrant = entrant(last);
         (admission.enter(&entrant, Counts::default(), None), entrant)
     }
@@ -220,22 +220,22 @@ mod tests {
     }
 
     #[test]
-    fn silent_connections_make_room_and_talking_ones_do_not() {
+    fn silent_connections_make_capacity_and_talking_ones_do_not() {
         let admission = Admission::new(Counts { total: 20, of_address: 100 });
         let talking = fill(&admission, 1, 18);
         let (_, second) = enter(&admission, 1);
         let (_, third) = enter(&admission, 2);
         let (verdict, fourth) = enter(&admission, 3);
-        assert_eq!(verdict, Verdict::AdmittedByEviction);
+        assert_eq!(verdict, AcceptDecision::AdmittedByEviction);
         let released = [&talking[0], &second, &third].map(|one| one.mailbox.is_released());
         assert_eq!(released, [false, true, false], "the oldest silent connection is evicted");
         log_in(&third);
         log_in(&fourth);
-        assert_eq!(enter(&admission, 4).0, Verdict::Refused);
+        assert_eq!(enter(&admission, 4).0, AcceptDecision::Refused);
         admission.leave(&second);
-        assert_eq!(enter(&admission, 4).0, Verdict::Refused, "an evicted connection is not subtracted twice");
+        assert_eq!(enter(&admission, 4).0, AcceptDecision::Refused, "an evicted connection is not subtracted twice");
         admission.leave(&talking[0]);
-        assert_eq!(enter(&admission, 4).0, Verdict::Admitted);
+        assert_eq!(enter(&admission, 4).0, AcceptDecision::Admitted);
     }
 
     #[test]
@@ -252,8 +252,8 @@ mod tests {
         let admission = Admission::new(Counts { total: 100, of_address: 20 });
         let (_, other) = enter(&admission, 2);
         fill(&admission, 1, 20);
-        assert_eq!(enter(&admission, 1).0, Verdict::Refused);
-        assert_eq!(enter(&admission, 2).0, Verdict::Admitted);
+        assert_eq!(enter(&admission, 1).0, AcceptDecision::Refused);
+        assert_eq!(enter(&admission, 2).0, AcceptDecision::Admitted);
         assert!(!other.mailbox.is_released());
     }
 
@@ -262,7 +262,7 @@ mod tests {
         let admission = Admission::new(Counts { total: 20, of_address: 20 });
         let (_, oldest) = enter(&admission, 2);
         for flooder in (0..100).map(|_| entrant(1)) {
-            assert_ne!(admission.enter(&flooder, Counts::default(), Some(flooder.network)), Verdict::Refused);
+            assert_ne!(admission.enter(&flooder, Counts::default(), Some(flooder.network)), AcceptDecision::Refused);
         }
         assert!(!oldest.mailbox.is_released());
     }
@@ -272,8 +272,8 @@ mod tests {
         let full = Counts { total: 20, of_address: 20 };
         let admission = Admission::new(full);
         fill(&admission, 1, 20);
-        assert!((0..SPARE_COUNT).all(|_| admission.enter(&entrant(1), full, None) == Verdict::Admitted));
-        assert_eq!(admission.enter(&entrant(1), full, None), Verdict::AdmittedByEviction);
+        assert!((0..SPARE_COUNT).all(|_| admission.enter(&entrant(1), full, None) == AcceptDecision::Admitted));
+        assert_eq!(admission.enter(&entrant(1), full, None), AcceptDecision::AdmittedByEviction);
     }
 
     #[test]
@@ -281,7 +281,7 @@ mod tests {
         let admission = Admission::new(Counts { total: 10, of_address: 10 });
         for _ in 0..10_000 {
             let (verdict, entrant) = enter(&admission, 1);
-            assert_eq!(verdict, Verdict::Admitted);
+            assert_eq!(verdict, AcceptDecision::Admitted);
             admission.leave(&entrant);
         }
         let inner = admission.inner.lock();

@@ -46,7 +46,7 @@ impl BusyPoll {
     }
 
     #[inline]
-    pub fn note_work(&self) {
+    pub fn track_work(&self) {
         self.has_worked.store(true, Relaxed);
     }
 
@@ -97,7 +97,7 @@ mod tests {
         let start = Instant::now();
         let us = Duration::from_micros;
         let goes_on = |now_us, busy_us| poll.goes_on(|| (start + us(now_us), us(busy_us)));
-        poll.note_work();
+        poll.track_work();
         assert!(!goes_on(0, 0), "polling is off by default");
 
         let allowed = sched_getaffinity(None).unwrap();
@@ -115,7 +115,7 @@ mod tests {
         assert!(matches!(own[..], [processor] if allowed.is_set(processor)), "{own:?}");
 
         assert_eq!([goes_on(100, 0), goes_on(101, 30), goes_on(149, 40), goes_on(150, 41)], [true, true, true, false]);
-        poll.note_work();
+        poll.track_work();
         assert!(goes_on(900, 500));
         assert_eq!(poll.rests(), Rests { count: 2, time: us(11) });
     }

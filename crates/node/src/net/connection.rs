@@ -17,12 +17,12 @@
 //! - The task yields when its turn is spent. Steps, received bytes and the session's expansions all count as work.
 //!   `long_steps.rs` shares the time of the work that nobody has counted.
 //! - Requests can expand beyond the budget. Their owner's connections then parse only when they could read.
-//! - A panic ends only this connection. The driver counts the panic and tells the shards that the holder is gone.
+//! - A panic ends only this connection. The driver counts the panic and tells the shards that the connection is gone.
 
 use crate::net::driver::Driver;
 use crate::net::fetch_memory;
 use crate::net::input::{Allocation, Unfinished};
-use crate::net::long_steps::{self, Line};
+use crate::net::long_steps::{self, StepQueue};
 use crate::net::mailbox::ConnectionMail;
 use crate::net::proxy_header;
 use crate::net::request_memory::{self, Held, Share};
@@ -52,7 +52,7 @@ use tokio::time::Sleep;
 const READ_BYTES_MIN: usize = 16 * 1024;
 const READ_BYTES_MAX: usize = 512 * 1024;
 /// Buffers per `writev`.
-const PIECES_MAX: usize = 64;
+const CHUNKS_MAX: usize = 64;
 /// Bytes to write before yielding. The socket would accept 4 MiB, but that copy delays other requests by over a
 /// millisecond. At 256 KiB, the extra client wakeups make a replay cost 20% more CPU.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
@@ -69,11 +69,11 @@ const FAR_AWAY: Duration = Duration::from_secs(3600);
 /// While others wait for memory, a connection that holds some must transfer half of it in this time.
 const HOLD_US_MAX: u64 = 5_000_000;
 /// The same time before the login. A first send that waits behind a flood then still meets a client's timeout.
-const STRANGER_HOLD_US_MAX: u64 = 2_000_000;
+const UNAUTHENTICATED_HOLD_US_MAX: u64 = 2_000_000;
 /// While others wait, a request may stay outside the budget for this many times the limit above.
 const PRIVILEGED_HOLDS_MAX: u8 = 3;
 /// The time for one request of a peer that is no client yet.
-const STRANGER_REQUEST_US_MAX: u64 = 30_000_000;
+const UNAUTHENTICATED_REQUEST_US_MAX: u64 = 30_000_000;
 
 /// The work of one pass through the loop, so that a turn has at most 64 steps.
 const STEP_WORK_BYTES: usize = 16 * 1024;
@@ -140,7 +140,7 @@ pub struct Connection<S: Stream> {
     /// The session stopped parsing because of backpressure, so `input` may hold complete requests.
     input_held: bool,
     /// The connection has requests to work on, and its owner has overdrawn the request memory.
-    lacks_room: bool,
+    lacks_capacity: bool,
     /// The client has shut down its sending side.
     input_ended: bool,
     output: VecDeque<Bytes>,
@@ -202,7 +202,7 @@ impl<S: Stream> Connection<S> {
             read_bytes: READ_BYTES_MIN,
             input_fresh: false,
             input_held: false,
-            lacks_room: false,
+            lacks_capacity: false,
             input_ended: false,
             output: VecDeque::new(),
             output_bytes: 0,
@@ -272,10 +272,10 @@ impl<S: Stream> Connection<S> {
             }
             let now = self.node.clock.now();
             self.take_deliveries(now);
-            self.lacks_room = self.share.is_overdrawn() && self.has_requests() && !self.share.may_expand();
+            self.lacks_capacity = self.share.is_overdrawn() && self.has_requests() && !self.share.may_expand();
             self.take_input(now);
-            if !self.lacks_room {
-                self.driver.answer_questions(now);
+            if !self.lacks_capacity {
+                self.driver.answer_requests(now);
             }
             let has_read = read_work_bytes > 0;
             let is_short_read = has_read && read_work_bytes < READ_BYTES_MIN;
@@ -332,10 +332,10 @@ impl<S: Stream> Connection<S> {
                 Event::Delivered | Event::Writable => {}
                 Event::Read(Ok(0)) => self.input_ended = true,
                 Event::Read(Ok(count)) => {
-                    self.note_read(count);
+                    self.track_read(count);
                     self.open_sealed();
                     self.open_frames(old_bytes);
-                    self.allocation.note(&self.input);
+                    self.allocation.track(&self.input);
                     read_work_bytes = count + FRAMING_WORK_BYTES * (old_bytes + count).saturating_sub(self.input.len());
                 }
                 Event::Read(Err(error)) => return Outcome::Ended(End::Socket(error)),
@@ -349,9 +349,9 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    fn owners_line(&mut self) -> Option<Arc<Line>> {
-        let long_steps = self.node.loops.long_steps().filter(|steps| steps.has_lines())?;
-        long_steps.line(&self.driver.owner(), self.node.clock.mono_us()).inspect(|_| self.excuse_client())
+    fn owners_line(&mut self) -> Option<Arc<StepQueue>> {
+        let long_steps = self.node.loops.long_steps().filter(|steps| steps.has_wait_queues())?;
+        long_steps.wait_queue(&self.driver.owner(), self.node.clock.mono_us()).inspect(|_| self.excuse_client())
     }
 
     fn charge_step(&self, began: Now) {
@@ -359,7 +359,7 @@ impl<S: Stream> Connection<S> {
         if ended_us - began.mono_us >= long_steps::LONG_US
             && let Some(long_steps) = self.node.loops.long_steps()
         {
-            round::note_long_work(ended_us);
+            round::track_long_work(ended_us);
             long_steps.charge(self.driver.owner(), began.mono_us, ended_us);
         }
     }
@@ -398,7 +398,7 @@ impl<S: Stream> Connection<S> {
     fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
         if let ConnectionMail::Reply(_, reply) = &mail {
             self.unanswered = self.unanswered.saturating_sub(1);
-            if let Some(took_us) = self.unsent.note_reply(now.mono_us, reply) {
+            if let Some(took_us) = self.unsent.track_reply(now.mono_us, reply) {
                 self.node.metrics.fetch_read.add_us(took_us);
             }
         }
@@ -409,7 +409,7 @@ impl<S: Stream> Connection<S> {
     fn may_take_input(&self) -> bool {
         self.closing.is_none()
             && !self.finishing
-            && !self.lacks_room
+            && !self.lacks_capacity
             && self.output_bytes <= self.bounds.output_bytes_max
             && self.driver.wants_input()
     }
@@ -444,7 +444,7 @@ impl<S: Stream> Connection<S> {
         let layer_bytes = self.websocket.as_ref().map_or(0, |websocket| websocket.held_bytes())
             + self.tls.as_ref().map_or(0, |tls| tls.held_bytes());
         let buffered_bytes = self.input.len() + layer_bytes;
-        self.unfinished.note(now.mono_us, buffered_bytes + session.unfinished_bytes());
+        self.unfinished.track(now.mono_us, buffered_bytes + session.unfinished_bytes());
         let spare_bytes = self.allocation.spare_bytes(&self.input);
         let waiting_bytes = self.driver.held_input_bytes().unwrap_or(0) + self.driver.flow.parked_bytes();
         let input_bytes = buffered_bytes + session.arriving_bytes() + waiting_bytes;
@@ -477,7 +477,7 @@ impl<S: Stream> Connection<S> {
     fn send_commands(&mut self, now: Now) {
         while let Some(submission) = self.driver.poll_command(now) {
             self.unanswered += usize::from(submission.command.is_answered());
-            self.unsent.note_command(now.mono_us, &submission.command);
+            self.unsent.track_command(now.mono_us, &submission.command);
             self.driver.submit(submission);
         }
         self.driver.flush(now);
@@ -492,20 +492,20 @@ impl<S: Stream> Connection<S> {
             if self.output_is_ahead {
                 break;
             }
-            let Some(piece) = self.driver.session.poll_output(now) else { break };
-            if piece.is_empty() {
+            let Some(chunk) = self.driver.session.poll_output(now) else { break };
+            if chunk.is_empty() {
                 continue;
             }
-            match self.websocket.as_ref().map(|websocket| websocket.header(piece.len())) {
-                None => self.put_plain(now, piece),
-                Some(Some(header)) => [header.into(), piece].into_iter().for_each(|piece| self.put_plain(now, piece)),
+            match self.websocket.as_ref().map(|websocket| websocket.header(chunk.len())) {
+                None => self.put_plain(now, chunk),
+                Some(Some(header)) => [header.into(), chunk].into_iter().for_each(|chunk| self.put_plain(now, chunk)),
                 // No data may follow a Close frame.
                 Some(None) => {}
             }
         }
         let has_arrivals = self.driver.fetches.arrived_bytes() > 0;
         let grown_to = Some(self.output_bytes);
-        self.unsent.note_collected(self.driver.session.held_bytes(), has_arrivals, grown_to.filter(|to| *to > before));
+        self.unsent.track_collected(self.driver.session.held_bytes(), has_arrivals, grown_to.filter(|to| *to > before));
         self.driver.report(now);
         if self.is_probed && self.driver.session.may_sleep() {
             // A socket that refuses the change has failed, and the next read reports that.
@@ -515,33 +515,33 @@ impl<S: Stream> Connection<S> {
         self.output_bytes > before
     }
 
-    fn put_output(&mut self, now: Now, piece: Bytes) {
+    fn put_output(&mut self, now: Now, chunk: Bytes) {
         if self.output.is_empty() {
             self.output_moved_us = now.mono_us;
         }
-        self.output_bytes += piece.len();
-        self.output.push_back(piece);
+        self.output_bytes += chunk.len();
+        self.output.push_back(chunk);
     }
 
     /// Queues plaintext, through TLS if the connection has TLS.
-    fn put_plain(&mut self, now: Now, piece: Bytes) {
+    fn put_plain(&mut self, now: Now, chunk: Bytes) {
         match &mut self.tls {
-            None => self.put_output(now, piece),
-            // `write` seals the piece later, so the client decrypts the start of a response while the rest is sealed.
+            None => self.put_output(now, chunk),
+            // `write` seals the chunk later, so the client decrypts the start of a response while the rest is sealed.
             Some(tls) if tls.is_established() => {
                 tls.unsealed_count += 1;
-                self.put_output(now, piece);
+                self.put_output(now, chunk);
             }
             Some(tls) => {
-                tls.seal(&piece);
+                tls.seal(&chunk);
                 self.put_sealed(now);
             }
         }
     }
 
     fn put_websocket_reply(&mut self, now: Now) {
-        let has_room = self.output_bytes < S::OUTPUT_AHEAD_BYTES_MAX;
-        if let Some(reply) = self.websocket.as_mut().and_then(|websocket| websocket.take_reply(has_room)) {
+        let has_capacity = self.output_bytes < S::OUTPUT_AHEAD_BYTES_MAX;
+        if let Some(reply) = self.websocket.as_mut().and_then(|websocket| websocket.take_reply(has_capacity)) {
             self.put_plain(now, reply);
         }
     }
@@ -576,12 +576,12 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Queues pending TLS records before the pieces that are not sealed yet.
+    /// Queues pending TLS records before the chunks that are not sealed yet.
     fn put_sealed(&mut self, now: Now) {
         let Some(tls) = &mut self.tls else { return };
-        if let Some(piece) = tls.take() {
+        if let Some(chunk) = tls.take() {
             let at = self.output.len() - tls.unsealed_count;
-            self.put_output(now, piece);
+            self.put_output(now, chunk);
             self.output.make_contiguous()[at..].rotate_right(1);
         }
     }
@@ -636,25 +636,25 @@ impl<S: Stream> Connection<S> {
 
     /// Writes up to `WRITE_BYTES_MAX`. Returns `false` if the socket would block.
     fn write(&mut self, now: Now) -> io::Result<bool> {
-        let mut room = WRITE_BYTES_MAX;
+        let mut capacity = WRITE_BYTES_MAX;
         let mut all_taken = true;
-        while !self.output.is_empty() && room > 0 {
-            let mut ready_count = PIECES_MAX;
+        while !self.output.is_empty() && capacity > 0 {
+            let mut ready_count = CHUNKS_MAX;
             if let Some(tls) = &mut self.tls {
                 if tls.unsealed_count == self.output.len() {
                     tls.seal_next((&mut self.output, &mut self.output_bytes), SEALED_AHEAD_BYTES)?;
                 }
                 ready_count = self.output.len() - tls.unsealed_count;
             }
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
-            let count = offer(&mut slices, &self.output, room).min(ready_count);
+            let mut slices = [IoSlice::new(&[]); CHUNKS_MAX];
+            let count = offer(&mut slices, &self.output, capacity).min(ready_count);
             match self.stream.try_write_vectored(&slices[..count]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.driver.note_sent(written);
+                    self.driver.track_sent(written);
                     self.output_moved_us = now.mono_us;
-                    self.note_written(written);
-                    room -= written;
+                    self.track_written(written);
+                    capacity -= written;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     all_taken = false;
@@ -664,7 +664,7 @@ impl<S: Stream> Connection<S> {
                 Err(error) => return Err(error),
             }
         }
-        // The goodbyes of TLS and WebSocket are pieces too, and would make the session's last piece look unsent.
+        // The goodbyes of TLS and WebSocket are chunks too, and would make the session's last chunk look unsent.
         if self.closing.is_none() || self.output.is_empty() {
             self.driver.session.handle_sent(self.output.len());
         }
@@ -688,7 +688,7 @@ impl<S: Stream> Connection<S> {
                 self.expel(now, fetch_memory::SETTING, "one answer needs more than the whole fetch memory".to_owned());
             }
         }
-        self.driver.settle_fetches(self.unsent.settle(now.mono_us), self.unsent.appetite());
+        self.driver.settle_fetches(self.unsent.settle(now.mono_us), self.unsent.readiness());
     }
 
     fn start_window(&mut self, now: Now) {
@@ -696,7 +696,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn window_end_us(&self) -> Option<u64> {
-        let hold_us = if self.driver.memory().is_stranger() { STRANGER_HOLD_US_MAX } else { HOLD_US_MAX };
+        let hold_us = if self.driver.memory().is_unauthenticated() { UNAUTHENTICATED_HOLD_US_MAX } else { HOLD_US_MAX };
         self.moved_since_us.map(|since_us| since_us + hold_us)
     }
 
@@ -708,19 +708,19 @@ impl<S: Stream> Connection<S> {
         self.privileged_holds = if is_wanted && lingers { self.privileged_holds + 1 } else { 0 };
         let output_bytes = self.output_bytes - self.unsent.leaving_bytes();
         // A client that waits for the broker is not stalling.
-        let owed_bytes = match (self.read_held, self.unanswered) {
+        let pending_bytes = match (self.read_held, self.unanswered) {
             (true, _) => output_bytes,
             (false, 0) => self.share.live_bytes(),
             (false, _) => output_bytes + self.unfinished.bytes(),
         };
-        is_wanted && (self.moved_bytes < owed_bytes / 2 || self.privileged_holds >= PRIVILEGED_HOLDS_MAX)
+        is_wanted && (self.moved_bytes < pending_bytes / 2 || self.privileged_holds >= PRIVILEGED_HOLDS_MAX)
     }
 
     fn request_end_us(&self) -> Option<u64> {
         let since_us = self.unfinished.since_us()?;
         let us_max = self.node.settings.request_us_max();
         let is_client = self.driver.session.is_established();
-        Some(since_us.saturating_add(if is_client { us_max } else { us_max.min(STRANGER_REQUEST_US_MAX) }))
+        Some(since_us.saturating_add(if is_client { us_max } else { us_max.min(UNAUTHENTICATED_REQUEST_US_MAX) }))
     }
 
     /// Closes the connection at once, because the client has broken the limit in `setting`.
@@ -729,17 +729,17 @@ impl<S: Stream> Connection<S> {
         self.closing = Some((End::Fault(reason), now.mono_us));
     }
 
-    fn note_written(&mut self, mut count: usize) {
+    fn track_written(&mut self, mut count: usize) {
         self.output_bytes -= count;
         self.moved_bytes += count;
         while count > 0 {
-            let Some(piece) = self.output.front_mut() else { return };
-            self.unsent.note_written(count.min(piece.len()), count >= piece.len());
-            if count < piece.len() {
-                piece.advance(count);
+            let Some(chunk) = self.output.front_mut() else { return };
+            self.unsent.track_written(count.min(chunk.len()), count >= chunk.len());
+            if count < chunk.len() {
+                chunk.advance(count);
                 return;
             }
-            count -= piece.len();
+            count -= chunk.len();
             self.output.pop_front();
         }
     }
@@ -770,8 +770,11 @@ impl<S: Stream> Connection<S> {
 
     /// A reply ends this wait, so the connection need not poll.
     fn has_backlog(&self) -> bool {
-        let holder = self.driver.session.ctx().holder;
-        self.node.forwarding.get().is_some_and(|forwarding| !self.driver.is_hurried() && forwarding.must_pause(holder))
+        let connection = self.driver.session.ctx().connection;
+        self.node
+            .forwarding
+            .get()
+            .is_some_and(|forwarding| !self.driver.is_hurried() && forwarding.must_pause(connection))
     }
 
     fn next_timeout_us(&self) -> u64 {
@@ -818,8 +821,8 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    fn note_read(&mut self, count: usize) {
-        self.driver.note_received(count);
+    fn track_read(&mut self, count: usize) {
+        self.driver.track_received(count);
         self.input_fresh = true;
         self.moved_bytes += count;
         if count >= self.read_bytes {
@@ -846,10 +849,10 @@ impl<S: Stream> Connection<S> {
         if !wants_read {
             self.excuse_client();
         }
-        let is_limited = self.driver.is_limited() || self.driver.memory().is_stranger();
+        let is_limited = self.driver.is_limited() || self.driver.memory().is_unauthenticated();
         let step_bytes = if is_limited { READ_BYTES_MIN } else { 2 * READ_BYTES_MAX };
         let wants_write = !self.output.is_empty();
-        let wants_room = self.lacks_room;
+        let wants_capacity = self.lacks_capacity;
         let Connection { driver, stream, tls, sealed, share, input, stop_seen, read_bytes, read_held, .. } = self;
         let input = if tls.is_some() { sealed } else { input };
         poll_fn(|context| {
@@ -863,7 +866,7 @@ impl<S: Stream> Connection<S> {
                     Poll::Pending => {}
                 }
             }
-            if wants_room && share.may_read(context) > 0 {
+            if wants_capacity && share.may_read(context) > 0 {
                 return Poll::Ready(Event::Delivered);
             }
             if wants_read {
@@ -873,8 +876,8 @@ impl<S: Stream> Connection<S> {
                         *read_held |= most == 0;
                         if most > 0 {
                             input.reserve((*read_bytes).min(most));
-                            let mut room = input.limit(most);
-                            let read = pin!(stream.read_buf(&mut room));
+                            let mut capacity = input.limit(most);
+                            let read = pin!(stream.read_buf(&mut capacity));
                             if let Poll::Ready(outcome) = read.poll(context) {
                                 return Poll::Ready(Event::Read(outcome));
                             }
@@ -899,16 +902,16 @@ impl<S: Stream> Connection<S> {
     }
 }
 
-/// Fills `slices` with up to `room` bytes from the front of `output`. Returns the number of slices used.
-fn offer<'a>(slices: &mut [IoSlice<'a>], output: &'a VecDeque<Bytes>, mut room: usize) -> usize {
+/// Fills `slices` with up to `capacity` bytes from the front of `output`. Returns the number of slices used.
+fn offer<'a>(slices: &mut [IoSlice<'a>], output: &'a VecDeque<Bytes>, mut capacity: usize) -> usize {
     let mut count = 0;
-    for (slice, piece) in slices.iter_mut().zip(output) {
-        if room == 0 {
+    for (slice, chunk) in slices.iter_mut().zip(output) {
+        if capacity == 0 {
             break;
         }
-        let piece = &piece[..piece.len().min(room)];
-        *slice = IoSlice::new(piece);
-        room -= piece.len();
+        let chunk = &chunk[..chunk.len().min(capacity)];
+        *slice = IoSlice::new(chunk);
+        capacity -= chunk.len();
         count += 1;
     }
     count
@@ -936,10 +939,10 @@ mod tests {
             let mut left: Vec<u8> = (0..sizes.iter().sum::<usize>()).map(|index| (index / 3) as u8).collect();
             let mut whole = Bytes::from(left.clone());
             let output: VecDeque<Bytes> = sizes.iter().map(|size| whole.split_to(*size)).collect();
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
+            let mut slices = [IoSlice::new(&[]); CHUNKS_MAX];
             let count = offer(&mut slices, &output, WRITE_BYTES_MAX);
             let offered: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect();
-            let most: usize = sizes.iter().take(PIECES_MAX).sum();
+            let most: usize = sizes.iter().take(CHUNKS_MAX).sum();
             assert_eq!(offered.len(), most.min(WRITE_BYTES_MAX), "{sizes:?}");
             left.truncate(offered.len());
             assert_eq!(offered, left, "in order, and nothing is left out");

@@ -5,8 +5,9 @@
 //! Must not know: any protocol, or the cause of a delay.
 //!
 //! A connection is *hurried* while its latest publish has had a wait. The driver goes on reading from such a
-//! connection. Its publishes wait here without a charge, and leave in order or with a refusal. Only the cell knows the
-//! wait of a route, so the line asks with a probe. One publish without a wait ends the hurry, and the reading pauses.
+//! connection. Its publishes wait here without a charge, and leave in order or with a refusal. Only the home shard
+//! knows the wait of a route, so the line asks with a probe.
+//! One publish without a wait ends the hurry, and the reading pauses.
 //!
 //! Invariants:
 //! 1. A refused publish reaches no shard, and adds to no debt.
@@ -17,15 +18,15 @@
 use contract::Submission;
 use kernel::api::command::{Condition, Publish};
 use kernel::api::error::PublishError;
-use kernel::api::query::Survey;
+use kernel::api::query::QueueQuery;
 use kernel::limits::backpressure::batch_bytes;
 use kernel::limits::overload::{self, Probe};
 use kernel::{Command, Reply};
-use model::{PartitionId, ProducerEpoch, ProducerId, Ticket};
+use model::{PartitionId, ProducerEpoch, ProducerId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Probes count their tickets up from this number, below those of `fetches.rs` and above those of any session.
-const TICKET_MIN: u64 = u64::MAX - (1 << 49);
+/// Probes count their request ids up from this number, below those of `fetches.rs` and above those of any session.
+const REQUEST_ID_MIN: u64 = u64::MAX - (1 << 49);
 const LINE_BYTES_MAX: usize = 1024 * 1024;
 const COMMAND_OVERHEAD_BYTES: usize = 256;
 const GAPS_MAX: usize = 4_096;
@@ -53,7 +54,7 @@ pub struct Deadlines {
     /// A shard is lost, so every command must leave now.
     is_flushing: bool,
     is_window_full: bool,
-    refusals: VecDeque<(Ticket, Reply)>,
+    refusals: VecDeque<(RequestId, Reply)>,
     refused_us: u64,
     gaps: BTreeMap<(PartitionId, ProducerId), Gap>,
     /// The next search for gaps that are too old.
@@ -81,7 +82,7 @@ struct Waiting {
 enum Limit {
     /// The command carries no records.
     Irrelevant,
-    /// Only the cell knows the wait.
+    /// Only the home shard knows the wait.
     Unknown,
     Forever,
     Until(u64),
@@ -105,7 +106,7 @@ pub enum Next {
     /// Pass the command to the meter. `has_read_on` says that no pause has stood in for the wait of its records.
     Charge { submission: Submission, has_read_on: bool },
     /// Give the session this reply.
-    Refuse(Ticket, Reply),
+    Refuse(RequestId, Reply),
 }
 
 fn publish_of(command: &Command) -> Option<&Publish> {
@@ -126,13 +127,13 @@ fn weight_bytes(command: &Command) -> usize {
 }
 
 /// Sequence numbers wrap at 2^31.
-fn follows(sequence: i32, earlier: i32) -> bool {
+fn continues(sequence: i32, earlier: i32) -> bool {
     (1..1 << 30).contains(&(sequence.wrapping_sub(earlier) & i32::MAX))
 }
 
 fn probe(number: u64, Submission { shard, ctx, command, .. }: &Submission) -> Submission {
-    let command = Command::Survey(Survey::Wait(Box::new(Probe::of(command))));
-    Submission { shard: *shard, ctx: ctx.clone(), ticket: Ticket(TICKET_MIN + number), command }
+    let command = Command::DescribeQueues(QueueQuery::Wait(Box::new(Probe::of(command))));
+    Submission { shard: *shard, ctx: ctx.clone(), request_id: RequestId(REQUEST_ID_MIN + number), command }
 }
 
 impl Deadlines {
@@ -199,8 +200,8 @@ impl Deadlines {
     }
 
     /// Takes the answer to a probe. Returns false for any other reply.
-    pub fn take_answer(&mut self, Ticket(ticket): Ticket, reply: &Reply) -> bool {
-        let Some(number) = ticket.checked_sub(TICKET_MIN).filter(|number| *number < self.probed_number) else {
+    pub fn take_answer(&mut self, RequestId(request_id): RequestId, reply: &Reply) -> bool {
+        let Some(number) = request_id.checked_sub(REQUEST_ID_MIN).filter(|number| *number < self.probed_number) else {
             return false;
         };
         let wait_ms = if let Reply::Done(Ok(wait_ms)) = reply { *wait_ms } else { overload::FOREVER };
@@ -224,9 +225,9 @@ impl Deadlines {
         self.is_window_full = delay.is_window_full && self.is_hurried;
         // Each pass removes a command or returns.
         loop {
-            if let Some((ticket, reply)) = self.refusals.pop_front() {
+            if let Some((request_id, reply)) = self.refusals.pop_front() {
                 self.refused_us = now_us;
-                return Some(Next::Refuse(ticket, reply));
+                return Some(Next::Refuse(request_id, reply));
             }
             let Some(front) = self.line.front() else {
                 (self.is_flushing, self.earliest_us) = (false, None);
@@ -264,7 +265,7 @@ impl Deadlines {
         self.bytes -= weight_bytes(&submission.command);
         if let Some(expected) = self.gap_before(&submission.command) {
             let reply = Reply::Published(Err(PublishError::OutOfSequence { expected }));
-            self.refusals.push_back((submission.ticket, reply));
+            self.refusals.push_back((submission.request_id, reply));
             return None;
         }
         if self.is_flushing {
@@ -308,12 +309,12 @@ impl Deadlines {
                 let sequence = header.base_sequence;
                 let refused = Gap { epoch, sequence, since_us: earliest_start_us };
                 let first = self.gaps.entry((publish.partition, header.producer_id)).or_insert(refused);
-                if first.epoch < epoch || (first.epoch == epoch && !follows(sequence, first.sequence)) {
+                if first.epoch < epoch || (first.epoch == epoch && !continues(sequence, first.sequence)) {
                     *first = refused;
                 }
             }
             self.bytes -= weight_bytes(&submission.command);
-            self.refusals.push_back((submission.ticket, overload::refusal(&submission.command)));
+            self.refusals.push_back((submission.request_id, overload::refusal(&submission.command)));
             waiting.submission = None;
         }
         true
@@ -328,7 +329,7 @@ impl Deadlines {
         if header.producer_epoch > epoch || (header.producer_epoch, header.base_sequence) == (epoch, sequence) {
             self.gaps.remove(&producer);
         }
-        (header.producer_epoch == epoch && follows(header.base_sequence, sequence)).then_some(sequence)
+        (header.producer_epoch == epoch && continues(header.base_sequence, sequence)).then_some(sequence)
     }
 }
 
@@ -338,14 +339,14 @@ mod tests {
     use kernel::api::origin::Origin;
     use kernel::api::queue::{Promise, Route};
     use model::batch::{NewRecord, Numbering, build};
-    use model::{HolderId, ShardId};
+    use model::{ConnectionId, ShardId};
     use std::sync::Arc;
 
     const MS: u64 = 1_000;
 
-    fn submission(ticket: u64, command: Command) -> Submission {
-        let ctx = Arc::new(contract::login::nobody(HolderId(1)));
-        Submission { shard: ShardId::META, ctx, ticket: Ticket(ticket), command }
+    fn submission(request_id: u64, command: Command) -> Submission {
+        let ctx = Arc::new(contract::login::nobody(ConnectionId(1)));
+        Submission { shard: ShardId::META, ctx, request_id: RequestId(request_id), command }
     }
 
     fn batch(sequence: i32, wait_ms: u32) -> Submission {
@@ -358,23 +359,23 @@ mod tests {
             origin: Origin::VERBATIM,
             feeds_queues: false,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         submission(sequence as u64, overload::publish_within(publish, Some(wait_ms)))
     }
 
-    fn route(ticket: u64) -> Submission {
+    fn route(request_id: u64) -> Submission {
         let batch = build(&[NewRecord::default()], Numbering::NONE);
         let route = Route { promise: Promise::Answer, ..Route::plain("".into(), Vec::new(), batch, Origin::COPIED) };
-        submission(ticket, Command::Route(Box::new(route)))
+        submission(request_id, Command::Route(Box::new(route)))
     }
 
     fn actions(line: &mut Deadlines, now_us: u64, delay: Delay) -> Vec<String> {
         let told = |next| match next {
-            Next::Submit(probe) => format!("probe {}", probe.ticket.0 - TICKET_MIN),
-            Next::Charge { submission, .. } => format!("charge {}", submission.ticket.0),
-            Next::Refuse(ticket, reply) if overload::is_refusal(&reply) => format!("refuse {}", ticket.0),
-            Next::Refuse(ticket, _) => format!("gap {}", ticket.0),
+            Next::Submit(probe) => format!("probe {}", probe.request_id.0 - REQUEST_ID_MIN),
+            Next::Charge { submission, .. } => format!("charge {}", submission.request_id.0),
+            Next::Refuse(request_id, reply) if overload::is_refusal(&reply) => format!("refuse {}", request_id.0),
+            Next::Refuse(request_id, _) => format!("gap {}", request_id.0),
         };
         std::iter::from_fn(|| line.poll(now_us, delay)).map(told).collect()
     }
@@ -410,15 +411,15 @@ mod tests {
     }
 
     #[test]
-    fn each_delayed_route_gets_the_fate_that_its_cell_names() {
+    fn each_delayed_route_gets_the_outcome_that_its_home_shard_names() {
         let mut line = Deadlines::default();
         let debt = Delay { until_us: 50 * MS, ..Delay::default() };
-        (0..2).for_each(|ticket| line.push(MS, route(ticket)));
+        (0..2).for_each(|request_id| line.push(MS, route(request_id)));
         assert_eq!(actions(&mut line, MS, debt), ["probe 0", "probe 1"]);
-        assert!(line.is_paused() && line.take_answer(Ticket(TICKET_MIN), &Reply::Done(Ok(0))));
+        assert!(line.is_paused() && line.take_answer(RequestId(REQUEST_ID_MIN), &Reply::Done(Ok(0))));
         assert_eq!(actions(&mut line, 2 * MS, debt), ["refuse 0"]);
-        assert!(line.take_answer(Ticket(TICKET_MIN + 1), &Reply::Done(Ok(overload::FOREVER))));
+        assert!(line.take_answer(RequestId(REQUEST_ID_MIN + 1), &Reply::Done(Ok(overload::FOREVER))));
         assert_eq!(actions(&mut line, 2 * MS, debt), ["charge 1"]);
-        assert!(!line.is_hurried() && !line.take_answer(Ticket(1), &Reply::Done(Ok(0))));
+        assert!(!line.is_hurried() && !line.take_answer(RequestId(1), &Reply::Done(Ok(0))));
     }
 }

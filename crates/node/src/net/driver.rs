@@ -7,7 +7,7 @@
 
 use crate::access::gate::{Gate, Step};
 use crate::net::deadlines::{Deadlines, Delay, Next};
-use crate::net::fetches::{Appetite, Fetches, Holder};
+use crate::net::fetches::{FetchClient, Fetches, Readiness};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::net::message_counts::MessageCounts;
@@ -15,7 +15,7 @@ use crate::net::round::{self, Drain};
 use crate::node::Node;
 use crate::quotas::meter::Meter;
 use crate::shards::mailbox::Mail;
-use contract::login::{Proof, Question, Verdict};
+use contract::login::{DriverReply, DriverRequest, Proof};
 use contract::memory::{ClientMemory, Owner};
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Flow, Session, Submission};
@@ -24,10 +24,10 @@ use kernel::api::lease::LeaseError;
 use kernel::telemetry::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::format::Format;
-use model::{Now, ShardId, Ticket};
+use model::{Now, RequestId, ShardId};
 use ops::admin::labels::Label;
 use ops::metrics::ProtocolMetrics;
-use ops::metrics::departures::{Departure, Manner};
+use ops::metrics::departures::{Departure, DepartureMode};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use tokio::task::JoinHandle;
 const LOGIN_BYTES: usize = 1024;
 /// The work after which a connection lets the other connections of its thread run: about a millisecond.
 const TURN_BYTES: isize = 1024 * 1024;
-const STRANGER_TURN_BYTES: isize = 64 * 1024;
+const UNAUTHENTICATED_TURN_BYTES: isize = 64 * 1024;
 /// A request that exceeds its turn makes the connection sit out further turns, up to this many.
 const DEBT_TURNS_MAX: isize = 64;
 /// A throttled connection alternates between work and waiting, so its view shows a wait for this long.
@@ -69,7 +69,7 @@ pub struct Driver<S: Session> {
     throttled_until_us: u64,
     arrival: Arrival,
     gate: Gate,
-    /// The slow part of a login question, which ends with the connection.
+    /// The slow part of a login request, which ends with the connection.
     check: Option<JoinHandle<()>>,
     /// When the commands since the last flush must run.
     drain: Drain,
@@ -85,9 +85,10 @@ pub struct Driver<S: Session> {
 }
 
 impl<S: Session> Driver<S> {
-    /// Takes over the session's holder, whose mailbox is `mailbox`.
+    /// Takes over the session's connection, whose mailbox is `mailbox`.
     pub fn new(node: Arc<Node>, session: S, mailbox: Arc<ConnectionMailbox>, arrival: Arrival) -> Driver<S> {
-        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone(), arrival.memory.clone());
+        let gate =
+            Gate::new(session.ctx().connection, arrival.peer.ip(), arrival.endpoint.clone(), arrival.memory.clone());
         Driver::behind(gate, node, session, mailbox, arrival)
     }
 
@@ -142,7 +143,7 @@ impl<S: Session> Driver<S> {
     /// Call after other connections have had their turn. False means that the client must sit this turn out.
     pub fn start_turn(&mut self) -> bool {
         let memory = self.memory();
-        let turn_bytes = if memory.is_stranger() { STRANGER_TURN_BYTES } else { TURN_BYTES };
+        let turn_bytes = if memory.is_unauthenticated() { UNAUTHENTICATED_TURN_BYTES } else { TURN_BYTES };
         memory.set_work_left(memory.work_left_bytes().clamp(-DEBT_TURNS_MAX * turn_bytes, 0) + turn_bytes);
         !memory.is_spent()
     }
@@ -158,8 +159,8 @@ impl<S: Session> Driver<S> {
     /// Handles one entry of the mailbox.
     pub fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
         let Some(mail) = self.fetches.intercept(mail) else { return };
-        if let (Some(deadlines), ConnectionMail::Reply(ticket, reply)) = (&mut self.deadlines, &mail)
-            && deadlines.take_answer(*ticket, reply)
+        if let (Some(deadlines), ConnectionMail::Reply(request_id, reply)) = (&mut self.deadlines, &mail)
+            && deadlines.take_answer(*request_id, reply)
         {
             if deadlines.is_hurried() {
                 self.meter.read_on();
@@ -168,9 +169,9 @@ impl<S: Session> Driver<S> {
         }
         self.renew_access(now, catalog);
         self.meter_mail(now, &mail);
-        self.counts.note_mail(&self.metrics, now, &mail);
+        self.counts.track_mail(&self.metrics, now, &mail);
         let event = match mail {
-            ConnectionMail::Reply(ticket, reply) => {
+            ConnectionMail::Reply(request_id, reply) => {
                 self.report_overload(&reply);
                 // A client that stayed would retry here for ever. A new connection may reach the home site.
                 if contract::site_refusal(catalog, self.session.ctx().namespace, &reply).is_some()
@@ -178,7 +179,7 @@ impl<S: Session> Driver<S> {
                 {
                     self.mailbox.ask_finish();
                 }
-                Event::Reply(ticket, reply)
+                Event::Reply(request_id, reply)
             }
             ConnectionMail::Wake(watch) => Event::Wake(watch),
             ConnectionMail::Records(records) => Event::Records(records),
@@ -221,8 +222,8 @@ impl<S: Session> Driver<S> {
     /// The transport first submits and flushes the session's commands, which must not overtake the failed commands.
     pub fn take_loss(&self, shard: ShardId) -> Vec<ConnectionMail> {
         let Some(forwarding) = self.node.forwarding.get() else { return Vec::new() };
-        let replies = forwarding.take_loss(&self.node, self.session.ctx().holder, shard);
-        replies.into_iter().map(|(ticket, reply)| ConnectionMail::Reply(ticket, reply)).collect()
+        let replies = forwarding.take_loss(&self.node, self.session.ctx().connection, shard);
+        replies.into_iter().map(|(request_id, reply)| ConnectionMail::Reply(request_id, reply)).collect()
     }
 
     /// Records the common name of the client's verified certificate.
@@ -236,22 +237,22 @@ impl<S: Session> Driver<S> {
         self.gate.forget_loopback();
     }
 
-    /// Answers the session's questions, up to the first one that takes time, or to the end of the turn.
-    pub fn answer_questions(&mut self, now: Now) {
+    /// Answers the session's requests, up to the first one that takes time, or to the end of the turn.
+    pub fn answer_requests(&mut self, now: Now) {
         while !self.gate.is_busy()
             && !self.memory().is_spent()
-            && let Some(question) = self.session.poll_question()
+            && let Some(request) = self.session.poll_driver_request()
         {
             let catalog = self.node.catalog.load();
             // A refused login would make clients give up for good. A closed connection makes them try another node.
             if let Err(reason) = self.node.check_logins(self.arrival.peer.ip(), self.arrival.endpoint.protocol.name) {
                 return self.session.handle_event(now, &catalog, Event::Disconnect(reason.into()));
             }
-            let secret_bytes = secret_bytes(&question);
-            match self.gate.ask(&self.node, &catalog.access, question) {
+            let secret_bytes = secret_bytes(&request);
+            match self.gate.ask(&self.node, &catalog.access, request) {
                 Step::Done(verdict) => {
                     // A head may serve a signed request with the system's context, which names no user.
-                    if let Verdict::Granted(ctx) = &verdict {
+                    if let DriverReply::Granted(ctx) = &verdict {
                         self.meter.identify(ctx);
                     }
                     self.session.handle_event(now, &catalog, Event::Verdict(verdict));
@@ -313,9 +314,9 @@ impl<S: Session> Driver<S> {
     fn poll_line(&mut self, now: Now) -> Option<Submission> {
         loop {
             let (until_us, has_held) = self.meter.publish_delay(now.mono_us, self.is_hurried());
-            let holder = self.session.ctx().holder;
+            let connection = self.session.ctx().connection;
             let forwarding = self.node.forwarding.get();
-            let is_window_full = forwarding.is_some_and(|it| it.is_congested() || it.must_pause(holder));
+            let is_window_full = forwarding.is_some_and(|it| it.is_congested() || it.must_pause(connection));
             let deadlines = self.deadlines.as_mut()?;
             let has_waited = deadlines.has_waited(now.mono_us);
             match deadlines.poll(now.mono_us, Delay { until_us, has_held, is_window_full }) {
@@ -326,13 +327,13 @@ impl<S: Session> Driver<S> {
                         return Some(admitted);
                     }
                 }
-                Some(Next::Refuse(ticket, reply)) => {
+                Some(Next::Refuse(request_id, reply)) => {
                     if kernel::limits::overload::is_refusal(&reply) {
                         self.node.metrics.overload_refusals.add(1);
                         let outcome = "the records are refused: a quota or a slow node would delay them too long";
                         self.report_quota(kernel::limits::overload::WAIT, outcome);
                     }
-                    self.session.handle_event(now, &self.node.catalog.load(), Event::Reply(ticket, reply));
+                    self.session.handle_event(now, &self.node.catalog.load(), Event::Reply(request_id, reply));
                 }
                 None => match self.session.poll_command() {
                     Some(submission) => deadlines.push(now.mono_us, submission),
@@ -368,15 +369,16 @@ impl<S: Session> Driver<S> {
         let ctx = &*waited.ctx;
         let catalog = self.node.catalog.load();
         let principal = kernel::auth::Caller::of(&ctx.principal).principal(&catalog.access, ctx.namespace);
-        let ctx = Arc::new(kernel::Ctx { principal, namespace: ctx.namespace, holder: ctx.holder });
+        let ctx = Arc::new(kernel::Ctx { principal, namespace: ctx.namespace, connection: ctx.connection });
         Submission { ctx, ..waited }
     }
 
     /// Ends a step after which the session and the transport still have `held_bytes` of answers.
-    pub fn settle_fetches(&mut self, held_bytes: usize, appetite: Appetite) {
+    pub fn settle_fetches(&mut self, held_bytes: usize, readiness: Readiness) {
         let owner = &|| self.arrival.memory.owner();
-        let holder = Holder { memory: &self.node.fetch_memory, owner, ctx: self.session.ctx(), mailbox: &self.mailbox };
-        self.fetches.settle(holder, held_bytes as u64, appetite);
+        let connection =
+            FetchClient { memory: &self.node.fetch_memory, owner, ctx: self.session.ctx(), mailbox: &self.mailbox };
+        self.fetches.settle(connection, held_bytes as u64, readiness);
     }
 
     /// True while the client is over a quota or over its fair share. The transport then reads nothing from the client.
@@ -412,7 +414,7 @@ impl<S: Session> Driver<S> {
         self.post(submission);
     }
 
-    fn post(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
+    fn post(&mut self, Submission { shard, ctx, request_id, command }: Submission) {
         if !self.gate.has_granted() {
             tracing::error!(
                 protocol = self.arrival.endpoint.protocol.name,
@@ -423,29 +425,29 @@ impl<S: Session> Driver<S> {
         if !self.is_named && self.node.own_records.is_tracing() {
             self.name_client();
         }
-        self.counts.note_command(&self.metrics, &self.node.clock, &ctx, ticket, &command);
+        self.counts.track_command(&self.metrics, &self.node.clock, &ctx, request_id, &command);
         self.has_posted = true;
         if self.meter.is_limited() || Drain::of(&command) == Drain::Own {
             self.drain = Drain::Own;
         }
         if self.node.forwarding.get().is_some() {
-            return self.unrouted.push(Submission { shard, ctx, ticket, command });
+            return self.unrouted.push(Submission { shard, ctx, request_id, command });
         }
         let Some(shard_mailbox) = self.node.shard(shard) else {
             if let Some(reply) = Reply::not_owner(&command) {
-                self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
+                self.mailbox.tell(ConnectionMail::Reply(request_id, reply));
             }
             return;
         };
         self.has_submitted = true;
-        shard_mailbox.put(Mail::Command { ctx, ticket, command });
-        round::note_mail(shard);
+        shard_mailbox.put(Mail::Command { ctx, request_id, command });
+        round::track_mail(shard);
     }
 
     fn name_client(&mut self) {
         let id = self.session.client_id();
         if !id.is_empty() {
-            self.node.own_records.trace.name_client(self.session.ctx().holder, id);
+            self.node.own_records.trace.name_client(self.session.ctx().connection, id);
             self.is_named = true;
         }
     }
@@ -460,12 +462,12 @@ impl<S: Session> Driver<S> {
         round::flush(&self.node, now.mono_us, std::mem::replace(&mut self.drain, Drain::Shared));
     }
 
-    pub fn note_received(&mut self, bytes: usize) {
+    pub fn track_received(&mut self, bytes: usize) {
         self.metrics.received.add(bytes as u64);
         self.counts.rates.bytes_in += bytes as u64;
     }
 
-    pub fn note_sent(&mut self, bytes: usize) {
+    pub fn track_sent(&mut self, bytes: usize) {
         self.metrics.sent.add(bytes as u64);
         self.counts.rates.bytes_out += bytes as u64;
     }
@@ -481,7 +483,7 @@ impl<S: Session> Driver<S> {
             self.metrics.update(self.activity.get_or_insert_default(), activity);
         }
         self.meter_step(began, request_count);
-        self.counts.rates.note_step(began.mono_us);
+        self.counts.rates.track_step(began.mono_us);
         if self.session.is_established()
             && !self.mailbox.is_labelled(self.session.ctx().namespace, self.gate.user().is_some())
         {
@@ -494,8 +496,8 @@ impl<S: Session> Driver<S> {
         let view = self.view();
         let name = view.name().into();
         let has_channels = self.session.activity().is_some();
-        let ConnectionView { holder, protocol, namespace, user, .. } = view;
-        self.mailbox.set_label(Label { holder, name, protocol, namespace, user, has_channels });
+        let ConnectionView { connection, protocol, namespace, user, .. } = view;
+        self.mailbox.set_label(Label { connection, name, protocol, namespace, user, has_channels });
     }
 
     fn select_quotas(&mut self, now: Now, catalog: &Catalog) {
@@ -512,9 +514,9 @@ impl<S: Session> Driver<S> {
     /// Charges records before the session sees them, so that their answer can carry the throttle time.
     fn meter_mail(&mut self, now: Now, mail: &ConnectionMail) {
         match mail {
-            ConnectionMail::Reply(ticket, reply) => self.meter.note_reply(now.mono_us, *ticket, reply),
+            ConnectionMail::Reply(request_id, reply) => self.meter.track_reply(now.mono_us, *request_id, reply),
             ConnectionMail::Records(records) if self.meter.is_limited() => {
-                self.meter.note_records(now.mono_us, records.iter().map(|delivery| delivery.record.len()).sum());
+                self.meter.track_records(now.mono_us, records.iter().map(|delivery| delivery.record.len()).sum());
             }
             _ => {}
         }
@@ -529,7 +531,7 @@ impl<S: Session> Driver<S> {
             let is_working = std::mem::take(&mut self.has_posted) || request_count > 0;
             let busy_us = if is_working { now_us.saturating_sub(began.mono_us) } else { 0 };
             let channel_count = self.activity.as_ref().map_or(0, |activity| activity.channels);
-            self.meter.note_step(now_us, busy_us, request_count, channel_count);
+            self.meter.track_step(now_us, busy_us, request_count, channel_count);
         }
         self.announce_throttle(began);
     }
@@ -551,11 +553,11 @@ impl<S: Session> Driver<S> {
         let mut last = Vec::new();
         self.mailbox.take(&mut last);
         for mail in last {
-            if let ConnectionMail::Reply(ticket, reply @ Reply::Acquired(_)) = mail {
+            if let ConnectionMail::Reply(request_id, reply @ Reply::Acquired(_)) = mail {
                 self.session.handle_event(
                     self.node.clock.now(),
                     &self.node.catalog.load(),
-                    Event::Reply(ticket, reply),
+                    Event::Reply(request_id, reply),
                 );
             }
         }
@@ -586,18 +588,18 @@ impl<S: Session> Driver<S> {
     }
 
     /// Tells the advisor of an end that may be a client's bad habit.
-    fn note_departure(&self) {
+    fn track_departure(&self) {
         let now_ms = self.node.clock.now().wall_ms;
-        let manner = if self.session.is_displaced() {
-            Manner::Displaced { client_id: self.session.client_id().to_owned() }
-        } else if Manner::is_brief(now_ms.saturating_sub(self.arrival.since_ms), self.counts.published_count) {
-            Manner::Brief { address: self.arrival.peer.ip().to_canonical() }
+        let mode = if self.session.is_displaced() {
+            DepartureMode::Displaced { client_id: self.session.client_id().to_owned() }
+        } else if DepartureMode::is_brief(now_ms.saturating_sub(self.arrival.since_ms), self.counts.published_count) {
+            DepartureMode::Brief { address: self.arrival.peer.ip().to_canonical() }
         } else {
             return;
         };
         let protocol = self.arrival.endpoint.protocol.name;
         let namespace = self.session.ctx().namespace;
-        let departure = Departure { namespace, user: self.gate.user().cloned(), protocol, manner };
+        let departure = Departure { namespace, user: self.gate.user().cloned(), protocol, mode };
         self.node.metrics.departures.count(now_ms, departure);
     }
 
@@ -606,7 +608,7 @@ impl<S: Session> Driver<S> {
         let now_us = self.node.clock.mono_us();
         let until_us = self.throttled_until_us;
         ConnectionView {
-            holder: self.session.ctx().holder,
+            connection: self.session.ctx().connection,
             protocol: endpoint.protocol.name,
             listener: endpoint.name.clone(),
             peer,
@@ -623,9 +625,9 @@ impl<S: Session> Driver<S> {
     }
 }
 
-/// The size of the password or token that a question holds while the question waits.
-fn secret_bytes(question: &Question) -> usize {
-    let (Question::Login(proof) | Question::Request { proof, .. }) = question else { return 0 };
+/// The size of the password or token that a request holds while the request waits.
+fn secret_bytes(request: &DriverRequest) -> usize {
+    let (DriverRequest::Login(proof) | DriverRequest::Request { proof, .. }) = request else { return 0 };
     let (Proof::Password { password: secret, .. } | Proof::Sasl { message: secret, .. }) = proof else { return 0 };
     secret.0.len()
 }
@@ -635,7 +637,7 @@ impl<S: Session> Drop for Driver<S> {
         if std::thread::panicking() {
             self.node.metrics.connection_panics.add(1);
         } else {
-            self.note_departure();
+            self.track_departure();
             self.deliver_last_leases();
             if self.held_input_bytes().is_some() {
                 self.report_quota(self.meter.cause(), "the connection ends, and its waiting requests have no effect");
@@ -650,15 +652,15 @@ impl<S: Session> Drop for Driver<S> {
         }
         self.metrics.ended.add(1);
         let ctx = self.session.ctx();
-        self.node.holders.leave(ctx.holder);
+        self.node.mailboxes.leave(ctx.connection);
         if self.is_named {
-            self.node.own_records.trace.end_client(ctx.holder);
+            self.node.own_records.trace.end_client(ctx.connection);
         }
         if let Some(forwarding) = self.node.forwarding.get() {
-            forwarding.leave(&self.node, ctx.holder, std::mem::take(&mut self.unrouted));
+            forwarding.leave(&self.node, ctx.connection, std::mem::take(&mut self.unrouted));
         } else if self.has_submitted {
             for shard_mailbox in &self.node.shards {
-                shard_mailbox.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+                shard_mailbox.put(Mail::Command { ctx: ctx.clone(), request_id: RequestId(0), command: Command::Gone });
                 // Another task drains the mailbox, because this thread may be unwinding.
                 shard_mailbox.drain_soon(&self.node);
             }

@@ -122,7 +122,7 @@ mod tests {
             failures: 0,
             timestamp_ms: 0,
             record: Bytes::copy_from_slice(record.as_bytes()),
-            room_bytes: 0,
+            available_bytes: 0,
             origin: Origin::COPIED,
             topic: None,
             deaths: None,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The node's budget for records and large replies on their way to clients (`memory.fetch_bytes_max`).
 //!
-//! Owns: the bytes of the node, of each vhost and of each user, and the line of holders that wait for a reservation.
-//! Must not know: the content of the bytes, or how a holder gets rid of them.
+//! Owns: the bytes of the node, of each vhost and of each user, and the wait queue of connections that
+//! wait for a reservation.
+//! Must not know: the content of the bytes, or how a connection gets rid of them.
 //!
 //! Shards use the first half of the budget without asking (`kernel::api::demand`). Beyond that half each answer needs a
 //! reservation, up to these eighths of the budget:
@@ -12,13 +13,13 @@
 //! | large | 5 | 6 | 7 |
 //! | small | 6 | 7 | 8 |
 //!
-//! Vhosts take turns, the users of a vhost take turns, and a user's holders wait in the order of their arrival.
-//! One holder at a time is *privileged*, and stands outside the budget until its bytes are gone or fit. An answer of
-//! any size therefore gets out, and holders of half an answer cannot deadlock.
+//! Vhosts take turns, the users of a vhost take turns, and a user's connections wait in the order of their arrival.
+//! One connection at a time is *privileged*, and stands outside the budget until its bytes are gone or fit. An answer
+//! of any size therefore gets out, and connections of half an answer cannot deadlock.
 //!
 //! An answer without a reservation can *overdraw* its user's ceiling. The overdraft delays only that user.
 //!
-//! Bound: the budget, as much again in overdrafts, and the answers of one holder.
+//! Bound: the budget, as much again in overdrafts, and the answers of one connection.
 //! Source: `docs/internals/fetch-memory.md`.
 
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
@@ -32,31 +33,31 @@ use std::sync::{Arc, Weak};
 
 /// The setting that the log lines name.
 pub const SETTING: &str = "memory.fetch_bytes_max";
-/// Small reservations have their own line, so a backlog of large messages delays no ordinary message.
+/// Small reservations have their own wait queue, so a backlog of large messages delays no ordinary message.
 const SMALL_BYTES_MAX: u64 = contract::memory::SMALL_BYTES_MAX as u64;
 
 /// The shared budget.
 #[derive(Debug)]
 pub struct FetchMemory {
     bytes_max: u64,
-    node: Arc<Account>,
-    /// The sum of all holders' overdrafts.
+    node: Arc<FetchAccount>,
+    /// The sum of all connections' overdrafts.
     overdraft_bytes: AtomicU64,
     accounts: Mutex<Accounts>,
-    lines: Mutex<Lines>,
-    /// The length of all lines, readable without the lock.
+    wait_queues: Mutex<WaitQueues>,
+    /// The length of all wait queues, readable without the lock.
     waiting_count: AtomicUsize,
     metrics: Arc<Metrics>,
 }
 
 /// The bytes of a user, of a vhost or of the node.
 #[derive(Debug)]
-struct Account {
-    parent: Option<Arc<Account>>,
+struct FetchAccount {
+    parent: Option<Arc<FetchAccount>>,
     /// The ceiling for large reservations, in eighths of the budget.
     eighths: u64,
     used_bytes: AtomicU64,
-    /// A holder waits because this account is at its ceiling.
+    /// A connection waits because this account is at its ceiling.
     is_short: AtomicBool,
 }
 
@@ -67,20 +68,20 @@ enum Name {
     User(Owner),
 }
 
-/// The accounts that have holders.
+/// The accounts that have connections.
 #[derive(Debug, Default)]
 struct Accounts {
-    by_name: HashMap<Name, Weak<Account>>,
+    by_name: HashMap<Name, Weak<FetchAccount>>,
     /// The number of entries after the last sweep.
     live_count: usize,
 }
 
 #[derive(Debug, Default)]
-struct Lines {
-    /// The line for large reservations, and the line for small reservations.
+struct WaitQueues {
+    /// The wait queue for large reservations, and the wait queue for small reservations.
     by_size: [Turns<Turns<VecDeque<Waiter>>>; 2],
     is_privilege_taken: bool,
-    short: Vec<Arc<Account>>,
+    short: Vec<Arc<FetchAccount>>,
 }
 
 /// The waiters of several accounts, which take turns.
@@ -96,15 +97,15 @@ type AccountId = usize;
 #[derive(Debug)]
 struct Waiter {
     mailbox: Weak<ConnectionMailbox>,
-    user: Arc<Account>,
+    user: Arc<FetchAccount>,
     bytes: u64,
 }
 
-/// One holder's bytes in the budget. Dropping the hold frees the bytes.
+/// One connection's bytes in the budget. Dropping the hold frees the bytes.
 #[derive(Debug)]
 pub struct Hold {
     memory: Arc<FetchMemory>,
-    user: Arc<Account>,
+    user: Arc<FetchAccount>,
     bytes: u64,
     /// The part of `bytes` that came without a reservation and beyond the user's ceiling.
     overdraft_bytes: u64,
@@ -114,9 +115,9 @@ pub struct Hold {
 impl FetchMemory {
     /// Creates a budget of `bytes_max`.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<FetchMemory> {
-        let (overdraft_bytes, accounts, lines, waiting_count) = Default::default();
-        let node = Account::new(None);
-        Arc::new(FetchMemory { bytes_max, node, overdraft_bytes, accounts, lines, waiting_count, metrics })
+        let (overdraft_bytes, accounts, wait_queues, waiting_count) = Default::default();
+        let node = FetchAccount::new(None);
+        Arc::new(FetchMemory { bytes_max, node, overdraft_bytes, accounts, wait_queues, waiting_count, metrics })
     }
 
     pub fn bytes_max(&self) -> u64 {
@@ -128,7 +129,7 @@ impl FetchMemory {
         (self.bytes_max / 2).saturating_sub(self.node.used_bytes.load(Relaxed))
     }
 
-    /// Counts answers that have left a shard, and that their holder has not seen yet.
+    /// Counts answers that have left a shard, and that their connection has not seen yet.
     pub(super) fn add_unseen(&self, bytes: u64) {
         self.node.used_bytes.fetch_add(bytes, SeqCst);
     }
@@ -155,30 +156,33 @@ impl FetchMemory {
         }
     }
 
-    /// Changes the lines, and then mails a hold to each waiter whose turn has come. Returns those waiters.
-    fn serve(self: &Arc<Self>, change: impl FnOnce(&mut Lines)) -> Vec<Weak<ConnectionMailbox>> {
-        let mut guard = self.lines.lock();
-        let lines = &mut *guard;
-        change(lines);
+    /// Changes the wait queues, and then mails a hold to each waiter whose turn has come. Returns those waiters.
+    fn serve(self: &Arc<Self>, change: impl FnOnce(&mut WaitQueues)) -> Vec<Weak<ConnectionMailbox>> {
+        let mut guard = self.wait_queues.lock();
+        let wait_queues = &mut *guard;
+        change(wait_queues);
         let mut served = Vec::new();
         loop {
-            lines.short.drain(..).for_each(|account| account.is_short.store(false, Relaxed));
-            let short = &mut lines.short;
-            let fitting = lines.by_size.iter_mut().rev().find_map(|line| self.pop_fitting(line, short));
-            let is_privileged = fitting.is_none() && !lines.is_privilege_taken;
-            let mut first = || lines.by_size.iter_mut().find_map(|line| pop_waiter(line, |_| Turn::Take));
+            wait_queues.short.drain(..).for_each(|account| account.is_short.store(false, Relaxed));
+            let short = &mut wait_queues.short;
+            let fitting =
+                wait_queues.by_size.iter_mut().rev().find_map(|wait_queue| self.pop_fitting(wait_queue, short));
+            let is_privileged = fitting.is_none() && !wait_queues.is_privilege_taken;
+            let mut first = || {
+                wait_queues.by_size.iter_mut().find_map(|wait_queue| pop_waiter(wait_queue, |_| WaiterDecision::Take))
+            };
             let Some(Waiter { mailbox, user, bytes }) = (if is_privileged { first() } else { fitting }) else { break };
             self.waiting_count.fetch_sub(1, SeqCst);
             if mailbox.strong_count() > 0 {
-                lines.is_privilege_taken |= is_privileged;
+                wait_queues.is_privilege_taken |= is_privileged;
                 let mut hold = Hold { memory: self.clone(), user, bytes: 0, overdraft_bytes: 0, is_privileged };
                 hold.count(bytes);
                 served.push((mailbox, hold));
             }
         }
-        lines.short.iter().for_each(|account| account.is_short.store(true, Relaxed));
+        wait_queues.short.iter().for_each(|account| account.is_short.store(true, Relaxed));
         drop(guard);
-        // A hold whose holder has just left is dropped here, which serves the lines again.
+        // A hold whose connection has just left is dropped here, which serves the wait queues again.
         let tell = |(mailbox, hold): (Weak<ConnectionMailbox>, Hold)| {
             if let Some(mailbox) = mailbox.upgrade() {
                 mailbox.tell(ConnectionMail::Reserved(hold));
@@ -188,18 +192,23 @@ impl FetchMemory {
         served.into_iter().map(tell).collect()
     }
 
-    fn fits(&self, account: &Account, bytes: u64) -> bool {
+    fn fits(&self, account: &FetchAccount, bytes: u64) -> bool {
         let eighths = account.eighths + u64::from(bytes <= SMALL_BYTES_MAX);
         account.used_bytes.load(SeqCst) + bytes <= self.bytes_max / 8 * eighths
     }
 
     /// Takes the next waiter that fits or has left. Adds the accounts that hold waiters back to `short`.
-    fn pop_fitting(&self, line: &mut Turns<Turns<VecDeque<Waiter>>>, short: &mut Vec<Arc<Account>>) -> Option<Waiter> {
-        pop_waiter(line, |waiter| {
-            let full = chain(&waiter.user).zip([Turn::NextUser, Turn::NextVhost, Turn::Nobody]);
+    fn pop_fitting(
+        &self,
+        wait_queue: &mut Turns<Turns<VecDeque<Waiter>>>,
+        short: &mut Vec<Arc<FetchAccount>>,
+    ) -> Option<Waiter> {
+        pop_waiter(wait_queue, |waiter| {
+            let full =
+                chain(&waiter.user).zip([WaiterDecision::NextUser, WaiterDecision::NextVhost, WaiterDecision::Nobody]);
             let mut full =
                 full.filter(|(account, _)| waiter.mailbox.strong_count() > 0 && !self.fits(account, waiter.bytes));
-            let Some((account, turn)) = full.next() else { return Turn::Take };
+            let Some((account, turn)) = full.next() else { return WaiterDecision::Take };
             short.push(account.clone());
             turn
         })
@@ -208,7 +217,7 @@ impl FetchMemory {
 
 /// The verdict on the first waiter of a user.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum WaiterDecision {
     Take,
     NextUser,
     NextVhost,
@@ -216,20 +225,23 @@ enum Turn {
 }
 
 /// Takes the first waiter that `judge` accepts. That waiter's user and vhost go to the back.
-fn pop_waiter(line: &mut Turns<Turns<VecDeque<Waiter>>>, mut judge: impl FnMut(&Waiter) -> Turn) -> Option<Waiter> {
-    for vhost_at in 0..line.order.len() {
-        let users = line.at(vhost_at);
+fn pop_waiter(
+    wait_queue: &mut Turns<Turns<VecDeque<Waiter>>>,
+    mut judge: impl FnMut(&Waiter) -> WaiterDecision,
+) -> Option<Waiter> {
+    for vhost_at in 0..wait_queue.order.len() {
+        let users = wait_queue.at(vhost_at);
         for user_at in 0..users.order.len() {
             match judge(users.at(user_at).front()?) {
-                Turn::Take => {
+                WaiterDecision::Take => {
                     let waiter = users.at(user_at).pop_front();
                     users.end_turn(user_at, VecDeque::is_empty);
-                    line.end_turn(vhost_at, |users| users.order.is_empty());
+                    wait_queue.end_turn(vhost_at, |users| users.order.is_empty());
                     return waiter;
                 }
-                Turn::NextUser => {}
-                Turn::NextVhost => break,
-                Turn::Nobody => return None,
+                WaiterDecision::NextUser => {}
+                WaiterDecision::NextVhost => break,
+                WaiterDecision::Nobody => return None,
             }
         }
     }
@@ -237,7 +249,7 @@ fn pop_waiter(line: &mut Turns<Turns<VecDeque<Waiter>>>, mut judge: impl FnMut(&
 }
 
 impl<T: Default> Turns<T> {
-    fn of(&mut self, account: &Arc<Account>) -> &mut T {
+    fn of(&mut self, account: &Arc<FetchAccount>) -> &mut T {
         let id = Arc::as_ptr(account).addr();
         self.by_account.entry(id).or_insert_with(|| {
             self.order.push_back(id);
@@ -257,22 +269,22 @@ impl<T: Default> Turns<T> {
     }
 }
 
-impl Account {
-    fn new(parent: Option<&Arc<Account>>) -> Arc<Account> {
+impl FetchAccount {
+    fn new(parent: Option<&Arc<FetchAccount>>) -> Arc<FetchAccount> {
         let eighths = parent.map_or(7, |parent| parent.eighths - 1);
         let used_bytes = 0.into();
         let is_short = false.into();
-        Arc::new(Account { parent: parent.cloned(), eighths, used_bytes, is_short })
+        Arc::new(FetchAccount { parent: parent.cloned(), eighths, used_bytes, is_short })
     }
 }
 
 /// The accounts of a user, of the user's vhost, and of the node.
-fn chain(user: &Arc<Account>) -> impl Iterator<Item = &Arc<Account>> {
+fn chain(user: &Arc<FetchAccount>) -> impl Iterator<Item = &Arc<FetchAccount>> {
     std::iter::successors(Some(user), |account| account.parent.as_ref())
 }
 
 impl Accounts {
-    fn open(&mut self, name: Name, parent: &Arc<Account>) -> Arc<Account> {
+    fn open(&mut self, name: Name, parent: &Arc<FetchAccount>) -> Arc<FetchAccount> {
         if let Some(account) = self.by_name.get(&name).and_then(Weak::upgrade) {
             return account;
         }
@@ -280,7 +292,7 @@ impl Accounts {
             self.by_name.retain(|_, account| account.strong_count() > 0);
             self.live_count = self.by_name.len();
         }
-        let account = Account::new(Some(parent));
+        let account = FetchAccount::new(Some(parent));
         self.by_name.insert(name, Arc::downgrade(&account));
         account
     }
@@ -291,21 +303,22 @@ impl Hold {
         self.is_privileged
     }
 
-    /// True if a holder waits for the memory or the privilege that this hold occupies.
+    /// True if a connection waits for the memory or the privilege that this hold occupies.
     pub fn is_wanted(&self) -> bool {
         self.bytes > 0
             && self.memory.waiting_count.load(Relaxed) > 0
             && (self.is_privileged || chain(&self.user).any(|account| account.is_short.load(Relaxed)))
     }
 
-    /// Joins the line for `bytes` more, which arrive as [`ConnectionMail::Reserved`]. Returns true if they must wait.
+    /// Joins the wait queue for `bytes` more, which arrive as [`ConnectionMail::Reserved`].
+    /// Returns true if they must wait.
     pub fn ask(&self, bytes: u64, mailbox: &Arc<ConnectionMailbox>) -> bool {
         let Hold { memory, user, .. } = self;
-        let served = memory.serve(|lines| {
+        let served = memory.serve(|wait_queues| {
             memory.waiting_count.fetch_add(1, SeqCst);
             let vhost = user.parent.as_ref().expect("a user's account has a vhost");
             let waiter = Waiter { mailbox: Arc::downgrade(mailbox), user: user.clone(), bytes };
-            lines.by_size[usize::from(bytes <= SMALL_BYTES_MAX)].of(vhost).of(user).push_back(waiter);
+            wait_queues.by_size[usize::from(bytes <= SMALL_BYTES_MAX)].of(vhost).of(user).push_back(waiter);
         });
         let waits = !served.iter().any(|served| served.as_ptr() == Arc::as_ptr(mailbox));
         memory.metrics.fetch_memory_waits.add(waits.into());
@@ -329,26 +342,27 @@ impl Hold {
         self.overdraft_bytes
     }
 
-    /// True if the holder must end, because the overdrafts of other holders leave no room for its own overdraft.
+    /// True if the connection must end, because the overdrafts of other connections leave no room
+    /// for its own overdraft.
     pub fn is_excessive(&self) -> bool {
         self.overdraft_bytes > 0
             && self.memory.overdraft_bytes.load(Relaxed) - self.overdraft_bytes > self.memory.bytes_max
     }
 
-    /// Sets the size, even beyond the budget: the holder has these bytes already. At 0 the privilege ends.
+    /// Sets the size, even beyond the budget: the connection has these bytes already. At 0 the privilege ends.
     pub fn set(&mut self, bytes: u64) {
         let before = self.bytes;
         let overdraft_bytes = match bytes.checked_sub(before) {
             Some(more_bytes @ 1..) if !self.is_privileged => {
                 let ceiling_bytes = self.memory.bytes_max / 8 * self.user.eighths;
-                let room_bytes = ceiling_bytes.saturating_sub(self.user.used_bytes.load(Relaxed));
-                self.overdraft_bytes + more_bytes.saturating_sub(room_bytes)
+                let available_bytes = ceiling_bytes.saturating_sub(self.user.used_bytes.load(Relaxed));
+                self.overdraft_bytes + more_bytes.saturating_sub(available_bytes)
             }
             _ => self.overdraft_bytes.saturating_sub(before.saturating_sub(bytes)),
         };
         self.count_with(bytes, overdraft_bytes);
         if bytes == 0 && std::mem::take(&mut self.is_privileged) {
-            self.memory.serve(|lines| lines.is_privilege_taken = false);
+            self.memory.serve(|wait_queues| wait_queues.is_privilege_taken = false);
         } else if bytes < before {
             self.memory.serve_if_awaited();
         }
@@ -361,7 +375,7 @@ impl Hold {
             self.count(0);
             self.is_privileged = false;
             self.count(bytes);
-            self.memory.serve(|lines| lines.is_privilege_taken = false);
+            self.memory.serve(|wait_queues| wait_queues.is_privilege_taken = false);
         }
     }
 
@@ -399,19 +413,19 @@ mod tests {
 
     const EIGHTH: u64 = 2 * SMALL_BYTES_MAX;
 
-    struct Holder {
+    struct Reserver {
         hold: Hold,
         mailbox: Arc<ConnectionMailbox>,
     }
 
-    fn holder(memory: &Arc<FetchMemory>, vhost: u32, user: &str, held_bytes: u64) -> Holder {
+    fn connection(memory: &Arc<FetchMemory>, vhost: u32, user: &str, held_bytes: u64) -> Reserver {
         let mut hold = memory.hold(Owner::User { name: user.into(), vhost: vhost.to_string().into() });
         hold.count(held_bytes);
-        Holder { hold, mailbox: Arc::default() }
+        Reserver { hold, mailbox: Arc::default() }
     }
 
-    impl Holder {
-        fn asking(self, bytes: u64) -> Holder {
+    impl Reserver {
+        fn asking(self, bytes: u64) -> Reserver {
             self.hold.ask(bytes, &self.mailbox);
             self
         }
@@ -426,9 +440,9 @@ mod tests {
     }
 
     /// A budget of eight eighths whose privilege is taken.
-    fn budget() -> (Arc<FetchMemory>, Holder) {
+    fn budget() -> (Arc<FetchMemory>, Reserver) {
         let memory = FetchMemory::new(8 * EIGHTH, Arc::default());
-        let mut privileged = holder(&memory, 9, "large", 0).asking(100 * EIGHTH);
+        let mut privileged = connection(&memory, 9, "large", 0).asking(100 * EIGHTH);
         assert!(privileged.is_served() && privileged.hold.is_privileged());
         (memory, privileged)
     }
@@ -436,7 +450,7 @@ mod tests {
     #[test]
     fn no_user_and_no_vhost_takes_the_whole_budget() {
         let (memory, _privileged) = budget();
-        let mut holders = Vec::new();
+        let mut connections = Vec::new();
         for (vhost, user, bytes, count) in [
             (0, "greedy", EIGHTH, 5),
             (0, "neighbour", EIGHTH, 1),
@@ -444,24 +458,24 @@ mod tests {
             (0, "greedy", SMALL_BYTES_MAX, 2),
             (1, "stranger", SMALL_BYTES_MAX, 0),
         ] {
-            let mut asking: Vec<_> = (0..9).map(|_| holder(&memory, vhost, user, 0).asking(bytes)).collect();
+            let mut asking: Vec<_> = (0..9).map(|_| connection(&memory, vhost, user, 0).asking(bytes)).collect();
             assert_eq!(asking.iter_mut().map(|one| usize::from(one.is_served())).sum::<usize>(), count, "{user}");
-            holders.push(asking);
+            connections.push(asking);
         }
-        drop((holders, _privileged));
+        drop((connections, _privileged));
         assert_eq!((memory.spare_bytes(), memory.metrics.fetch_memory.get()), (4 * EIGHTH, 0));
         assert_eq!(memory.waiting_count.load(Relaxed), 0);
     }
 
     #[test]
-    fn vhosts_and_users_take_turns_however_many_holders_they_have() {
+    fn vhosts_and_users_take_turns_however_many_connections_they_have() {
         let (memory, _privileged) = budget();
-        let mut full = holder(&memory, 8, "full", 7 * EIGHTH);
+        let mut full = connection(&memory, 8, "full", 7 * EIGHTH);
         let owners = [(0, "a"), (0, "a"), (0, "a"), (0, "b"), (1, "c")];
-        let mut waiting = owners.map(|(vhost, user)| holder(&memory, vhost, user, 0).asking(EIGHTH));
+        let mut waiting = owners.map(|(vhost, user)| connection(&memory, vhost, user, 0).asking(EIGHTH));
         let order = [6, 5, 4, 3, 2].map(|eighths| {
             full.hold.set(eighths * EIGHTH);
-            waiting.iter_mut().position(Holder::is_served)
+            waiting.iter_mut().position(Reserver::is_served)
         });
         assert_eq!(order, [0, 4, 3, 1, 2].map(Some));
     }
@@ -469,24 +483,24 @@ mod tests {
     #[test]
     fn a_user_at_its_ceiling_wants_only_its_own_memory() {
         let (memory, privileged) = budget();
-        let own = holder(&memory, 0, "a", 5 * EIGHTH);
-        let other = holder(&memory, 0, "b", 1);
+        let own = connection(&memory, 0, "a", 5 * EIGHTH);
+        let other = connection(&memory, 0, "b", 1);
         assert!(!own.hold.is_wanted() && !privileged.hold.is_wanted());
-        let _waiting = holder(&memory, 0, "a", 0).asking(EIGHTH);
+        let _waiting = connection(&memory, 0, "a", 0).asking(EIGHTH);
         assert!(own.hold.is_wanted() && privileged.hold.is_wanted() && !other.hold.is_wanted());
     }
 
     #[test]
     fn an_overdraft_delays_only_its_user_and_has_a_bound() {
         let (memory, _privileged) = budget();
-        let mut unread: Vec<Holder> = (0..16).map(|_| holder(&memory, 0, "eve", 0)).collect();
-        let overdraw = |one: &mut Holder| {
+        let mut unread: Vec<Reserver> = (0..16).map(|_| connection(&memory, 0, "eve", 0)).collect();
+        let overdraw = |one: &mut Reserver| {
             one.hold.set(EIGHTH);
             one.hold.is_excessive()
         };
         assert_eq!(unread.iter_mut().position(overdraw), Some(14));
-        assert!(holder(&memory, 0, "ann", 0).asking(EIGHTH).is_served());
-        let mut own = holder(&memory, 0, "eve", 0).asking(1);
+        assert!(connection(&memory, 0, "ann", 0).asking(EIGHTH).is_served());
+        let mut own = connection(&memory, 0, "eve", 0).asking(1);
         assert!(!own.is_served() && unread[0].hold.is_wanted());
         drop(unread);
         assert!(own.is_served());
@@ -495,9 +509,9 @@ mod tests {
     }
 
     #[test]
-    fn the_privilege_passes_over_holders_that_have_left() {
+    fn the_privilege_passes_over_connections_that_have_left() {
         let (memory, privileged) = budget();
-        let [gone, mut next, mut last] = [(); 3].map(|()| holder(&memory, 0, "a", 0).asking(100 * EIGHTH));
+        let [gone, mut next, mut last] = [(); 3].map(|()| connection(&memory, 0, "a", 0).asking(100 * EIGHTH));
         drop((gone, privileged));
         assert!(next.is_served() && !last.is_served());
         assert_eq!(memory.spare_bytes(), 4 * EIGHTH, "a privileged holder takes nothing from the others");

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One holder's fetch memory: answers the shards' demands, and keeps each answer counted until the answer has left.
+//! One connection's fetch memory: answers the shards' demands, and keeps each answer counted until the answer has left.
 //!
 //! ```text
 //! Notice::Demand -> the line in `fetch_memory.rs` -> ConnectionMail::Reserved -> Command::Reserved -> Reply::Done
 //! ```
-//! Owns: the holder's demands and reservations. Must not know: sockets, or any protocol.
+//! Owns: the connection's demands and reservations. Must not know: sockets, or any protocol.
 //!
-//! Every holder in the node has one of these in front of its session, so no head and no HTTP handler sees a demand.
-//! A holder that is idle, or whose answers leave at once, allocates nothing here and has no account.
+//! Every connection in the node has one of these in front of its session, so no head and no HTTP handler sees a demand.
+//! A connection that is idle, or whose answers leave at once, allocates nothing here and has no account.
 
 use crate::net::fetch_memory::{FetchMemory, Hold, SETTING};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
@@ -15,23 +15,23 @@ use contract::Submission;
 use contract::memory::Owner;
 use kernel::api::queue::{Demand, Notice};
 use kernel::{Command, Ctx, Reply};
-use model::Ticket;
+use model::RequestId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Reservations count their tickets up from this number, which no session reaches.
-const TICKET_MIN: u64 = u64::MAX - (1 << 48);
-/// A demand outlives its cancelled consumer or poll. The holder must end at this many, which take about 6 MB.
+/// Reservations count their request ids up from this number, which no session reaches.
+const REQUEST_ID_MIN: u64 = u64::MAX - (1 << 48);
+/// A demand outlives its cancelled consumer or poll. The connection must end at this many, which take about 6 MB.
 const DEMANDS_MAX: usize = 65_536;
 
-/// Whether a holder could pass more answers on.
+/// Whether a connection could pass more answers on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Appetite {
-    /// The client has not taken the last answers, so the holder asks for nothing.
+pub enum Readiness {
+    /// The client has not taken the last answers, so the connection asks for nothing.
     None,
-    /// The holder waits in line like every other holder.
+    /// The connection waits in line like every other connection.
     Ordinary,
-    /// The holder can free nothing before it gets more. With the privilege, the holder need not wait.
+    /// The connection can free nothing before it gets more. With the privilege, the connection need not wait.
     Urgent,
 }
 
@@ -39,7 +39,7 @@ pub enum Appetite {
 pub struct Fetches {
     /// Opened at the first byte that outlasts a step.
     hold: Option<Box<Hold>>,
-    /// The price of the mail since the last [`Fetches::settle`]. The mailbox still counts these bytes.
+    /// The memory charge of the mail since the last [`Fetches::settle`]. The mailbox still counts these bytes.
     arrived_bytes: u64,
     demands: Option<Box<Demands>>,
 }
@@ -47,12 +47,12 @@ pub struct Fetches {
 #[derive(Debug, Default)]
 struct Demands {
     queued: VecDeque<Demand>,
-    /// The demand for which the holder stands in line.
+    /// The demand for which the connection stands in line.
     asked: Option<Demand>,
     /// The demand whose memory is reserved, and whose shard does not know yet.
     met: Option<Demand>,
     /// The sizes of the reservations that shards are using.
-    sent: BTreeMap<Ticket, u64>,
+    sent: BTreeMap<RequestId, u64>,
     /// The sum over `met` and `sent`.
     reserved_bytes: u64,
     sent_count: u64,
@@ -62,7 +62,7 @@ impl Fetches {
     /// Takes the mail that concerns reservations, and returns any other mail.
     #[inline]
     pub fn intercept(&mut self, mail: ConnectionMail) -> Option<ConnectionMail> {
-        self.arrived_bytes += mail.price();
+        self.arrived_bytes += mail.memory_bytes();
         match (mail, &mut self.demands) {
             (ConnectionMail::Notice(Notice::Demand(demand)), demands) => {
                 demands.get_or_insert_default().queued.push_back(demand);
@@ -71,8 +71,10 @@ impl Fetches {
                 self.hold.as_mut()?.absorb(reserved);
                 demands.met = demands.asked.take().inspect(|demand| demands.reserved_bytes += demand.bytes);
             }
-            (ConnectionMail::Reply(ticket, Reply::Done(_)), Some(demands)) if demands.sent.contains_key(&ticket) => {
-                demands.reserved_bytes -= demands.sent.remove(&ticket)?;
+            (ConnectionMail::Reply(request_id, Reply::Done(_)), Some(demands))
+                if demands.sent.contains_key(&request_id) =>
+            {
+                demands.reserved_bytes -= demands.sent.remove(&request_id)?;
             }
             (ConnectionMail::Lost(shard), Some(demands)) => {
                 demands.queued.retain(|demand| demand.shard != shard);
@@ -88,10 +90,10 @@ impl Fetches {
     pub fn poll_command(&mut self, ctx: &Arc<Ctx>) -> Option<Submission> {
         let demands = self.demands.as_mut()?;
         let Demand { shard, number, bytes } = demands.met.take()?;
-        let ticket = Ticket(TICKET_MIN + demands.sent_count);
+        let request_id = RequestId(REQUEST_ID_MIN + demands.sent_count);
         demands.sent_count += 1;
-        demands.sent.insert(ticket, bytes);
-        Some(Submission { shard, ctx: ctx.clone(), ticket, command: Command::Reserved { demand: number, bytes } })
+        demands.sent.insert(request_id, bytes);
+        Some(Submission { shard, ctx: ctx.clone(), request_id, command: Command::Reserved { demand: number, bytes } })
     }
 
     /// True if a reservation waits for [`Fetches::poll_command`].
@@ -104,23 +106,28 @@ impl Fetches {
         self.demands.is_some()
     }
 
-    /// The price of the mail since the last [`Fetches::settle`].
+    /// The memory charge of the mail since the last [`Fetches::settle`].
     pub fn arrived_bytes(&self) -> u64 {
         self.arrived_bytes
     }
 
-    /// Ends a step after which the holder still has `held_bytes` of answers, and asks for the next reservation.
+    /// Ends a step after which the connection still has `held_bytes` of answers, and asks for the next reservation.
     #[inline]
-    pub fn settle(&mut self, holder: Holder<'_>, held_bytes: u64, appetite: Appetite) {
+    pub fn settle(&mut self, connection: FetchClient<'_>, held_bytes: u64, readiness: Readiness) {
         if held_bytes > 0 || self.hold.is_some() || self.demands.is_some() {
-            self.settle_hold(holder, held_bytes, appetite);
+            self.settle_hold(connection, held_bytes, readiness);
         }
         if self.arrived_bytes > 0 {
-            holder.mailbox.note_seen(std::mem::take(&mut self.arrived_bytes));
+            connection.mailbox.track_seen(std::mem::take(&mut self.arrived_bytes));
         }
     }
 
-    fn settle_hold(&mut self, Holder { memory, owner, ctx, mailbox }: Holder<'_>, held_bytes: u64, appetite: Appetite) {
+    fn settle_hold(
+        &mut self,
+        FetchClient { memory, owner, ctx, mailbox }: FetchClient<'_>,
+        held_bytes: u64,
+        readiness: Readiness,
+    ) {
         let hold = self.hold.get_or_insert_with(|| Box::new(memory.hold(owner())));
         let before_bytes = hold.overdraft_bytes();
         hold.set(held_bytes + self.demands.as_ref().map_or(0, |demands| demands.reserved_bytes));
@@ -128,7 +135,7 @@ impl Fetches {
             ctx.refused("its connection", SETTING, "closed: the user's unread answers exceed its share of the memory");
             return mailbox.ask_close();
         }
-        if appetite != Appetite::Urgent {
+        if readiness != Readiness::Urgent {
             hold.return_to_budget();
         }
         let Some(demands) = &mut self.demands else { return };
@@ -138,8 +145,8 @@ impl Fetches {
             return mailbox.ask_close();
         }
         let may_ask = match hold.is_privileged() {
-            true => appetite == Appetite::Urgent && demands.reserved_bytes == 0,
-            false => appetite != Appetite::None && demands.met.is_none(),
+            true => readiness == Readiness::Urgent && demands.reserved_bytes == 0,
+            false => readiness != Readiness::None && demands.met.is_none(),
         };
         if may_ask
             && demands.asked.is_none()
@@ -160,7 +167,7 @@ impl Fetches {
         }
     }
 
-    /// True if another holder waits for memory that this holder has.
+    /// True if another connection waits for memory that this connection has.
     pub fn is_wanted(&self) -> bool {
         self.hold.as_ref().is_some_and(|hold| hold.is_wanted())
     }
@@ -172,7 +179,7 @@ impl Fetches {
 
 /// The client that a [`Fetches`] serves.
 #[derive(Clone, Copy)]
-pub struct Holder<'a> {
+pub struct FetchClient<'a> {
     pub memory: &'a Arc<FetchMemory>,
     pub owner: &'a dyn Fn() -> Owner,
     pub ctx: &'a Ctx,

@@ -21,7 +21,7 @@ pub struct Unfinished {
 
 impl Allocation {
     /// Call after each growth of `input`.
-    pub fn note(&mut self, input: &BytesMut) {
+    pub fn track(&mut self, input: &BytesMut) {
         self.0 = self.0.max(input.capacity());
     }
 
@@ -44,14 +44,14 @@ impl Allocation {
 
 impl Unfinished {
     /// Notes that `bytes` of input belong to incomplete requests. A smaller number means that a request has ended.
-    pub fn note(&mut self, now_us: u64, bytes: usize) {
+    pub fn track(&mut self, now_us: u64, bytes: usize) {
         if bytes < self.bytes || self.bytes == 0 {
             self.since_us = now_us;
         }
         self.bytes = bytes;
     }
 
-    /// Starts the time anew at the next [`Unfinished::note`].
+    /// Starts the time anew at the next [`Unfinished::track`].
     pub fn forget(&mut self) {
         self.bytes = 0;
     }
@@ -74,7 +74,7 @@ mod tests {
         for rest_bytes in [1, REST_BYTES_MAX, 100_000, 3_000_000] {
             let mut input = BytesMut::zeroed(16_000_000 + rest_bytes);
             let mut allocation = Allocation::default();
-            allocation.note(&input);
+            allocation.track(&input);
             let request = input.split_to(16_000_000).freeze();
             allocation.trim(&mut input);
             let kept_bytes = if request.is_unique() { input.capacity() } else { request.len() + input.len() };
@@ -87,7 +87,7 @@ mod tests {
     fn only_the_end_of_a_request_renews_the_time() {
         let mut unfinished = Unfinished::default();
         let since = [(1, 0), (2, 5), (3, 5), (4, 9), (5, 1), (6, 0)].map(|(now_us, bytes)| {
-            unfinished.note(now_us, bytes);
+            unfinished.track(now_us, bytes);
             unfinished.since_us()
         });
         assert_eq!(since, [None, Some(2), Some(2), Some(2), Some(5), None]);

@@ -146,7 +146,7 @@ pub fn own_ports() -> BTreeSet<u16> {
 }
 
 /// Counts the port of a child process among [`own_ports`].
-pub fn note_own_port(port: u16) {
+pub fn track_own_port(port: u16) {
     OWN_PORTS.lock().insert(port);
 }
 

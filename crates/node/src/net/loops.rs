@@ -262,7 +262,7 @@ impl Loops {
     /// parks.
     pub fn run_remote_wakeups(&self) {
         if let Some(own) = self.all.get(LoopId::here().0) {
-            own.calls.busy_poll.note_work();
+            own.calls.busy_poll.track_work();
             own.calls.answer();
         }
     }

@@ -13,9 +13,9 @@ use crate::net::loops::{LoopId, Sleeper};
 use contract::users::EditError;
 use contract::view::ConnectionView;
 use kernel::Reply;
-use kernel::api::demand::deliveries_price;
+use kernel::api::demand::deliveries_memory_bytes;
 use kernel::api::queue::{self, Notice};
-use model::{NamespaceId, ShardId, Ticket};
+use model::{NamespaceId, RequestId, ShardId};
 use ops::admin::labels::Label;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use tokio::sync::mpsc::UnboundedSender;
 /// One event for a connection.
 #[derive(Debug)]
 pub enum ConnectionMail {
-    Reply(Ticket, Reply),
+    Reply(RequestId, Reply),
     Wake(u64),
     /// Queue records for the connection's consumers.
     Records(Vec<queue::Delivery>),
     Notice(Notice),
-    /// The shard has forgotten the holder. The router keeps the error replies until the holder takes them.
+    /// The shard has forgotten the connection. The router keeps the error replies until the connection takes them.
     Lost(ShardId),
-    /// The result of a login question that took time.
+    /// The result of a login request that took time.
     Checked(Checked),
     /// Users or permissions changed. Wakes idle connections, so they check their access again.
     Access,
@@ -41,23 +41,23 @@ pub enum ConnectionMail {
     Describe(UnboundedSender<ConnectionView>),
     /// An operator closes the connection with this reason.
     Close(Arc<str>),
-    /// The fetch memory for which the holder has waited.
+    /// The fetch memory for which the connection has waited.
     Reserved(Hold),
 }
 
 impl ConnectionMail {
     /// The fetch memory of the mail.
     #[inline]
-    pub fn price(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         match self {
-            ConnectionMail::Reply(_, reply) => reply.price(),
-            ConnectionMail::Records(deliveries) => deliveries_price(deliveries),
+            ConnectionMail::Reply(_, reply) => reply.memory_bytes(),
+            ConnectionMail::Records(deliveries) => deliveries_memory_bytes(deliveries),
             _ => 0,
         }
     }
 }
 
-/// The result of the slow part of a login question.
+/// The result of the slow part of a login request.
 #[derive(Debug)]
 pub enum Checked {
     RightPassword,
@@ -87,13 +87,13 @@ pub struct ConnectionMailbox {
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,
     memory: Option<Arc<FetchMemory>>,
-    /// The price of the mail that the holder has not put on its own account yet.
+    /// The memory charge of the mail that the connection has not put on its own account yet.
     unseen_bytes: AtomicU64,
 }
 
 impl Drop for ConnectionMailbox {
     fn drop(&mut self) {
-        self.note_seen(self.unseen_bytes.load(Ordering::Relaxed));
+        self.track_seen(self.unseen_bytes.load(Ordering::Relaxed));
     }
 }
 
@@ -119,8 +119,8 @@ impl ConnectionMailbox {
         mailbox
     }
 
-    /// The holder has passed on mail of this price, or counts that mail itself from now on.
-    pub fn note_seen(&self, bytes: u64) {
+    /// The connection has passed on mail of this memory charge, or counts that mail itself from now on.
+    pub fn track_seen(&self, bytes: u64) {
         if let Some(memory) = &self.memory {
             self.unseen_bytes.fetch_sub(bytes, Ordering::Relaxed);
             memory.remove_unseen(bytes);
@@ -153,7 +153,7 @@ impl ConnectionMailbox {
 
     #[inline]
     fn add(&self, mail: ConnectionMail) -> MutexGuard<'_, Inner> {
-        if let (bytes @ 1.., Some(memory)) = (mail.price(), &self.memory) {
+        if let (bytes @ 1.., Some(memory)) = (mail.memory_bytes(), &self.memory) {
             self.unseen_bytes.fetch_add(bytes, Ordering::Relaxed);
             memory.add_unseen(bytes);
         }

@@ -1,56 +1,56 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Maps holder ids to mailboxes, so shards can address replies to connections.
+//! Maps connection ids to mailboxes, so shards can address replies to connections.
 
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use foldhash::fast::FixedState;
 use kernel::Catalog;
 use kernel::mirror::PROTOCOL_NAME;
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The mailbox of every live holder.
+/// The mailbox of every live connection.
 #[derive(Debug)]
-pub struct Holders {
+pub struct Mailboxes {
     /// The node chooses the ids, so a fast hash is safe.
-    mailboxes: RwLock<HashMap<HolderId, Arc<ConnectionMailbox>, FixedState>>,
+    mailboxes: RwLock<HashMap<ConnectionId, Arc<ConnectionMailbox>, FixedState>>,
     last: AtomicU64,
     memory: Arc<FetchMemory>,
 }
 
-impl Holders {
+impl Mailboxes {
     /// `memory` counts the answers in the mailboxes.
-    pub fn new(memory: Arc<FetchMemory>) -> Holders {
-        Holders { mailboxes: RwLock::default(), last: AtomicU64::new(0), memory }
+    pub fn new(memory: Arc<FetchMemory>) -> Mailboxes {
+        Mailboxes { mailboxes: RwLock::default(), last: AtomicU64::new(0), memory }
     }
 
-    /// Registers a holder. A process never reuses an id.
-    pub fn join(&self) -> (HolderId, Arc<ConnectionMailbox>) {
-        let holder = HolderId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
+    /// Registers a connection. A process never reuses an id.
+    pub fn join(&self) -> (ConnectionId, Arc<ConnectionMailbox>) {
+        let connection = ConnectionId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
         let mailbox = Arc::new(ConnectionMailbox::counted_in(self.memory.clone()));
-        self.mailboxes.write().insert(holder, mailbox.clone());
-        (holder, mailbox)
+        self.mailboxes.write().insert(connection, mailbox.clone());
+        (connection, mailbox)
     }
 
-    /// Moves the ids of further holders above `first`, away from the ids of other nodes.
-    pub fn count_from(&self, first: HolderId) {
+    /// Moves the ids of further connections above `first`, away from the ids of other nodes.
+    pub fn count_from(&self, first: ConnectionId) {
         self.last.fetch_max(first.0, Ordering::Relaxed);
     }
 
-    /// Unregisters a holder. Later deliveries to the holder are dropped.
-    pub fn leave(&self, holder: HolderId) {
-        self.mailboxes.write().remove(&holder);
+    /// Unregisters a connection. Later deliveries to the connection are dropped.
+    pub fn leave(&self, connection: ConnectionId) {
+        self.mailboxes.write().remove(&connection);
     }
 
-    /// Returns the mailbox of a live holder.
-    pub fn mailbox(&self, holder: HolderId) -> Option<Arc<ConnectionMailbox>> {
-        self.mailboxes.read().get(&holder).cloned()
+    /// Returns the mailbox of a live connection.
+    pub fn mailbox(&self, connection: ConnectionId) -> Option<Arc<ConnectionMailbox>> {
+        self.mailboxes.read().get(&connection).cloned()
     }
 
-    /// Number of live holders.
+    /// Number of live connections.
     pub fn count(&self) -> usize {
         self.mailboxes.read().len()
     }

@@ -11,13 +11,13 @@ use crate::net::rates::Rates;
 use crate::process::clock::Clock;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{Batch, Header};
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 use ops::metrics::ProtocolMetrics;
 
 /// The publish that a session is timing, if `message_count` is above 0.
 #[derive(Default)]
 pub struct MessageCounts {
-    ticket: Ticket,
+    request_id: RequestId,
     since_us: u64,
     message_count: u32,
     /// All messages that the session has published, up to `u32::MAX`.
@@ -26,12 +26,12 @@ pub struct MessageCounts {
 }
 
 impl MessageCounts {
-    pub fn note_command(
+    pub fn track_command(
         &mut self,
         metrics: &ProtocolMetrics,
         clock: &Clock,
         ctx: &Ctx,
-        ticket: Ticket,
+        request_id: RequestId,
         command: &Command,
     ) {
         let records = |batch: &Batch| batch.header().record_count.max(0) as u64;
@@ -48,22 +48,22 @@ impl MessageCounts {
         metrics.messages_in.add(count);
         self.rates.add_messages_in(count);
         if self.message_count == 0 {
-            (self.ticket, self.since_us) = (ticket, clock.mono_us());
+            (self.request_id, self.since_us) = (request_id, clock.mono_us());
         }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         self.message_count = self.message_count.saturating_add(count);
         self.published_count = self.published_count.saturating_add(count);
     }
 
-    pub fn note_mail(&mut self, metrics: &ProtocolMetrics, now: Now, mail: &ConnectionMail) {
+    pub fn track_mail(&mut self, metrics: &ProtocolMetrics, now: Now, mail: &ConnectionMail) {
         let count = match mail {
             ConnectionMail::Records(records) => records.len() as u64,
             ConnectionMail::Reply(_, Reply::Taken(Ok(Some(_)))) => 1,
-            ConnectionMail::Reply(_, Reply::Read(Ok(read))) => read.pieces.iter().map(|piece| records_in(piece)).sum(),
+            ConnectionMail::Reply(_, Reply::Read(Ok(read))) => read.chunks.iter().map(|chunk| records_in(chunk)).sum(),
             ConnectionMail::Reply(_, Reply::Acquired(Ok(got))) => {
                 got.records.len() as u64 + got.batches.iter().map(|leased| leased.record_count()).sum::<u64>()
             }
-            ConnectionMail::Reply(ticket, _) if *ticket == self.ticket && self.message_count > 0 => {
+            ConnectionMail::Reply(request_id, _) if *request_id == self.request_id && self.message_count > 0 => {
                 let took_us = now.mono_us.saturating_sub(self.since_us);
                 return metrics.publish_time.add_many_us(took_us, std::mem::take(&mut self.message_count).into());
             }

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_header_may_arrive_in_pieces_and_leaves_the_bytes_behind_it() {
+    async fn a_header_may_arrive_in_chunks_and_leaves_the_bytes_behind_it() {
         let (mut acceptor, address) = acceptor();
         let mut proxy = TcpStream::connect(address).await.unwrap();
         proxy.set_nodelay(true).unwrap();

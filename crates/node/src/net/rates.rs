@@ -32,7 +32,7 @@ impl Rates {
 
     /// Call after each step of the connection.
     #[inline]
-    pub fn note_step(&mut self, now_us: u64) {
+    pub fn track_step(&mut self, now_us: u64) {
         let passed_us = now_us.saturating_sub(self.since_us);
         if passed_us >= WINDOW_US || self.since_us == 0 {
             let is_steady = self.since_us > 0 && passed_us < IDLE_US;

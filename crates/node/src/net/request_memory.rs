@@ -9,7 +9,7 @@
 //! - A connection that holds little may read a little, so large requests cannot starve small requests.
 //! - One connection at a time is *privileged*, and finishes its request outside the budget. Half-read requests
 //!   therefore cannot deadlock, and a request may exceed the budget. The owner who holds least goes first.
-//! - Strangers, who have not logged in, have a small budget and a privilege of their own.
+//! - Unauthenticated clients, who have not logged in, have a small budget and a privilege of their own.
 //!
 //! Responses and inflated bodies can overdraw the budget. The rules for reading then also apply to parsing.
 //! `connection.rs` closes a slow client whose memory [others want](Share::is_wanted).
@@ -30,14 +30,15 @@ pub const SETTING: &str = "memory.request_bytes_max";
 pub const STEP_BYTES: usize = 32 * 1024;
 /// The size of a read near the bound, which limits the bytes that arrive behind the end of a request.
 const SMALL_READ_BYTES: usize = 16 * 1024;
-/// A stranger pays for this much from the memory for sessions, and never waits for it. Every ordinary login fits.
+/// An unauthenticated client pays for this much from the memory for sessions, and never waits for it.
+/// Every ordinary login fits.
 const LOGIN_BYTES: usize = 16 * 1024;
 
 /// The shared budget.
 #[derive(Debug)]
 pub struct RequestMemory {
     users: Pool,
-    strangers: Pool,
+    unauthenticated_clients: Pool,
     metrics: Arc<Metrics>,
 }
 
@@ -70,8 +71,8 @@ struct Pool {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    last_ticket: u64,
-    /// The ticket of the connection that has the privilege, or that is being woken to take the privilege.
+    last_request_id: u64,
+    /// The request id of the connection that has the privilege, or that is being woken to take the privilege.
     privileged: Option<u64>,
     /// No queue is empty.
     queues: BTreeMap<(Owner, Size), Queue>,
@@ -89,8 +90,8 @@ struct Member {
     charge: Charge,
     /// Input and output bytes last reported to the metrics.
     told: (u64, u64),
-    /// Orders the waiters. The connection keeps its ticket until the connection may read.
-    ticket: Option<u64>,
+    /// Orders the waiters. The connection keeps its request id until the connection may read.
+    request_id: Option<u64>,
     state: State,
 }
 
@@ -105,7 +106,7 @@ enum State {
 }
 
 impl RequestMemory {
-    /// Creates a budget of `bytes_max` for users, and an eighth more for strangers.
+    /// Creates a budget of `bytes_max` for users, and an eighth more for unauthenticated clients.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<RequestMemory> {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let pool = |bytes_max| Pool {
@@ -113,7 +114,7 @@ impl RequestMemory {
             has_waiters: AtomicBool::new(false),
             waiting: Mutex::default(),
         };
-        Arc::new(RequestMemory { users: pool(bytes_max), strangers: pool(bytes_max / 8), metrics })
+        Arc::new(RequestMemory { users: pool(bytes_max), unauthenticated_clients: pool(bytes_max / 8), metrics })
     }
 
     /// Creates an empty share, which follows the owner of the connection's memory for sessions.
@@ -122,7 +123,7 @@ impl RequestMemory {
     }
 
     fn pool(&self, client: &ClientMemory) -> &Pool {
-        if client.is_stranger() { &self.strangers } else { &self.users }
+        if client.is_unauthenticated() { &self.unauthenticated_clients } else { &self.users }
     }
 }
 
@@ -130,23 +131,24 @@ impl Share {
     /// Sets the connection's usage, and takes the connection out of the waiters until its next [`Share::may_read`].
     ///
     /// # Errors
-    /// The connection is a stranger's, and the memory for sessions has no room for its first bytes.
+    /// The connection is an unauthenticated client's, and the memory for sessions has no room for its first bytes.
     pub fn set(&mut self, held: Held) -> Result<(), Exhausted> {
-        let is_stranger = self.login.memory().is_stranger();
-        if self.member.as_ref().is_some_and(|member| member.charge.memory().is_stranger() != is_stranger) {
+        let is_unauthenticated = self.login.memory().is_unauthenticated();
+        if self.member.as_ref().is_some_and(|member| member.charge.memory().is_unauthenticated() != is_unauthenticated)
+        {
             self.leave();
         }
         let live_bytes = held.input_bytes + held.output_bytes;
         let has_grown = live_bytes > std::mem::replace(&mut self.live_bytes, live_bytes);
         let bytes = (live_bytes + held.spare_bytes) / PAGE_BYTES * PAGE_BYTES;
-        let login_bytes = if is_stranger { bytes.min(LOGIN_BYTES) } else { 0 };
+        let login_bytes = if is_unauthenticated { bytes.min(LOGIN_BYTES) } else { 0 };
         if bytes > login_bytes || self.member.is_some() {
             let (memory, member) = self.member();
             let pool = memory.pool(member.charge.memory());
             member.tell(&memory.metrics, held);
             let keeps_privilege = matches!(member.state, State::Privileged { from_bytes }
                 if (has_grown || live_bytes > from_bytes.max(SMALL_READ_BYTES))
-                    && !member.charge.memory().has_room(Size::Large, bytes + SMALL_READ_BYTES));
+                    && !member.charge.memory().has_capacity(Size::Large, bytes + SMALL_READ_BYTES));
             if !keeps_privilege {
                 pool.settle(member, bytes - login_bytes);
             }
@@ -162,7 +164,7 @@ impl Share {
         if self.member.as_ref().is_none_or(|member| member.state == State::Reading) {
             if budget.used_bytes() < budget.bytes_max() / 2 {
                 return usize::MAX;
-            } else if client.is_stranger() && live_bytes < LOGIN_BYTES {
+            } else if client.is_unauthenticated() && live_bytes < LOGIN_BYTES {
                 return LOGIN_BYTES - live_bytes;
             }
         }
@@ -178,13 +180,13 @@ impl Share {
     }
 
     /// Whether the connection may work on requests that it has read, although the budget is overdrawn.
-    /// After `false`, wait for [`Share::may_read`]. A stranger's requests do not expand.
+    /// After `false`, wait for [`Share::may_read`]. An unauthenticated client's requests do not expand.
     pub fn may_expand(&mut self) -> bool {
-        if self.is_privileged() || self.login.memory().is_stranger() {
+        if self.is_privileged() || self.login.memory().is_unauthenticated() {
             return true;
         }
         let (memory, member) = self.member();
-        memory.users.room_bytes(&member.charge) > 0
+        memory.users.available_bytes(&member.charge) > 0
     }
 
     /// True if the connection must give up its responses, because its owner has overdrawn the budget too far.
@@ -224,7 +226,7 @@ impl Share {
         let member = self.member.get_or_insert_with(|| {
             let client = self.login.memory();
             let charge = self.memory.pool(client).budget.open_like(client).charge();
-            Box::new(Member { charge, told: (0, 0), ticket: None, state: State::Reading })
+            Box::new(Member { charge, told: (0, 0), request_id: None, state: State::Reading })
         });
         (&self.memory, member)
     }
@@ -258,16 +260,16 @@ impl Member {
 
 impl Pool {
     /// The bytes that a connection may read without the privilege.
-    fn room_bytes(&self, charge: &Charge) -> usize {
+    fn available_bytes(&self, charge: &Charge) -> usize {
         let memory = charge.memory();
         let bytes_max = self.budget.bytes_max();
         // Responses cannot wait, so the budget can be overdrawn. Then only the owners who hold much must stop.
         let is_blameless = || self.budget.used_bytes() <= bytes_max / 2 * 3 || memory.owner_bytes() < bytes_max / 64;
-        if memory.has_room(Size::Large, SMALL_READ_BYTES) {
+        if memory.has_capacity(Size::Large, SMALL_READ_BYTES) {
             usize::MAX
-        } else if charge.bytes() < STEP_BYTES && memory.has_room(Size::Small, SMALL_READ_BYTES) {
+        } else if charge.bytes() < STEP_BYTES && memory.has_capacity(Size::Small, SMALL_READ_BYTES) {
             SMALL_READ_BYTES
-        } else if charge.bytes() == 0 && !memory.is_stranger() && is_blameless() {
+        } else if charge.bytes() == 0 && !memory.is_unauthenticated() && is_blameless() {
             PAGE_BYTES
         } else {
             0
@@ -279,17 +281,17 @@ impl Pool {
         if let State::Privileged { .. } = member.state {
             return SMALL_READ_BYTES;
         }
-        let room_bytes = self.room_bytes(&member.charge);
-        if room_bytes > 0 {
+        let available_bytes = self.available_bytes(&member.charge);
+        if available_bytes > 0 {
             self.settle(member, member.charge.bytes());
-            member.ticket = None;
-            return room_bytes;
+            member.request_id = None;
+            return available_bytes;
         }
         let mut waiting = self.waiting.lock();
-        let is_new = member.ticket.is_none();
-        waiting.last_ticket += 1;
-        let ticket = *member.ticket.get_or_insert(waiting.last_ticket);
-        if *waiting.privileged.get_or_insert(ticket) == ticket {
+        let is_new = member.request_id.is_none();
+        waiting.last_request_id += 1;
+        let request_id = *member.request_id.get_or_insert(waiting.last_request_id);
+        if *waiting.privileged.get_or_insert(request_id) == request_id {
             drop(waiting);
             member.state = State::Privileged { from_bytes: live_bytes };
             member.charge.resize(0);
@@ -299,7 +301,7 @@ impl Pool {
         let memory = member.charge.memory();
         let size = if member.charge.bytes() < STEP_BYTES { Size::Small } else { Size::Large };
         let open = || Queue { memory: memory.clone(), wakers: BTreeMap::new() };
-        waiting.queues.entry((memory.owner(), size)).or_insert_with(open).wakers.insert(ticket, waker.clone());
+        waiting.queues.entry((memory.owner(), size)).or_insert_with(open).wakers.insert(request_id, waker.clone());
         self.has_waiters.store(true, Ordering::Relaxed);
         drop(waiting);
         member.state = State::Waiting(size);
@@ -320,18 +322,18 @@ impl Pool {
             return;
         }
         let mut waiting = self.waiting.lock();
-        let had_privilege = waiting.privileged.take_if(|ticket| Some(*ticket) == member.ticket).is_some();
-        match (state, member.ticket) {
-            (State::Waiting(size), Some(ticket)) => {
+        let had_privilege = waiting.privileged.take_if(|request_id| Some(*request_id) == member.request_id).is_some();
+        match (state, member.request_id) {
+            (State::Waiting(size), Some(request_id)) => {
                 let key = (member.charge.memory().owner(), size);
                 if let Some(queue) = waiting.queues.get_mut(&key) {
-                    queue.wakers.remove(&ticket);
+                    queue.wakers.remove(&request_id);
                     if queue.wakers.is_empty() {
                         waiting.queues.remove(&key);
                     }
                 }
             }
-            (State::Privileged { .. }, _) => member.ticket = None,
+            (State::Privileged { .. }, _) => member.request_id = None,
             _ => {}
         }
         if has_shrunk || had_privilege {
@@ -344,24 +346,25 @@ impl Pool {
         let Waiting { privileged, queues, .. } = &mut *waiting;
         let mut wakers = Vec::new();
         for ((_, size), queue) in queues.iter_mut() {
-            if queue.memory.has_room(*size, SMALL_READ_BYTES) {
+            if queue.memory.has_capacity(*size, SMALL_READ_BYTES) {
                 wakers.extend(std::mem::take(&mut queue.wakers).into_values());
             }
         }
         if privileged.is_none() {
             let oldest = |queue: &Queue| queue.wakers.keys().next().copied();
             let candidates = queues.values_mut().filter(|queue| !queue.wakers.is_empty());
-            // A flood of strangers fills the front of the queue, so the newest stranger is the most likely client.
-            let next = candidates.min_by_key(|queue| match queue.memory.is_stranger() {
-                true => (queue.memory.owner_bytes(), queue.wakers.keys().next_back().map(|ticket| !ticket)),
+            // A flood of unauthenticated clients fills the front of the queue, so the newest unauthenticated client is
+            // the most likely client.
+            let next = candidates.min_by_key(|queue| match queue.memory.is_unauthenticated() {
+                true => (queue.memory.owner_bytes(), queue.wakers.keys().next_back().map(|request_id| !request_id)),
                 false => (queue.memory.owner_bytes(), oldest(queue)),
             });
-            let pop = |queue: &mut Queue| match queue.memory.is_stranger() {
+            let pop = |queue: &mut Queue| match queue.memory.is_unauthenticated() {
                 true => queue.wakers.pop_last(),
                 false => queue.wakers.pop_first(),
             };
-            if let Some((ticket, waker)) = next.and_then(pop) {
-                *privileged = Some(ticket);
+            if let Some((request_id, waker)) = next.and_then(pop) {
+                *privileged = Some(request_id);
                 wakers.push(waker);
             }
         }
@@ -398,13 +401,13 @@ mod tests {
     }
 
     impl Sender {
-        fn stranger(memory: &Arc<RequestMemory>, host: u8) -> Sender {
+        fn unauthenticated(memory: &Arc<RequestMemory>, host: u8) -> Sender {
             let client = Budget::new("test", usize::MAX).open(IpAddr::from([192, 0, 2, host]), "test");
             Sender { share: memory.share(&client), client, is_woken: Arc::default() }
         }
 
         fn user(memory: &Arc<RequestMemory>, name: &str) -> Sender {
-            let sender = Sender::stranger(memory, 1);
+            let sender = Sender::unauthenticated(memory, 1);
             sender.client.try_assign(Owner::User { name: name.into(), vhost: name.into() }).unwrap();
             sender
         }
@@ -434,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_greedy_user_leaves_room_for_other_users_and_for_its_own_small_requests() {
+    fn a_greedy_user_leaves_capacity_for_other_users_and_for_its_own_small_requests() {
         let memory = RequestMemory::new(16 * MIB as u64, Arc::default());
         let [mut huge, mut large, mut small] = ["eve"; 3].map(|name| Sender::user(&memory, name));
         assert!(huge.read_all(100 * MIB) && huge.share.is_privileged(), "a request may exceed the budget");
@@ -469,15 +472,15 @@ mod tests {
     #[test]
     fn strangers_hold_a_small_part_and_block_neither_users_nor_logins() {
         let memory = RequestMemory::new(64 * MIB as u64, Arc::default());
-        let mut flood: Vec<Sender> = (0..100).map(|_| Sender::stranger(&memory, 1)).collect();
+        let mut flood: Vec<Sender> = (0..100).map(|_| Sender::unauthenticated(&memory, 1)).collect();
         assert_eq!(flood.iter_mut().map(|one| usize::from(one.read_all(13 * MIB))).sum::<usize>(), 1);
-        assert!(memory.strangers.budget.used_bytes() <= 8 * MIB);
+        assert!(memory.unauthenticated_clients.budget.used_bytes() <= 8 * MIB);
         assert!(flood[99].share.live_bytes() <= LOGIN_BYTES);
         assert!(Sender::user(&memory, "ann").read_all(40 * MIB));
-        assert!(Sender::stranger(&memory, 1).read_all(LOGIN_BYTES));
-        assert!(Sender::stranger(&memory, 2).read_all(MIB / 2));
+        assert!(Sender::unauthenticated(&memory, 1).read_all(LOGIN_BYTES));
+        assert!(Sender::unauthenticated(&memory, 2).read_all(MIB / 2));
 
-        let mut first_send = Sender::stranger(&memory, 1);
+        let mut first_send = Sender::unauthenticated(&memory, 1);
         assert!(!first_send.read_all(4 * MIB));
         flood.remove(0);
         assert!(first_send.is_woken() && first_send.read_all(4 * MIB));
@@ -497,7 +500,7 @@ mod tests {
             let mut senders = Vec::new();
             for _ in 0..12 {
                 let sender = match below(5) {
-                    host @ 0..2 => Sender::stranger(&memory, host as u8),
+                    host @ 0..2 => Sender::unauthenticated(&memory, host as u8),
                     user => Sender::user(&memory, &user.to_string()),
                 };
                 senders.push((sender, 1 + (below(REQUEST_BYTES_MAX) >> below(8)), false));
@@ -523,7 +526,7 @@ mod tests {
                 assert!(outside.len() <= 2, "seed {seed}");
                 assert!(inside.iter().map(|share| share.live_bytes()).sum::<usize>() <= 3 * MIB / 2, "seed {seed}");
             }
-            for pool in [&memory.users, &memory.strangers] {
+            for pool in [&memory.users, &memory.unauthenticated_clients] {
                 let waiting = pool.waiting.lock();
                 assert_eq!((pool.budget.used_bytes(), waiting.privileged, waiting.queues.len()), (0, None, 0));
             }

@@ -25,8 +25,8 @@ const SHARED_US_MAX: u64 = 200;
 const ALONE_US: u64 = 4 * LONG_US;
 
 thread_local! {
-    static ROUND: Round = const {
-        Round {
+    static ROUND: LoopRound = const {
+        LoopRound {
             shards: RefCell::new(Vec::new()),
             shared_until_us: Cell::new(None),
             alone_until_us: Cell::new(0),
@@ -66,7 +66,7 @@ impl Drain {
     }
 }
 
-struct Round {
+struct LoopRound {
     shards: RefCell<Vec<ShardId>>,
     /// The monotonic time until which commands may wait for a shared drain. `None` without an event loop.
     shared_until_us: Cell<Option<u64>>,
@@ -81,12 +81,12 @@ pub fn pause() {
 }
 
 /// A long step or drain has ended at this monotonic time.
-pub fn note_long_work(ended_us: u64) {
+pub fn track_long_work(ended_us: u64) {
     ROUND.with(|round| round.alone_until_us.set(ended_us + ALONE_US));
 }
 
 /// Lists a shard whose mailbox has got mail. Call [`flush`] before the task waits.
-pub fn note_mail(shard: ShardId) {
+pub fn track_mail(shard: ShardId) {
     ROUND.with(|round| {
         let mut shards = round.shards.borrow_mut();
         if !shards.contains(&shard) {
@@ -115,7 +115,7 @@ pub fn flush(node: &impl Shards, now_us: u64, drain: Drain) {
                 drain_listed(&node);
                 let ended_us = node.mono_us();
                 if ended_us - began_us >= LONG_US {
-                    note_long_work(ended_us);
+                    track_long_work(ended_us);
                 }
             });
         }
@@ -153,7 +153,7 @@ mod tests {
     /// Posts mail in a step, and returns whether the mail still waits after that step.
     fn step(node: &Arc<Node>, now_us: u64, drain: Drain) -> bool {
         node.shards[0].put(Mail::Timeout);
-        note_mail(ShardId(0));
+        track_mail(ShardId(0));
         flush(node, now_us, drain);
         node.shards[0].has_mail()
     }
@@ -187,7 +187,7 @@ mod tests {
         let node = quiet_node();
         let own = node.clone();
         let waits = on_loop(&node, async move {
-            note_long_work(0);
+            track_long_work(0);
             [0, 1, ALONE_US - 1, ALONE_US].map(|now_us| step(&own, now_us, Drain::Shared))
         });
         assert_eq!(waits, [false, false, false, true]);

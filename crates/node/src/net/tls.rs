@@ -167,7 +167,7 @@ pub struct Tls {
     is_optional: bool,
     /// The bytes that have arrived since the last plaintext: a handshake, or a part of a record.
     held_bytes: usize,
-    /// The number of pieces at the end of the connection's output that are still plaintext.
+    /// The number of chunks at the end of the connection's output that are still plaintext.
     pub unsealed_count: usize,
 }
 
@@ -263,12 +263,12 @@ impl Tls {
         self.held_bytes
     }
 
-    pub fn seal(&mut self, piece: &[u8]) {
+    pub fn seal(&mut self, chunk: &[u8]) {
         // Writing to an unlimited buffer cannot fail.
-        let _ = self.connection.writer().write_all(piece);
+        let _ = self.connection.writer().write_all(chunk);
     }
 
-    /// Replaces the next plaintext pieces of `output` with their records, until `bytes_min` are sealed. Adds the
+    /// Replaces the next plaintext chunks of `output` with their records, until `bytes_min` are sealed. Adds the
     /// growth to `output_bytes`.
     ///
     /// # Errors
@@ -279,13 +279,13 @@ impl Tls {
         bytes_min: usize,
     ) -> io::Result<()> {
         let mut sealed_bytes = 0;
-        for piece in output.range_mut(output.len() - self.unsealed_count..) {
-            self.seal(piece);
-            let sealed = self.take().filter(|sealed| sealed.len() > piece.len());
+        for chunk in output.range_mut(output.len() - self.unsealed_count..) {
+            self.seal(chunk);
+            let sealed = self.take().filter(|sealed| sealed.len() > chunk.len());
             let sealed = sealed.ok_or_else(|| io::Error::other("TLS refuses to encrypt more with this key"))?;
-            *output_bytes += sealed.len() - piece.len();
+            *output_bytes += sealed.len() - chunk.len();
             sealed_bytes += sealed.len();
-            *piece = sealed;
+            *chunk = sealed;
             self.unsealed_count -= 1;
             if sealed_bytes >= bytes_min {
                 break;

@@ -7,7 +7,7 @@
 //! reader must take everything. The connection ends after one failed round at the socket, or after
 //! `SESSION_ROUNDS_MAX` with records inside the session, where the broker itself may cause the wait.
 
-use crate::net::fetches::Appetite;
+use crate::net::fetches::Readiness;
 use kernel::{Command, Reply};
 
 const ROUND_US: u64 = 5_000_000;
@@ -25,16 +25,16 @@ pub struct Unsent {
     gathered_bytes: usize,
     /// The output up to its last record.
     leaving_bytes: usize,
-    /// The written part of the first piece of output, which is freed only as a whole.
+    /// The written part of the first chunk of output, which is freed only as a whole.
     pinned_bytes: usize,
     /// Reads and searches in flight, and the time when the first of them began.
     read_count: u32,
     reads_since_us: u64,
-    round: Option<Round>,
+    round: Option<SendInterval>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Round {
+struct SendInterval {
     end_us: u64,
     /// The unsent bytes at the start of the round.
     start_bytes: usize,
@@ -45,7 +45,7 @@ struct Round {
 }
 
 impl Unsent {
-    pub fn note_command(&mut self, now_us: u64, command: &Command) {
+    pub fn track_command(&mut self, now_us: u64, command: &Command) {
         if let Command::Read(_) | Command::Find(_) = command {
             if self.read_count == 0 {
                 self.reads_since_us = now_us;
@@ -55,13 +55,13 @@ impl Unsent {
     }
 
     /// After the last read in flight, returns the time that the reads took.
-    pub fn note_reply(&mut self, now_us: u64, reply: &Reply) -> Option<u64> {
+    pub fn track_reply(&mut self, now_us: u64, reply: &Reply) -> Option<u64> {
         if let Reply::Read(_) | Reply::Found(_) = reply {
             self.read_count = self.read_count.saturating_sub(1);
             return (self.read_count == 0).then(|| now_us.saturating_sub(self.reads_since_us));
         }
         if !reply.carries_records() {
-            self.gathered_bytes += reply.price() as usize;
+            self.gathered_bytes += reply.memory_bytes() as usize;
         }
         None
     }
@@ -80,7 +80,7 @@ impl Unsent {
     }
 
     /// Call this after taking the session's output. `grown_to` is the new size of the output, if the output has grown.
-    pub fn note_collected(&mut self, held_bytes: usize, has_arrivals: bool, grown_to: Option<usize>) {
+    pub fn track_collected(&mut self, held_bytes: usize, has_arrivals: bool, grown_to: Option<usize>) {
         if let Some(output_bytes) = grown_to
             && (has_arrivals || held_bytes < self.held_bytes || self.gathered_bytes > 0)
         {
@@ -89,11 +89,11 @@ impl Unsent {
         self.held_bytes = held_bytes;
     }
 
-    /// The socket took `bytes` from the first piece of output, which may have ended with them.
-    pub fn note_written(&mut self, bytes: usize, is_piece_done: bool) {
+    /// The socket took `bytes` from the first chunk of output, which may have ended with them.
+    pub fn track_written(&mut self, bytes: usize, is_chunk_done: bool) {
         let record_bytes = bytes.min(self.leaving_bytes);
         self.leaving_bytes -= record_bytes;
-        self.pinned_bytes = if is_piece_done { 0 } else { self.pinned_bytes + record_bytes };
+        self.pinned_bytes = if is_chunk_done { 0 } else { self.pinned_bytes + record_bytes };
         if let Some(round) = &mut self.round {
             round.sent_bytes += record_bytes;
         }
@@ -114,11 +114,11 @@ impl Unsent {
         self.bytes() + self.pinned_bytes
     }
 
-    pub fn appetite(&self) -> Appetite {
+    pub fn readiness(&self) -> Readiness {
         match self.leaving_bytes {
-            0 if self.held_bytes == 0 || self.is_reading() => Appetite::Urgent,
-            0..BLOCKED_BYTES => Appetite::Ordinary,
-            _ => Appetite::None,
+            0 if self.held_bytes == 0 || self.is_reading() => Readiness::Urgent,
+            0..BLOCKED_BYTES => Readiness::Ordinary,
+            _ => Readiness::None,
         }
     }
 
@@ -145,7 +145,7 @@ impl Unsent {
         let end_us = now_us + ROUND_US;
         let start_bytes = self.bytes();
         let is_at_socket = self.leaving_bytes > 0;
-        self.round = Some(Round { end_us, start_bytes, sent_bytes: 0, is_at_socket, failed_count });
+        self.round = Some(SendInterval { end_us, start_bytes, sent_bytes: 0, is_at_socket, failed_count });
     }
 }
 
@@ -158,11 +158,11 @@ mod tests {
     /// The number of the round that ends the connection, among the first four.
     fn last_round(held_bytes: usize, output_bytes: usize, sent_bytes: usize, is_privileged: bool) -> Option<u64> {
         let mut unsent = Unsent::default();
-        unsent.note_collected(held_bytes, true, Some(output_bytes));
+        unsent.track_collected(held_bytes, true, Some(output_bytes));
         unsent.settle(0);
         assert!(!unsent.is_too_slow(ROUND_US, false, is_privileged), "nobody waits yet");
         (1..=4).find(|round| {
-            unsent.note_written(sent_bytes, false);
+            unsent.track_written(sent_bytes, false);
             unsent.settle(round * ROUND_US);
             unsent.is_too_slow((round + 1) * ROUND_US, true, is_privileged)
         })
@@ -179,12 +179,12 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_counts_whole_until_its_last_byte_has_left() {
+    fn a_chunk_counts_whole_until_its_last_byte_has_left() {
         let mut unsent = Unsent::default();
-        unsent.note_collected(0, true, Some(4 * MIB));
-        unsent.note_written(4 * MIB - 1, false);
+        unsent.track_collected(0, true, Some(4 * MIB));
+        unsent.track_written(4 * MIB - 1, false);
         assert_eq!(unsent.settle(0), 4 * MIB);
-        unsent.note_written(1, true);
+        unsent.track_written(1, true);
         assert_eq!((unsent.settle(0), unsent.round_end_us()), (0, None));
     }
 }

@@ -103,9 +103,9 @@ impl WebSocket {
         self.may_send.then(|| header(BINARY, bytes))
     }
 
-    /// Takes the bytes that the WebSocket layer itself has to send. A pong waits until the output `has_room`.
-    pub fn take_reply(&mut self, has_room: bool) -> Option<Bytes> {
-        if let Some(payload) = self.ping.take_if(|_| has_room) {
+    /// Takes the bytes that the WebSocket layer itself has to send. A pong waits until the output `has_capacity`.
+    pub fn take_reply(&mut self, has_capacity: bool) -> Option<Bytes> {
+        if let Some(payload) = self.ping.take_if(|_| has_capacity) {
             self.send(PONG, &payload);
         }
         (!self.reply.is_empty()).then(|| std::mem::take(&mut self.reply).into())

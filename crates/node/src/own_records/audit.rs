@@ -15,7 +15,7 @@ use crate::process::logging::audit::WAITING;
 use crate::shards::mailbox::Mail;
 use kernel::{Command, Reply, Shard};
 use model::batch::NewRecord;
-use model::{HolderId, Now, ShardId, Ticket};
+use model::{ConnectionId, Now, RequestId, ShardId};
 use ops::admin::audit::{AuditEntry, EVERY_KIND};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 256 * 1024;
 const RETRY: Duration = Duration::from_secs(1);
 
 impl AuditWriter {
-    fn is_resting(&self, node: &Node) -> bool {
+    fn is_suspended(&self, node: &Node) -> bool {
         node.clock.mono_us() < self.retry_us.load(Ordering::Relaxed)
     }
 }
@@ -38,7 +38,7 @@ pub(super) async fn run(node: Arc<Node>) {
     while let Some(config) = node.own_records.config() {
         if !WAITING.has_entries() {
             WAITING.arrived.notified().await;
-        } else if node.own_records.audit.is_resting(&node) {
+        } else if node.own_records.audit.is_suspended(&node) {
             node.metrics.audit_dropped.add(WAITING.take_dropped_count());
             sleep(RETRY).await;
         } else if node.forwarding.get().is_some() {
@@ -62,18 +62,18 @@ impl Node {
 }
 
 fn append_in_drain(node: &Arc<Node>, shard: &mut Shard, now: Now) {
-    let Some(config) = node.own_records.config().filter(|_| !node.own_records.audit.is_resting(node)) else { return };
+    let Some(config) = node.own_records.config().filter(|_| !node.own_records.audit.is_suspended(node)) else { return };
     if shard.catalog().own_topic(config.audit.name).is_none() {
-        // No mailbox has this holder. The shard's own catalog shows the outcome at once.
-        shard.submit(now, &writer(HolderId(0)), Ticket(0), config.audit.declare());
+        // No mailbox has this connection. The shard's own catalog shows the outcome at once.
+        shard.submit(now, &writer(ConnectionId(0)), RequestId(0), config.audit.declare());
     }
     let place = shard.catalog().own_topic(config.audit.name);
     while WAITING.has_entries() {
         let entries = WAITING.take(BATCH_BYTES);
         let Some(place) = place else { return settle(node, entries, false) };
-        let (holder, mailbox) = node.holders.join();
+        let (connection, mailbox) = node.mailboxes.join();
         let node = node.clone();
-        shard.submit(now, &writer(holder), Ticket(0), publish(place, &records(config, &entries)));
+        shard.submit(now, &writer(connection), RequestId(0), publish(place, &records(config, &entries)));
         node.runtime.clone().spawn(async move {
             let mut mails = Vec::new();
             let is_stored = loop {
@@ -85,12 +85,12 @@ fn append_in_drain(node: &Arc<Node>, shard: &mut Shard, now: Now) {
                     None => {}
                 }
             };
-            node.holders.leave(holder);
+            node.mailboxes.leave(connection);
             settle(&node, entries, is_stored);
             // The shard remembers a refused sender.
             if let Some(meta) = node.shard(ShardId::META).filter(|_| !is_stored) {
-                let ctx = Arc::new(writer(holder));
-                meta.send(&node, Mail::Command { ctx, ticket: Ticket(0), command: Command::Gone });
+                let ctx = Arc::new(writer(connection));
+                meta.send(&node, Mail::Command { ctx, request_id: RequestId(0), command: Command::Gone });
             }
         });
     }
@@ -102,7 +102,7 @@ pub async fn flush(node: &Node) -> u64 {
     let stored = async {
         loop {
             let settled = writer.settled.notified();
-            if WAITING.count() == 0 || writer.is_resting(node) {
+            if WAITING.count() == 0 || writer.is_suspended(node) {
                 return;
             }
             settled.await;

@@ -20,7 +20,7 @@ use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::{Command, Ctx, Reply, api::system};
 use model::batch::{self, NewRecord, Numbering};
-use model::{HolderId, ShardId, TopicId};
+use model::{ConnectionId, ShardId, TopicId};
 use secrets::random;
 use state::{Config, OwnTopic};
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl OwnTopic {
 async fn follow_settings(node: Arc<Node>) {
     let (Some(config), catalog) = (node.own_records.config(), node.catalog.load_full()) else { return };
     for own in [&config.audit, &config.trace] {
-        let found = catalog.by_name(&writer(HolderId(0)), own.name).filter(|topic| topic.settings != own.settings);
+        let found = catalog.by_name(&writer(ConnectionId(0)), own.name).filter(|topic| topic.settings != own.settings);
         let Some(topic) = found else { continue };
         let alter = Command::AlterTopic(AlterTopic {
             topic: topic.id,
@@ -125,8 +125,8 @@ async fn follow_settings(node: Arc<Node>) {
     }
 }
 
-fn writer(holder: HolderId) -> Ctx {
-    Ctx { principal: Principal::writer(), namespace: system::NAMESPACE, holder }
+fn writer(connection: ConnectionId) -> Ctx {
+    Ctx { principal: Principal::writer(), namespace: system::NAMESPACE, connection }
 }
 
 fn publish(place: Placement, records: &[NewRecord]) -> Command {
@@ -138,7 +138,7 @@ fn publish(place: Placement, records: &[NewRecord]) -> Command {
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     })
 }
 

@@ -4,7 +4,7 @@
 
 use kernel::api::command::TopicSettings;
 use kernel::telemetry::refusal::cut;
-use model::HolderId;
+use model::ConnectionId;
 use ops::admin::trace::TraceGap;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -45,16 +45,16 @@ pub(super) struct AuditWriter {
 #[derive(Default)]
 pub struct TraceWriter {
     pub(super) clients: Mutex<Clients>,
-    /// Only the holder of this lock harvests and writes.
+    /// Only the connection of this lock harvests and writes.
     pub(super) progress: tokio::sync::Mutex<Progress>,
 }
 
 /// The client ids of this node's connections. A shard knows only the user.
 #[derive(Default)]
 pub(super) struct Clients {
-    pub(super) ids: HashMap<HolderId, Box<str>>,
+    pub(super) ids: HashMap<ConnectionId, Box<str>>,
     /// The connections that have ended in this round and in the round before.
-    pub(super) ended: [Vec<HolderId>; 2],
+    pub(super) ended: [Vec<ConnectionId>; 2],
 }
 
 #[derive(Default)]
@@ -79,12 +79,12 @@ impl OwnRecords {
 }
 
 impl TraceWriter {
-    pub fn name_client(&self, holder: HolderId, id: &str) {
-        self.clients.lock().ids.insert(holder, cut(id).into());
+    pub fn name_client(&self, connection: ConnectionId, id: &str) {
+        self.clients.lock().ids.insert(connection, cut(id).into());
     }
 
     /// The name stays until the client's last steps are stored.
-    pub fn end_client(&self, holder: HolderId) {
-        self.clients.lock().ended[0].push(holder);
+    pub fn end_client(&self, connection: ConnectionId) {
+        self.clients.lock().ended[0].push(connection);
     }
 }

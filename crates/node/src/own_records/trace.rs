@@ -33,8 +33,8 @@ pub(super) async fn run(node: Arc<Node>) {
         store(node.clone()).await;
         let Clients { ids, ended } = &mut *node.own_records.trace.clients.lock();
         ended.swap(0, 1);
-        for holder in std::mem::take(&mut ended[0]) {
-            ids.remove(&holder);
+        for connection in std::mem::take(&mut ended[0]) {
+            ids.remove(&connection);
         }
     }
 }
@@ -62,18 +62,18 @@ async fn store(node: Arc<Node>) {
     spans.sort_by_key(|span| span.index.is_some() && !span.is_of_target);
     let mut records = Vec::new();
     let mut step_count = 0;
-    let mut has_room = !is_under_pressure;
+    let mut has_capacity = !is_under_pressure;
     for (span, runs) in spans.iter().flat_map(|span| span.runs.chunks(RECORD_RUNS_MAX).map(move |runs| (span, runs))) {
-        if has_room {
+        if has_capacity {
             let record = span_record(&node, (config.node_id, now.wall_ms), span, runs);
             let bytes = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
-            has_room = progress.spent_bytes + bytes + RECORD_OVERHEAD_BYTES + GAP_BYTES <= SECOND_BYTES_MAX;
-            if has_room {
+            has_capacity = progress.spent_bytes + bytes + RECORD_OVERHEAD_BYTES + GAP_BYTES <= SECOND_BYTES_MAX;
+            if has_capacity {
                 progress.spent_bytes += bytes + RECORD_OVERHEAD_BYTES;
                 records.push(record);
             }
         }
-        *(if has_room { &mut step_count } else { &mut dropped_count }) += runs.len() as u64;
+        *(if has_capacity { &mut step_count } else { &mut dropped_count }) += runs.len() as u64;
     }
     let mark = |gap: &mut Option<TraceGap>, count| {
         if count > 0 {
@@ -98,7 +98,7 @@ fn is_look(node: &Node, span: &Span) -> bool {
     (span.event, &span.group, span.index.is_some()) == (Event::Delivered, &None, true)
         && match &span.principal {
             Some(principal) => principal.requester().protocol == Some("http"),
-            None => !node.own_records.trace.clients.lock().ids.contains_key(&span.holder),
+            None => !node.own_records.trace.clients.lock().ids.contains_key(&span.connection),
         }
 }
 
@@ -109,13 +109,13 @@ fn span_record(
     runs: &[kernel::telemetry::trace::Run],
 ) -> NewRecord {
     let who = span.principal.as_ref().map(|principal| principal.requester()).unwrap_or_default();
-    let named = node.own_records.trace.clients.lock().ids.get(&span.holder).map(|id| id.to_string());
+    let named = node.own_records.trace.clients.lock().ids.get(&span.connection).map(|id| id.to_string());
     let actor = TraceActor {
         protocol: who.protocol.map(str::to_owned),
         user: who.user.map(str::to_owned),
         client: named.or_else(|| span.principal.as_ref()?.client_id().map(cut)),
         address: who.address.map(|address| address.to_string()),
-        connection: (span.holder != BROKER && who.protocol != Some("http")).then_some(span.holder.0),
+        connection: (span.connection != BROKER && who.protocol != Some("http")).then_some(span.connection.0),
         group: span.group.as_deref().map(|group| unscoped(group).0.to_owned()),
     };
     let runs = runs
@@ -126,7 +126,7 @@ fn span_record(
     let stored = StoredSpan { actor, event, name, partition: span.index, node: node_id, runs: runs.collect() };
     let keys = (
         object_key(span.namespace, span.partition, &span.name),
-        span.is_of_target.then(|| connection_key(span.holder)),
+        span.is_of_target.then(|| connection_key(span.connection)),
     );
     record(now_ms, keys, &stored)
 }

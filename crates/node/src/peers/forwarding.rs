@@ -16,13 +16,13 @@ use crate::node::Node;
 use crate::settings::Loaded;
 use crate::shards::mailbox::Mail;
 use bytes::Bytes;
-use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
+use cluster::forward::{self, Config, Event, ForwardStats, Input, Message, Output, Router};
 use contract::Submission;
-use kernel::api::live_state::Holders;
+use kernel::api::live_state::ConnectionNodes;
 use kernel::{Effect, Reply};
 use model::format::Format;
 use model::nodes::NodeTable;
-use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NodeId, Now, RequestId, ShardEpoch, ShardId};
 use ops::metrics::ForwardLevels;
 use parking_lot::Mutex;
 use secrets::random;
@@ -36,7 +36,8 @@ use tokio::sync::Notify;
 const LINK_BYTES_MAX: usize = 8 << 20;
 /// A full link, and the memory for a peer's window, are checked again after this time.
 const FULL_LINK_MS: u64 = 2;
-/// A starting node waits this long for the other cells' catalogs. One damaged shard must not keep every node down.
+/// A starting node waits this long for the other home shards' catalogs.
+/// One damaged shard must not keep every node down.
 const CATALOGS_WAIT: Duration = Duration::from_secs(5);
 
 /// The reason for the log, for `/readyz` and for clients.
@@ -65,7 +66,7 @@ struct State {
 struct Wire {
     link: Link,
     unsent: Mutex<Vec<Message>>,
-    /// The holder of this lock moves messages to the link, which keeps their order.
+    /// The connection of this lock moves messages to the link, which keeps their order.
     encoder: Mutex<()>,
     is_full: AtomicBool,
 }
@@ -113,7 +114,7 @@ impl Forwarding {
             timeout_earlier: Notify::new(),
             catalog_changed: Notify::new(),
         });
-        node.holders.count_from(forward::first_holder(id, random::seed()));
+        node.mailboxes.count_from(forward::first_connection(id, random::seed()));
         assert!(node.forwarding.set(forwarding.clone()).is_ok(), "a node joins its cluster once");
         node.runtime.spawn(forwarding.clone().keep_time(node.clone()));
         forwarding
@@ -137,17 +138,17 @@ impl Forwarding {
         self.run(node, Drain::InRound, |state, now| state.submit(node, now, submissions));
     }
 
-    /// Routes a session's last commands, and ends its holder on every shard.
-    pub fn leave(&self, node: &Arc<Node>, holder: HolderId, last: Vec<Submission>) {
+    /// Routes a session's last commands, and ends its connection on every shard.
+    pub fn leave(&self, node: &Arc<Node>, connection: ConnectionId, last: Vec<Submission>) {
         self.run(node, Drain::InTask, |state, now| {
             state.submit(node, now, last);
-            state.router.leave(now, holder);
+            state.router.leave(now, connection);
         });
     }
 
     /// Returns the error replies that belong to a [`ConnectionMail::Lost`]. See [`Router::take_loss`].
-    pub fn take_loss(&self, node: &Node, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
-        self.state.lock().router.take_loss(node.clock.now(), holder, shard)
+    pub fn take_loss(&self, node: &Node, connection: ConnectionId, shard: ShardId) -> Vec<(RequestId, Reply)> {
+        self.state.lock().router.take_loss(node.clock.now(), connection, shard)
     }
 
     /// True while connections should read no further requests.
@@ -183,8 +184,8 @@ impl Forwarding {
     }
 
     /// See [`Router::must_pause`].
-    pub fn must_pause(&self, holder: HolderId) -> bool {
-        self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(holder)
+    pub fn must_pause(&self, connection: ConnectionId) -> bool {
+        self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(connection)
     }
 
     /// See [`Router::window_bytes`].
@@ -193,9 +194,9 @@ impl Forwarding {
     }
 
     pub fn levels(&self) -> ForwardLevels {
-        let figures = self.state.lock().router.figures();
-        let Figures { sent, served, returned, in_doubt, refused, unconfirmed, crossed_bytes, saved_bytes, .. } =
-            figures;
+        let stats = self.state.lock().router.stats();
+        let ForwardStats { sent, served, returned, in_doubt, refused, unconfirmed, crossed_bytes, saved_bytes, .. } =
+            stats;
         ForwardLevels {
             sent,
             served,
@@ -205,14 +206,14 @@ impl Forwarding {
             unconfirmed,
             crossed_bytes,
             saved_bytes,
-            waiting_bytes: figures.waiting_bytes as u64,
-            in_flight_bytes: figures.in_flight_bytes as u64,
-            kept_bytes: figures.kept_bytes as u64,
+            waiting_bytes: stats.waiting_bytes as u64,
+            in_flight_bytes: stats.in_flight_bytes as u64,
+            kept_bytes: stats.kept_bytes as u64,
         }
     }
 
     /// The shard's mailbox takes mail from now on. Call this before the shard's first effect.
-    pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch, inherited: Holders) {
+    pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch, inherited: ConnectionNodes) {
         self.run(node, Drain::InTask, |state, now| {
             state.router.shard_opened(now, shard, epoch);
             state.router.shard_inherited(shard, inherited);
@@ -236,14 +237,14 @@ impl Forwarding {
         self.run(node, Drain::InTask, |state, now| state.router.shard_moved(now, shard));
     }
 
-    /// On return, the shard's mailbox has got its last command. Returns the holders that the shard knows.
-    pub fn releasing(&self, node: &Arc<Node>, shard: ShardId) -> Holders {
-        let mut holders = Holders::new();
+    /// On return, the shard's mailbox has got its last command. Returns the connections that the shard knows.
+    pub fn releasing(&self, node: &Arc<Node>, shard: ShardId) -> ConnectionNodes {
+        let mut connections = ConnectionNodes::new();
         self.run(node, Drain::InTask, |state, now| {
-            holders = state.router.holders(shard);
+            connections = state.router.connections(shard);
             state.router.shard_releasing(now, shard);
         });
-        holders
+        connections
     }
 
     /// Answers the shard's open commands, and tells the shard's sessions of the loss.
@@ -251,7 +252,7 @@ impl Forwarding {
         self.run(node, Drain::InTask, |state, now| state.router.shard_closed(now, shard));
     }
 
-    /// Routes one turn's effects for holders, peer shards and the catalog.
+    /// Routes one turn's effects for connections, peer shards and the catalog.
     pub fn effects(&self, node: &Arc<Node>, shard: ShardId, effects: Vec<Effect>) {
         self.run(node, Drain::InTask, |state, now| {
             for effect in effects {
@@ -267,7 +268,7 @@ impl Forwarding {
         let now = node.clock.now();
         input(&mut state, now);
         if node.fetch_memory.spare_bytes() > 0 {
-            state.router.return_room();
+            state.router.return_capacity();
         }
         while let Some(output) = state.router.poll_output() {
             if let Output::Catalog(_) = output {
@@ -365,11 +366,11 @@ impl LinkHandler for Forwarding {
 impl State {
     fn submit(&mut self, node: &Node, now: Now, submissions: impl IntoIterator<Item = Submission>) {
         let has_older_peers = !node.format.allows(Format::V4);
-        for Submission { shard, ctx, ticket, mut command } in submissions {
+        for Submission { shard, ctx, request_id, mut command } in submissions {
             if has_older_peers {
                 kernel::limits::overload::forget_answer(&mut command);
             }
-            self.router.submit(now, shard, ctx, ticket, command);
+            self.router.submit(now, shard, ctx, request_id, command);
         }
     }
 
@@ -386,7 +387,7 @@ impl State {
 
     fn due_us(&self, now: Now) -> Option<u64> {
         let has_full_link = self.wires.values().any(|wire| wire.is_full.load(Ordering::Relaxed));
-        (has_full_link || self.router.owes_room())
+        (has_full_link || self.router.owes_capacity())
             .then(|| now.mono_us_after_ms(FULL_LINK_MS))
             .or_else(|| self.router.poll_timeout())
     }
@@ -406,13 +407,15 @@ impl State {
                     deferred.shards.push(shard);
                 }
             }
-            Output::Session(holder, Event::Records(records)) => {
-                if let Some(mailbox) = node.holders.mailbox(holder) {
+            Output::Session(connection, Event::Records(records)) => {
+                if let Some(mailbox) = node.mailboxes.mailbox(connection) {
                     deferred.repeats.deliver(&node.loops, mailbox, records, &mut deferred.sleepers);
                 }
             }
-            Output::Session(holder, event) => {
-                deferred.sleepers.extend(node.holders.mailbox(holder).and_then(|mailbox| mailbox.push(mail_of(event))));
+            Output::Session(connection, event) => {
+                deferred
+                    .sleepers
+                    .extend(node.mailboxes.mailbox(connection).and_then(|mailbox| mailbox.push(mail_of(event))));
             }
             Output::Send(peer, message) => {
                 let Some(wire) = self.wires.get(&peer) else { return };
@@ -442,17 +445,17 @@ impl Deferred {
             messages.into_iter().for_each(|message| wire.link.send(message.encode()));
         }
         if !self.left.is_empty() {
-            node.holders.close_clients(&node.catalog.load(), &self.left);
+            node.mailboxes.close_clients(&node.catalog.load(), &self.left);
         }
         if self.has_new_access {
-            node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
+            node.mailboxes.each(|mailbox| mailbox.tell(ConnectionMail::Access));
         }
         for shard in self.shards {
             let Some(mailbox) = node.shard(shard) else { continue };
             match drain {
                 Drain::Here => mailbox.drain(node),
                 Drain::InTask => mailbox.drain_soon(node),
-                Drain::InRound => round::note_mail(shard),
+                Drain::InRound => round::track_mail(shard),
             }
         }
     }
@@ -460,7 +463,7 @@ impl Deferred {
 
 fn mail(input: Input) -> Mail {
     match input {
-        Input::Command { ctx, ticket, command } => Mail::Command { ctx, ticket, command },
+        Input::Command { ctx, request_id, command } => Mail::Command { ctx, request_id, command },
         Input::Message { from, message } => Mail::Message { from, message },
         Input::Access(access) => Mail::Access(access),
     }
@@ -468,7 +471,7 @@ fn mail(input: Input) -> Mail {
 
 fn mail_of(event: Event) -> ConnectionMail {
     match event {
-        Event::Reply(ticket, reply) => ConnectionMail::Reply(ticket, reply),
+        Event::Reply(request_id, reply) => ConnectionMail::Reply(request_id, reply),
         Event::Wake(watch) => ConnectionMail::Wake(watch),
         Event::Records(records) => ConnectionMail::Records(records),
         Event::Notice(notice) => ConnectionMail::Notice(notice),

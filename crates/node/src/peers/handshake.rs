@@ -30,7 +30,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 const SERVER_NAME: &str = "polylog";
 const GREETING_BYTES_MAX: usize = 1024;
-/// Beats and questions are JSON, to which versions only add fields.
+/// Beats and requests are JSON, to which versions only add fields.
 const JSON_LANE_VERSION: u32 = 1;
 
 pub type Stream = TlsStream<TcpStream>;
@@ -40,7 +40,8 @@ pub type Stream = TlsStream<TcpStream>;
 pub enum Lane {
     Beats,
     Data,
-    Questions,
+    #[serde(rename = "Questions")]
+    PeerRequests,
 }
 
 /// The caller's first message. The answer is the reason for a refusal, or null.
@@ -143,8 +144,8 @@ impl Credentials {
     fn admit(&self, lane: Lane, version: u32) -> Result<(), String> {
         match lane {
             Lane::Data => self.versions.admit_link(version, self.format.get()),
-            Lane::Beats | Lane::Questions if version == JSON_LANE_VERSION => Ok(()),
-            Lane::Beats | Lane::Questions => Err(format!("the lane {lane:?} has no version {version}")),
+            Lane::Beats | Lane::PeerRequests if version == JSON_LANE_VERSION => Ok(()),
+            Lane::Beats | Lane::PeerRequests => Err(format!("the lane {lane:?} has no version {version}")),
         }
     }
 }
@@ -261,10 +262,10 @@ mod tests {
 
     #[tokio::test]
     async fn only_published_keys_of_the_same_cluster_get_a_link() {
-        let [one, two, stranger, foreign] = &["a", "a", "a", "b"].map(current);
+        let [one, two, unauthenticated, foreign] = &["a", "a", "a", "b"].map(current);
         assert_eq!(meet([one, two], [two, one]).await, None);
-        assert!(meet([stranger, two], [two, one]).await.unwrap().contains("does not show this certificate"));
-        assert!(meet([one, two], [stranger, one]).await.unwrap().contains("another process"));
+        assert!(meet([unauthenticated, two], [two, one]).await.unwrap().contains("does not show this certificate"));
+        assert!(meet([one, two], [unauthenticated, one]).await.unwrap().contains("another process"));
         assert!(meet([foreign, two], [two, foreign]).await.unwrap().contains("different clusters"));
     }
 

@@ -7,7 +7,7 @@
 use super::forwarding::Forwarding;
 use super::handshake::Credentials;
 use super::link::{Bounds, FRAME_BYTES_MAX};
-use super::mesh::{Heard, Mesh, Wiring};
+use super::mesh::{Mesh, Observation, Wiring};
 use super::profile;
 use crate::bucket::host::{Claimant, Host, ShardEvent};
 use crate::net::listener::listen;
@@ -33,19 +33,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 /// The mesh drops further observations.
-const HEARD_MAX: usize = 1024;
+const OBSERVATIONS_MAX: usize = 1024;
 /// Further callers wait.
 const CALLS_MAX: usize = 16;
 /// The history drops the oldest move.
 const MOVES_MAX: usize = 200;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
-const CHANGE_PATIENCE_US: u64 = 5_000_000;
+const CHANGE_TIMEOUT_US: u64 = 5_000_000;
 /// A stopping node waits this long for its successors.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// Without a goodbye, the peers apply the death rules.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(2);
 /// A data link outlasts the verdict on a silent peer by this time, because a broken link closes client connections.
-const LINK_PATIENCE: Duration = Duration::from_secs(3);
+const LINK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason for the log and for `/readyz`.
 pub const STRANDED: &str = "this node has lost the bucket or the other nodes, and sends its clients elsewhere";
@@ -118,11 +118,11 @@ impl Peers {
         let members = members.with_format(node.format.clone());
         let moves = Moves::default();
         let id = members.id();
-        let (heard, observations) = mpsc::channel(HEARD_MAX);
+        let (observed, observations) = mpsc::channel(OBSERVATIONS_MAX);
         let handler = Forwarding::start(node, id, loaded);
         let metrics = node.metrics.clone();
-        let questions = node.questions.clone();
-        let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, questions, heard };
+        let requests = node.peer_requests.clone();
+        let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, requests, observed };
         let mesh = Mesh::start(wiring, listener);
         let published = watch::Sender::default();
         let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published, moves };
@@ -160,7 +160,7 @@ impl Peers {
     }
 
     /// Names a node that holds shards but exchanges no beats with this node.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let Published { view, unread_layout, .. } = &*self.published.borrow();
         if let Some(key) = unread_layout.map(cluster::layout::key) {
             return Some(format!("takes no shard until it has read `{key}`; if this lasts, run `polylog fsck`"));
@@ -186,7 +186,7 @@ impl Peers {
     /// The format gate or the edit refuses, or the store fails.
     pub async fn change_layout(&self, node: &Node, edit: Edit) -> Result<Arc<Layout>, ChangeError> {
         node.format.require(Format::V4, "changing the layout of shards").map_err(ChangeError::Refused)?;
-        let change = self.ask(|members, _| members.change_layout(random::seed(), CHANGE_PATIENCE_US, edit)).await;
+        let change = self.ask(|members, _| members.change_layout(random::seed(), CHANGE_TIMEOUT_US, edit)).await;
         let mut change = change.ok_or_else(|| ChangeError::Refused("the node is stopping".to_owned()))?;
         let mut driver = Driver::new(&self.store);
         let layout = loop {
@@ -251,12 +251,17 @@ fn bounds(settings: &Settings) -> Bounds {
     Bounds {
         frame_bytes_max: FRAME_BYTES_MAX,
         queued_bytes_max: settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes) / 4,
-        silence_max: Duration::from_millis(settings.cluster_dead_after_ms) + LINK_PATIENCE,
+        silence_max: Duration::from_millis(settings.cluster_dead_after_ms) + LINK_TIMEOUT,
     }
 }
 
 impl Task {
-    async fn run(mut self, mut heard: mpsc::Receiver<Heard>, mut events: ShardEvents, mut calls: mpsc::Receiver<Call>) {
+    async fn run(
+        mut self,
+        mut observed: mpsc::Receiver<Observation>,
+        mut events: ShardEvents,
+        mut calls: mpsc::Receiver<Call>,
+    ) {
         loop {
             self.host.log_ends().for_each(|(shard, through)| self.members.handle_durable(shard, through));
             self.pass_traffic();
@@ -265,18 +270,18 @@ impl Task {
             // Clients must see a shard's new state before the shard refuses their commands.
             self.publish();
             while let Some(action) = self.members.poll_action() {
-                self.act(action);
+                self.perform(action);
             }
             self.host.divide_budgets();
             tokio::select! {
                 () = self.driver.turn(&mut self.members) => {}
-                Some(heard) = heard.recv() => self.handle_heard(heard),
+                Some(observed) = observed.recv() => self.handle_observation(observed),
                 Some((shard, event)) = events.recv() => self.handle_event(shard, event),
                 Some(call) = calls.recv() => call(&mut self.members, now_us()),
             }
             // A step visits every shard, so one step serves all inputs that have arrived.
-            for _ in 0..heard.len() {
-                heard.try_recv().into_iter().for_each(|heard| self.handle_heard(heard));
+            for _ in 0..observed.len() {
+                observed.try_recv().into_iter().for_each(|observed| self.handle_observation(observed));
             }
             while let Ok((shard, event)) = events.try_recv() {
                 self.handle_event(shard, event);
@@ -302,11 +307,11 @@ impl Task {
         }
     }
 
-    fn handle_heard(&mut self, heard: Heard) {
-        match heard {
-            Heard::Message(from, message) => self.members.handle_message(now_us(), from, message),
-            Heard::Refused(peer) => self.members.handle_refused(now_us(), peer),
-            Heard::Stranger(node) => self.members.handle_stranger(now_us(), node),
+    fn handle_observation(&mut self, observed: Observation) {
+        match observed {
+            Observation::Message(from, message) => self.members.handle_message(now_us(), from, message),
+            Observation::Refused(peer) => self.members.handle_refused(now_us(), peer),
+            Observation::Unauthenticated(node) => self.members.handle_unauthenticated(now_us(), node),
         }
     }
 
@@ -329,7 +334,7 @@ impl Task {
         }
     }
 
-    fn act(&self, action: Action) {
+    fn perform(&self, action: Action) {
         let node_id = self.members.id();
         match action {
             Action::Send { to, message } => self.mesh.send(to, &message),

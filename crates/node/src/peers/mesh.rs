@@ -2,7 +2,7 @@
 //! Keeps connections to all running peers.
 //!
 //! Each node dials every peer to send its own beats, so each node notices a closed port. The node with the lower id
-//! also dials the pair's links for data and for questions.
+//! also dials the pair's links for data and for requests.
 //!
 //! Owns: the inner port, the tasks of all connections, and the bounds on callers that have proven nothing yet.
 //! Must not know: the meaning of beats or data.
@@ -40,10 +40,10 @@ const WARN_AGAIN: Duration = Duration::from_secs(60);
 const BEAT_BYTES_MAX: usize = 256 << 10;
 
 /// An observation for the membership machine. Every kind recurs, so a full channel may drop the observation.
-pub enum Heard {
+pub enum Observation {
     Message(NodeId, Message),
     Refused(NodeId),
-    Stranger(NodeId),
+    Unauthenticated(NodeId),
 }
 
 /// The parts that a mesh works with.
@@ -53,8 +53,8 @@ pub struct Wiring {
     pub bounds: Bounds,
     pub metrics: Arc<Metrics>,
     pub handler: Arc<dyn LinkHandler>,
-    pub questions: Arc<dyn LinkHandler>,
-    pub heard: mpsc::Sender<Heard>,
+    pub requests: Arc<dyn LinkHandler>,
+    pub observed: mpsc::Sender<Observation>,
 }
 
 pub struct Mesh {
@@ -62,10 +62,10 @@ pub struct Mesh {
     peers: Mutex<HashMap<NodeId, Peer>>,
     peer_added: Notify,
     /// A link holds its lock from `up` to `down`, so the links of two processes with one id cannot overlap.
-    turns: Mutex<HashMap<(NodeId, Lane), Turn>>,
+    turns: Mutex<HashMap<(NodeId, Lane), PeerLock>>,
 }
 
-type Turn = Arc<tokio::sync::Mutex<()>>;
+type PeerLock = Arc<tokio::sync::Mutex<()>>;
 
 /// The connections to one process. Dropping the value closes the connections.
 struct Peer {
@@ -96,7 +96,7 @@ impl Mesh {
         peers.retain(|id, peer| running.clone().any(|(other, node)| other == id && node.profile == peer.profile));
         for (&id, node) in running {
             peers.entry(id).or_insert_with(|| {
-                let lanes = [Lane::Beats, Lane::Data, Lane::Questions].into_iter();
+                let lanes = [Lane::Beats, Lane::Data, Lane::PeerRequests].into_iter();
                 let lanes = lanes.filter(|lane| *lane == Lane::Beats || self.wiring.local < id);
                 let dialers = lanes.map(|lane| Task(tokio::spawn(self.clone().dial(id, node.profile.clone(), lane))));
                 Peer { profile: node.profile.clone(), beats: None, _dialers: dialers.collect(), accepted: [].into() }
@@ -113,8 +113,8 @@ impl Mesh {
         }
     }
 
-    fn tell(&self, heard: Heard) {
-        let _ = self.wiring.heard.try_send(heard);
+    fn tell(&self, observed: Observation) {
+        let _ = self.wiring.observed.try_send(observed);
     }
 
     /// Runs `change` if the running process of node `id` has this fingerprint.
@@ -144,10 +144,10 @@ impl Mesh {
                 Err(error) => error,
             };
             if error.kind() == io::ErrorKind::ConnectionRefused && lane == Lane::Beats {
-                self.tell(Heard::Refused(peer));
+                self.tell(Observation::Refused(peer));
             }
             // The other lanes warn of the same fault.
-            if Instant::now() >= warn_at && lane != Lane::Questions {
+            if Instant::now() >= warn_at && lane != Lane::PeerRequests {
                 warn_at = Instant::now() + WARN_AGAIN;
                 let address = &profile.address;
                 let advice = advice(&profile.address);
@@ -197,9 +197,9 @@ impl Mesh {
             if self.with_peer(caller.node, &caller.fingerprint, |_| ()).is_some() {
                 return true;
             }
-            // Strangers get only half of the channel, so strangers cannot crowd out beats.
-            if self.wiring.heard.capacity() > self.wiring.heard.max_capacity() / 2 {
-                self.tell(Heard::Stranger(caller.node));
+            // Unauthenticated clients get only half of the channel, so unauthenticated clients cannot crowd out beats.
+            if self.wiring.observed.capacity() > self.wiring.observed.max_capacity() / 2 {
+                self.tell(Observation::Unauthenticated(caller.node));
             }
             let _ = timeout(2 * RETRY_FIRST, added).await;
         }
@@ -210,7 +210,7 @@ impl Mesh {
         let bounds = match lane {
             Lane::Beats => Bounds { frame_bytes_max: BEAT_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds },
             Lane::Data => self.wiring.bounds,
-            Lane::Questions => {
+            Lane::PeerRequests => {
                 Bounds { frame_bytes_max: requests::FRAME_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds }
             }
         };
@@ -225,8 +225,8 @@ impl Mesh {
                 self.wiring.metrics.cluster.link_breaks.add(1);
                 tracing::info!(%cause, "the link to node {} broke", link.peer());
             }
-            Lane::Questions => {
-                let cause = self.carry_for(&*self.wiring.questions, lane, &link, stream).await;
+            Lane::PeerRequests => {
+                let cause = self.carry_for(&*self.wiring.requests, lane, &link, stream).await;
                 tracing::debug!(node = link.peer().0, %cause, "a connection for questions ended");
             }
         }
@@ -237,7 +237,7 @@ impl Mesh {
         let _closer = Closer(link, None);
         let deliver = |frames: Vec<Bytes>| {
             let messages = frames.iter().filter_map(|frame| Message::decode(frame));
-            messages.for_each(|message| self.tell(Heard::Message(peer, message)));
+            messages.for_each(|message| self.tell(Observation::Message(peer, message)));
         };
         let cause = link.run(stream, deliver).await;
         tracing::debug!(node = peer.0, %cause, "a connection for beats ended");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node among the other nodes of its bucket: membership, links, forwarding and questions.
+//! The node among the other nodes of its bucket: membership, links, forwarding and requests.
 //!
 //! Owns: sockets and tasks. The machines of the crate `cluster` make every decision.
 //! Must not know: any client protocol.

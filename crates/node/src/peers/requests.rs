@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Questions from one node to other nodes, and their answers.
+//! Requests from one node to other nodes, and their answers.
 //!
-//! Owns: the matching of answers to questions, the time limit, and the bounds on both sides.
-//! Must not know: the contents of a question. `ops::admin::peer_requests` and `quotas` give the bytes their meaning.
+//! Owns: the matching of answers to requests, the time limit, and the bounds on both sides.
+//! Must not know: the contents of a request. `ops::admin::peer_requests` and `quotas` give the bytes their meaning.
 //! Invariants:
 //! - Asking takes at most [`TIME_MAX`]. A node that has missed that limit gets little patience until it speaks again.
-//! - No node repeats a question, so a question may change something.
+//! - No node repeats a request, so a request may change something.
 //!
 //! ```text
-//! frame   kind u8 | number of the question u64, big-endian | body
+//! frame   kind u8 | number of the request u64, big-endian | body
 //! ```
 
 use super::link::{Link, LinkHandler};
@@ -24,18 +24,18 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub const TIME_MAX: Duration = Duration::from_secs(2);
-/// One page of the console asks many questions, so a frozen node must not cost two seconds for each.
+/// One page of the console asks many requests, so a frozen node must not cost two seconds for each.
 const SILENT_TIME_MAX: Duration = Duration::from_millis(100);
 /// A larger answer stays unsent, and so does every frame while the link holds this many unsent bytes.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 const HEAD_BYTES: usize = 9;
-/// A node works on this many answers at once. Further questions wait.
+/// A node works on this many answers at once. Further requests wait.
 const ANSWERING_MAX: usize = 4;
-/// A node refuses further questions. With questions of at most `QUESTION_BYTES_MAX`, the line holds at most 16 MiB.
+/// A node refuses further requests. With requests of at most `REQUEST_BYTES_MAX`, the line holds at most 16 MiB.
 const WAITING_MAX: usize = 64;
-const QUESTION_BYTES_MAX: usize = 256 << 10;
+const REQUEST_BYTES_MAX: usize = 256 << 10;
 
-const QUESTION: u8 = 0;
+const REQUEST: u8 = 0;
 const ANSWER: u8 = 1;
 const REFUSAL: u8 = 2;
 /// A message without an answer.
@@ -44,11 +44,11 @@ const REPORT: u8 = 3;
 pub type Answerer = Box<dyn Fn(Bytes) -> Pending<'static, Vec<u8>> + Send + Sync>;
 pub type ReportReader = Box<dyn Fn(NodeId, &[u8]) + Send + Sync>;
 
-/// One node's end of all questions. A node without a cluster has no links here.
-pub struct Questions {
-    /// Set once administration is open. Until then, the node refuses every question.
+/// One node's end of all requests. A node without a cluster has no links here.
+pub struct PeerRequests {
+    /// Set once administration is open. Until then, the node refuses every request.
     pub answerer: OnceLock<Answerer>,
-    /// Takes the questions of `cluster::backup`, for which the shards of all nodes may be waiting.
+    /// Takes the requests of `cluster::backup`, for which the shards of all nodes may be waiting.
     pub backup_answerer: OnceLock<Answerer>,
     /// Runs on the link's task, and must not wait.
     pub report_reader: OnceLock<ReportReader>,
@@ -66,20 +66,20 @@ struct Wires {
 
 struct Wire {
     link: Link,
-    /// The questions without an answer. Each new question removes those whose askers have left.
+    /// The requests without an answer. Each new request removes those whose askers have left.
     open: HashMap<u64, oneshot::Sender<Bytes>>,
     is_silent: bool,
 }
 
-impl Questions {
-    pub fn new(metrics: Arc<Metrics>) -> Questions {
+impl PeerRequests {
+    pub fn new(metrics: Arc<Metrics>) -> PeerRequests {
         let [waiting, answering] = [WAITING_MAX, ANSWERING_MAX].map(|count| Arc::new(Semaphore::new(count)));
         let (answerer, backup_answerer, report_reader, wires) = Default::default();
-        Questions { answerer, backup_answerer, report_reader, wires, waiting, answering, metrics }
+        PeerRequests { answerer, backup_answerer, report_reader, wires, waiting, answering, metrics }
     }
 
-    /// Sends a question at once. The future yields each node with its answer, or with `None` for a missing answer.
-    pub fn ask(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
+    /// Sends a request at once. The future yields each node with its answer, or with `None` for a missing answer.
+    pub fn ask(&self, nodes: Vec<NodeId>, request: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
         let began = Instant::now();
         let wires = &mut *self.wires.lock();
         wires.last_number += 1;
@@ -88,9 +88,9 @@ impl Questions {
             let (sender, receiver) = oneshot::channel();
             let mut deadline = began + TIME_MAX;
             if let Some(wire) = wires.by_node.get_mut(&node)
-                && send(&wire.link, QUESTION, wires.last_number, question)
+                && send(&wire.link, REQUEST, wires.last_number, request)
             {
-                wire.open.retain(|_, asker| !asker.is_closed());
+                wire.open.retain(|_, requester| !requester.is_closed());
                 wire.open.insert(wires.last_number, sender);
                 if wire.is_silent {
                     deadline = began + SILENT_TIME_MAX;
@@ -120,16 +120,16 @@ impl Questions {
         }
     }
 
-    fn answer(&self, link: Link, number: u64, question: Bytes) {
-        let place = self.waiting.clone().try_acquire_owned().ok().filter(|_| question.len() <= QUESTION_BYTES_MAX);
-        let is_for_backup = cluster::backup::is_question(&question);
+    fn answer(&self, link: Link, number: u64, request: Bytes) {
+        let place = self.waiting.clone().try_acquire_owned().ok().filter(|_| request.len() <= REQUEST_BYTES_MAX);
+        let is_for_backup = cluster::backup::is_request(&request);
         let answerer = if is_for_backup { &self.backup_answerer } else { &self.answerer };
         let Some((answerer, place)) = answerer.get().zip(place) else {
             send(&link, REFUSAL, number, &[]);
             return;
         };
         let answering = self.answering.clone();
-        let work = answerer(question);
+        let work = answerer(request);
         tokio::spawn(async move {
             let turn = async {
                 let _turn = if is_for_backup { None } else { Some(answering.acquire().await) };
@@ -155,7 +155,7 @@ fn send(link: &Link, kind: u8, number: u64, body: &[u8]) -> bool {
     fits
 }
 
-impl LinkHandler for Questions {
+impl LinkHandler for PeerRequests {
     fn up(&self, link: Link) {
         self.wires.lock().by_node.insert(link.peer(), Wire { link, open: HashMap::new(), is_silent: false });
     }
@@ -168,14 +168,14 @@ impl LinkHandler for Questions {
             let Some(wire) = wires.by_node.get_mut(&peer) else { return };
             wire.is_silent = false;
             let link = wire.link.clone();
-            let asker = if matches!(kind, ANSWER | REFUSAL) { wire.open.remove(&number) } else { None };
+            let requester = if matches!(kind, ANSWER | REFUSAL) { wire.open.remove(&number) } else { None };
             drop(wires);
-            match (kind, asker, self.report_reader.get()) {
-                (QUESTION, ..) => self.answer(link, number, frame),
-                // The asker may have left.
-                (ANSWER, Some(asker), _) => drop(asker.send(frame)),
+            match (kind, requester, self.report_reader.get()) {
+                (REQUEST, ..) => self.answer(link, number, frame),
+                // The requester may have left.
+                (ANSWER, Some(requester), _) => drop(requester.send(frame)),
                 (REPORT, _, Some(read)) => read(peer, &frame),
-                // Dropping the asker's channel reports a refusal.
+                // Dropping the requester's channel reports a refusal.
                 _ => {}
             }
         }

@@ -166,15 +166,15 @@ mod tests {
         let left = machine::resident_bytes().unwrap();
         assert!(left < before + 128 * MIB, "{before} before, {left} after, {} pieces in use", small.len());
 
-        let mut pieces: Vec<Vec<u8>> = (0..256 * 1024).map(|_| vec![1; 1000]).collect();
+        let mut chunks: Vec<Vec<u8>> = (0..256 * 1024).map(|_| vec![1; 1000]).collect();
         let mut number = 0;
-        pieces.retain(|_| {
+        chunks.retain(|_| {
             number += 1;
             number % 1024 == 0
         });
         let kept = machine::resident_bytes().unwrap();
         give_back();
         let left = machine::resident_bytes().unwrap();
-        assert!(left + 128 * MIB < kept, "{kept} before, {left} after, {} pieces in use", pieces.len());
+        assert!(left + 128 * MIB < kept, "{kept} before, {left} after, {} pieces in use", chunks.len());
     }
 }

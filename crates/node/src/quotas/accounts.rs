@@ -7,7 +7,7 @@
 //! the rest. Only operators create users and namespaces, so their debts always stay.
 
 use super::rate::Rate;
-use super::rate_control::Steering;
+use super::rate_control::RateControl;
 use super::reports::{Name, Report, Reports};
 use cluster::shares;
 use kernel::auth::quotas::{Allowance, Amount, Measure, Party, Subject};
@@ -24,7 +24,7 @@ const BURST_US: u64 = 1_000_000;
 /// Clients choose their ids, so a default quota lets them open any number of accounts.
 const ORPHANS_MAX: usize = 4096;
 
-pub struct Account {
+pub struct QuotaAccount {
     pub measure: Measure,
     pub amount: f64,
     pub rate: Rate,
@@ -40,10 +40,10 @@ pub struct Account {
     /// The account was throttled or above its guarantee in the last round.
     is_pressing: AtomicBool,
     pub(super) name: Name,
-    pub(super) steering: Mutex<Steering>,
+    pub(super) control: Mutex<RateControl>,
 }
 
-impl Account {
+impl QuotaAccount {
     /// Charges units of a rate, and returns their turn: from the end of the earlier debt to the end of the new debt.
     pub fn charge(&self, now_us: u64, units: f64) -> Range<u64> {
         let seconds = units / self.limit();
@@ -90,14 +90,14 @@ pub struct Accounts(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    accounts: HashMap<Arc<Allowance>, Arc<Account>>,
+    accounts: HashMap<Arc<Allowance>, Arc<QuotaAccount>>,
     reports: Reports,
     /// The size that triggers the next sweep. Doubling keeps the amortized cost constant.
     sweep_at: usize,
 }
 
 impl Accounts {
-    pub fn open(&self, now_us: u64, allowance: Allowance) -> Arc<Account> {
+    pub fn open(&self, now_us: u64, allowance: Allowance) -> Arc<QuotaAccount> {
         let mut table = self.0.lock();
         if table.accounts.len() >= table.sweep_at {
             table.sweep(now_us);
@@ -105,10 +105,10 @@ impl Accounts {
         if let Some(account) = table.accounts.get(&allowance) {
             return account.clone();
         }
-        let name = Name::new(&allowance.holder, allowance.measure, allowance.amount);
+        let name = Name::new(&allowance.applies_to, allowance.measure, allowance.amount);
         let amount = allowance.amount.get();
         let share = shares::share(&table.reports.demands(&name));
-        let account = Arc::new(Account {
+        let account = Arc::new(QuotaAccount {
             measure: allowance.measure,
             amount,
             rate: Rate::default(),
@@ -119,13 +119,13 @@ impl Accounts {
             has_waited: AtomicBool::new(false),
             is_pressing: AtomicBool::new(false),
             name,
-            steering: Steering::with_share(share).into(),
+            control: RateControl::with_share(share).into(),
         });
         table.accounts.insert(Arc::new(allowance), account.clone());
         account
     }
 
-    pub fn all(&self) -> Vec<(Arc<Allowance>, Arc<Account>)> {
+    pub fn all(&self) -> Vec<(Arc<Allowance>, Arc<QuotaAccount>)> {
         self.0.lock().accounts.iter().map(|(allowance, account)| (allowance.clone(), account.clone())).collect()
     }
 
@@ -160,7 +160,7 @@ impl Table {
     fn sweep(&mut self, now_us: u64) {
         let mut places = 0..ORPHANS_MAX;
         self.accounts.retain(|allowance, account| {
-            let is_named = matches!(allowance.holder.parts(), [(Party::User | Party::Namespace, _)]);
+            let is_named = matches!(allowance.applies_to.parts(), [(Party::User | Party::Namespace, _)]);
             let is_in_debt = account.rate.paid_at_us() + BURST_US > now_us;
             Arc::strong_count(account) > 1 || (is_in_debt && (is_named || places.next().is_some()))
         });
@@ -176,10 +176,15 @@ mod tests {
     fn invented_client_ids_leave_a_bounded_number_of_accounts_and_every_debt_of_a_user() {
         let accounts = Accounts::default();
         let open = |party, name: usize| {
-            let holder = Subject::named(party, &name.to_string());
+            let applies_to = Subject::named(party, &name.to_string());
             accounts.open(
                 0,
-                Allowance { subject: holder.clone(), holder, measure: Measure::BytesIn, amount: Amount::of(1.0) },
+                Allowance {
+                    subject: applies_to.clone(),
+                    applies_to,
+                    measure: Measure::BytesIn,
+                    amount: Amount::of(1.0),
+                },
             )
         };
         (0..20).for_each(|user| _ = open(Party::User, user).charge(0, 1e6));

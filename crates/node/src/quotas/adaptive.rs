@@ -114,7 +114,7 @@ impl Burst {
 
 impl Witness {
     /// Adds `count` timed publishes, which took `waited_s` together.
-    pub fn note(&mut self, waited_s: f64, count: f64) {
+    pub fn track(&mut self, waited_s: f64, count: f64) {
         (self.waited_s, self.count) = (self.waited_s + waited_s, self.count + count);
     }
 }

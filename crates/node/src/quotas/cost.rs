@@ -15,7 +15,7 @@ pub enum Cost {
     Free,
     /// This many bytes of messages enter the broker.
     Bytes(usize),
-    /// The command asks for this many partitions, queues, routed topics or bindings.
+    /// The command asks for this many partitions, queues, exchanges or bindings.
     Objects(u32),
     /// Records will leave the broker. Later commands may overtake this command.
     Fetch,
@@ -47,11 +47,11 @@ impl Cost {
                 Cost::Objects(alter.partition_count.saturating_sub(alter.seen_partition_count))
             }
             Command::DeclareQueue(declare) if declare.settings.is_some() => Cost::Objects(1),
-            Command::DeclareRoutedTopic(declare) if declare.settings.is_some() && !declare.is_given => Cost::Objects(1),
+            Command::DeclareExchange(declare) if declare.settings.is_some() && !declare.is_given => Cost::Objects(1),
             Command::Bind(_) => Cost::Objects(1),
 
             Command::Acquire(acquire) if acquire.records_max > 0 => Cost::Fetch,
-            Command::Read(_) | Command::Credit(Credit::Room { .. }) => Cost::Fetch,
+            Command::Read(_) | Command::Credit(Credit::Capacity { .. }) => Cost::Fetch,
             Command::Take { .. } | Command::Peek(_) | Command::Browse(_) | Command::Consume(_) | Command::Find(_) => {
                 Cost::OrderedFetch
             }
@@ -60,7 +60,7 @@ impl Cost {
             | Command::DeclareTopic(_)
             | Command::AlterTopic(_)
             | Command::DeclareQueue(_)
-            | Command::DeclareRoutedTopic(_)
+            | Command::DeclareExchange(_)
             | Command::Acquire(_)
             | Command::Credit(_)
             | Command::Locate(_)
@@ -74,8 +74,8 @@ impl Cost {
             | Command::CancelPoll { .. }
             | Command::Resolve(_)
             | Command::Ledgers(_)
-            | Command::AlterRoutedTopic(_)
-            | Command::DeleteRoutedTopic { .. }
+            | Command::AlterExchange(_)
+            | Command::DeleteExchange { .. }
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
@@ -88,7 +88,7 @@ impl Cost {
             | Command::Reserved { .. }
             | Command::Pipeline
             | Command::Barrier
-            | Command::Survey(_) => Cost::Free,
+            | Command::DescribeQueues(_) => Cost::Free,
         }
     }
 

@@ -2,7 +2,7 @@
 //! Slows a user whose surge of publishes takes throughput from lighter users. No quota needs to be set.
 //!
 //! The node's capacity depends on the disk, the processor and the message size, so this file assumes no capacity.
-//! Each round compares every user with that user's usual figures instead:
+//! Each round compares every user with that user's usual stats instead:
 //! - A user *suffers* if its rate fell, its latency rose, and it spends a good part of its time waiting for the node.
 //! - While a user suffers, each heavier user who has surged gets a limit, which falls in proportion to the loss.
 //! - While nobody suffers, limits rise. A limit ends once its user stays well below the limit.
@@ -14,7 +14,7 @@
 
 use super::adaptive::{self, Witness};
 use super::rate::Rate;
-use model::Ticket;
+use model::RequestId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,10 +33,10 @@ const PAUSE_US_MAX: u64 = 5_000_000;
 /// The node forgets a user after this many rounds without a publish.
 const IDLE_ROUNDS_MAX: u32 = 60;
 
-/// The weight of one round in the recent figures (a quarter of a second) and in the usual figures (three seconds).
+/// The weight of one round in the recent stats (a quarter of a second) and in the usual stats (three seconds).
 const RECENT_WEIGHT: f64 = 0.4;
 const USUAL_WEIGHT: f64 = 0.03;
-/// The weight of a round in the usual figures of a user whom the lowest limits do not help (half a minute).
+/// The weight of a round in the usual stats of a user whom the lowest limits do not help (half a minute).
 const RESIGNED_WEIGHT: f64 = 0.003;
 /// A user suffers below this part of its usual rate. The margin above 80% absorbs the swings of the control.
 const KEPT_MIN: f64 = 0.88;
@@ -79,7 +79,7 @@ struct Share {
 #[derive(Default)]
 pub(super) struct Publisher {
     share: Option<Arc<Share>>,
-    timed: Option<(Ticket, u64)>,
+    timed: Option<(RequestId, u64)>,
 }
 
 impl Publisher {
@@ -89,13 +89,20 @@ impl Publisher {
     }
 
     /// Counts a publish, and returns the time until which the connection must pause.
-    pub fn publish(&mut self, now_us: u64, fairness: &Fairness, user: &Arc<str>, ticket: Ticket, bytes: usize) -> u64 {
+    pub fn publish(
+        &mut self,
+        now_us: u64,
+        fairness: &Fairness,
+        user: &Arc<str>,
+        request_id: RequestId,
+        bytes: usize,
+    ) -> u64 {
         if !fairness.is_on.load(Relaxed) {
             return 0;
         }
         self.share.take_if(|share| share.is_forgotten.load(Relaxed));
         let share = self.share.get_or_insert_with(|| fairness.users.lock().entry(user.clone()).or_default().0.clone());
-        self.timed.get_or_insert((ticket, now_us));
+        self.timed.get_or_insert((request_id, now_us));
         let work_bytes = bytes as u64 + COMMAND_BYTES;
         share.work_bytes.fetch_add(work_bytes, Relaxed);
         match share.bytes_per_s_max.load(Relaxed) {
@@ -111,8 +118,8 @@ impl Publisher {
         limited.map_or(0, |share| share.rate.paid_at_us().min(now_us + PAUSE_US_MAX))
     }
 
-    pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, is_pressing: impl FnOnce() -> bool) {
-        if let Some((_, since_us)) = self.timed.take_if(|(timed, _)| *timed == ticket)
+    pub fn track_reply(&mut self, now_us: u64, request_id: RequestId, is_pressing: impl FnOnce() -> bool) {
+        if let Some((_, since_us)) = self.timed.take_if(|(timed, _)| *timed == request_id)
             && let Some(share) = &self.share
         {
             share.waited_us.fetch_add(now_us.saturating_sub(since_us), Relaxed);
@@ -151,15 +158,15 @@ impl Fairness {
             let per_s = |counter: &AtomicU64| counter.swap(0, Relaxed) as f64 / seconds;
             let waiting = per_s(&share.waited_us) / 1e6;
             let timed_per_s = per_s(&share.timed_count);
-            trend.observe(Figures { rate: per_s(&share.work_bytes), waiting, timed_per_s });
+            trend.observe(UserStats { rate: per_s(&share.work_bytes), waiting, timed_per_s });
             if !share.is_pressing.swap(false, Relaxed) {
-                trend.witness.note(waiting * seconds, timed_per_s * seconds);
+                trend.witness.track(waiting * seconds, timed_per_s * seconds);
             }
             let is_forgotten = trend.idle_rounds > IDLE_ROUNDS_MAX;
             share.is_forgotten.store(is_forgotten, Relaxed);
             !is_forgotten
         });
-        steer(&mut users.values_mut().map(|(_, trend)| trend).collect::<Vec<_>>());
+        control(&mut users.values_mut().map(|(_, trend)| trend).collect::<Vec<_>>());
         for (share, trend) in users.values() {
             share.bytes_per_s_max.store(trend.limit.map_or(0, |limit| limit.rate as u64), Relaxed);
             if trend.limit.is_none() {
@@ -171,7 +178,7 @@ impl Fairness {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Figures {
+struct UserStats {
     /// Bytes of work a second.
     rate: f64,
     /// The mean number of connections that wait for a reply.
@@ -179,12 +186,12 @@ struct Figures {
     timed_per_s: f64,
 }
 
-impl Figures {
+impl UserStats {
     fn latency_s(&self) -> f64 {
         self.waiting / self.timed_per_s.max(f64::MIN_POSITIVE)
     }
 
-    fn approach(&mut self, goal: Figures, weight: f64) {
+    fn approach(&mut self, goal: UserStats, weight: f64) {
         self.rate += (goal.rate - self.rate) * weight;
         self.waiting += (goal.waiting - self.waiting) * weight;
         self.timed_per_s += (goal.timed_per_s - self.timed_per_s) * weight;
@@ -200,15 +207,15 @@ struct Limit {
 /// One user's history.
 #[derive(Debug, Default)]
 struct Trend {
-    recent: Figures,
-    usual: Figures,
+    recent: UserStats,
+    usual: UserStats,
     limit: Option<Limit>,
     idle_rounds: u32,
     witness: Witness,
 }
 
 impl Trend {
-    fn observe(&mut self, round: Figures) {
+    fn observe(&mut self, round: UserStats) {
         self.recent.approach(round, RECENT_WEIGHT);
         self.idle_rounds = if round.rate > 0.0 { 0 } else { self.idle_rounds + 1 };
     }
@@ -218,7 +225,7 @@ impl Trend {
     }
 
     fn suffers(&self) -> bool {
-        // The recent figures of a user who has just left would look like a loss.
+        // The recent stats of a user who has just left would look like a loss.
         self.idle_rounds == 0
             && self.waits()
             && self.recent.rate < KEPT_MIN * self.usual.rate
@@ -245,7 +252,7 @@ impl Trend {
 }
 
 /// Sets the limits for the next round.
-fn steer(users: &mut [&mut Trend]) {
+fn control(users: &mut [&mut Trend]) {
     let victims = || users.iter().filter(|user| user.suffers());
     let victim_rate = victims().map(|user| user.recent.rate).reduce(f64::max);
     // A fixed factor would let the noise in a light user's rate drive every limit to its floor.
@@ -296,9 +303,9 @@ mod tests {
                 let rate = self.heavy.limit.map_or(heavy_demand, |limit| limit.rate.min(heavy_demand));
                 let latency_s = base_latency_s / (1.0 - 0.9 * rate / FULL_SPEED);
                 let per_s = light_per_s_max.min(1.0 / latency_s);
-                self.light.observe(Figures { rate: per_s * 2000.0, waiting: per_s * latency_s, timed_per_s: per_s });
-                self.heavy.observe(Figures { rate, waiting: rate / FULL_SPEED, timed_per_s: rate / 1e6 });
-                steer(&mut [&mut self.light, &mut self.heavy]);
+                self.light.observe(UserStats { rate: per_s * 2000.0, waiting: per_s * latency_s, timed_per_s: per_s });
+                self.heavy.observe(UserStats { rate, waiting: rate / FULL_SPEED, timed_per_s: rate / 1e6 });
+                control(&mut [&mut self.light, &mut self.heavy]);
                 sums = (sums.0 + per_s, sums.1 + rate / FULL_SPEED);
             }
             (sums.0 / f64::from(ROUNDS), sums.1 / f64::from(ROUNDS))

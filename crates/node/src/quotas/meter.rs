@@ -11,14 +11,14 @@
 //! Invariant: a connection without quotas allocates nothing here, and only its publishes touch shared state.
 
 use super::Usage;
-use super::accounts::Account;
+use super::accounts::QuotaAccount;
 use super::cost::{self, Cost};
 use super::fairness::Publisher;
 use contract::{Limits, Submission};
 use kernel::auth::quotas::{Client, Measure};
 use kernel::auth::{Access, Principal};
 use kernel::{Command, Ctx, Reply};
-use model::{NamespaceId, Ticket};
+use model::{NamespaceId, RequestId};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
@@ -68,7 +68,7 @@ struct Held {
 /// The state of a connection that has or had quotas.
 #[derive(Default)]
 struct Limited {
-    accounts: Vec<Arc<Account>>,
+    accounts: Vec<Arc<QuotaAccount>>,
     channel_count: u64,
     /// Commands that wait until `output_at_us`. The session's bounds on reads and on credit also bound this queue.
     deferred: VecDeque<Submission>,
@@ -176,10 +176,10 @@ impl Meter {
     /// The quotas that the session must enforce itself.
     pub fn limits(&self) -> Option<Limits> {
         let own_count = self.limited.as_ref()?.channel_count;
-        let room = |account: &Account| account.amount + own_count as f64 - account.open_everywhere() as f64;
+        let capacity = |account: &QuotaAccount| account.amount + own_count as f64 - account.open_everywhere() as f64;
         Some(Limits {
             answer_bytes_max: self.accounts(Measure::BytesOut).map(|account| account.amount as u32).min(),
-            channels_max: self.accounts(Measure::Channels).map(|account| room(account) as u32).min(),
+            channels_max: self.accounts(Measure::Channels).map(|account| capacity(account) as u32).min(),
         })
     }
 
@@ -196,7 +196,7 @@ impl Meter {
         let cost = Cost::of(&submission.ctx, &submission.command, message_bytes);
         if let (Cost::Bytes(bytes), Some((user, _))) = (cost, &self.identity) {
             let is_new = self.publisher.is_new();
-            let paid_at_us = self.publisher.publish(now_us, &usage.fairness, user, submission.ticket, bytes);
+            let paid_at_us = self.publisher.publish(now_us, &usage.fairness, user, submission.request_id, bytes);
             if is_new {
                 self.hold(now_us, paid_at_us, None);
             }
@@ -275,18 +275,18 @@ impl Meter {
         self.cause.map_or("fairness", Measure::name)
     }
 
-    pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, reply: &Reply) {
+    pub fn track_reply(&mut self, now_us: u64, request_id: RequestId, reply: &Reply) {
         match cost::fetched_bytes(reply) {
-            Some(bytes) => self.note_records(now_us, bytes),
+            Some(bytes) => self.track_records(now_us, bytes),
             None => {
                 let is_pressing = || self.limited.iter().flat_map(|it| &it.accounts).any(|it| it.is_pressing());
-                self.publisher.note_reply(now_us, ticket, is_pressing);
+                self.publisher.track_reply(now_us, request_id, is_pressing);
             }
         }
     }
 
     /// Charges records that are on their way to the client.
-    pub fn note_records(&mut self, now_us: u64, bytes: usize) {
+    pub fn track_records(&mut self, now_us: u64, bytes: usize) {
         let Some(limited) = self.limited.as_mut().filter(|_| bytes > 0) else { return };
         let paid_at_us = limited.charge(now_us, Measure::BytesOut, bytes as f64).end;
         if paid_at_us > now_us {
@@ -296,7 +296,7 @@ impl Meter {
     }
 
     /// Charges one step of the connection, which ends now.
-    pub fn note_step(&mut self, now_us: u64, busy_us: u64, request_count: u32, channel_count: u64) {
+    pub fn track_step(&mut self, now_us: u64, busy_us: u64, request_count: u32, channel_count: u64) {
         self.charge_input(now_us, Measure::Requests, request_count.into());
         self.charge_input(now_us, Measure::BusyPercent, busy_us as f64 / PERCENT_US);
         if let Some(limited) = self.limited.as_mut().filter(|limited| limited.channel_count != channel_count) {
@@ -324,7 +324,7 @@ impl Meter {
     }
 
     /// Switches to other accounts, if they differ. Pauses then end, because the quota that caused them may be gone.
-    fn adopt(&mut self, accounts: Vec<Arc<Account>>) -> bool {
+    fn adopt(&mut self, accounts: Vec<Arc<QuotaAccount>>) -> bool {
         let before = self.limited.iter().flat_map(|limited| &limited.accounts);
         if before.map(Arc::as_ptr).eq(accounts.iter().map(Arc::as_ptr)) {
             return false;
@@ -338,7 +338,7 @@ impl Meter {
         true
     }
 
-    fn accounts(&self, measure: Measure) -> impl Iterator<Item = &Account> {
+    fn accounts(&self, measure: Measure) -> impl Iterator<Item = &QuotaAccount> {
         self.limited.iter().flat_map(move |limited| limited.of(measure))
     }
 
@@ -370,7 +370,7 @@ impl Meter {
     fn pause_input(&mut self, now_us: u64, until_us: u64, cause: Option<Measure>) {
         if until_us > now_us {
             self.input_at_us = self.input_at_us.max(until_us.min(now_us + PAUSE_US_MAX));
-            self.note_cause(until_us.min(now_us + PAUSE_US_MAX), cause);
+            self.track_cause(until_us.min(now_us + PAUSE_US_MAX), cause);
         }
     }
 
@@ -380,11 +380,11 @@ impl Meter {
             let held = self.held.get_or_insert_default();
             held.until_us = held.until_us.max(until_us);
             self.input_at_us = self.input_at_us.max(until_us);
-            self.note_cause(until_us, cause);
+            self.track_cause(until_us, cause);
         }
     }
 
-    fn note_cause(&mut self, until_us: u64, cause: Option<Measure>) {
+    fn track_cause(&mut self, until_us: u64, cause: Option<Measure>) {
         self.cause = cause;
         if cause.is_some_and(|measure| measure != Measure::BytesIn) {
             self.other_at_us = self.other_at_us.max(until_us);
@@ -404,7 +404,7 @@ impl Limited {
         }
     }
 
-    fn of(&self, measure: Measure) -> impl Iterator<Item = &Account> {
+    fn of(&self, measure: Measure) -> impl Iterator<Item = &QuotaAccount> {
         self.accounts.iter().map(|account| &**account).filter(move |account| account.measure == measure)
     }
 
@@ -439,7 +439,7 @@ mod tests {
     use kernel::api::queue::{Credit, DeclareQueue};
     use kernel::auth::quotas::{Amount, Party, Subject};
     use kernel::ledger::queue::ConsumerId;
-    use model::{HolderId, ShardId};
+    use model::{ConnectionId, ShardId};
 
     const SECOND_US: u64 = 1_000_000;
     const APP: (&str, IpAddr) = ("app", IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
@@ -457,8 +457,8 @@ mod tests {
 
     /// Returns true if the command passes at once.
     fn admit(meter: &mut Meter, now_us: u64, usage: &Usage, command: Command) -> bool {
-        let ctx = Arc::new(contract::login::nobody(HolderId(1)));
-        let submission = Submission { shard: ShardId::META, ctx, ticket: Ticket(1), command };
+        let ctx = Arc::new(contract::login::nobody(ConnectionId(1)));
+        let submission = Submission { shard: ShardId::META, ctx, request_id: RequestId(1), command };
         meter.admit(now_us, usage, submission, <[u8]>::len).is_some()
     }
 
@@ -526,7 +526,7 @@ mod tests {
             let usage = Usage::default();
             for debt_s in [1, 3, 5] {
                 let mut meter = connect(&usage, &access).unwrap();
-                meter.note_step(0, 20_000, 10, 0);
+                meter.track_step(0, 20_000, 10, 0);
                 assert!(meter.is_paused(debt_s * SECOND_US - 1) && !meter.is_paused(debt_s * SECOND_US));
                 meter.select(0, &usage, &Arc::default(), APP).unwrap();
                 assert_eq!(meter.resume_us(0), None);
@@ -538,7 +538,7 @@ mod tests {
     fn a_deferred_poll_that_is_cancelled_leases_nothing() {
         let usage = Usage::default();
         let mut meter = connect(&usage, &quota(Measure::BytesOut, 1000.0)).unwrap();
-        meter.note_records(0, 4000);
+        meter.track_records(0, 4000);
         let acquire = Command::Acquire(Box::new(kernel::api::lease::Acquire::plain("group".into(), Vec::new(), 1000)));
         for command in [acquire, Command::CancelPoll { poll: 0 }] {
             admit(&mut meter, 0, &usage, command);
@@ -550,9 +550,9 @@ mod tests {
     fn a_debt_of_outgoing_bytes_defers_credit_and_leaves_the_input_open() {
         let usage = Usage::default();
         let access = quota(Measure::BytesOut, 1000.0);
-        connect(&usage, &access).unwrap().note_records(0, 4000);
+        connect(&usage, &access).unwrap().track_records(0, 4000);
         let mut meter = connect(&usage, &access).unwrap();
-        let command = Command::Credit(Credit::Room { consumer: ConsumerId(1), bytes: 1 });
+        let command = Command::Credit(Credit::Capacity { consumer: ConsumerId(1), bytes: 1 });
         assert!(!admit(&mut meter, 0, &usage, command));
         // A new client id must not free the deferred credit.
         meter.select(0, &usage, &access, ("another name", APP.1)).unwrap();
@@ -571,7 +571,7 @@ mod tests {
 
         let access = quota(Measure::Channels, 5.0);
         let [mut first, second] = [(); 2].map(|()| connect(&usage, &access).unwrap());
-        first.note_step(0, 0, 0, 3);
+        first.track_step(0, 0, 0, 3);
         assert_eq!([&first, &second].map(|meter| meter.limits().unwrap().channels_max), [Some(5), Some(2)]);
         drop(first);
         assert_eq!(second.limits().unwrap().channels_max, Some(5));

@@ -4,7 +4,7 @@
 //! ```text
 //! driver -> meter (one connection) -> accounts (one quota, shared by its clients) -> rate
 //!                                  -> fairness (one user, limited only under overload) -> rate
-//! HTTP   -> toll (one request)     -> accounts
+//! HTTP   -> request quota (one request)     -> accounts
 //! timer  -> rounds (shares by demand, bursts by headroom) -> accounts <- reports of the other nodes
 //! ```
 //! A request waits for earlier debts, and never for its own cost (`cost.rs`). That cost becomes the debt for which the

@@ -4,7 +4,7 @@
 //!
 //! Must not know: the timer, or how the demands of other nodes arrive.
 
-use super::accounts::Account;
+use super::accounts::QuotaAccount;
 use super::adaptive::{Burst, Headroom};
 use cluster::shares::{self, Demand, Pool};
 
@@ -15,7 +15,7 @@ const THROTTLE_GAP_US: u64 = 3_000_000;
 
 /// The state of one rate between rounds.
 #[derive(Default)]
-pub(super) struct Steering {
+pub(super) struct RateControl {
     pub(super) share: f64,
     pub(super) pool: Pool,
     pub(super) burst: Burst,
@@ -25,22 +25,22 @@ pub(super) struct Steering {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Round {
+pub(super) struct QuotaRound {
     pub(super) now_us: u64,
     pub(super) seconds: f64,
     pub(super) headroom: Headroom,
 }
 
-impl Steering {
-    pub fn with_share(share: f64) -> Steering {
-        Steering { share, ..Steering::default() }
+impl RateControl {
+    pub fn with_share(share: f64) -> RateControl {
+        RateControl { share, ..RateControl::default() }
     }
 
     /// Sets the account's limit for the next round, and returns the demand of the last round.
     ///
     /// The demand leaves the factor out, so the nodes divide the guarantee, and each node adds its own burst.
-    pub fn end_round(&mut self, account: &Account, round: Round, ceiling: f64, others: &[Demand]) -> Demand {
-        let Round { now_us, seconds, headroom } = round;
+    pub fn end_round(&mut self, account: &QuotaAccount, round: QuotaRound, ceiling: f64, others: &[Demand]) -> Demand {
+        let QuotaRound { now_us, seconds, headroom } = round;
         let (spent_s, has_waited) = account.take_round();
         let debt_s = account.rate.paid_at_us().saturating_sub(now_us) as f64 / 1e6 * self.share;
         let charged_s = spent_s * self.share;
@@ -61,9 +61,9 @@ impl Steering {
         self.burst.end_round(headroom, ceiling, (!is_throttled).then_some(self.burst.factor * spent_s / seconds));
         self.share = shares::share(others);
         account.set_limit(account.amount * self.share * self.burst.factor, is_throttled || self.burst.factor > 1.0);
-        let owed_s = self.pool.end_round(seconds, own, others);
-        if owed_s > 0.0 && !others.is_empty() {
-            account.add_debt(now_us, owed_s / self.share);
+        let pending_s = self.pool.end_round(seconds, own, others);
+        if pending_s > 0.0 && !others.is_empty() {
+            account.add_debt(now_us, pending_s / self.share);
         }
         own
     }

@@ -15,7 +15,8 @@ const ENTRIES_MAX: usize = 10_000;
 /// Names an account in the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Name {
-    holder: Vec<(u8, String)>,
+    #[serde(rename = "holder")]
+    applies_to: Vec<(u8, String)>,
     measure: u8,
     amount_bits: u64,
 }
@@ -39,23 +40,24 @@ pub struct Report {
 }
 
 #[derive(Clone, Default)]
-pub struct Reports(BTreeMap<NodeId, Heard>);
+pub struct Reports(BTreeMap<NodeId, Received>);
 
 #[derive(Clone)]
-struct Heard {
+struct Received {
     is_parking: bool,
     entries: HashMap<Name, Entry>,
 }
 
 impl Name {
-    pub fn new(holder: &Subject, measure: Measure, amount: Amount) -> Name {
-        let parts = holder.parts().iter().map(|(party, name)| (*party as u8, name.as_deref().unwrap_or("").to_owned()));
-        Name { holder: parts.collect(), measure: measure as u8, amount_bits: amount.get().to_bits() }
+    pub fn new(applies_to: &Subject, measure: Measure, amount: Amount) -> Name {
+        let parts =
+            applies_to.parts().iter().map(|(party, name)| (*party as u8, name.as_deref().unwrap_or("").to_owned()));
+        Name { applies_to: parts.collect(), measure: measure as u8, amount_bits: amount.get().to_bits() }
     }
 
     /// Clients choose their ids and addresses, so clients can invent any number of such accounts.
     fn is_invented(&self) -> bool {
-        self.holder.iter().any(|(party, _)| [Party::ClientId as u8, Party::Address as u8].contains(party))
+        self.applies_to.iter().any(|(party, _)| [Party::ClientId as u8, Party::Address as u8].contains(party))
     }
 }
 
@@ -81,28 +83,28 @@ impl Report {
 
 impl Reports {
     pub fn hear(&mut self, from: NodeId, Report { is_parking, entries }: Report) {
-        let earlier = self.0.remove(&from).map(|heard| heard.entries).unwrap_or_default();
+        let earlier = self.0.remove(&from).map(|received| received.entries).unwrap_or_default();
         let entries = entries.into_iter().take(ENTRIES_MAX).map(|mut entry| {
             // Two reports can arrive within one round of this node.
             entry.charged_s += earlier.get(&entry.name).map_or(0.0, |earlier| earlier.charged_s);
             (entry.name.clone(), entry)
         });
-        self.0.insert(from, Heard { is_parking, entries: entries.collect() });
+        self.0.insert(from, Received { is_parking, entries: entries.collect() });
     }
 
     /// Returns the reports of the nodes that still count. Charged work and parking count in one round only.
     pub fn take(&mut self, counts: impl Fn(NodeId) -> bool) -> Reports {
         self.0.retain(|node, _| counts(*node));
         let taken = self.clone();
-        for heard in self.0.values_mut() {
-            heard.is_parking = false;
-            heard.entries.values_mut().for_each(|entry| entry.charged_s = 0.0);
+        for received in self.0.values_mut() {
+            received.is_parking = false;
+            received.entries.values_mut().for_each(|entry| entry.charged_s = 0.0);
         }
         taken
     }
 
     pub fn is_parking(&self) -> bool {
-        self.0.values().any(|heard| heard.is_parking)
+        self.0.values().any(|received| received.is_parking)
     }
 
     /// One demand for each other node.
@@ -113,11 +115,11 @@ impl Reports {
             debt_s,
             is_throttled,
         };
-        self.0.values().map(|heard| heard.entries.get(name).map(demand).unwrap_or_default()).collect()
+        self.0.values().map(|received| received.entries.get(name).map(demand).unwrap_or_default()).collect()
     }
 
     /// The connections or channels on the other nodes.
     pub fn open_count(&self, name: &Name) -> u64 {
-        self.0.values().filter_map(|heard| heard.entries.get(name)).map(|entry| entry.open_count).sum()
+        self.0.values().filter_map(|received| received.entries.get(name)).map(|entry| entry.open_count).sum()
     }
 }

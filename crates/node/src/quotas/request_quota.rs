@@ -5,7 +5,7 @@
 //! Bound: a waiting request holds one of few places, so a debt beyond `WAIT_US_MAX` refuses the request instead.
 
 use super::Usage;
-use super::accounts::Account;
+use super::accounts::QuotaAccount;
 use super::cost::{self, Cost};
 use kernel::auth::Access;
 use kernel::auth::quotas::{Client, Measure};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 const WAIT_US_MAX: u64 = 1_000_000;
 
 /// The accounts of one request's user.
-pub struct Toll(Vec<Arc<Account>>);
+pub struct RequestQuota(Vec<Arc<QuotaAccount>>);
 
 /// A debt that is too long to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,13 +34,13 @@ impl fmt::Display for Debt {
     }
 }
 
-impl Toll {
-    pub fn open(now_us: u64, usage: &Usage, access: &Access, ctx: &Ctx) -> Toll {
-        let Some(user) = ctx.user().filter(|_| !access.quotas.is_empty()) else { return Toll(Vec::new()) };
+impl RequestQuota {
+    pub fn open(now_us: u64, usage: &Usage, access: &Access, ctx: &Ctx) -> RequestQuota {
+        let Some(user) = ctx.user().filter(|_| !access.quotas.is_empty()) else { return RequestQuota(Vec::new()) };
         let namespace = access.namespace_name(ctx.namespace).map_or("", |name| name);
         let address = ctx.principal.requester().address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let allowances = access.quotas.allowances(&Client { user, client_id: "", namespace, address });
-        Toll(allowances.into_iter().map(|allowance| usage.accounts.open(now_us, allowance)).collect())
+        RequestQuota(allowances.into_iter().map(|allowance| usage.accounts.open(now_us, allowance)).collect())
     }
 
     /// Charges the commands, and returns the microseconds that the commands must wait for earlier debts.
@@ -53,7 +53,7 @@ impl Toll {
         }
         // An operator's requests to coordinators carry no messages.
         let costs: Vec<_> = commands.filter_map(|command| Cost::of(ctx, command, |_| 0).units()).collect();
-        let bill = |account: &Account| {
+        let bill = |account: &QuotaAccount| {
             let units = costs.iter().filter(|(measure, _)| *measure == account.measure).map(|(_, units)| *units);
             units.reduce(|sum, units| sum + units)
         };
@@ -68,7 +68,7 @@ impl Toll {
         Ok(start_us.unwrap_or(0).saturating_sub(now_us))
     }
 
-    pub fn note_reply(&self, now_us: u64, reply: &Reply) {
+    pub fn track_reply(&self, now_us: u64, reply: &Reply) {
         for account in self.0.iter().filter(|account| account.measure == Measure::BytesOut) {
             account.charge(now_us, cost::fetched_bytes(reply).unwrap_or(0) as f64);
         }

@@ -7,9 +7,9 @@
 //! Owns: the timer and the order of a round. Must not know: the arithmetic of either machine.
 //! Invariant: the last report of a silent node counts until that node is dead or has left.
 
-use super::accounts::Account;
+use super::accounts::QuotaAccount;
 use super::adaptive::{Headroom, Load};
-use super::rate_control::{Round, Steering};
+use super::rate_control::{QuotaRound, RateControl};
 use super::reports::{Entry, Report};
 use crate::node::Node;
 use cluster::shares::Demand;
@@ -25,7 +25,7 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Runs the rounds. Never returns.
 pub async fn run(node: Arc<Node>) {
     let listening = Arc::downgrade(&node);
-    node.questions.report_reader.get_or_init(|| {
+    node.peer_requests.report_reader.get_or_init(|| {
         Box::new(move |from, bytes| match (listening.upgrade(), serde_json::from_slice(bytes)) {
             (Some(node), Ok(report)) => node.usage.accounts.hear(from, report),
             (_, Err(error)) => tracing::debug!(node = from.0, %error, "cannot read a report on quotas"),
@@ -52,7 +52,7 @@ pub async fn run(node: Arc<Node>) {
         let slowdown = node.usage.fairness.slowdown(node.metrics.quotas.bursting.get() > 0);
         let headroom = Load { busy, is_parking: is_parking || reports.is_parking(), slowdown }.headroom();
 
-        let round = Round { now_us: node.clock.mono_us(), seconds, headroom };
+        let round = QuotaRound { now_us: node.clock.mono_us(), seconds, headroom };
         let mut entries = Vec::new();
         let mut throttled = 0;
         let mut bursting = 0;
@@ -61,11 +61,11 @@ pub async fn run(node: Arc<Node>) {
             let open_count = account.open_count.load(Relaxed);
             if account.measure.is_rate() {
                 let ceiling = access.quotas.get(&allowance.subject, Measure::Burst).map_or(1.0, |burst| burst.get());
-                let steering = &mut *account.steering.lock();
-                let was_bursting = steering.burst.factor > 1.0;
-                demand = steering.end_round(&account, round, ceiling, &reports.demands(&account.name));
+                let control = &mut *account.control.lock();
+                let was_bursting = control.burst.factor > 1.0;
+                demand = control.end_round(&account, round, ceiling, &reports.demands(&account.name));
                 throttled += u64::from(demand.is_throttled);
-                bursting += u64::from(steering.burst.factor > 1.0);
+                bursting += u64::from(control.burst.factor > 1.0);
                 node.metrics.quotas.cuts.add(u64::from(was_bursting && matches!(headroom, Headroom::Short(_))));
             }
             if demand != Demand::default() || open_count > 0 {
@@ -75,7 +75,7 @@ pub async fn run(node: Arc<Node>) {
         node.metrics.quotas.throttled.set(throttled);
         node.metrics.quotas.bursting.set(bursting);
         if view.nodes.len() > 1 && !access.quotas.is_empty() {
-            node.questions.report(&Report::new(is_parking, entries).encode());
+            node.peer_requests.report(&Report::new(is_parking, entries).encode());
         }
     }
 }
@@ -84,8 +84,8 @@ pub async fn run(node: Arc<Node>) {
 pub fn readings(node: &Node) -> Vec<Reading> {
     let access = node.catalog.load().access.clone();
     let now_us = node.clock.mono_us();
-    let reading = |(allowance, account): (Arc<Allowance>, Arc<Account>)| {
-        let Steering { share, burst, used_per_s, throttled_us, .. } = *account.steering.lock();
+    let reading = |(allowance, account): (Arc<Allowance>, Arc<QuotaAccount>)| {
+        let RateControl { share, burst, used_per_s, throttled_us, .. } = *account.control.lock();
         let open_count = account.open_count.load(Relaxed) as f64;
         let throttled_for_ms = throttled_us.map(|(since_us, _)| now_us.saturating_sub(since_us) / 1000);
         let (used, share, reason) = match account.measure.is_rate() {
@@ -99,12 +99,12 @@ pub fn readings(node: &Node) -> Vec<Reading> {
 }
 
 /// An account outlives a change of its quota.
-fn current_accounts(node: &Node, quotas: &Quotas) -> impl Iterator<Item = (Arc<Allowance>, Arc<Account>)> {
+fn current_accounts(node: &Node, quotas: &Quotas) -> impl Iterator<Item = (Arc<Allowance>, Arc<QuotaAccount>)> {
     let all = node.usage.accounts.all().into_iter();
     all.filter(|(allowance, _)| quotas.get(&allowance.subject, allowance.measure) == Some(allowance.amount))
 }
 
 fn parked_publishes(node: &Arc<Node>) -> u64 {
-    let count = |shard: &Shard| shard.figures().parked_publishes;
+    let count = |shard: &Shard| shard.stats().parked_publishes;
     node.shards.iter().filter_map(|mailbox| mailbox.with(node, count)).sum()
 }

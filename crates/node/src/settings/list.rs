@@ -251,7 +251,7 @@ contract::declare_settings! {
         "Interval between checks that no needed file or object is missing. In a bucket, for each 1000 objects.";
     producer_expiry_ms: u64 = "producer.expiry_ms", Kind::Time { min_ms: SECOND, max_ms: 365 * DAY }, "1d", None,
         "The node forgets an idempotent producer that is idle for this long.";
-    writer_expiry_ms: u64 = "producer.transactional_id_expiry_ms",
+    transactional_id_expiry_ms: u64 = "producer.transactional_id_expiry_ms",
         Kind::Time { min_ms: SECOND, max_ms: 365 * DAY }, "7d", None,
         "The node forgets a transactional id that has had no transaction for this long.";
     producers_max: Option<u64> = "producer.producers_max", Kind::CountOrAuto { min: 1, max: 2_000_000 }, "auto", None,

@@ -30,8 +30,8 @@ pub fn table(loaded: &Loaded) -> String {
     let mut line = |row: &[String; 4], meaning: &str| {
         let [name, value, allowed, flag] = row;
         let [first, second, third] = widths;
-        let facts = format!("{name:first$}  {value:second$}  {allowed:third$}  {flag}");
-        let _ = writeln!(text, "{}", facts.trim_end());
+        let details = format!("{name:first$}  {value:second$}  {allowed:third$}  {flag}");
+        let _ = writeln!(text, "{}", details.trim_end());
         if !meaning.is_empty() {
             let _ = writeln!(text, "    {meaning}");
         }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Sends commands to shards on behalf of the node itself, for HTTP handlers and metrics.
 //!
-//! Owns: a holder, the number of commands in flight, the deadline.
+//! Owns: a connection, the number of commands in flight, the deadline.
 //! Must not know: the meaning of the commands.
 //!
 //! At most `IN_FLIGHT_MAX` commands are in flight, and the task yields between waves. Client commands therefore
@@ -9,16 +9,16 @@
 //! reports until the next call. A client that is dropped in the middle of a call tells the shards that it is gone.
 
 use crate::bucket::tiering::Tiering;
-use crate::net::fetches::{Appetite, Fetches, Holder};
+use crate::net::fetches::{FetchClient, Fetches, Readiness};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
-use crate::quotas::request_quota::Toll;
+use crate::quotas::request_quota::RequestQuota;
 use crate::shards::mailbox::Mail;
 use contract::Submission;
 use contract::memory::Owner;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NamespaceId, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, RequestId, ShardId};
 use ops::admin::AdminError;
 use ops::admin::host::{Link, Pending};
 use std::collections::{BTreeSet, VecDeque};
@@ -52,7 +52,7 @@ impl From<NoReply> for AdminError {
 pub struct ShardClient {
     node: Arc<Node>,
     ctx: Arc<Ctx>,
-    holder: HolderId,
+    connection: ConnectionId,
     mailbox: Arc<ConnectionMailbox>,
     deadline: Instant,
     mail: Vec<ConnectionMail>,
@@ -75,12 +75,12 @@ impl ShardClient {
         namespace: NamespaceId,
         time_limit: Duration,
     ) -> ShardClient {
-        let (holder, mailbox) = node.holders.join();
-        let ctx = Ctx { principal, namespace, holder };
+        let (connection, mailbox) = node.mailboxes.join();
+        let ctx = Ctx { principal, namespace, connection };
         ShardClient {
             node: node.clone(),
             ctx: Arc::new(ctx),
-            holder,
+            connection,
             mailbox,
             deadline: Instant::now() + time_limit,
             mail: Vec::new(),
@@ -113,8 +113,9 @@ impl ShardClient {
             // A reservation that has just arrived goes out first, and may make room for the next reservation.
             wave.extend(self.fetches.poll_command(&self.ctx));
             let owner = &|| Owner::Administrator(self.ctx.user().cloned().unwrap_or_default());
-            let holder = Holder { memory: &self.node.fetch_memory, owner, ctx: &self.ctx, mailbox: &self.mailbox };
-            self.fetches.settle(holder, self.record_bytes + report_bytes, Appetite::Urgent);
+            let connection =
+                FetchClient { memory: &self.node.fetch_memory, owner, ctx: &self.ctx, mailbox: &self.mailbox };
+            self.fetches.settle(connection, self.record_bytes + report_bytes, Readiness::Urgent);
             wave.extend(self.fetches.poll_command(&self.ctx));
             self.is_asking = in_flight > 0 || self.fetches.has_demands();
             if !self.is_asking {
@@ -133,15 +134,15 @@ impl ShardClient {
             let mut arrived = VecDeque::from(std::mem::take(&mut self.mail));
             while let Some(mail) = arrived.pop_front() {
                 match (self.fetches.intercept(mail), self.node.forwarding.get()) {
-                    (Some(ConnectionMail::Reply(ticket, reply)), _) => {
+                    (Some(ConnectionMail::Reply(request_id, reply)), _) => {
                         *(if reply.carries_records() { &mut self.record_bytes } else { &mut report_bytes }) +=
-                            reply.price();
+                            reply.memory_bytes();
                         in_flight -= 1;
-                        take(ticket.0 as usize, reply);
+                        take(request_id.0 as usize, reply);
                     }
                     (Some(ConnectionMail::Lost(shard)), Some(forwarding)) => {
-                        let failed = forwarding.take_loss(&self.node, self.holder, shard).into_iter();
-                        arrived.extend(failed.map(|(ticket, reply)| ConnectionMail::Reply(ticket, reply)));
+                        let failed = forwarding.take_loss(&self.node, self.connection, shard).into_iter();
+                        arrived.extend(failed.map(|(request_id, reply)| ConnectionMail::Reply(request_id, reply)));
                     }
                     _ => {}
                 }
@@ -166,7 +167,7 @@ impl ShardClient {
     }
 
     fn submission(&self, number: usize, (shard, command): (ShardId, Command)) -> Submission {
-        Submission { shard, ctx: self.ctx.clone(), ticket: Ticket(number as u64), command }
+        Submission { shard, ctx: self.ctx.clone(), request_id: RequestId(number as u64), command }
     }
 }
 
@@ -175,53 +176,55 @@ impl Drop for ShardClient {
         if self.is_asking || self.node.forwarding.get().is_some() {
             leave(&self.node, &self.ctx, Vec::new());
         } else {
-            self.node.holders.leave(self.holder);
+            self.node.mailboxes.leave(self.connection);
         }
     }
 }
 
-/// Hands a holder's commands to their shards, on this node or on another node.
+/// Hands a connection's commands to their shards, on this node or on another node.
 pub(crate) fn send(node: &Arc<Node>, mailbox: &ConnectionMailbox, wave: Vec<Submission>) {
     if let Some(forwarding) = node.forwarding.get() {
         return forwarding.submit(node, wave);
     }
     let shards: BTreeSet<ShardId> = wave.iter().map(|submission| submission.shard).collect();
-    for Submission { shard, ctx, ticket, command } in wave {
+    for Submission { shard, ctx, request_id, command } in wave {
         if let Some(shard_mailbox) = node.shard(shard) {
-            shard_mailbox.put(Mail::Command { ctx, ticket, command });
+            shard_mailbox.put(Mail::Command { ctx, request_id, command });
         } else if let Some(reply) = Reply::not_owner(&command) {
-            mailbox.tell(ConnectionMail::Reply(ticket, reply));
+            mailbox.tell(ConnectionMail::Reply(request_id, reply));
         }
     }
     shards.into_iter().filter_map(|shard| node.shard(shard)).for_each(|shard_mailbox| shard_mailbox.drain(node));
 }
 
-/// Ends a holder on every shard, behind its `last` commands. The calling thread may be unwinding.
+/// Ends a connection on every shard, behind its `last` commands. The calling thread may be unwinding.
 pub(crate) fn leave(node: &Arc<Node>, ctx: &Arc<Ctx>, last: Vec<Submission>) {
     if let Some(forwarding) = node.forwarding.get() {
-        forwarding.leave(node, ctx.holder, last);
+        forwarding.leave(node, ctx.connection, last);
     } else {
-        for Submission { shard, ctx, ticket, command } in last {
+        for Submission { shard, ctx, request_id, command } in last {
             if let Some(shard_mailbox) = node.shard(shard) {
-                shard_mailbox.put(Mail::Command { ctx, ticket, command });
+                shard_mailbox.put(Mail::Command { ctx, request_id, command });
             }
         }
         for shard_mailbox in &node.shards {
-            shard_mailbox.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+            shard_mailbox.put(Mail::Command { ctx: ctx.clone(), request_id: RequestId(0), command: Command::Gone });
             shard_mailbox.drain_soon(node);
         }
     }
-    // A stopping node writes its checkpoint once no holder is left, so the last commands go first.
-    node.holders.leave(ctx.holder);
+    // A stopping node writes its checkpoint once no connection is left, so the last commands go first.
+    node.mailboxes.leave(ctx.connection);
 }
 
 impl Link for ShardClient {
     fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>, AdminError>> {
         Box::pin(async move {
             let now_us = self.node.clock.mono_us();
-            let toll = Toll::open(now_us, &self.node.usage, &self.node.catalog.load().access, &self.ctx);
-            let wait_us =
-                toll.charge(now_us, &self.ctx, commands.iter().map(|(_, command)| command)).map_err(|debt| {
+            let request_quota =
+                RequestQuota::open(now_us, &self.node.usage, &self.node.catalog.load().access, &self.ctx);
+            let wait_us = request_quota
+                .charge(now_us, &self.ctx, commands.iter().map(|(_, command)| command))
+                .map_err(|debt| {
                     self.ctx.refused("request", debt.measure.name(), debt);
                     AdminError::unavailable(debt.to_string())
                 })?;
@@ -232,7 +235,7 @@ impl Link for ShardClient {
             }
             let mut replies = vec![None; commands.len()];
             self.ask_each(commands.len(), |at| commands[at].clone(), |at, reply| replies[at] = Some(reply)).await?;
-            replies.iter().flatten().for_each(|reply| toll.note_reply(self.node.clock.mono_us(), reply));
+            replies.iter().flatten().for_each(|reply| request_quota.track_reply(self.node.clock.mono_us(), reply));
             replies.into_iter().collect::<Option<_>>().ok_or_else(AdminError::wrong_reply)
         })
     }
@@ -260,26 +263,26 @@ mod tests {
     #[test]
     fn commands_beyond_the_window_all_get_their_replies() {
         let Rig { node, runtime } = rig();
-        let mut asker = ShardClient::join_as_system(&node, LONG);
+        let mut client = ShardClient::join_as_system(&node, LONG);
         let mut answered = vec![0; 10 * IN_FLIGHT_MAX + 7];
         let count = answered.len();
         let take = |number: usize, reply| {
             assert_eq!(reply, Reply::Described(Err(DescribeError::NotFound)));
             answered[number] += 1;
         };
-        assert_eq!(runtime.block_on(asker.ask_each(count, describe, take)), Ok(()));
+        assert_eq!(runtime.block_on(client.ask_each(count, describe, take)), Ok(()));
         assert!(answered.iter().all(|times| *times == 1));
-        drop(asker);
-        assert_eq!(node.holders.count(), 0);
+        drop(client);
+        assert_eq!(node.mailboxes.count(), 0);
     }
 
     #[test]
     fn every_ask_for_a_shard_that_is_not_here_is_answered_with_not_owner() {
         let Rig { node, runtime } = rig();
-        let mut asker = ShardClient::join_as_system(&node, LONG);
+        let mut client = ShardClient::join_as_system(&node, LONG);
         let count = IN_FLIGHT_MAX + 1;
         let mut replies = Vec::new();
-        let asks = asker.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
+        let asks = client.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
         assert_eq!(runtime.block_on(asks), Ok(()));
         assert_eq!(replies, vec![Reply::Described(Err(DescribeError::NotOwner)); count]);
     }
@@ -288,7 +291,7 @@ mod tests {
     fn a_command_without_a_reply_times_out() {
         let Rig { node, runtime } = rig();
         let _inside = runtime.enter();
-        let mut asker = ShardClient::join_as_system(&node, Duration::from_millis(1));
+        let mut client = ShardClient::join_as_system(&node, Duration::from_millis(1));
         // No WAL thread runs, so this command never becomes durable.
         let declare = Command::DeclareTopic(DeclareTopic {
             topic: TopicId([7; 16]),
@@ -297,14 +300,14 @@ mod tests {
             settings: TopicSettings::default(),
             validate_only: false,
         });
-        assert_eq!(runtime.block_on(asker.ask(ShardId::META, declare)), Err(NoReply::TooLate));
+        assert_eq!(runtime.block_on(client.ask(ShardId::META, declare)), Err(NoReply::TooLate));
     }
 
     #[test]
     fn shutdown_cancels_pending_commands() {
         let Rig { node, runtime } = rig();
-        let mut asker = ShardClient::join_as_system(&node, LONG);
-        asker.mailbox.ask_close();
-        assert_eq!(runtime.block_on(asker.ask_each(1, describe, |_, _| {})), Err(NoReply::Stopping));
+        let mut client = ShardClient::join_as_system(&node, LONG);
+        client.mailbox.ask_close();
+        assert_eq!(runtime.block_on(client.ask_each(1, describe, |_, _| {})), Err(NoReply::Stopping));
     }
 }

@@ -217,7 +217,7 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
     }
 }
 
-/// Verifies each piece while the piece is still in the CPU cache. Returns true if the answer went to the read budget.
+/// Verifies each chunk while the chunk is still in the CPU cache. Returns true if the answer went to the read budget.
 fn read_blocks(
     node: &Arc<Node>,
     blobs: &mut dyn Blobs,
@@ -270,7 +270,7 @@ fn get<'a>(node: &'a Node, blobs: &mut dyn Blobs, name: BlobName, at: u64, len: 
     if let Some(tiering) = node.tiering.get().filter(|_| tiered::is_evicted(name, &done)) {
         return Err(tiering);
     }
-    note_read(node, name.shard, &done, node.clock.mono_us() - started_us);
+    track_read(node, name.shard, &done, node.clock.mono_us() - started_us);
     Ok(done)
 }
 
@@ -305,7 +305,7 @@ impl BlobTimer {
     pub fn start(node: &Node, op: &BlobOp) -> BlobTimer {
         let put = match op {
             BlobOp::Put { name, parts } => Some((making(name.kind), total(parts))),
-            BlobOp::PutPiece { parts, .. } => Some((BackgroundKind::Merge, total(parts))),
+            BlobOp::PutChunk { parts, .. } => Some((BackgroundKind::Merge, total(parts))),
             _ => None,
         };
         if let Some((what, _)) = put {
@@ -316,10 +316,10 @@ impl BlobTimer {
 
     pub fn finish(self, node: &Node, shard: ShardId, done: &BlobDone) {
         let took_us = node.clock.mono_us() - self.started_us;
-        let Some((what, bytes)) = self.put else { return note_read(node, shard, done, took_us) };
+        let Some((what, bytes)) = self.put else { return track_read(node, shard, done, took_us) };
         let made = node.metrics.made(what);
         made.running.change(1, 0);
-        if matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutPiece(Ok(()))) {
+        if matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutChunk(Ok(()))) {
             made.put.add_us(took_us);
             made.put_bytes.add(bytes);
         } else {
@@ -335,7 +335,7 @@ impl BlobTimer {
     }
 }
 
-fn note_read(node: &Node, shard: ShardId, done: &BlobDone, took_us: u64) {
+fn track_read(node: &Node, shard: ShardId, done: &BlobDone, took_us: u64) {
     let BlobDone::Got(got) = done else { return };
     node.metrics.blob_read.add_us(took_us);
     match got {
@@ -352,7 +352,7 @@ fn made_by(work: &Work) -> Option<BackgroundKind> {
         Work::BuildSegment(_) => Some(BackgroundKind::Segment),
         Work::EncodeCheckpoint(_) | Work::RenumberCheckpoint { .. } => Some(BackgroundKind::Checkpoint),
         Work::MergeCopy(_) | Work::MergeFinish(_) => Some(BackgroundKind::Merge),
-        Work::CompactNote(_) | Work::CompactCopy(_) => Some(BackgroundKind::Merge),
+        Work::CompactIndex(_) | Work::CompactCopy(_) => Some(BackgroundKind::Merge),
         Work::Scan(_) => None,
     }
 }

@@ -29,14 +29,14 @@ use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::net::round::Shards;
 use crate::node::Node;
 use crate::shards::jobs::Job;
-use kernel::api::check::Verdicts;
+use kernel::api::check::ValidationResults;
 use kernel::auth::Access;
 use kernel::log::read::VerifiedBlocks;
 use kernel::segments::{Work, WorkDone};
 use kernel::shard::ShardMessage;
 use kernel::{Command, Ctx, Effect, Shard};
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, ShardImage, WalDone};
-use model::{HolderId, ShardId, Ticket};
+use model::{ConnectionId, RequestId, ShardId};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ const STILL_MAIL_MAX: usize = 65_536;
 pub enum Mail {
     Command {
         ctx: Arc<Ctx>,
-        ticket: Ticket,
+        request_id: RequestId,
         command: Command,
     },
     Message {
@@ -84,7 +84,7 @@ pub enum Mail {
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, VerifiedBlocks),
     Work(WorkDone),
-    Verdicts(Verdicts),
+    Verdicts(ValidationResults),
     /// The shard's timer fired.
     Timeout,
     /// Spill and checkpoint now.
@@ -98,7 +98,7 @@ pub enum Mail {
     /// Finish the commands that have started, for a hand-over.
     Quiesce,
     PrepareMove,
-    QuiesceForMove(kernel::api::live_state::Holders),
+    QuiesceForMove(kernel::api::live_state::ConnectionNodes),
 }
 
 impl Mail {
@@ -119,7 +119,7 @@ impl Mail {
         match self {
             Mail::Command {
                 ctx,
-                command: Command::Coordinator { .. } | Command::Ledgers(_) | Command::Survey(_),
+                command: Command::Coordinator { .. } | Command::Ledgers(_) | Command::DescribeQueues(_),
                 ..
             } => Some(ctx.clone()),
             _ => None,
@@ -159,25 +159,27 @@ fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
     }
 }
 
-/// Moves the commands of `slow`'s user behind all other mail. The commands of each holder keep their order.
+/// Moves the commands of `slow`'s user behind all other mail. The commands of each connection keep their order.
 fn send_to_back(mailbox: &mut VecDeque<Mail>, slow: &Ctx) {
     let of_user =
         mailbox.iter().filter_map(Mail::sender).filter(|ctx| ctx.user().is_some() && ctx.user() == slow.user());
-    let holders: BTreeSet<HolderId> = of_user.map(|ctx| ctx.holder).chain([slow.holder]).collect();
-    mailbox.make_contiguous().sort_by_cached_key(|mail| mail.sender().is_some_and(|ctx| holders.contains(&ctx.holder)));
+    let connections: BTreeSet<ConnectionId> = of_user.map(|ctx| ctx.connection).chain([slow.connection]).collect();
+    mailbox
+        .make_contiguous()
+        .sort_by_cached_key(|mail| mail.sender().is_some_and(|ctx| connections.contains(&ctx.connection)));
 }
 
 /// The contents of a mailbox that has its shard.
 struct Occupant {
     shard: Shard,
     /// `None` for a shard that never leaves this node.
-    tenure: Option<Tenure>,
+    ownership: Option<OwnedEpoch>,
     /// The mail of the current turn. Between drains, the buffer is empty and keeps room for `MAIL_MAX` items at most.
     mails: Vec<Mail>,
 }
 
 /// One epoch of a shard whose log is in a bucket.
-struct Tenure {
+struct OwnedEpoch {
     /// The shard stands still from this reading of [`s3::now_us`] on.
     lease_end_us: u64,
     /// Takes the shard's storage operations and computations.
@@ -197,7 +199,7 @@ pub struct ShardMailbox {
     is_crowded: AtomicBool,
     token: Mutex<Option<Occupant>>,
     /// The reason why this node cannot serve a shard that the node should serve.
-    pub trouble: Mutex<Option<String>>,
+    pub problem: Mutex<Option<String>>,
     /// True while the node owns the shard and is not releasing it. The services of the shard run meanwhile.
     pub is_served: tokio::sync::watch::Sender<bool>,
     /// A panic left the shard inconsistent, so it handles no more mail.
@@ -217,7 +219,7 @@ pub struct ShardMailbox {
 struct DeferredWakeups {
     sleepers: Vec<Sleeper>,
     /// The receiver of the last reply. The replies to pipelined requests follow each other.
-    replied: Option<(HolderId, Option<Arc<ConnectionMailbox>>)>,
+    replied: Option<(ConnectionId, Option<Arc<ConnectionMailbox>>)>,
     wal: bool,
     /// Other shards that received mail and need a drain.
     peers: Vec<ShardId>,
@@ -246,8 +248,8 @@ impl ShardMailbox {
             traffic: Default::default(),
             is_crowded: AtomicBool::new(false),
             is_served: tokio::sync::watch::Sender::new(shard.is_some()),
-            token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None, mails: Vec::new() })),
-            trouble: Mutex::default(),
+            token: Mutex::new(shard.map(|shard| Occupant { shard, ownership: None, mails: Vec::new() })),
+            problem: Mutex::default(),
             broken: AtomicBool::new(false),
             handed_over: AtomicBool::new(false),
             timeout_us: AtomicU64::new(u64::MAX),
@@ -261,13 +263,13 @@ impl ShardMailbox {
         let mut token = self.token.lock();
         assert!(token.is_none(), "shard {} is open twice", self.id);
         self.drop_mail();
-        *token = Some(Occupant { shard, tenure: Some(Tenure { lease_end_us: 0, io }), mails: Vec::new() });
+        *token = Some(Occupant { shard, ownership: Some(OwnedEpoch { lease_end_us: 0, io }), mails: Vec::new() });
     }
 
     /// Lets the shard run until [`s3::now_us`] reaches `end_us`. Call `drain` afterwards.
     pub fn set_lease(&self, end_us: u64) {
-        if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
-            tenure.lease_end_us = end_us;
+        if let Some(Occupant { ownership: Some(ownership), .. }) = &mut *self.token.lock() {
+            ownership.lease_end_us = end_us;
             self.set_crowded(false);
             // `with` drains only for mail, and a shard that stood still has effects to route and a timer to set.
             self.put(Mail::Timeout);
@@ -426,7 +428,7 @@ impl ShardMailbox {
         mut token: MutexGuard<'_, Option<Occupant>>,
         after: &mut DeferredWakeups,
     ) -> Stopped {
-        let Some(Occupant { shard, tenure, mails }) = &mut *token else {
+        let Some(Occupant { shard, ownership, mails }) = &mut *token else {
             self.drop_mail();
             return Stopped::Empty;
         };
@@ -436,7 +438,7 @@ impl ShardMailbox {
         let stopped = loop {
             let mut mailbox = self.mailbox.lock();
             // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
-            if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= s3::now_us()) {
+            if ownership.as_ref().is_some_and(|ownership| ownership.lease_end_us <= s3::now_us()) {
                 self.set_crowded(mailbox.len() > STILL_MAIL_MAX);
                 break Stopped::NoLease;
             }
@@ -446,7 +448,7 @@ impl ShardMailbox {
             let now = node.clock.now();
             shard.set_spare_bytes(node.spare_bytes());
             shard.set_tracing(node.own_records.is_tracing());
-            if tenure.is_some() {
+            if ownership.is_some() {
                 let commands = mails.iter().filter_map(Mail::sender).count();
                 self.traffic[0].fetch_add(mails.iter().map(Mail::bytes).sum::<usize>() as u64, Ordering::Relaxed);
                 self.traffic[1].fetch_add(commands as u64, Ordering::Relaxed);
@@ -458,7 +460,7 @@ impl ShardMailbox {
                 bytes += mail.bytes();
                 let unweighed = mail.unweighed_sender();
                 match mail {
-                    Mail::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
+                    Mail::Command { ctx, request_id, command } => shard.submit(now, &ctx, request_id, command),
                     Mail::Message { from, message } => shard.handle_message(now, from, message),
                     Mail::Access(access) => shard.set_access(access),
                     Mail::Layout(layout) => shard.set_layout(now, layout),
@@ -468,7 +470,7 @@ impl ShardMailbox {
                     Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
                     Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
                     Mail::Work(done) => shard.handle_work(now, done),
-                    Mail::Verdicts(verdicts) => shard.handle_verdicts(now, verdicts),
+                    Mail::Verdicts(verdicts) => shard.handle_validation(now, verdicts),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
                     Mail::Base => shard.request_base(),
@@ -476,7 +478,7 @@ impl ShardMailbox {
                     Mail::Evicted(segment) => shard.mark_evicted(segment),
                     Mail::Quiesce => shard.quiesce(),
                     Mail::PrepareMove => shard.prepare_move(),
-                    Mail::QuiesceForMove(holders) => shard.quiesce_for_move(now, holders),
+                    Mail::QuiesceForMove(connections) => shard.quiesce_for_move(now, connections),
                 }
                 if let Some(sender) = unweighed {
                     let before_us = std::mem::replace(&mut checked_us, node.clock.mono_us());
@@ -489,14 +491,15 @@ impl ShardMailbox {
             }
             drop(turn);
             self.take_bytes(bytes);
-            if crate::process::logging::audit::WAITING.has_entries() && self.id == ShardId::META && tenure.is_none() {
+            if crate::process::logging::audit::WAITING.has_entries() && self.id == ShardId::META && ownership.is_none()
+            {
                 node.append_audit_entries(shard, now);
             }
             shard.finish(now);
             let effects = std::iter::from_fn(|| shard.poll_effect());
-            match tenure {
+            match ownership {
                 None => effects.for_each(|effect| self.route(node, effect, after)),
-                Some(tenure) => self.route_in_cluster(node, tenure, effects, after),
+                Some(ownership) => self.route_in_cluster(node, ownership, effects, after),
             }
             spent_us = node.clock.mono_us() - *started_us.get_or_insert(now.mono_us);
             if !self.has_mail() {
@@ -518,7 +521,7 @@ impl ShardMailbox {
     fn route_in_cluster(
         &self,
         node: &Arc<Node>,
-        tenure: &Tenure,
+        ownership: &OwnedEpoch,
         effects: impl Iterator<Item = Effect>,
         after: &mut DeferredWakeups,
     ) {
@@ -527,7 +530,7 @@ impl ShardMailbox {
             match effect {
                 Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) => {
                     // The receiving task outlives the occupant, unless the process is exiting.
-                    let _ = tenure.io.send(effect);
+                    let _ = ownership.io.send(effect);
                 }
                 Effect::Fatal(_) | Effect::Validate(_) => self.route(node, effect, after),
                 _ => for_router.push(effect),
@@ -535,8 +538,8 @@ impl ShardMailbox {
         }
         if !for_router.is_empty() {
             let served = for_router.iter().map(|effect| match effect {
-                Effect::Reply { reply, .. } => reply.price(),
-                Effect::Deliver { deliveries, .. } => kernel::api::demand::deliveries_price(deliveries),
+                Effect::Reply { reply, .. } => reply.memory_bytes(),
+                Effect::Deliver { deliveries, .. } => kernel::api::demand::deliveries_memory_bytes(deliveries),
                 _ => 0,
             });
             self.traffic[0].fetch_add(served.sum(), Ordering::Relaxed);
@@ -546,29 +549,30 @@ impl ShardMailbox {
 
     fn route(&self, node: &Arc<Node>, effect: Effect, after: &mut DeferredWakeups) {
         match effect {
-            Effect::Reply { holder, ticket, reply } => {
-                after.replied.take_if(|(last, _)| *last != holder);
-                if let (_, Some(mailbox)) = after.replied.get_or_insert_with(|| (holder, node.holders.mailbox(holder)))
+            Effect::Reply { connection, request_id, reply } => {
+                after.replied.take_if(|(last, _)| *last != connection);
+                if let (_, Some(mailbox)) =
+                    after.replied.get_or_insert_with(|| (connection, node.mailboxes.mailbox(connection)))
                 {
-                    after.sleepers.extend(mailbox.push(ConnectionMail::Reply(ticket, reply)));
+                    after.sleepers.extend(mailbox.push(ConnectionMail::Reply(request_id, reply)));
                 }
             }
-            Effect::Wake { holder, watch } => {
-                if let Some(mailbox) = node.holders.mailbox(holder) {
+            Effect::Wake { connection, watch } => {
+                if let Some(mailbox) = node.mailboxes.mailbox(connection) {
                     after.sleepers.extend(mailbox.push(ConnectionMail::Wake(watch)));
                 }
             }
-            Effect::Deliver { holder, deliveries } => {
-                if let Some(mailbox) = node.holders.mailbox(holder) {
+            Effect::Deliver { connection, deliveries } => {
+                if let Some(mailbox) = node.mailboxes.mailbox(connection) {
                     after.repeats.deliver(&node.loops, mailbox, deliveries, &mut after.sleepers);
                 }
             }
-            Effect::Notice { holder, notice } => {
-                if let Some(mailbox) = node.holders.mailbox(holder) {
+            Effect::Notice { connection, notice } => {
+                if let Some(mailbox) = node.mailboxes.mailbox(connection) {
                     after.sleepers.extend(mailbox.push(ConnectionMail::Notice(notice)));
                 }
             }
-            // Cells publish from different threads; `rcu` repeats a merge that lost the race.
+            // Home shards publish from different threads; `rcu` repeats a merge that lost the race.
             Effect::Catalog(part) => {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
                 after.left.extend(before.namespaces_left_in(&part));
@@ -608,7 +612,7 @@ impl ShardMailbox {
         }
         node.loops.wake(after.sleepers);
         if !after.left.is_empty() {
-            node.holders.close_clients(&node.catalog.load(), &after.left);
+            node.mailboxes.close_clients(&node.catalog.load(), &after.left);
         }
         if after.timeout_earlier {
             self.timeout_earlier.notify_one();
@@ -687,7 +691,7 @@ pub mod tests {
     use kernel::shard::{Loaded, ShardConfig};
     use model::batch::{NewRecord, Numbering, build};
     use model::storage::StorageError;
-    use model::{HolderId, Lsn, NamespaceId, ShardEpoch, TopicId};
+    use model::{ConnectionId, Lsn, NamespaceId, ShardEpoch, TopicId};
     use ops::health::Phase;
     use ops::{Health, Metrics};
     use storage::memory::{MemoryStorage, MemoryWal};
@@ -697,8 +701,9 @@ pub mod tests {
         let record = NewRecord { value: Some(vec![7; 1000].into()), ..NewRecord::default() };
         let route = Route::plain("".into(), vec!["q".into()], build(&[record], Numbering::NONE), Origin::of_head(2));
         let bytes = |command| {
-            let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
-            Mail::Command { ctx: Arc::new(ctx), ticket: Ticket(1), command }.bytes()
+            let ctx =
+                Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
+            Mail::Command { ctx: Arc::new(ctx), request_id: RequestId(1), command }.bytes()
         };
         let atomic = Atomic { routes: vec![route.clone(), route.clone()], settles: Vec::new() };
         let one = bytes(Command::Route(Box::new(route)));
@@ -753,8 +758,8 @@ pub mod tests {
     }
 
     fn declare(node: &Arc<Node>, name: &str) -> (Arc<ConnectionMailbox>, Mail) {
-        let (holder, mailbox) = node.holders.join();
-        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
+        let (connection, mailbox) = node.mailboxes.join();
+        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection };
         let command = Command::DeclareTopic(DeclareTopic {
             topic: TopicId::from_random(secrets::random::bytes()),
             name: Arc::from(name),
@@ -762,7 +767,7 @@ pub mod tests {
             settings: TopicSettings::default(),
             validate_only: false,
         });
-        (mailbox, Mail::Command { ctx: Arc::new(ctx), ticket: Ticket(1), command })
+        (mailbox, Mail::Command { ctx: Arc::new(ctx), request_id: RequestId(1), command })
     }
 
     fn replies(mailbox: &ConnectionMailbox) -> Vec<ConnectionMail> {
@@ -773,20 +778,20 @@ pub mod tests {
 
     #[test]
     fn a_slow_users_commands_go_to_the_back_in_their_order() {
-        let ctx = |user: Option<&str>, holder| {
+        let ctx = |user: Option<&str>, connection| {
             let principal = user.map_or(Principal::System, |name| Principal::with_rules(name, []));
-            Ctx { principal, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) }
+            Ctx { principal, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) }
         };
         let senders = [(None, 1), (Some("eve"), 2), (Some("ann"), 3), (None, 2), (None, 4), (Some("eve"), 5)];
-        let mail = |(at, (user, holder))| Mail::Command {
-            ctx: Arc::new(ctx(user, holder)),
-            ticket: Ticket(at),
+        let mail = |(at, (user, connection))| Mail::Command {
+            ctx: Arc::new(ctx(user, connection)),
+            request_id: RequestId(at),
             command: Command::Gone,
         };
         let mut mailbox: VecDeque<Mail> = (0..).zip(senders).map(mail).chain([Mail::Timeout]).collect();
         send_to_back(&mut mailbox, &ctx(Some("eve"), 1));
-        let ticket = |mail: &Mail| if let Mail::Command { ticket, .. } = mail { ticket.0 } else { 6 };
-        assert_eq!(mailbox.iter().map(ticket).collect::<Vec<_>>(), [2, 4, 6, 0, 1, 3, 5]);
+        let request_id = |mail: &Mail| if let Mail::Command { request_id, .. } = mail { request_id.0 } else { 6 };
+        assert_eq!(mailbox.iter().map(request_id).collect::<Vec<_>>(), [2, 4, 6, 0, 1, 3, 5]);
     }
 
     #[test]
@@ -864,7 +869,7 @@ pub mod tests {
         assert!(
             matches!(
                 replies.as_slice(),
-                [ConnectionMail::Reply(Ticket(1), Reply::Declared(Err(DeclareError::LogFailed)))]
+                [ConnectionMail::Reply(RequestId(1), Reply::Declared(Err(DeclareError::LogFailed)))]
             ),
             "{replies:?}"
         );
@@ -875,9 +880,9 @@ pub mod tests {
         let Rig { node, .. } = rig();
         let of = |partition_count: u32, count: usize| {
             let mail = |_| match declare(&node, "t").1 {
-                Mail::Command { ctx, ticket, command: Command::DeclareTopic(declare) } => {
+                Mail::Command { ctx, request_id, command: Command::DeclareTopic(declare) } => {
                     let command = Command::DeclareTopic(DeclareTopic { partition_count, ..declare });
-                    Mail::Command { ctx, ticket, command }
+                    Mail::Command { ctx, request_id, command }
                 }
                 other => other,
             };

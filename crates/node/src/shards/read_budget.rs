@@ -31,7 +31,7 @@ pub enum ReaderKind {
 /// Paces the answers `T` of reads that reached the disk.
 pub struct ReadBudget<T> {
     /// Indexed by [`ReaderKind`].
-    accounts: [Account<T>; 2],
+    accounts: [ReadAccount<T>; 2],
     /// The time and the WAL's byte count up to which the accounts are paid.
     paid_us: u64,
     paid_wal_bytes: u64,
@@ -43,7 +43,7 @@ pub struct ReadBudget<T> {
     is_contended: bool,
 }
 
-struct Account<T> {
+struct ReadAccount<T> {
     /// An answer leaves while this is not negative, so no read is too large to leave.
     credit_bytes: i64,
     waiting: VecDeque<(T, u64)>,
@@ -52,7 +52,7 @@ struct Account<T> {
 impl<T> Default for ReadBudget<T> {
     fn default() -> ReadBudget<T> {
         ReadBudget {
-            accounts: [(); 2].map(|()| Account { credit_bytes: 0, waiting: VecDeque::new() }),
+            accounts: [(); 2].map(|()| ReadAccount { credit_bytes: 0, waiting: VecDeque::new() }),
             paid_us: 0,
             paid_wal_bytes: 0,
             has_backlog: false,
@@ -66,7 +66,7 @@ impl<T> Default for ReadBudget<T> {
 
 impl<T> ReadBudget<T> {
     /// Notes whether many bytes wait for the WAL from now on.
-    pub fn note_backlog(&mut self, now_us: u64, has_backlog: bool) {
+    pub fn track_backlog(&mut self, now_us: u64, has_backlog: bool) {
         self.count_until(now_us);
         self.has_backlog = has_backlog;
     }
@@ -102,7 +102,7 @@ impl<T> ReadBudget<T> {
             + now_us.saturating_sub(self.paid_us) * FLOOR_BYTES_PER_US;
         (self.paid_us, self.paid_wal_bytes) = (self.paid_us.max(now_us), self.paid_wal_bytes.max(wal_bytes));
         let mut released = Vec::new();
-        for Account { credit_bytes, waiting } in &mut self.accounts {
+        for ReadAccount { credit_bytes, waiting } in &mut self.accounts {
             *credit_bytes = credit_bytes.saturating_add_unsigned(earned).min(CREDIT_BYTES_MAX);
             while let Some((answer, disk_bytes)) = waiting.pop_front_if(|_| *credit_bytes >= 0 || !is_contended) {
                 *credit_bytes = if is_contended { credit_bytes.saturating_sub_unsigned(disk_bytes) } else { 0 };
@@ -148,7 +148,7 @@ mod tests {
         let mut budget = ReadBudget::default();
         let mut count = 0;
         for ms in 0..1_100 {
-            budget.note_backlog(ms * 1000, ms % 10 < backlog_ms_in_ten);
+            budget.track_backlog(ms * 1000, ms % 10 < backlog_ms_in_ten);
             if !budget.is_holding() {
                 budget.hold(ReaderKind::Stream, u64::from(ms >= 100), MB);
             }
@@ -171,13 +171,13 @@ mod tests {
     #[test]
     fn a_queue_passes_a_stream_in_debt_and_the_debt_ends_with_the_backlog() {
         let mut budget = ReadBudget::default();
-        budget.note_backlog(0, true);
+        budget.track_backlog(0, true);
         budget.hold(ReaderKind::Stream, "large", 100 * MB);
         budget.hold(ReaderKind::Stream, "next", MB);
         assert_eq!(budget.release(WINDOW_US, 0), ["large"]);
         budget.hold(ReaderKind::Queue, "delivery", MB);
         assert_eq!(budget.release(WINDOW_US, 0), ["delivery"]);
-        budget.note_backlog(WINDOW_US, false);
+        budget.track_backlog(WINDOW_US, false);
         assert_eq!(budget.release(2 * WINDOW_US, 0), ["next"]);
     }
 

@@ -72,14 +72,14 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> ReadPool<F> {
         Some(reader)
     }
 
-    fn note(&mut self, has_waited: bool) {
+    fn track(&mut self, has_waited: bool) {
         self.quick_count = if has_waited { 0 } else { self.quick_count + 1 };
     }
 
     fn take(&mut self, Answer { reader, has_waited, done }: Answer) -> (BlobTag, BlobDone) {
         if let Some(reader) = reader {
             self.idle.push(reader);
-            self.note(has_waited);
+            self.track(has_waited);
         }
         done
     }
@@ -114,7 +114,7 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> Blobs for ReadPool<F> {
             return self.readers[reader].send((tag, op)).expect("a reader lives as long as the pool");
         }
         let answer = self.own.get_or_insert_with(|| Reader::new((self.open)())).perform(None, tag, op);
-        self.note(answer.has_waited);
+        self.track(answer.has_waited);
         self.answer.send(answer).expect("the pool holds the receiver");
     }
 
@@ -182,7 +182,7 @@ mod tests {
         let arrived = Arc::new((Mutex::new(READS_MAX), Condvar::new()));
         let mut pool = ReadPool::new(|| Box::new(Gate { arrived: Arc::clone(&arrived), passed: None }));
         let mut readers_after = |waits: &[bool]| {
-            waits.iter().for_each(|has_waited| pool.note(*has_waited));
+            waits.iter().for_each(|has_waited| pool.track(*has_waited));
             pool.submit(BlobTag(0), BlobOp::List { shard: ShardId(0), kind: BlobKind::Segment });
             pool.readers.len()
         };

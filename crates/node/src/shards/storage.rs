@@ -43,7 +43,7 @@ use storage::disk::{DirName, list};
 use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs, EncryptedWal, RingId};
 use storage::identity::{self, Identity};
 use storage::local::blobs::LocalBlobs;
-use storage::local::wal::scan::Survey;
+use storage::local::wal::scan::WalScan;
 use storage::local::wal::{LocalWal, SlotPreparation, WalOptions};
 use storage::memory::{MemoryStorage, MemoryWal};
 use storage::tiered::{self, stub::WithStubs};
@@ -77,7 +77,7 @@ pub struct StorageSettings {
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
     pub producer_expiry_ms: u64,
-    pub writer_expiry_ms: u64,
+    pub transactional_id_expiry_ms: u64,
     /// Total for all shards.
     pub producers_max: u32,
     pub validator: Arc<dyn kernel::api::check::Validator>,
@@ -174,7 +174,7 @@ struct ReadShard {
     config: ShardConfig,
     loaded: Loaded,
     /// `None` for in-memory storage.
-    log: Option<(WalOptions, Survey)>,
+    log: Option<(WalOptions, WalScan)>,
     checkpoint_us: u64,
     log_us: u64,
 }
@@ -365,7 +365,7 @@ impl Storage {
             scratch_bytes_max: part.scratch_bytes_max,
             retention_check_ms: self.settings.retention_check_ms,
             producer_expiry_ms: self.settings.producer_expiry_ms,
-            writer_expiry_ms: self.settings.writer_expiry_ms,
+            transactional_id_expiry_ms: self.settings.transactional_id_expiry_ms,
             // The cluster's id is random. Versions without transactions issued ids under the prefix 0.
             producer_prefix: (model::crc::crc32c(self.cluster_id.as_bytes()) as u16).max(1),
             producers_max: part.producers_max,
@@ -445,7 +445,7 @@ impl Storage {
         let machines = self.settings.heads.coordinators(&self.settings.values);
         let opened_shard = Shard::open(config, loaded, opened, machines, clock.now())
             .map_err(|error| failed(&OpenErrorText(&error)))?;
-        // These figures determine the startup time. docs/internals/recovery.md has the formula.
+        // These stats determine the startup time. docs/internals/recovery.md has the formula.
         tracing::info!(
             %shard,
             epoch = opened_shard.epoch().0,
@@ -466,7 +466,7 @@ impl Storage {
         &self,
         shard: ShardId,
         loaded: &Loaded,
-        log: Option<(WalOptions, Survey)>,
+        log: Option<(WalOptions, WalScan)>,
     ) -> Result<(AnyWal, WalOpened), String> {
         let from = loaded.wal_from();
         match (&self.back_end, log) {

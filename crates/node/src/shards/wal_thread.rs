@@ -146,7 +146,7 @@ impl WalQueue {
 #[derive(Default)]
 pub struct Lanes {
     /// Indexed by shard.
-    lanes: Vec<Lane>,
+    lanes: Vec<WalLane>,
     /// The disk operations that no thread has taken yet, oldest first.
     ready: VecDeque<DiskJob>,
     running_count: usize,
@@ -173,7 +173,7 @@ impl DiskJob {
 }
 
 /// One shard's WAL and its bookkeeping.
-struct Lane {
+struct WalLane {
     shard: ShardId,
     wal: AnyWal,
     /// The WAL has input that it has not been polled for.
@@ -230,7 +230,7 @@ pub fn run(node: &Arc<Node>, shared: &Mutex<Lanes>, thread: usize, mut disk: Opt
                 disk.complete(job.tag, outcome);
             }
         } else if lanes.stopping && lanes.lanes.iter().any(|lane| lane.unsettled) {
-            lanes.lanes.iter_mut().for_each(Lane::settle);
+            lanes.lanes.iter_mut().for_each(WalLane::settle);
         } else if lanes.stopping && lanes.running_count == 0 && !lanes.has_frames() {
             let mut inbox = node.wal.inbox.lock();
             inbox.awake_count -= 1;
@@ -239,7 +239,7 @@ pub fn run(node: &Arc<Node>, shared: &Mutex<Lanes>, thread: usize, mut disk: Opt
             let has_mail = node.wal.sleep(thread, lanes);
             lanes = shared.lock();
             if !has_mail {
-                lanes.lanes.iter_mut().for_each(Lane::settle);
+                lanes.lanes.iter_mut().for_each(WalLane::settle);
             }
         }
     }
@@ -248,7 +248,7 @@ pub fn run(node: &Arc<Node>, shared: &Mutex<Lanes>, thread: usize, mut disk: Opt
 impl Lanes {
     /// `wals[n]` belongs to shard n.
     pub fn shared(wals: Vec<AnyWal>) -> Arc<Mutex<Lanes>> {
-        let lane = |(number, wal)| Lane {
+        let lane = |(number, wal)| WalLane {
             shard: ShardId(number),
             wal,
             is_touched: true,
@@ -305,7 +305,7 @@ impl Lanes {
                 if has_reported {
                     told.push(lane.shard);
                 }
-                // The question scans the slots, so a busy WAL hears the question once for each report.
+                // The request scans the slots, so a busy WAL hears the request once for each report.
                 if (has_reported || lane.job_count == 0)
                     && let Some(preparation) = lane.wal.take_preparation()
                 {
@@ -316,7 +316,7 @@ impl Lanes {
         }
         if self.has_backlog != (self.pending_bytes >= OVERLAP_BYTES_MIN) {
             self.has_backlog = !self.has_backlog;
-            node.read_budget.lock().note_backlog(node.clock.mono_us(), self.has_backlog);
+            node.read_budget.lock().track_backlog(node.clock.mono_us(), self.has_backlog);
         }
     }
 
@@ -355,7 +355,7 @@ impl Lanes {
     }
 }
 
-impl Lane {
+impl WalLane {
     fn submit(&mut self, node: &Node, op: WalOp, mono_us: u64, pending_bytes: &mut u64) {
         match &op {
             WalOp::Append { lsn, body } => {
@@ -390,11 +390,11 @@ impl Lane {
                 (self.failed, self.written_wanted) = (true, None);
                 *pending_bytes -= self.appended.drain(..).map(|frame| frame.bytes).sum::<u64>();
             }
-            WalDone::Room { is_there: false, .. } => {
+            WalDone::Capacity { is_there: false, .. } => {
                 tracing::warn!(shard = %self.shard, "no disk space for another WAL slot; publishes are refused until \
                     space is freed");
             }
-            WalDone::Room { is_there: true, .. } => {
+            WalDone::Capacity { is_there: true, .. } => {
                 tracing::info!(shard = %self.shard, "the WAL has disk space again");
             }
             WalDone::Lent { .. } | WalDone::Free | WalDone::SpillWanted => {}

@@ -3,12 +3,12 @@
 //!
 //! Owns: their age and their memory. Must not know: records, or how the registry is asked.
 //!
-//! A compiled schema never goes stale. A subject ends with each change that a local cell reports. A shard outside the
-//! cell may get no such report, and trusts a subject for `TRUSTED_US`.
+//! A compiled schema never goes stale. A subject ends with each change that a local home shard reports. A shard outside
+//! the home shard may get no such report, and trusts a subject for `TRUSTED_US`.
 //!
 //! Bounds: at three quarters of the budget, the schemas with the oldest use go. At the other quarter, all subjects go.
 
-use kernel::api::check::Question;
+use kernel::api::check::ValidationRequest;
 use model::{NamespaceId, Now};
 use ops::admin::host::Compiled as Outcome;
 use ops::admin::schemas::compile;
@@ -98,9 +98,9 @@ impl SchemaCache {
     }
 
     /// The versions that are good enough to let records pass.
-    pub(super) fn versions(&self, now: Now, question: &Question, subject: &str) -> Option<Arc<Versions>> {
-        let versions = self.subjects.read().spaces.get(&question.namespace)?.0.get(subject)?.clone();
-        (question.is_in_cell || now.mono_us < versions.asked_us + TRUSTED_US).then_some(versions)
+    pub(super) fn versions(&self, now: Now, request: &ValidationRequest, subject: &str) -> Option<Arc<Versions>> {
+        let versions = self.subjects.read().spaces.get(&request.namespace)?.0.get(subject)?.clone();
+        (request.is_in_home_shard || now.mono_us < versions.asked_us + TRUSTED_US).then_some(versions)
     }
 
     pub(super) fn change_count(&self) -> u64 {

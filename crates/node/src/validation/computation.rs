@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The computing part of a deferral. A computation pauses at each schema that the node has not compiled.
 //!
-//! Owns: the position in the questions, and the flaws so far. Must not know: threads, or how a schema is fetched.
+//! Owns: the position in the requests, and the flaws so far. Must not know: threads, or how a schema is fetched.
 
 use super::cache::{SchemaCache, Version, Versions};
 use super::records::{demand, rules};
 use bytes::Bytes;
-use kernel::api::check::{FLAWS_MAX, Flaw, Question, Verdict};
+use kernel::api::check::{VIOLATIONS_MAX, ValidationRequest, ValidationResult, Violation};
 use model::NamespaceId;
 use model::batch::{self, Record, Records};
 use schemas::{Format, Schema, Source};
@@ -20,21 +20,21 @@ const REASONS_MAX: usize = 256;
 pub(super) struct Computation {
     cache: Arc<SchemaCache>,
     subjects: BTreeMap<Arc<str>, Arc<Versions>>,
-    questions: std::vec::IntoIter<(u64, Question)>,
+    requests: std::vec::IntoIter<(u64, ValidationRequest)>,
     paused: Option<Progress>,
     /// The schema in use, which the cache may have evicted. A schema that does not compile has its reason here.
     pinned: Option<(Version, Result<Arc<Schema>, String>)>,
-    pub verdicts: Vec<(u64, Verdict)>,
+    pub verdicts: Vec<(u64, ValidationResult)>,
 }
 
-/// One question in the making.
+/// One request in the making.
 struct Progress {
     fingerprint: u64,
-    question: Question,
+    request: ValidationRequest,
     records: Bytes,
     /// The index and the position of the next record.
     next: (u32, usize),
-    flaws: Vec<Flaw>,
+    violations: Vec<Violation>,
 }
 
 enum Finding {
@@ -49,12 +49,12 @@ impl Computation {
     pub(super) fn new(
         cache: Arc<SchemaCache>,
         subjects: BTreeMap<Arc<str>, Arc<Versions>>,
-        questions: Vec<(u64, Question)>,
+        requests: Vec<(u64, ValidationRequest)>,
     ) -> Computation {
         Computation {
             cache,
             subjects,
-            questions: questions.into_iter(),
+            requests: requests.into_iter(),
             paused: None,
             pinned: None,
             verdicts: Vec::new(),
@@ -75,45 +75,49 @@ impl Computation {
         self.pinned = Some((version, schema.map_err(|error| format!("the schema does not compile: {error}"))));
     }
 
-    /// Validates until every question has its verdict, or returns the version that `supply` must bring.
+    /// Validates until every request has its verdict, or returns the version that `supply` must bring.
     pub(super) fn run(&mut self) -> Option<Version> {
         loop {
-            let mut progress = self.paused.take().or_else(|| self.questions.next().map(Progress::start))?;
+            let mut progress = self.paused.take().or_else(|| self.requests.next().map(Progress::start))?;
             if let Some(version) = self.advance(&mut progress) {
                 self.paused = Some(progress);
                 return Some(version);
             }
-            let Progress { fingerprint, flaws, .. } = progress;
-            let verdict = if flaws.is_empty() { Verdict::Valid } else { Verdict::Invalid(flaws.into()) };
+            let Progress { fingerprint, violations, .. } = progress;
+            let verdict = if violations.is_empty() {
+                ValidationResult::Valid
+            } else {
+                ValidationResult::Invalid(violations.into())
+            };
             self.verdicts.push((fingerprint, verdict));
         }
     }
 
     fn advance(&mut self, progress: &mut Progress) -> Option<Version> {
-        let Progress { question, records: inner, next, flaws, .. } = progress;
-        let mut records = Records::of(inner, question.batch.header());
+        let Progress { request, records: inner, next, violations, .. } = progress;
+        let mut records = Records::of(inner, request.batch.header());
         records.resume(next.0, next.1);
-        while flaws.len() < FLAWS_MAX {
+        while violations.len() < VIOLATIONS_MAX {
             let finding = match records.next()? {
-                Ok(record) => self.examine(question, &record),
+                Ok(record) => self.examine(request, &record),
                 Err(_) => Finding::Invalid(MALFORMED.to_owned()),
             };
             match finding {
                 Finding::Valid => {}
                 Finding::Needs(version) => return Some(version),
                 Finding::Invalid(reason) => {
-                    let reason = match flaws.len().cmp(&REASONS_MAX) {
+                    let reason = match violations.len().cmp(&REASONS_MAX) {
                         std::cmp::Ordering::Less => {
                             kernel::telemetry::refusal::cut(reason).replace(char::is_control, " ").into()
                         }
                         std::cmp::Ordering::Equal => "the record does not fit its schema".into(),
-                        std::cmp::Ordering::Greater => flaws[REASONS_MAX].reason.clone(),
+                        std::cmp::Ordering::Greater => violations[REASONS_MAX].reason.clone(),
                     };
-                    let last_index = question.batch.header().record_count.max(1) as u32 - 1;
+                    let last_index = request.batch.header().record_count.max(1) as u32 - 1;
                     // Bytes behind the last record count against that record.
                     let index = next.0.min(last_index);
-                    if flaws.last().is_none_or(|last| last.index < index) {
-                        flaws.push(Flaw { index, reason });
+                    if violations.last().is_none_or(|last| last.index < index) {
+                        violations.push(Violation { index, reason });
                     }
                 }
             }
@@ -122,15 +126,15 @@ impl Computation {
         None
     }
 
-    fn examine(&mut self, question: &Question, record: &Record<'_>) -> Finding {
-        for (part, rule) in rules(question) {
+    fn examine(&mut self, request: &ValidationRequest, record: &Record<'_>) -> Finding {
+        for (part, rule) in rules(request) {
             let (version, payload) = match demand(record, (part, rule), &self.subjects[&rule.subject]) {
                 Ok(None) => continue,
                 Ok(Some(demanded)) => demanded,
                 Err(unnamed) => return Finding::Invalid(unnamed.explain(part, &rule.subject)),
             };
             if self.pinned.as_ref().is_none_or(|(pinned, _)| *pinned != version) {
-                self.pinned = self.cache.schema(question.namespace, version).map(|schema| (version, Ok(schema)));
+                self.pinned = self.cache.schema(request.namespace, version).map(|schema| (version, Ok(schema)));
             }
             let outcome = match &self.pinned {
                 None => return Finding::Needs(version),
@@ -150,8 +154,8 @@ impl Computation {
 
 impl Progress {
     /// A batch that does not inflate has no records here, which makes its first record malformed.
-    fn start((fingerprint, question): (u64, Question)) -> Progress {
-        let records = batch::inflate(question.batch.bytes(), question.batch.header()).unwrap_or_default();
-        Progress { fingerprint, question, records, next: (0, 0), flaws: Vec::new() }
+    fn start((fingerprint, request): (u64, ValidationRequest)) -> Progress {
+        let records = batch::inflate(request.batch.bytes(), request.batch.header()).unwrap_or_default();
+        Progress { fingerprint, request, records, next: (0, 0), violations: Vec::new() }
     }
 }

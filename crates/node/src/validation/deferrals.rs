@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers a shard's questions off the shard's thread: asks the registry, compiles, and validates.
+//! Answers a shard's requests off the shard's thread: asks the registry, compiles, and validates.
 //!
 //! Owns: the turns of users, and the deadline. Must not know: the rules, or who waits for a verdict.
 //!
@@ -11,7 +11,7 @@ use super::computation::Computation;
 use crate::node::Node;
 use crate::shards::client::ShardClient;
 use crate::shards::mailbox::Mail;
-use kernel::api::check::{Deferral, Verdict, Verdicts};
+use kernel::api::check::{Deferral, ValidationResult, ValidationResults};
 use kernel::auth::Principal;
 use model::{NamespaceId, ShardId};
 use service_schemas::requests::{GetSchema, GetSubject, SchemaKey};
@@ -32,40 +32,40 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// The shard gets one verdict for each question.
+/// The shard gets one verdict for each request.
 fn start(node: &Arc<Node>, shard: ShardId, deferral: Deferral) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
         let node = for_task;
-        let holder = deferral.holder;
-        let fingerprints: Vec<u64> = deferral.questions.iter().map(|(fingerprint, _)| *fingerprint).collect();
+        let connection = deferral.connection;
+        let fingerprints: Vec<u64> = deferral.requests.iter().map(|(fingerprint, _)| *fingerprint).collect();
         let verdicts = match validate(&node, deferral).await {
             Some(verdicts) => verdicts,
             None => {
                 tokio::time::sleep(FAILURE_PAUSE).await;
-                fingerprints.into_iter().map(|fingerprint| (fingerprint, Verdict::Unavailable)).collect()
+                fingerprints.into_iter().map(|fingerprint| (fingerprint, ValidationResult::Unavailable)).collect()
             }
         };
         if let Some(mailbox) = node.shard(shard) {
-            mailbox.send(&node, Mail::Verdicts(Verdicts { holder, verdicts }));
+            mailbox.send(&node, Mail::Verdicts(ValidationResults { connection, verdicts }));
         }
     });
 }
 
 /// `None` if the registry does not answer, or if a schema has gone since its subject was read.
-async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) -> Option<Vec<(u64, Verdict)>> {
-    let namespace = questions.first()?.1.namespace;
+async fn validate(node: &Arc<Node>, Deferral { user, requests, .. }: Deferral) -> Option<Vec<(u64, ValidationResult)>> {
+    let namespace = requests.first()?.1.namespace;
     let cache = &node.schemas;
     let mut subjects = BTreeMap::new();
-    for (_, question) in &questions {
-        for rule in question.check.rules() {
+    for (_, request) in &requests {
+        for rule in request.check.rules() {
             if subjects.contains_key(&rule.subject) {
                 continue;
             }
-            // Outside the cell, a copy may lack the newest version, and so must not cause a refusal.
+            // Outside the home shard, a copy may lack the newest version, and so must not cause a refusal.
             let now = node.clock.now();
             let change_count = cache.change_count();
-            let versions = match cache.versions(now, question, &rule.subject).filter(|_| question.is_in_cell) {
+            let versions = match cache.versions(now, request, &rule.subject).filter(|_| request.is_in_home_shard) {
                 Some(current) => current,
                 None => {
                     let versions = match ask(node, namespace, GetSubject(rule.subject.to_string())).await? {
@@ -83,7 +83,7 @@ async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) 
     }
     let share = node.deferral_turns.share_of(namespace, user);
     let _own_turn = share.acquire().await.ok()?;
-    let mut computation = Computation::new(cache.clone(), subjects, questions);
+    let mut computation = Computation::new(cache.clone(), subjects, requests);
     let mut fetched = None;
     loop {
         let turn = node.deferral_turns.all.acquire().await.ok()?;
@@ -109,6 +109,6 @@ async fn ask<R: Request>(
 ) -> Option<Result<R::Answer, RegistryError>> {
     // Unchecked: the topic's settings name the subject, and the shard has checked the publisher's right to write.
     let mut client = ShardClient::join_in(node, Principal::System, namespace, LOOKUP_TIME_MAX);
-    let cell = node.catalog.load().cell(namespace);
-    Some(R::answer(client.ask(cell, request.command()).await.ok()?))
+    let home_shard = node.catalog.load().home_shard(namespace);
+    Some(R::answer(client.ask(home_shard, request.command()).await.ok()?))
 }

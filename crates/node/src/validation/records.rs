@@ -7,7 +7,7 @@
 
 use super::cache::{SchemaCache, Version, Versions};
 use bytes::Bytes;
-use kernel::api::check::{Question, Rule, Validator};
+use kernel::api::check::{Rule, ValidationRequest, Validator};
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
 use model::compression::{self, Compression};
 use model::{NamespaceId, Now};
@@ -54,10 +54,10 @@ impl Unnamed {
     }
 }
 
-/// The rules of a question, each with its part of the records.
-pub(super) fn rules(question: &Question) -> impl Iterator<Item = (Part, &Rule)> {
-    let keys = question.check.keys.iter();
-    let values = question.check.values.iter();
+/// The rules of a request, each with its part of the records.
+pub(super) fn rules(request: &ValidationRequest) -> impl Iterator<Item = (Part, &Rule)> {
+    let keys = request.check.keys.iter();
+    let values = request.check.values.iter();
     keys.map(|rule| (Part::Key, rule)).chain(values.map(|rule| (Part::Value, rule)))
 }
 
@@ -100,11 +100,11 @@ fn cheap_records(batch: &Batch, steps: &mut u64) -> Option<Bytes> {
 
 impl SchemaCache {
     /// `None` if a record is invalid, or if the answer needs the registry or too much work.
-    fn try_pass(&self, now: Now, question: &Question, steps: &mut u64) -> Option<()> {
-        let header = question.batch.header();
-        let inner = cheap_records(&question.batch, steps)?;
-        for (part, rule) in rules(question) {
-            let versions = self.versions(now, question, &rule.subject)?;
+    fn try_pass(&self, now: Now, request: &ValidationRequest, steps: &mut u64) -> Option<()> {
+        let header = request.batch.header();
+        let inner = cheap_records(&request.batch, steps)?;
+        for (part, rule) in rules(request) {
+            let versions = self.versions(now, request, &rule.subject)?;
             let mut compiled: Option<(Version, Arc<Schema>)> = None;
             for record in Records::of(&inner, header) {
                 let record = record.ok()?;
@@ -112,7 +112,7 @@ impl SchemaCache {
                 (*steps <= STEPS_MAX).then_some(())?;
                 let Some((version, payload)) = demand(&record, (part, rule), &versions).ok()? else { continue };
                 if compiled.as_ref().is_none_or(|(known, _)| *known != version) {
-                    let schema = self.schema(question.namespace, version)?;
+                    let schema = self.schema(request.namespace, version)?;
                     // A large batch leaves before any work is spent on it.
                     (schema.validation_steps_max(inner.len()) <= STEPS_MAX).then_some(())?;
                     compiled = Some((version, schema));
@@ -128,17 +128,17 @@ impl SchemaCache {
 }
 
 impl Validator for SchemaCache {
-    fn passes_at_once(&self, now: Now, question: &Question, steps: &mut u64) -> bool {
-        self.try_pass(now, question, steps).is_some()
+    fn passes_at_once(&self, now: Now, request: &ValidationRequest, steps: &mut u64) -> bool {
+        self.try_pass(now, request, steps).is_some()
     }
 
     /// Leaves out times and other headers, which differ each time that the shard builds a copy.
-    fn fingerprint(&self, question: &Question) -> u64 {
+    fn fingerprint(&self, request: &ValidationRequest) -> u64 {
         let mut hasher = self.hashing.build_hasher();
-        let header = question.batch.header();
+        let header = request.batch.header();
         let codec = header.compression();
-        let stored = &question.batch.bytes()[HEADER_BYTES..];
-        (question.namespace, &question.check, codec.map(Compression::number), header.record_count).hash(&mut hasher);
+        let stored = &request.batch.bytes()[HEADER_BYTES..];
+        (request.namespace, &request.check, codec.map(Compression::number), header.record_count).hash(&mut hasher);
         if codec != Some(Compression::None) {
             stored.hash(&mut hasher);
             return hasher.finish();

@@ -7,7 +7,7 @@
 use super::rules::{NewRule, Rule};
 use super::{Admin, AdminError, Result, Right, Scope};
 use kernel::auth::access::{is_administrator, is_disabled};
-use kernel::auth::{self, Action, EVERYONE, Kind, Names, Principal, Resource, Verdict};
+use kernel::auth::{self, Action, AuthDecision, EVERYONE, Kind, Names, Principal, Resource};
 use model::NamespaceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,8 @@ use std::net::IpAddr;
 /// One action of one user on one object. The object need not exist.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct AccessQuestion {
+#[schemars(rename = "AccessQuestion")]
+pub struct AccessCheckRequest {
     /// The user.
     pub user: String,
     /// An action of a rule, except `all`.
@@ -64,44 +65,44 @@ pub struct AccessAnswer {
 
 impl Admin {
     /// # Errors
-    /// The user or the namespace does not exist, or a word of the question is unknown.
-    pub fn check_access(&self, namespace: &str, question: &AccessQuestion) -> Result<AccessAnswer> {
+    /// The user or the namespace does not exist, or a word of the request is unknown.
+    pub fn check_access(&self, namespace: &str, request: &AccessCheckRequest) -> Result<AccessAnswer> {
         self.require(Right::Administer)?;
         let id = Scope::system(&self.host, namespace)?.ctx.namespace;
-        let user = &*question.user;
+        let user = &*request.user;
         let access = self.host.catalog().access.clone();
         let account = access.user(user).ok_or_else(|| AdminError::not_found("user", user))?;
-        let asked = self.parse_rule(&question.as_rule())?;
+        let asked = self.parse_rule(&request.as_rule())?;
         let action = asked.action.ok_or_else(|| AdminError::invalid("ask about one action, not about all"))?;
         let resource = resource_of(id, &asked, action)?;
-        let address = question.address.as_deref().map(str::parse::<IpAddr>).transpose();
+        let address = request.address.as_deref().map(str::parse::<IpAddr>).transpose();
         let address = address.map_err(|_| AdminError::invalid("the address is no IP address"))?;
         let allows = |mut principal: Principal| {
             if let Some(address) = address {
                 principal = principal.with_address(address);
             }
-            if let Some(client_id) = &question.client_id {
+            if let Some(client_id) = &request.client_id {
                 principal = principal.with_client_id(client_id);
             }
-            auth::decide(&principal, id, resource, action) == Verdict::Allow
+            auth::decide(&principal, id, resource, action) == AuthDecision::Allow
         };
         let allowed = access.visitor(id, user).is_some_and(allows);
         let anything = auth::Rule { action: None, ..auth::Rule::allow(user, action, asked.kind, Names::Any) };
         let decides = |rule: &auth::Rule| match rule.verdict {
-            Verdict::Allow => allowed && allows(Principal::with_rules(user, [rule.clone()])),
-            Verdict::Deny | Verdict::DenyByDefault => {
+            AuthDecision::Allow => allowed && allows(Principal::with_rules(user, [rule.clone()])),
+            AuthDecision::Deny | AuthDecision::DenyByDefault => {
                 !allowed && !allows(Principal::with_rules(user, [rule.clone(), anything.clone()]))
             }
         };
         let rules = access.rules_of(id, user).chain(access.rules_of(id, EVERYONE));
         // A narrower rule may have lifted a denial by default, but no rule lifts a denial.
-        let rule = rules.filter(|rule| decides(rule)).min_by_key(|rule| rule.verdict == Verdict::DenyByDefault);
+        let rule = rules.filter(|rule| decides(rule)).min_by_key(|rule| rule.verdict == AuthDecision::DenyByDefault);
         let is_tagged = account.tags.iter().any(|tag| **tag == *auth::access::SUPERUSER)
             || (resource == Resource::Namespace && is_administrator(account));
         let limits_keys = |name: &str| {
             let keys = access.grant(id, user).map_or(&[][..], |grant| &grant.keys);
             let route = Resource::Route { namespace: id, name };
-            let opens_route = |principal| auth::decide(&principal, id, route, action) == Verdict::Allow;
+            let opens_route = |principal| auth::decide(&principal, id, route, action) == AuthDecision::Allow;
             keys.iter().any(|keys| *keys.topic == *name) && access.visitor(id, user).is_some_and(opens_route)
         };
         let ground = match (allowed, rule, resource) {
@@ -120,10 +121,10 @@ impl Admin {
     }
 }
 
-impl AccessQuestion {
+impl AccessCheckRequest {
     /// The rule that would allow exactly this, because rules already know the words of every protocol.
     fn as_rule(&self) -> NewRule {
-        let AccessQuestion { user, action, resource, name, key, .. } = self.clone();
+        let AccessCheckRequest { user, action, resource, name, key, .. } = self.clone();
         NewRule { user, effect: "allow".to_owned(), action, resource, name, prefix: None, keys: key, source: None }
     }
 }

@@ -30,7 +30,7 @@ const TIME_US_MAX: u64 = 10_000_000;
 const GROUPS_MAX: usize = 100;
 /// The advisor asks for the age of the unread records in this many partitions of a group, those with the most lag.
 const LAGGING_PARTITIONS_MAX: usize = 16;
-/// The advisor holds the figures of this many topics at a time.
+/// The advisor holds the stats of this many topics at a time.
 const TOPICS_AT_ONCE: usize = 256;
 /// A retry topic, a dead-letter topic or a library's own topic is silent when all is well.
 const SERVICE_PREFIXES: [&str; 3] = ["%", "$", "__"];
@@ -39,7 +39,7 @@ const TOPIC_CHECKS: &[Code] = &[Code::PartitionSkew, Code::OversizePartition, Co
 const GROUP_CHECKS: &[Code] = &[Code::LagNearRetention, Code::IdleMembers, Code::RepeatedRebalances, Code::UnusedGroup];
 const HABIT_CHECKS: &[Code] = &[Code::NoAcks, Code::TinyBatches, Code::UnlimitedPrefetch, Code::Polling];
 const DEPARTURE_CHECKS: &[Code] = &[Code::ConnectionPerMessage, Code::SharedClientId];
-const LINK_CHECKS: &[Code] = &[Code::LinkTrouble, Code::Orphans, Code::PlaintextLink];
+const LINK_CHECKS: &[Code] = &[Code::LinkProblem, Code::Orphans, Code::PlaintextLink];
 const UNUSED_CHECKS: &[Code] = &[Code::UnusedTopic, Code::UnusedQueue, Code::UnusedGroup];
 
 /// One run of all checks.
@@ -170,7 +170,7 @@ impl Checkup<'_> {
         let orphan_count = count_orphans(&scope).await?;
         if self.admin.has(Right::Administer) {
             self.report
-                .add(all.iter().filter_map(links::link_trouble).chain(all.iter().filter_map(links::plaintext_link)));
+                .add(all.iter().filter_map(links::link_problem).chain(all.iter().filter_map(links::plaintext_link)));
             self.report.add(links::orphans(namespace, orphan_count));
         } else if !all.is_empty() {
             self.report.lacks(Gap::Right, LINK_CHECKS);
@@ -251,23 +251,23 @@ impl Checkup<'_> {
         for commit in offsets.iter().take(LAGGING_PARTITIONS_MAX) {
             let Some(topic) = expiring(&commit.topic) else { continue };
             let placement = topics::placement(topic, commit.partition)?;
-            let Some(figures) = topics::describe(scope, &[placement]).await?.pop().flatten() else { continue };
-            let next = commit.committed_offset.max(figures.start.0);
-            let end = figures.high.0;
+            let Some(stats) = topics::describe(scope, &[placement]).await?.pop().flatten() else { continue };
+            let next = commit.committed_offset.max(stats.start.0);
+            let end = stats.high.0;
             let mut old_records = 0;
             if let Some(ms) = topic.settings.retention_ms {
                 let old_before_ms = self.now_ms.saturating_sub(ms / 100 * RETENTION_PERCENT_MAX);
                 let first_young = offsets::offset_at(scope, placement, old_before_ms as i64).await?;
                 old_records = first_young.unwrap_or(end).saturating_sub(next);
             }
-            let share = end.saturating_sub(next) as f64 / end.saturating_sub(figures.start.0).max(1) as f64;
+            let share = end.saturating_sub(next) as f64 / end.saturating_sub(stats.start.0).max(1) as f64;
             partitions.push(Unread {
                 topic: commit.topic.clone(),
                 partition: commit.partition,
                 retention_ms: topic.settings.retention_ms,
                 old_records,
                 retention_bytes: topic.settings.retention_bytes,
-                bytes: (figures.stored_bytes as f64 * share) as u64,
+                bytes: (stats.stored_bytes as f64 * share) as u64,
             });
         }
         self.report.add(lag_near_retention(&Object::group(&scope.name, &group.protocol, &group.group_id), &partitions));
@@ -312,9 +312,9 @@ impl Checkup<'_> {
                 break;
             }
             let placements: Vec<_> = chunk.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
-            let mut figures = topics::describe(scope, &placements).await?.into_iter();
+            let mut stats = topics::describe(scope, &placements).await?.into_iter();
             for topic in chunk {
-                let own: Vec<Option<Described>> = figures.by_ref().take(topic.partitions.len()).collect();
+                let own: Vec<Option<Described>> = stats.by_ref().take(topic.partitions.len()).collect();
                 let Some(own) = own.into_iter().collect::<Option<Vec<_>>>() else { continue };
                 let may_be_unused =
                     known.as_ref().is_some_and(|(known, _)| known.by_id(&scope.ctx, topic.id).is_some())
@@ -327,12 +327,12 @@ impl Checkup<'_> {
     }
 
     fn topic(&mut self, scope: &Scope, topic: &Topic, partitions: &[Described], may_be_unused: bool) {
-        let sizes: Vec<u64> = partitions.iter().map(|figures| figures.stored_bytes).collect();
+        let sizes: Vec<u64> = partitions.iter().map(|stats| stats.stored_bytes).collect();
         self.report.add(load::oversize_partition(&scope.name, &topic.name, &sizes));
         let key = Key::new(Kind::Topic, scope.ctx.namespace, topic.name.clone());
         let recorder = scope.host.history().lock();
         if let Some(&rate) = self.heavy.get(&key).filter(|_| partitions.len() > 1) {
-            let ends: Vec<u64> = partitions.iter().map(|figures| figures.high.0).collect();
+            let ends: Vec<u64> = partitions.iter().map(|stats| stats.high.0).collect();
             match recorder.watch.growth(self.now_ms, topic.id, &ends) {
                 Some(growth) => self.report.add(load::partition_skew(&scope.name, &topic.name, rate, &growth)),
                 None => self.report.lacks(Gap::History, &[Code::PartitionSkew]),
@@ -347,9 +347,9 @@ impl Checkup<'_> {
     }
 
     async fn queues(&mut self, scope: &Scope) -> Result<()> {
-        let (Some(min), mut pieces) = (self.unused_ms_min, scope.queues()) else { return Ok(()) };
+        let (Some(min), mut pager) = (self.unused_ms_min, scope.queues()) else { return Ok(()) };
         while !self.is_late(&[Code::UnusedQueue])
-            && let Some(piece) = pieces.next().await?
+            && let Some(page) = pager.next().await?
         {
             // The queue of a session follows its session's expiry, and that of a trigger or a webhook its definition.
             let is_managed = |name: &str| {
@@ -357,12 +357,12 @@ impl Checkup<'_> {
                     || name.starts_with("trigger.")
                     || name.starts_with("webhook.")
             };
-            for figures in piece.iter().filter(|it| it.consumer_count == 0 && !is_managed(&it.queue.name)) {
-                let key = Key::new(Kind::Queue, scope.ctx.namespace, figures.queue.name.clone());
+            for stats in page.iter().filter(|it| it.consumer_count == 0 && !is_managed(&it.queue.name)) {
+                let key = Key::new(Kind::Queue, scope.ctx.namespace, stats.queue.name.clone());
                 let quiet_ms = self.now_ms.saturating_sub(scope.host.history().lock().last_traffic_ms(&key));
                 let object = Object::within(ObjectKind::Queue, &scope.name, &key.name);
-                let contents = figures.depth.ready + figures.depth.leased + figures.depth.held;
-                self.report.add(unused(Usage { object, unused_ms: quiet_ms.min(figures.unused_ms), contents }, min));
+                let contents = stats.depth.ready + stats.depth.leased + stats.depth.held;
+                self.report.add(unused(Usage { object, unused_ms: quiet_ms.min(stats.unused_ms), contents }, min));
             }
         }
         Ok(())

@@ -7,7 +7,7 @@
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::alerts::store::{self, Channel, Deliveries, Stored};
-use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, ChannelKind, Duty, ObjectKind};
+use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, Assignment, ChannelKind, ObjectKind};
 use crate::alerts::{Destination, deliver, test_notice};
 use kernel::auth::documents::Documents;
 use kernel::auth::registry::Change;
@@ -166,7 +166,7 @@ impl Admin {
                 (_, None) => false,
                 _ if state.object.is_cut => false,
                 (ObjectKind::Trigger | ObjectKind::Webhook, Some(ctx)) => {
-                    let queue = format!("{}.{name}", state.object.kind.word());
+                    let queue = format!("{}.{name}", state.object.kind.as_str());
                     ctx.allows(Resource::Queue { namespace: ctx.namespace, name: &queue }, Action::Read)
                 }
                 (kind, Some(ctx)) => {
@@ -184,7 +184,7 @@ impl Admin {
             if !is_visible {
                 continue;
             }
-            if let Duty::Node(id) = state.duty {
+            if let Assignment::Node(id) = state.assignment {
                 state.is_suppressed = !cluster.nodes.iter().any(|node| node.id == id && node.is_running());
             }
             let alert = Alert::of(&state, state.is_silenced(&silences, now_ms));
@@ -215,7 +215,7 @@ impl Admin {
         let mut rules = store::rules(&documents);
         let old = rules.remove(name);
         let created = documents.get(AlertRule::KIND, name).is_none();
-        check_room("rules", rules.len(), RULES_MAX)?;
+        check_capacity("rules", rules.len(), RULES_MAX)?;
         let new = || change.series.map(|series| AlertRule::new(name, series));
         let old = old.or_else(new).ok_or_else(|| AdminError::invalid("a new rule needs a series"))?;
         let rule = AlertRule {
@@ -295,15 +295,15 @@ impl Admin {
                 return Err(AdminError::invalid("a webhook's secret is whsec_ and the base64 of 24 to 64 bytes"));
             }
             ChannelKind::Slack | ChannelKind::Heartbeat if is_signed => {
-                return Err(AdminError::invalid(format!("{} takes no secret", kind.word())));
+                return Err(AdminError::invalid(format!("{} takes no secret", kind.as_str())));
             }
             _ => {}
         }
         let mut others = Channel::all(&documents);
         let created = others.remove(name).is_none();
-        check_room("channels", others.len(), CHANNELS_MAX)?;
+        check_capacity("channels", others.len(), CHANNELS_MAX)?;
         let sealed = outlet.seal(name, &store::text_of(&(&destination.url, &destination.secret)))?;
-        let words = format!("set: {} at {host}", kind.word());
+        let words = format!("set: {} at {host}", kind.as_str());
         let severity_min = severity_min.unwrap_or(AlertSeverity::Warning);
         let channel = Channel { kind, host, severity_min, is_signed, sealed };
         self.change_alerting::<Channel>(&documents, name, vec![channel.put(name)], &words).await?;
@@ -356,7 +356,7 @@ impl Admin {
         let all = AlertSilence::all(&documents);
         let ended = all.values().filter(|other| other.until_ms <= now_ms);
         let mut changes: Vec<_> = ended.map(|other| AlertSilence::remove(&other.id)).collect();
-        check_room("silences", all.len() - changes.len(), SILENCES_MAX)?;
+        check_capacity("silences", all.len() - changes.len(), SILENCES_MAX)?;
         changes.push(silence.put(&silence.id));
         let words = format!("added: {}", store::text_of(&silence));
         self.change_alerting::<AlertSilence>(&documents, &silence.id, changes, &words).await?;
@@ -422,7 +422,7 @@ fn check_duration(duration_ms: u64, min_ms: u64) -> Result<u64> {
     Ok(duration_ms)
 }
 
-fn check_room(plural: &str, other_count: usize, count_max: usize) -> Result<()> {
+fn check_capacity(plural: &str, other_count: usize, count_max: usize) -> Result<()> {
     if other_count >= count_max {
         return Err(AdminError::conflict(format!("the limit of {count_max} {plural} is reached")));
     }

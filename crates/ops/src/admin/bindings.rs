@@ -12,9 +12,9 @@ use super::listing::{Key, Row, Selector};
 use super::messages::Payload;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Scope, queues};
 use bytes::Bytes;
-use kernel::api::query::{BindingFigures, Survey};
+use kernel::api::query::{BindingStats, QueueQuery};
 use kernel::api::queue::BindTo;
-use kernel::auth::{self, Action, Resource, Verdict};
+use kernel::auth::{self, Action, AuthDecision, Resource};
 use model::base64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,7 @@ impl Admin {
         ends: Ends<'_>,
         query: &Query,
     ) -> Result<Page<Binding>> {
-        let is_declared = |binding: &BindingFigures| match &binding.destination {
+        let is_declared = |binding: &BindingStats| match &binding.destination {
             BindTo::Queue(name) => self
                 .owner_of_queue(name)
                 .is_none_or(|head| ends.source.is_some_and(|source| head.owns_exchange(source))),
@@ -133,12 +133,12 @@ impl Admin {
         namespace: Option<&str>,
         ends: Ends<'_>,
         query: &Query,
-        is_wanted: impl Fn(&BindingFigures) -> bool,
+        is_wanted: impl Fn(&BindingStats) -> bool,
     ) -> Result<Page<Binding>> {
         let scopes = self.enter_each(namespace)?;
         let mut selector = Selector::new(query)?;
         for scope in &scopes {
-            let offer = |binding: BindingFigures| {
+            let offer = |binding: BindingStats| {
                 if !is_wanted(&binding) {
                     return;
                 }
@@ -161,7 +161,7 @@ impl Admin {
 
     pub async fn bind(&self, namespace: &str, source: &str, new: &NewBinding) -> Result<Binding> {
         let scope = self.enter(namespace)?;
-        let binding = BindingFigures {
+        let binding = BindingStats {
             source: source.into(),
             destination: new.destination_type.unwrap_or(DestinationKind::Queue).named(&new.destination),
             key: new.key.as_deref().unwrap_or_default().as_bytes().into(),
@@ -184,9 +184,9 @@ impl Admin {
         let key = test.key.unwrap_or_default();
         let route =
             scope.dialect().encode_message(&scope, Envelope { exchange, key, properties, body: Bytes::new() })?;
-        let index = scope.survey(Survey::Destinations(Box::new(route))).await?.index;
+        let index = scope.describe_queues(QueueQuery::Destinations(Box::new(route))).await?.index;
         let names = |is_log: bool| {
-            let of_kind = index.iter().filter(|(_, figure)| (*figure == Survey::LOG) == is_log);
+            let of_kind = index.iter().filter(|(_, stat)| (*stat == QueueQuery::LOG) == is_log);
             BTreeSet::from_iter(of_kind.map(|(name, _)| name.to_owned())).into_iter().collect()
         };
         Ok(Destinations { queues: names(false), topics: names(true) })
@@ -206,12 +206,13 @@ impl Admin {
     }
 }
 
-async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(BindingFigures)) -> Result<()> {
+async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(BindingStats)) -> Result<()> {
     if let Some((kind, name)) = ends.destination {
-        let mut bindings = scope.survey(Survey::BindingsTo { destination: kind.named(name) }).await?.bindings;
+        let mut bindings =
+            scope.describe_queues(QueueQuery::BindingsTo { destination: kind.named(name) }).await?.bindings;
         let queue = Resource::Queue { namespace: scope.ctx.namespace, name };
         let verdict = auth::decide(&scope.ctx.principal, scope.ctx.namespace, queue, Action::Describe);
-        bindings.extend((kind == DestinationKind::Queue && verdict == Verdict::Allow).then(|| implicit(name)));
+        bindings.extend((kind == DestinationKind::Queue && verdict == AuthDecision::Allow).then(|| implicit(name)));
         bindings.retain(|binding| ends.source.is_none_or(|source| source == &*binding.source));
         bindings.into_iter().for_each(visit);
         return Ok(());
@@ -219,33 +220,33 @@ async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(Bindi
     each_from(scope, ends.source.unwrap_or_default(), &mut visit).await?;
     let mut exchanges = scope.exchanges();
     while ends.source.is_none()
-        && let Some(piece) = exchanges.next().await?
+        && let Some(page) = exchanges.next().await?
     {
-        for exchange in piece {
+        for exchange in page {
             optional(each_from(scope, &exchange.name, &mut visit).await)?;
         }
     }
     Ok(())
 }
 
-async fn each_from(scope: &Scope, source: &str, visit: &mut impl FnMut(BindingFigures)) -> Result<()> {
+async fn each_from(scope: &Scope, source: &str, visit: &mut impl FnMut(BindingStats)) -> Result<()> {
     if source.is_empty() {
         queues::streams(scope).iter().for_each(|stream| visit(implicit(&stream.name)));
         return scope.index_queues(None, |name, _| visit(implicit(name))).await;
     }
     let mut behind = None;
     loop {
-        let piece = scope.survey(Survey::Bindings { topic: source.into(), behind }).await?;
-        piece.bindings.into_iter().for_each(&mut *visit);
-        behind = piece.bindings_behind;
+        let page = scope.describe_queues(QueueQuery::Bindings { topic: source.into(), behind }).await?;
+        page.bindings.into_iter().for_each(&mut *visit);
+        behind = page.bindings_behind;
         if behind.is_none() {
             return Ok(());
         }
     }
 }
 
-fn implicit(queue: &str) -> BindingFigures {
-    BindingFigures {
+fn implicit(queue: &str) -> BindingStats {
+    BindingStats {
         source: "".into(),
         destination: BindTo::Queue(queue.into()),
         key: queue.as_bytes().into(),
@@ -253,14 +254,14 @@ fn implicit(queue: &str) -> BindingFigures {
     }
 }
 
-fn destination(binding: &BindingFigures) -> (DestinationKind, &str) {
+fn destination(binding: &BindingStats) -> (DestinationKind, &str) {
     match &binding.destination {
         BindTo::Queue(name) => (DestinationKind::Queue, name),
         BindTo::Topic(name) => (DestinationKind::Exchange, name),
     }
 }
 
-fn id(binding: &BindingFigures) -> String {
+fn id(binding: &BindingStats) -> String {
     let (kind, name) = destination(binding);
     let mut hash = Sha256::new().chain_update([kind as u8]);
     for part in [name.as_bytes(), &binding.key, &binding.arguments] {
@@ -270,7 +271,7 @@ fn id(binding: &BindingFigures) -> String {
     base64::write_id(&hash.finalize()[..16])
 }
 
-fn row(scope: &Scope, binding: &BindingFigures) -> Binding {
+fn row(scope: &Scope, binding: &BindingStats) -> Binding {
     let (destination_type, name) = destination(binding);
     Binding {
         namespace: scope.name.to_string(),

@@ -3,12 +3,12 @@
 //!
 //! Owns: who may learn of a client's habits. Must not know: the thresholds.
 
-use super::peer_requests::Question;
+use super::peer_requests::PeerRequest;
 use super::{Admin, Result, Right, connections};
 use crate::advisor::Report;
 use crate::advisor::clients::{self, Departed};
 use crate::metrics::departures::Departure;
-use contract::view::Habits;
+use contract::view::ClientStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const VIEWS_AT_ONCE: usize = 4_096;
 #[derive(Serialize, Deserialize)]
 pub(super) struct JudgeClients(pub Option<String>);
 
-impl Question for JudgeClients {
+impl PeerRequest for JudgeClients {
     const NAME: &'static str = "judge_clients";
     type Answer = (Report, Vec<(Departed, u64)>);
 
@@ -35,18 +35,18 @@ impl Question for JudgeClients {
         let mut rows = Vec::new();
         labels.retain(|label| may_see(&label.user) && names.contains_key(&label.namespace));
         for chunk in labels.chunks(VIEWS_AT_ONCE) {
-            let views = admin.host.views(chunk.iter().map(|label| label.holder).collect()).await;
+            let views = admin.host.views(chunk.iter().map(|label| label.connection).collect()).await;
             // Most connections have no habit that could matter, and get no row.
-            let suspects = views.into_iter().filter(|view| view.client.habits != Habits::default());
+            let suspects = views.into_iter().filter(|view| view.client.client_stats != ClientStats::default());
             rows.extend(suspects.filter_map(|view| Some(connections::row(node, names.get(&view.namespace)?, view))));
         }
         let mut report = Report::default();
-        report.add(clients::habits(&rows, now_ms));
+        report.add(clients::client_stats(&rows, now_ms));
         let ended = admin.host.departures().recent(now_ms).into_iter().filter(|(it, _)| may_see(&it.user));
-        let departed = ended.filter_map(|(Departure { namespace, user, protocol, manner }, count)| {
+        let departed = ended.filter_map(|(Departure { namespace, user, protocol, mode }, count)| {
             let namespace = names.get(&namespace)?.to_string();
             let user = user.as_deref().map(str::to_owned);
-            Some((Departed { namespace, protocol: protocol.to_owned(), user, manner }, count))
+            Some((Departed { namespace, protocol: protocol.to_owned(), user, mode }, count))
         });
         Ok((report, departed.collect()))
     }

@@ -4,7 +4,7 @@
 //! Owns: the shapes and the rights of these operations. Must not know: how nodes find each other or hand over a shard.
 
 use super::listing::{Key, Row, Selector};
-use super::peer_requests::{Answers, Question};
+use super::peer_requests::{Answers, PeerRequest};
 use super::{Admin, AdminError, Page, Query, Result, Right};
 use crate::api::shapes::NodeAnswer;
 use model::{NodeId, ShardId};
@@ -16,7 +16,8 @@ pub use super::node_state::{Cluster, ClusterNode, ClusterShard, NodeWord, ShardW
 
 /// The figures of all nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterFigures {
+#[schemars(rename = "ClusterFigures")]
+pub struct ClusterStats {
     /// Each node's own description, in the order of the ids.
     pub nodes: Vec<NodeAnswer>,
     /// The nodes that gave no answer.
@@ -26,7 +27,7 @@ pub struct ClusterFigures {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Describe;
 
-impl Question for Describe {
+impl PeerRequest for Describe {
     const NAME: &'static str = "describe";
     type Answer = NodeAnswer;
 
@@ -73,10 +74,10 @@ impl Admin {
     }
 
     /// Returns the disk, memory and load of every node, after at most two seconds.
-    pub async fn cluster_figures(&self) -> Result<ClusterFigures> {
+    pub async fn cluster_stats(&self) -> Result<ClusterStats> {
         let Answers { given: mut nodes, missing_nodes } = self.ask_all(&Describe).await?;
         nodes.sort_by_key(|node| node.node_id);
-        Ok(ClusterFigures { nodes, missing_nodes })
+        Ok(ClusterStats { nodes, missing_nodes })
     }
 
     pub async fn placement(&self) -> Result<super::placement::Placement> {

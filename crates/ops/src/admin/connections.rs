@@ -7,12 +7,12 @@
 //! Owns: these rules. Must not know: how a protocol reports or closes a connection.
 
 use super::listing::{self, Key, Part, PartQuery, Row, Selector};
-use super::peer_requests::{Answers, Question};
+use super::peer_requests::{Answers, PeerRequest};
 use super::{Admin, AdminError, ErrorKind, Fields, Page, Query, Result, Right, Scope, queues};
 use contract::view::ConnectionView;
-use kernel::api::query::{ConsumerFigures, QueueMeasure};
+use kernel::api::query::{ConsumerStats, QueueMeasure};
 use kernel::ledger::queue::{ConsumerId, Settings};
-use model::{HolderId, NamespaceId, NodeId};
+use model::{ConnectionId, NamespaceId, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,7 +65,8 @@ pub struct Connection {
     pub software: String,
     /// How the client has used the connection so far.
     #[serde(default)]
-    pub habits: Habits,
+    #[serde(rename = "habits")]
+    pub client_stats: ClientStats,
     /// The client's description of itself.
     pub client_properties: Fields,
     /// Negotiated values, such as `heartbeat_s`.
@@ -76,7 +77,8 @@ pub struct Connection {
 
 /// How a client publishes and consumes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Habits {
+#[schemars(rename = "Habits")]
+pub struct ClientStats {
     /// The `acks` of the latest batch: 0 for no answer, as for a one-way send. Null before the first batch.
     pub acks: Option<i16>,
     /// The codec of the latest batch, such as `none` or `zstd`; null if the protocol compresses no batches.
@@ -186,7 +188,7 @@ impl From<SocketAddr> for Address {
 }
 
 /// A consumer before its row exists. The settings are `None` for the reader of a stream.
-type Found<'a> = (&'a Scope, ConsumerFigures, Option<Arc<Settings>>);
+type Found<'a> = (&'a Scope, ConsumerStats, Option<Arc<Settings>>);
 
 /// One page of a node's connections.
 #[derive(Serialize, Deserialize)]
@@ -216,7 +218,8 @@ pub(super) struct ListConsuming(pub Option<String>);
 /// The facts about a consumer that only its connection knows.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Consuming {
-    holder: u64,
+    #[serde(rename = "holder")]
+    connection: u64,
     id: u64,
     pub namespace: u64,
     tag: String,
@@ -271,7 +274,7 @@ impl Admin {
     ) -> Result<Page<Consumer>> {
         let scopes = self.enter_each(namespace)?;
         let Answers { given, missing_nodes } = self.ask_all(&ListConsuming(namespace.map(str::to_owned))).await?;
-        let known: BTreeMap<_, _> = given.iter().flatten().map(|known| ((known.holder, known.id), known)).collect();
+        let known: BTreeMap<_, _> = given.iter().flatten().map(|known| ((known.connection, known.id), known)).collect();
         let mut selector = Selector::new(query)?;
         let mut offer = |name: &str, found| offer_consumer(&mut selector, name, found);
         for scope in &scopes {
@@ -280,9 +283,9 @@ impl Admin {
                 None => consumed_queues(scope).await?,
             };
             for name in names {
-                let Some(figures) = queues::figures(scope, &name).await? else { continue };
-                for consumer in figures.consumers {
-                    offer(&name, (scope, consumer, Some(figures.queue.settings.ledger.clone())));
+                let Some(stats) = queues::stats(scope, &name).await? else { continue };
+                for consumer in stats.consumers {
+                    offer(&name, (scope, consumer, Some(stats.queue.settings.ledger.clone())));
                 }
             }
         }
@@ -290,22 +293,22 @@ impl Admin {
         for reader in known.values() {
             let Some((topic, &scope)) = reader.stream.as_deref().zip(scopes.get(&reader.namespace)) else { continue };
             if queue.is_none_or(|only| only == topic) && scope.catalog().by_name(&scope.ctx, topic).is_some() {
-                offer(topic, (scope, reader_figures(reader), None));
+                offer(topic, (scope, reader_stats(reader), None));
             }
         }
         let page = selector.finish_with(|key, found| {
-            let known = known.get(&(found.1.holder.0, found.1.consumer.0));
+            let known = known.get(&(found.1.connection.0, found.1.consumer.0));
             consumer_row(key, found, known.copied())
         });
         Ok(Page { missing_nodes, ..page })
     }
 
     /// Asks the node that holds a connection. The id tells that node, so no other node delays the answer.
-    async fn ask_home<Q: Question>(&self, id: u64, question: &Q) -> Result<Q::Answer> {
+    async fn ask_home<Q: PeerRequest>(&self, id: u64, request: &Q) -> Result<Q::Answer> {
         self.require(Right::Manage)?;
         for node in self.host.cluster().nodes {
-            if self.host.may_hold(NodeId(node.id), HolderId(id)) {
-                match self.ask_one(node.id, question).await {
+            if self.host.may_hold(NodeId(node.id), ConnectionId(id)) {
+                match self.ask_one(node.id, request).await {
                     Err(error) if error.kind == ErrorKind::NotFound => {}
                     answer => return answer,
                 }
@@ -320,7 +323,7 @@ impl Admin {
 
     async fn view(&self, id: u64) -> Result<ConnectionView> {
         self.require(Right::Manage)?;
-        let found = self.host.views(vec![HolderId(id)]).await.into_iter().find(|view| self.may_see(view));
+        let found = self.host.views(vec![ConnectionId(id)]).await.into_iter().find(|view| self.may_see(view));
         found.ok_or_else(|| AdminError::not_found("connection", &id.to_string()))
     }
 
@@ -329,7 +332,7 @@ impl Admin {
     }
 }
 
-impl Question for ListConnections {
+impl PeerRequest for ListConnections {
     const NAME: &'static str = "connections";
     type Answer = Part<Connection>;
 
@@ -348,20 +351,24 @@ impl Question for ListConnections {
             let is_wanted =
                 namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == label.protocol);
             if is_wanted && (sees_all || label.user.as_ref() == Some(&admin.user)) {
-                let detail = label.holder.0.to_string();
-                selector.offer(Key { detail: &detail, ..Key::within(home, &label.name) }, (home, label.holder));
+                let detail = label.connection.0.to_string();
+                selector.offer(Key { detail: &detail, ..Key::within(home, &label.name) }, (home, label.connection));
             }
         }
         let page = selector.finish();
-        let views = admin.host.views(page.rows.iter().map(|(_, holder)| *holder).collect()).await;
-        let mut views: BTreeMap<_, _> = views.into_iter().map(|view| (view.holder, view)).collect();
+        let views = admin.host.views(page.rows.iter().map(|(_, connection)| *connection).collect()).await;
+        let mut views: BTreeMap<_, _> = views.into_iter().map(|view| (view.connection, view)).collect();
         // A connection that has ended meanwhile leaves its page one row short.
-        let rows = page.rows.iter().filter_map(|(home, holder)| Some(row(node, home, views.remove(holder)?))).collect();
+        let rows = page
+            .rows
+            .iter()
+            .filter_map(|(home, connection)| Some(row(node, home, views.remove(connection)?)))
+            .collect();
         Ok(page.with_rows(rows).into())
     }
 }
 
-impl Question for FindConnection {
+impl PeerRequest for FindConnection {
     const NAME: &'static str = "connection";
     type Answer = Connection;
 
@@ -371,7 +378,7 @@ impl Question for FindConnection {
     }
 }
 
-impl Question for Close {
+impl PeerRequest for Close {
     const NAME: &'static str = "close";
     type Answer = ();
 
@@ -382,12 +389,12 @@ impl Question for Close {
             admin.require(Right::Administer)?;
         }
         admin.trusted("").requester().changed(format_args!("connection {id} from {}", view.peer), "closed");
-        admin.host.close_connection(view.holder, reason);
+        admin.host.close_connection(view.connection, reason);
         Ok(())
     }
 }
 
-impl Question for CloseNamespace {
+impl PeerRequest for CloseNamespace {
     const NAME: &'static str = "close_namespace";
     type Answer = ();
 
@@ -395,13 +402,13 @@ impl Question for CloseNamespace {
         admin.require(Right::Administer)?;
         let namespace = Scope::system(&admin.host, &self.0)?.ctx.namespace;
         for label in admin.host.connections().iter().filter(|label| label.namespace == namespace) {
-            admin.host.close_connection(label.holder, &format!("vhost '{}' is deleted", self.0));
+            admin.host.close_connection(label.connection, &format!("vhost '{}' is deleted", self.0));
         }
         Ok(())
     }
 }
 
-impl Question for ListConsuming {
+impl PeerRequest for ListConsuming {
     const NAME: &'static str = "consuming";
     type Answer = Vec<Consuming>;
 
@@ -412,16 +419,16 @@ impl Question for ListConsuming {
         let mut found = Vec::new();
         let mut labels = admin.host.connections();
         labels.retain(|label| label.has_channels && scopes.contains_key(&label.namespace));
-        for view in admin.host.views(labels.iter().map(|label| label.holder).collect()).await {
+        for view in admin.host.views(labels.iter().map(|label| label.connection).collect()).await {
             let Some(scope) = scopes.get(&view.namespace) else { continue };
             found.extend(view.client.consumers.iter().map(|consumer| Consuming {
-                holder: view.holder.0,
+                connection: view.connection.0,
                 id: consumer.id.0,
                 namespace: view.namespace.0,
                 tag: consumer.tag.clone(),
                 arguments: scope.dialect().decode_arguments(&consumer.arguments),
                 client: admin.may_see(&view).then(|| ConsumerClient {
-                    connection_id: view.holder.0,
+                    connection_id: view.connection.0,
                     node,
                     connection_name: view.name(),
                     channel: consumer.channel,
@@ -437,32 +444,32 @@ impl Question for ListConsuming {
     }
 }
 
-fn consumer_row(key: Key<'_>, (_, figures, settings): Found<'_>, known: Option<&Consuming>) -> Consumer {
+fn consumer_row(key: Key<'_>, (_, stats, settings): Found<'_>, known: Option<&Consuming>) -> Consumer {
     Consumer {
         namespace: key.namespace.to_owned(),
         queue: key.name.to_owned(),
         tag: known.map(|known| known.tag.clone()).unwrap_or_default(),
         client: known.and_then(|known| known.client.clone()),
-        acknowledges: !figures.no_ack,
-        exclusive: figures.exclusive,
-        active: figures.is_active,
+        acknowledges: !stats.no_ack,
+        exclusive: stats.exclusive,
+        active: stats.is_active,
         single_active: settings.as_ref().is_some_and(|settings| settings.single_active),
         arguments: known.map(|known| known.arguments.clone()).unwrap_or_default(),
         ack_timeout_ms: settings.and_then(|settings| settings.lease_ms_max),
-        prefetch: figures.records_max,
-        unacknowledged: figures.leases,
+        prefetch: stats.records_max,
+        unacknowledged: stats.leases,
     }
 }
 
 fn offer_consumer<'a>(selector: &mut Selector<'_, Found<'a>>, queue: &str, found: Found<'a>) {
     let scope = found.0;
-    let detail = format!("{:020}{:020}", found.1.holder.0, found.1.consumer.0);
+    let detail = format!("{:020}{:020}", found.1.connection.0, found.1.consumer.0);
     selector.offer(Key { detail: &detail, ..Key::within(&scope.name, queue) }, found);
 }
 
-fn reader_figures(reader: &Consuming) -> ConsumerFigures {
-    ConsumerFigures {
-        holder: HolderId(reader.holder),
+fn reader_stats(reader: &Consuming) -> ConsumerStats {
+    ConsumerStats {
+        connection: ConnectionId(reader.connection),
         consumer: ConsumerId(reader.id),
         priority: 0,
         no_ack: false,
@@ -491,10 +498,11 @@ pub(super) fn row(node: u32, namespace: &str, view: ConnectionView) -> Connectio
         prefetch: channel.prefetch,
         shared_prefetch: channel.shared_prefetch,
     });
-    let contract::view::Habits { acks, compression, batches, records, polls, unlimited_consumers } = view.client.habits;
+    let contract::view::ClientStats { acks, compression, batches, records, polls, unlimited_consumers } =
+        view.client.client_stats;
     let compression = compression.map(str::to_owned);
     Connection {
-        id: view.holder.0,
+        id: view.connection.0,
         node,
         name: view.name(),
         protocol: view.protocol.to_owned(),
@@ -514,7 +522,7 @@ pub(super) fn row(node: u32, namespace: &str, view: ConnectionView) -> Connectio
         bytes_out_rate: view.rates.bytes_out,
         client_name: view.client.name,
         software: view.client.software,
-        habits: Habits { acks, compression, batches, records, polls, unlimited_consumers },
+        client_stats: ClientStats { acks, compression, batches, records, polls, unlimited_consumers },
         client_properties: view.client.properties,
         tuning: view.client.tuning.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
         channels: channels.collect(),

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use kernel::Command;
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
-use kernel::api::query::BindingFigures;
-use kernel::api::queue::{Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
+use kernel::api::query::BindingStats;
+use kernel::api::queue::{Delivery, Exchange, ExchangeSettings, Queue, QueueSettings, Route};
 use kernel::catalog::Topic;
 use model::TopicId;
 use serde_json::Value;
@@ -34,8 +34,8 @@ pub enum QueueChange<'a> {
     PurgeQueue { name: &'a str },
     DeclareExchange { name: &'a str, exchange: &'a NewExchange },
     DeleteExchange { name: &'a str, if_unused: bool },
-    Bind(&'a BindingFigures),
-    Unbind(&'a BindingFigures),
+    Bind(&'a BindingStats),
+    Unbind(&'a BindingStats),
 }
 
 /// A queue, a stream or an exchange as its client declared the object.
@@ -68,7 +68,7 @@ pub trait QueueDialect: Send + Sync {
 
     fn describe_stream(&self, stream: &Topic) -> Declaration;
 
-    fn describe_exchange(&self, exchange: &RoutedTopic) -> Declaration;
+    fn describe_exchange(&self, exchange: &Exchange) -> Declaration;
 
     /// Returns a binding's arguments in the form that the kernel stores.
     fn encode_arguments(&self, arguments: &Fields) -> Result<Bytes>;
@@ -93,7 +93,7 @@ pub trait QueueDialect: Send + Sync {
 
     fn renewed_stream(&self, stream: &Topic) -> Option<TopicSettings>;
 
-    fn renewed_exchange(&self, exchange: &RoutedTopic) -> Option<RoutedTopicSettings>;
+    fn renewed_exchange(&self, exchange: &Exchange) -> Option<ExchangeSettings>;
 }
 
 /// The words of a head that keeps its clients' state in exchanges, keys and queues, which those clients never see.

@@ -9,12 +9,12 @@
 
 use super::host::NodeKeys;
 use super::node_state::NodeWord;
-use super::peer_requests::{Answers, Question};
+use super::peer_requests::{Answers, PeerRequest};
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A question lasts 2 s, and a node's key command may take longer. A later question finds the command's result.
+/// A request lasts 2 s, and a node's key command may take longer. A later request finds the command's result.
 const ROUNDS_MAX: usize = 8;
 
 /// The encryption of the stored data.
@@ -52,7 +52,7 @@ pub(super) struct FindKey(String);
 #[derive(Serialize, Deserialize)]
 pub(super) struct FollowKeys;
 
-impl Question for ReadKeys {
+impl PeerRequest for ReadKeys {
     const NAME: &'static str = "read-keys";
     type Answer = Option<NodeKeys>;
 
@@ -62,7 +62,7 @@ impl Question for ReadKeys {
     }
 }
 
-impl Question for FindKey {
+impl PeerRequest for FindKey {
     const NAME: &'static str = "find-key";
     /// The reason why the node lacks the key.
     type Answer = Option<String>;
@@ -78,7 +78,7 @@ impl Question for FindKey {
     }
 }
 
-impl Question for FollowKeys {
+impl PeerRequest for FollowKeys {
     const NAME: &'static str = "follow-keys";
     type Answer = ();
 

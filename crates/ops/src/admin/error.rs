@@ -217,7 +217,7 @@ impl From<CoordinatorError> for AdminError {
             Invalid(rejection) => AdminError::invalid(rejection.to_string()),
             TooLarge => AdminError::invalid("the change does not fit into one frame of the log"),
             Full(full) => AdminError::conflict(full.to_string()),
-            NotFound | Writer(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
+            NotFound | TransactionalId(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
         }
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Exchanges: the kernel's routed topics, which pass each message on to the bound queues.
+//! Exchanges: the kernel's exchanges, which pass each message on to the bound queues.
 //!
 //! The default exchange has the empty name and delivers to the queue that the key names. The kernel stores nothing
 //! for the default exchange, so this file adds its row.
@@ -11,8 +11,8 @@ use super::error::optional;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
 use kernel::Command;
-use kernel::api::query::Survey;
-use kernel::api::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
+use kernel::api::query::QueueQuery;
+use kernel::api::queue::{self, ExchangeSettings, Lifetime};
 use kernel::auth::Principal;
 use kernel::routing::Kind;
 use model::TopicId;
@@ -72,9 +72,9 @@ impl Admin {
         for scope in &scopes {
             declare_built_ins(scope).await?;
             selector.offer(Key::within(&scope.name, ""), (scope, default_exchange()));
-            let mut pieces = scope.exchanges();
-            while let Some(piece) = pieces.next().await? {
-                for exchange in piece {
+            let mut pager = scope.exchanges();
+            while let Some(next_page) = pager.next().await? {
+                for exchange in next_page {
                     selector.offer(Key::within(&scope.name, &exchange.name), (scope, exchange.clone()));
                 }
             }
@@ -91,7 +91,7 @@ impl Admin {
         let scope = self.enter_routing(namespace).await?;
         let exchange = match name {
             "" => Some(default_exchange()),
-            _ => optional(scope.survey(Survey::Topic { name: name.into() }).await)?
+            _ => optional(scope.describe_queues(QueueQuery::Topic { name: name.into() }).await)?
                 .and_then(|mut found| found.topics.pop()),
         };
         let mut exchange =
@@ -119,7 +119,7 @@ impl Admin {
     }
 }
 
-/// Declares missing built-in exchanges. A survey runs first, because only a declaration waits while the broker is busy.
+/// Declares missing built-in exchanges. A query runs first, because only a declaration waits while the broker is busy.
 pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
     if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
         // A mirror gets its exchanges from the home.
@@ -128,8 +128,8 @@ pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
     // Unchecked: every namespace has the built-in exchanges, whoever asks first.
     let system = scope.acting_as(Principal::System);
     let commands = scope.dialect().built_in_exchanges();
-    if let Some(Command::DeclareRoutedTopic(last)) = commands.last()
-        && optional(system.survey(Survey::Topic { name: last.name.clone() }).await)?.is_none()
+    if let Some(Command::DeclareExchange(last)) = commands.last()
+        && optional(system.describe_queues(QueueQuery::Topic { name: last.name.clone() }).await)?.is_none()
     {
         // A full disk refuses these declarations. The operator must still be able to list and to delete.
         system.ask_all(commands).await?;
@@ -139,23 +139,23 @@ pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
 
 async fn add_traffic(scope: &Scope, exchanges: Vec<&mut Exchange>) -> Result<()> {
     let names = exchanges.iter().map(|exchange| exchange.name.as_str().into()).collect();
-    let flows = scope.survey(Survey::TopicFlows { names }).await?.flows;
+    let flows = scope.describe_queues(QueueQuery::TopicFlows { names }).await?.flows;
     for (exchange, flow) in exchanges.into_iter().zip(flows) {
         (exchange.received, exchange.routed) = (flow.received, flow.routed);
     }
     Ok(())
 }
 
-fn default_exchange() -> Arc<RoutedTopic> {
-    Arc::new(RoutedTopic {
+fn default_exchange() -> Arc<queue::Exchange> {
+    Arc::new(queue::Exchange {
         owner: None,
         id: TopicId::NONE,
         name: "".into(),
-        settings: Arc::new(RoutedTopicSettings::plain(Kind::Direct)),
+        settings: Arc::new(ExchangeSettings::plain(Kind::Direct)),
     })
 }
 
-fn row(scope: &Scope, exchange: &RoutedTopic) -> Exchange {
+fn row(scope: &Scope, exchange: &queue::Exchange) -> Exchange {
     let declaration = scope.dialect().describe_exchange(exchange);
     Exchange {
         namespace: scope.name.to_string(),

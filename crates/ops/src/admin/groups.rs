@@ -12,7 +12,7 @@ use super::listing::{Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, markers, topics};
 use crate::advisor::lag_cause::LagCause;
 use crate::history::{self, Age, GroupSample, Kind, Progress};
-use kernel::api::lease::LedgerFigures;
+use kernel::api::lease::LedgerStats;
 use kernel::api::reply::Described;
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
@@ -148,8 +148,8 @@ pub struct LeaseShape {
 }
 
 impl LeaseShape {
-    /// The leases that a ledger's figures list.
-    pub fn all_of(ledger: &LedgerFigures) -> impl Iterator<Item = LeaseShape> {
+    /// The leases that a ledger's stats list.
+    pub fn all_of(ledger: &LedgerStats) -> impl Iterator<Item = LeaseShape> {
         ledger.leases.iter().map(|lease| LeaseShape {
             topic: ledger.source.to_string(),
             partition: ledger.index,
@@ -241,8 +241,8 @@ type NamedCommits = BTreeMap<(Arc<str>, u32), Commit>;
 
 impl Commit {
     /// Counts the unfinished records. Trimmed records do not count, because the group can no longer read them.
-    fn lag(&self, scope: &Scope, figures: &Described) -> u64 {
-        let offsets = self.offset.saturating_add(self.finished_count).max(figures.start.0)..figures.high.0;
+    fn lag(&self, scope: &Scope, stats: &Described) -> u64 {
+        let offsets = self.offset.saturating_add(self.finished_count).max(stats.start.0)..stats.high.0;
         // A group with leases counts the gaps of forced promotions as finished.
         let gaps =
             (self.finished_count == 0).then(|| scope.catalog().gaps(scope.ctx.namespace, self.placement.partition));
@@ -252,10 +252,10 @@ impl Commit {
     /// Estimates the age of the oldest unfinished record. Each estimate is also a sample for later estimates.
     ///
     /// Returns `None` if no record waits. Kafka's figure of the lag then still counts the markers of transactions.
-    async fn age(&self, scope: &Scope, figures: &Described, reads_left: &mut usize) -> Option<Age> {
-        let offsets = self.offset.max(figures.start.0)..figures.high.0;
+    async fn age(&self, scope: &Scope, stats: &Described, reads_left: &mut usize) -> Option<Age> {
+        let offsets = self.offset.max(stats.start.0)..stats.high.0;
         let now_ms = scope.host.now().wall_ms;
-        let oldest = (self.lag(scope, figures) > 0).then_some(offsets.start);
+        let oldest = (self.lag(scope, stats) > 0).then_some(offsets.start);
         let age = scope.host.history().lock().sample_age(self.placement.partition, offsets.end, oldest, now_ms);
         let is_empty =
             oldest.is_none() || markers::hold_no_record(scope, self.placement, offsets, age.seconds, reads_left).await;
@@ -297,13 +297,13 @@ impl Admin {
         }
         let commits = visible_commits(&scope, dialect, name.id).await?;
         let placements: Vec<_> = commits.values().take(OFFSETS_MAX).map(|commit| commit.placement).collect();
-        let figures = topics::describe(&scope, &placements).await?;
+        let stats = topics::describe(&scope, &placements).await?;
         let mut offsets = Vec::new();
         let mut has_waiting = false;
         let mut reads_left = markers::READS_MAX;
-        for (((topic, partition), commit), figures) in commits.iter().zip(figures) {
-            let age = match &figures {
-                Some(figures) => Some(commit.age(&scope, figures, &mut reads_left).await),
+        for (((topic, partition), commit), stats) in commits.iter().zip(stats) {
+            let age = match &stats {
+                Some(stats) => Some(commit.age(&scope, stats, &mut reads_left).await),
                 None => None,
             };
             has_waiting |= matches!(age, Some(Some(_)));
@@ -311,9 +311,9 @@ impl Admin {
                 topic: topic.to_string(),
                 partition: *partition,
                 committed_offset: commit.offset,
-                start_offset: figures.as_ref().map(|figures| figures.start.0),
-                end_offset: figures.as_ref().map(|figures| figures.high.0),
-                lag: figures.as_ref().map(|figures| commit.lag(&scope, figures)),
+                start_offset: stats.as_ref().map(|stats| stats.start.0),
+                end_offset: stats.as_ref().map(|stats| stats.high.0),
+                lag: stats.as_ref().map(|stats| commit.lag(&scope, stats)),
                 lag_seconds: age.map(|age| age.unwrap_or_default().seconds),
             });
         }
@@ -374,7 +374,7 @@ fn sees_all_topics(scope: &Scope) -> bool {
     catalog.topics(&scope.ctx).count() == catalog.topics(&system.ctx).count()
 }
 
-/// Sets each `lag` to its last sample, without a question to a shard.
+/// Sets each `lag` to its last sample, without a request to a shard.
 fn recall_lags(scope: &Scope, groups: &mut [GroupSummary]) {
     for alike in groups.chunk_by_mut(|one, other| one.protocol == other.protocol) {
         let kind = Kind::Group { protocol: alike[0].protocol.as_str().into() };
@@ -400,9 +400,9 @@ pub(crate) async fn count_lags(
             let ids: Vec<&str> = chunk.iter().map(|at| groups[*at].group_id.as_str()).collect();
             for (&at, commits) in chunk.iter().zip(dialect.commits(&system, &ids).await?) {
                 let id = Arc::<str>::from(groups[at].group_id.as_str());
-                let room = LAG_OFFSETS_MAX - found.len();
-                groups[at].lag = commits.as_ref().is_ok_and(|commits| commits.len() <= room).then_some(0);
-                let commits = named(scope, commits.unwrap_or_default()).into_iter().take(room);
+                let capacity = LAG_OFFSETS_MAX - found.len();
+                groups[at].lag = commits.as_ref().is_ok_and(|commits| commits.len() <= capacity).then_some(0);
+                let commits = named(scope, commits.unwrap_or_default()).into_iter().take(capacity);
                 found.extend(commits.map(|((topic, _), commit)| ((id.clone(), topic), commit, at)));
             }
         }
@@ -413,13 +413,13 @@ pub(crate) async fn count_lags(
     let mut records = BTreeMap::new();
     let mut ages = vec![Age::default(); groups.len()];
     let mut reads_left = markers::READS_MAX;
-    for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
-        let Some(figures) = figures else { continue };
+    for (readers, stats) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
+        let Some(stats) = stats else { continue };
         for (key, commit, at) in readers {
-            *records.entry(key.clone()).or_default() += commit.lag(scope, &figures);
-            groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(scope, &figures));
-            let age = commit.age(scope, &figures, &mut reads_left).await;
-            let waiting_count = if age.is_some() { commit.lag(scope, &figures) } else { 0 };
+            *records.entry(key.clone()).or_default() += commit.lag(scope, &stats);
+            groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(scope, &stats));
+            let age = commit.age(scope, &stats, &mut reads_left).await;
+            let waiting_count = if age.is_some() { commit.lag(scope, &stats) } else { 0 };
             groups[*at].progress.add(waiting_count, commit.placement.partition, commit.offset);
             ages[*at] = ages[*at].or_older(age.unwrap_or_default());
         }
@@ -440,8 +440,8 @@ pub(super) async fn whole_lag(scope: &Scope, name: GroupName<'_>) -> Result<(&'s
         return Ok((dialect.protocol(), None));
     }
     let placements: Vec<_> = commits.values().take(LAG_OFFSETS_MAX).map(|commit| commit.placement).collect();
-    let figures = topics::describe(scope, &placements).await?;
-    let lags = commits.values().zip(figures).filter_map(|(commit, figures)| Some(commit.lag(scope, &figures?)));
+    let stats = topics::describe(scope, &placements).await?;
+    let lags = commits.values().zip(stats).filter_map(|(commit, stats)| Some(commit.lag(scope, &stats?)));
     Ok((dialect.protocol(), Some(lags.sum())))
 }
 

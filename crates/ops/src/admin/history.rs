@@ -4,7 +4,7 @@
 //! Owns: the shapes, and the rights check of each series. Must not know: how the series are sampled or stored.
 
 use super::groups::{self, GroupName};
-use super::peer_requests::{Answers, Question};
+use super::peer_requests::{Answers, PeerRequest};
 use super::scope::busy;
 use super::{Admin, AdminError, Result, Right, queues, topics};
 use crate::history::{Key, Kind, RANGE_MS_MAX, Series};
@@ -128,7 +128,7 @@ impl Admin {
             }
             Subject::Queue { namespace, name } => {
                 let scope = self.enter(namespace)?;
-                let depth = queues::figures(&scope, name).await?.map(|figures| figures.depth);
+                let depth = queues::stats(&scope, name).await?.map(|stats| stats.depth);
                 level = depth.map(|depth| (Series::Backlog, depth.ready + depth.leased + depth.held));
                 let kind = level.map(|_| Kind::Queue).or_else(|| queues::stream(&scope, name).map(|_| Kind::Topic));
                 Key::new(kind.ok_or_else(|| AdminError::not_found("queue", name))?, scope.ctx.namespace, name.as_str())
@@ -151,7 +151,7 @@ impl Admin {
 
     fn recorded(&self, key: &Key, range_ms: u64) -> History {
         let (step_ms, end_ms, series) = self.host.history().lock().read(key, self.host.now().wall_ms, range_ms);
-        let series = series.into_iter().map(|(series, points)| (series.word().to_owned(), points)).collect();
+        let series = series.into_iter().map(|(series, points)| (series.as_str().to_owned(), points)).collect();
         History { step_ms, end_ms, series, missing_nodes: Vec::new() }
     }
 
@@ -188,7 +188,7 @@ impl Admin {
     }
 }
 
-impl Question for ReadClients {
+impl PeerRequest for ReadClients {
     const NAME: &'static str = "history";
     type Answer = History;
 

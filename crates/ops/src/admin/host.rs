@@ -19,11 +19,11 @@ use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
-use kernel::auth::entries::{Account, Namespace};
+use kernel::auth::entries::{Namespace, UserDefinition};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::layout::Layout;
-use model::{HolderId, NodeId, Now, ShardId};
+use model::{ConnectionId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ pub trait Host: Send + Sync {
 
     fn random_bytes(&self) -> [u8; 16];
 
-    /// Opens a link with the principal and the namespace of `ctx` and a holder of its own.
+    /// Opens a link with the principal and the namespace of `ctx` and a connection of its own.
     fn connect(&self, ctx: &Ctx) -> Box<dyn Link>;
 
     /// Waits for the lock. Dropping the returned guard releases the lock.
@@ -80,10 +80,10 @@ pub trait Host: Send + Sync {
     fn settings(&self) -> Arc<NodeSettings>;
 
     /// Returns the path of the console's page that logs `user` in once.
-    fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String;
+    fn login_path(&self, user: &str, account: &UserDefinition, expires_at_ms: u64) -> String;
 
     /// Returns the token of a SQL grant.
-    fn sign_grant(&self, claim: &Claim, account: &Account) -> String;
+    fn sign_grant(&self, claim: &Claim, account: &UserDefinition) -> String;
 
     /// Whether `user` may log in from `address`, given a right secret.
     fn admits(&self, user: &str, address: IpAddr) -> bool;
@@ -117,12 +117,12 @@ pub trait Host: Send + Sync {
     fn connections(&self) -> Vec<Arc<Label>>;
 
     /// Asks these connections of this node to describe themselves. The answer has no order, and lacks closed ones.
-    fn views(&self, holders: Vec<HolderId>) -> Pending<'_, Vec<ConnectionView>>;
+    fn views(&self, connections: Vec<ConnectionId>) -> Pending<'_, Vec<ConnectionView>>;
 
     /// This node's recent ends of connections that may be a bad habit.
     fn departures(&self) -> &Departures;
 
-    fn close_connection(&self, holder: HolderId, reason: &str);
+    fn close_connection(&self, connection: ConnectionId, reason: &str);
 
     fn cluster(&self) -> Cluster;
 
@@ -133,10 +133,10 @@ pub trait Host: Send + Sync {
     fn describe(&self) -> Pending<'_, Result<NodeAnswer>>;
 
     /// True if the connection with this id may belong to `node`.
-    fn may_hold(&self, node: NodeId, holder: HolderId) -> bool;
+    fn may_hold(&self, node: NodeId, connection: ConnectionId) -> bool;
 
-    /// Sends a question at once, for [`super::answering::answer`] of other nodes. `None` is a missing answer.
-    fn ask_nodes(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>>;
+    /// Sends a request at once, for [`super::answering::answer`] of other nodes. `None` is a missing answer.
+    fn ask_nodes(&self, nodes: Vec<NodeId>, request: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>>;
 
     /// The names of the protocols that the binary speaks.
     fn protocols(&self) -> Vec<&'static str>;

@@ -7,7 +7,7 @@
 use super::{Admin, AdminError, Result, Right, registry};
 use contract::settings::DAY;
 use contract::users::{self, KEYS_MAX};
-use kernel::auth::entries::{Account, FactKey};
+use kernel::auth::entries::{AuthEntryKey, UserDefinition};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -62,23 +62,23 @@ impl Admin {
     /// Revokes an access key or a token. Connections that are logged in stay open.
     pub async fn delete_key(&self, user: &str, name: &str) -> Result<()> {
         self.require(Right::Administer)?;
-        let edit = |account: &mut Option<Account>| {
+        let edit = |account: &mut Option<UserDefinition>| {
             let credentials = &mut account.as_mut().ok_or_else(|| AdminError::not_found("user", user))?.credentials;
             let at = credentials.iter().position(|credential| users::key_name(credential) == Some(name));
             credentials.remove(at.ok_or_else(|| AdminError::not_found("key", name))?);
             Ok(())
         };
-        registry::update(self, FactKey::User(user.into()), edit).await
+        registry::update(self, AuthEntryKey::User(user.into()), edit).await
     }
 
     async fn put_key(&self, user: &str, stored: Arc<str>) -> Result<()> {
-        let edit = |account: &mut Option<Account>| {
+        let edit = |account: &mut Option<UserDefinition>| {
             let account = account.as_mut().ok_or_else(|| AdminError::not_found("user", user))?;
             match users::put_key(account, stored.clone()) {
                 true => Ok(()),
                 false => Err(AdminError::conflict(format!("a user has at most {KEYS_MAX} keys and tokens"))),
             }
         };
-        registry::update(self, FactKey::User(user.into()), edit).await
+        registry::update(self, AuthEntryKey::User(user.into()), edit).await
     }
 }

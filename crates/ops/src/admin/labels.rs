@@ -3,12 +3,12 @@
 //!
 //! A list chooses its page from labels, and asks only the connections of that page to describe themselves.
 
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Label {
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     /// [`contract::view::ConnectionView::name`].
     pub name: Box<str>,
     pub protocol: &'static str,

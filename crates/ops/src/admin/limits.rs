@@ -7,9 +7,9 @@
 use super::listing::{Key, Row, Selector};
 use super::quota_use::{self, ReadUses};
 use super::{Admin, AdminError, Page, Query, Result, Right, Scope};
-use kernel::api::query::{Survey, Surveyed, Usage};
+use kernel::api::query::{QueueQuery, QueueReport, Usage};
 use kernel::auth::Access;
-use kernel::auth::entries::{Fact, FactKey};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -114,7 +114,9 @@ impl Admin {
             let Some(name) = quota.namespace.as_deref() else { continue };
             // The limits must stay visible while a namespace is missing, or its shard is out of reach.
             let Ok(scope) = Scope::system(&self.host, name) else { continue };
-            let Ok(Surveyed { usage: Some(usage), .. }) = scope.survey(Survey::Usage).await else { continue };
+            let Ok(QueueReport { usage: Some(usage), .. }) = scope.describe_queues(QueueQuery::Usage).await else {
+                continue;
+            };
             let Usage { queue_count, declared_bytes, stored_bytes } = *usage;
             for (measure, used) in [
                 (Measure::Queues, Some(queue_count)),
@@ -182,7 +184,7 @@ impl Admin {
             if let Some(amount) = amount {
                 subject.check(measure, amount).map_err(|error| AdminError::invalid(format!("{name}: {error}")))?;
             }
-            changes.push((FactKey::Quota(subject.clone(), measure), amount.map(Fact::Quota)));
+            changes.push((AuthEntryKey::Quota(subject.clone(), measure), amount.map(AuthEntry::Quota)));
         }
         self.host.change_registry(self.trusted(""), Vec::new(), changes).await.map(drop)
     }

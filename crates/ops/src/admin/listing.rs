@@ -61,7 +61,7 @@ pub enum Sort {
     Namespace,
     /// By name, then by namespace.
     Name,
-    /// By a figure, then by namespace and name. Only queues have such figures.
+    /// By a figure, then by namespace and name. Only queues have such stats.
     Measure(QueueMeasure),
     /// By the sum of the present rates. Only topics and queues have rates.
     Rate,

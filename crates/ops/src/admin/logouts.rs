@@ -5,7 +5,7 @@
 //! up to its expiry. Must not know: how a cookie is signed.
 
 use super::{Admin, AdminError, Result, registry};
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 
 const SETTING: &str = "ended_logins";
 const EVERY_ID: &str = "*";
@@ -20,11 +20,11 @@ pub struct LoginId<'a> {
 }
 
 impl LoginId<'_> {
-    pub fn has_ended(&self, account: &Account) -> bool {
+    pub fn has_ended(&self, account: &UserDefinition) -> bool {
         ended(account).any(|end| end == *self || (end.id == EVERY_ID && self.expires_at_ms <= end.expires_at_ms))
     }
 
-    fn end(self, account: &mut Account, now_ms: u64) {
+    fn end(self, account: &mut UserDefinition, now_ms: u64) {
         let mut ends: Vec<_> = ended(account).chain([self]).filter(|end| end.expires_at_ms > now_ms).collect();
         ends.sort();
         if ends.len() > LOGOUTS_MAX {
@@ -43,7 +43,7 @@ impl Admin {
     /// `Conflict` if the login has ended before. Of several requests for one login, exactly one succeeds.
     pub async fn end_login(&self, login: LoginId<'_>) -> Result<()> {
         let now_ms = self.host.now().wall_ms;
-        let end = |account: &mut Account| {
+        let end = |account: &mut UserDefinition| {
             // The account forgets an expired login, so an expired login could otherwise end twice.
             if login.has_ended(account) || login.expires_at_ms <= now_ms {
                 return Err(AdminError::conflict("the login has already ended"));
@@ -55,7 +55,7 @@ impl Admin {
     }
 }
 
-fn ended(account: &Account) -> impl Iterator<Item = LoginId<'_>> {
+fn ended(account: &UserDefinition) -> impl Iterator<Item = LoginId<'_>> {
     let words = account.settings.get(SETTING).into_iter().flat_map(|text| text.split(' '));
     words.filter_map(|word| {
         let (expiry, id) = word.split_once(':')?;
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn no_ended_login_returns_when_the_list_is_full() {
-        let mut account = Account::default();
+        let mut account = UserDefinition::default();
         let login = |expires_at_ms| LoginId { expires_at_ms, id: "a" };
         let expiries: Vec<u64> = (0..200).map(|step| 1 + step * 37 % 200).collect();
         for (index, expiry) in expiries.iter().enumerate() {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tells whether a group's small lag consists only of markers and aborted records, which no consumer ever commits.
 //!
-//! Owns: the one read that answers this question, and the memory of the answers. Must not know: groups.
+//! Owns: the one read that answers this request, and the memory of the answers. Must not know: groups.
 
 use super::Scope;
 use kernel::api::command::{Isolation, Read};
@@ -43,7 +43,7 @@ pub(super) async fn hold_no_record(
     let reply = scope.acting_as(Principal::System).ask_shard(place.shard, Command::Read(read)).await;
     // After a failed read the lag counts as real, and the next count tries again.
     let Ok(Reply::Read(Ok(read))) = reply else { return false };
-    let is_empty = read.pieces.is_empty();
+    let is_empty = read.chunks.is_empty();
     // An open transaction may still end without a record.
     if is_empty && read.next.0 < offsets.end {
         return false;

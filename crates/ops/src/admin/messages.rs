@@ -306,15 +306,15 @@ impl Admin {
     /// Source: RabbitMQ's `head_message_timestamp`.
     pub async fn head_timestamp_s(&self, namespace: &str, queue: &str) -> Result<Option<u64>> {
         let scope = self.enter(namespace)?;
-        let Some(figures) = queues::figures(&scope, queue).await? else { return Ok(None) };
+        let Some(stats) = queues::stats(&scope, queue).await? else { return Ok(None) };
         // Unchecked: the caller may describe the queue, and the time is a figure of the queue as in RabbitMQ.
         let scope = scope.acting_as(Principal::System);
-        let mut holder = Leaseholder::new(&scope);
+        let mut lease_holder = Leaseholder::new(&scope);
         let mut times_s = Vec::new();
-        for (state, count) in [(RecordState::Ready, figures.depth.ready), (RecordState::Leased, figures.depth.leased)] {
+        for (state, count) in [(RecordState::Ready, stats.depth.ready), (RecordState::Leased, stats.depth.leased)] {
             let peek = Command::Peek(Peek { queue: queue.into(), state, after: None });
             if count > 0
-                && let Some(head) = optional(holder.fetch(&scope, queue, peek).await)?.flatten()
+                && let Some(head) = optional(lease_holder.fetch(&scope, queue, peek).await)?.flatten()
             {
                 let message = scope.dialect().decode_message(&head.delivery).ok_or(QueueError::Unreadable)?;
                 times_s.extend(message.properties.get("timestamp").and_then(serde_json::Value::as_u64));
@@ -340,7 +340,7 @@ impl Admin {
         let encoding = take.encoding.unwrap_or(Encoding::Text);
         let payload_bytes_max = take.payload_bytes_max.map_or(usize::MAX, |max| max as usize);
         let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
-        let mut holder = Leaseholder::new(&scope);
+        let mut lease_holder = Leaseholder::new(&scope);
         let mut decoder = Decoder::new(&scope);
         let mut messages = Vec::new();
         let mut leases = Vec::<Lease>::new();
@@ -352,7 +352,7 @@ impl Admin {
                     Command::Peek(Peek { queue: queue.into(), state, after: leases.last().map(|last| last.handle) })
                 }
             };
-            let Some(taken) = holder.fetch(&scope, queue, command).await? else { break };
+            let Some(taken) = lease_holder.fetch(&scope, queue, command).await? else { break };
             let TakenRecord { delivery, ready } = *taken;
             // The messages that a look has shown are still ready.
             let shown_count = if how.is_none() && state == RecordState::Ready { leases.len() + 1 } else { 0 };
@@ -385,7 +385,7 @@ impl Admin {
         }
         if let Some(how) = how {
             // Nothing may fail or wait after this line, or the caller could lose settled messages.
-            holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));
+            lease_holder.link.tell(lease_holder.shard, Command::Settle(Settle { leases, how }));
         }
         Ok(Messages { messages })
     }
@@ -423,7 +423,7 @@ impl Admin {
             };
             let read = read?;
             answer.end_offset = read.stable.0;
-            if answer.fill(read.pieces, read.next, limit, &mut Decoder::new(&scope)).await.is_none() {
+            if answer.fill(read.chunks, read.next, limit, &mut Decoder::new(&scope)).await.is_none() {
                 return Err(AdminError::conflict(format!("the batch at offset {} is malformed", answer.next_offset)));
             }
             if !answer.records.is_empty() || answer.next_offset >= answer.end_offset || read.next == from {
@@ -438,13 +438,13 @@ impl Admin {
 }
 
 impl Records {
-    /// Decodes batches until a bound is reached. The pieces end at `next`. Returns `None` at a malformed batch.
-    async fn fill(&mut self, pieces: Vec<Bytes>, next: Offset, limit: usize, decoder: &mut Decoder) -> Option<()> {
+    /// Decodes batches until a bound is reached. The chunks end at `next`. Returns `None` at a malformed batch.
+    async fn fill(&mut self, chunks: Vec<Bytes>, next: Offset, limit: usize, decoder: &mut Decoder) -> Option<()> {
         let mut bytes = 0;
-        for mut piece in pieces {
-            while !piece.is_empty() {
-                let header = Header::read(&piece).filter(|header| (1..=piece.len()).contains(&header.bytes))?;
-                let inflated = batch::inflate(&piece.split_to(header.bytes), &header).ok()?;
+        for mut chunk in chunks {
+            while !chunk.is_empty() {
+                let header = Header::read(&chunk).filter(|header| (1..=chunk.len()).contains(&header.bytes))?;
+                let inflated = batch::inflate(&chunk.split_to(header.bytes), &header).ok()?;
                 for record in batch::Records::of(&inflated, &header) {
                     let record = record.ok()?;
                     let offset = header.base_offset.0 + u64::try_from(record.offset_delta).ok()?;
@@ -494,7 +494,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         origin,
         feeds_queues: false,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     match scope.ask_shard(placement.shard, kernel::limits::overload::publish(publish, &topic.settings)).await? {
         Reply::Published(Ok(_)) => Ok(true),

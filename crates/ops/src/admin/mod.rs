@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Administration: every question that an operator can ask, and every change that an operator can make.
+//! Administration: every request that an operator can ask, and every change that an operator can make.
 //!
 //! Owns: the operations, their rights checks, their bounds and the shapes of their answers. Each noun has one file.
 //! Must not know: HTTP, sockets, the async runtime, any protocol's wire format.

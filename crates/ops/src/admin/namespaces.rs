@@ -13,7 +13,7 @@ use super::{Admin, AdminError, Observed, Page, Query, Result, Right, Saved, Scop
 use contract::users::GUEST;
 use kernel::api::queue::QueueError;
 use kernel::auth::access::is_administrator;
-use kernel::auth::entries::{self, FactKey};
+use kernel::auth::entries::{self, AuthEntryKey};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::{Command, Reply, catalog::pools};
 use model::format::Format;
@@ -133,7 +133,7 @@ impl Admin {
             namespace.get_or_insert_default().settings.extend(given);
             Ok(Saved { created })
         };
-        let saved = registry::update(self, FactKey::Namespace(name.into()), edit).await?;
+        let saved = registry::update(self, AuthEntryKey::Namespace(name.into()), edit).await?;
         // The operator has no account. On a developer's machine, `guest` stands in.
         let user = if self.is_operator() { GUEST } else { user };
         if saved.created && self.account(user).is_ok_and(|account| is_administrator(&account)) {
@@ -173,7 +173,7 @@ impl Admin {
         delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<entries::Namespace>| Ok(namespace.take());
-        registry::update(self, FactKey::Namespace(name.into()), edit).await.map(drop)
+        registry::update(self, AuthEntryKey::Namespace(name.into()), edit).await.map(drop)
     }
 
     /// A monitoring user sees a namespace's own row without a permission in that namespace.
@@ -184,16 +184,16 @@ impl Admin {
 
 async fn delete_contents(scope: &Scope) -> Result<()> {
     let mut queues = scope.queues();
-    while let Some(piece) = queues.next().await? {
-        let names = piece.into_iter().map(|figures| figures.queue.name.clone());
+    while let Some(page) = queues.next().await? {
+        let names = page.into_iter().map(|stats| stats.queue.name.clone());
         let commands = names.map(|name| Command::DeleteQueue { name, if_unused: false, if_empty: false }).collect();
         delete_all(scope, commands).await?;
     }
     let mut exchanges = scope.exchanges();
-    while let Some(piece) = exchanges.next().await? {
-        let commands = piece
+    while let Some(page) = exchanges.next().await? {
+        let commands = page
             .iter()
-            .map(|exchange| Command::DeleteRoutedTopic { name: exchange.name.clone(), if_unused: false })
+            .map(|exchange| Command::DeleteExchange { name: exchange.name.clone(), if_unused: false })
             .collect();
         delete_all(scope, commands).await?;
     }

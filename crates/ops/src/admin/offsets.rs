@@ -175,9 +175,9 @@ fn chosen(topic: &Topic, partitions: Vec<u32>) -> BTreeSet<u32> {
 
 /// Returns the readable offsets of a partition.
 pub(super) async fn bounds(scope: &Scope, placement: Placement) -> Result<Range<u64>> {
-    let figures = topics::describe(scope, &[placement]).await?.pop().flatten();
-    let figures = figures.ok_or_else(|| AdminError::unavailable("the partition is being created or deleted"))?;
-    Ok(figures.start.0..figures.high.0.max(figures.start.0))
+    let stats = topics::describe(scope, &[placement]).await?.pop().flatten();
+    let stats = stats.ok_or_else(|| AdminError::unavailable("the partition is being created or deleted"))?;
+    Ok(stats.start.0..stats.high.0.max(stats.start.0))
 }
 
 async fn plan(

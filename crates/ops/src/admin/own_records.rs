@@ -14,10 +14,10 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 /// A walk asks for no further records after this time.
 const WALK_US_MAX: u64 = 2_000_000;
-/// The first piece is small, so that the newest records cost little and never depend on an old, damaged segment.
-const FIRST_PIECE_RECORDS: u32 = 8;
-const PIECE_RECORDS_MAX: u32 = 1_024;
-const PIECE_BYTES_MAX: u32 = 1024 * 1024;
+/// The first chunk is small, so that the newest records cost little and never depend on an old, damaged segment.
+const FIRST_CHUNK_RECORDS: u32 = 8;
+const CHUNK_RECORDS_MAX: u32 = 1_024;
+const CHUNK_BYTES_MAX: u32 = 1024 * 1024;
 
 /// The records of one own topic that have `key` among their keys.
 pub(super) struct Wanted<'a> {
@@ -41,7 +41,7 @@ impl Admin {
         let Some(place) = scope.catalog().own_topic(wanted.topic) else { return Ok(None) };
         let deadline_us = self.host.now().mono_us + WALK_US_MAX;
         let mut before = wanted.before.map(Offset);
-        let mut records_max = FIRST_PIECE_RECORDS;
+        let mut records_max = FIRST_CHUNK_RECORDS;
         loop {
             let find = Find {
                 partition: place.partition,
@@ -50,7 +50,7 @@ impl Admin {
                 times_ms: wanted.times_ms.clone(),
                 before,
                 records_max,
-                bytes_max: PIECE_BYTES_MAX,
+                bytes_max: CHUNK_BYTES_MAX,
             };
             let Reply::Found(found) = scope.ask_shard(ShardId::META, Command::Find(Box::new(find))).await? else {
                 return Err(AdminError::wrong_reply());
@@ -65,7 +65,7 @@ impl Admin {
                     return Ok(Some(stored.offset.0));
                 }
             }
-            (before, records_max) = (found.resume, PIECE_RECORDS_MAX.min(2 * records_max));
+            (before, records_max) = (found.resume, CHUNK_RECORDS_MAX.min(2 * records_max));
             if before.is_none() || self.host.now().mono_us >= deadline_us {
                 return Ok(before.map(|offset| offset.0));
             }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Puts one question to every node, for the facts that only each node knows, such as its connections.
+//! Puts one request to every node, for the facts that only each node knows, such as its connections.
 //!
-//! A new question is a type that implements [`Question`], and one name in `answering.rs`. An operation passes the
-//! question to [`Admin::ask_all`], joins the answers, and lists `missing_nodes` in its own answer. The console and the
+//! A new request is a type that implements [`PeerRequest`], and one name in `answering.rs`. An operation passes the
+//! request to [`Admin::ask_all`], joins the answers, and lists `missing_nodes` in its own answer. The console and the
 //! command line name the nodes of that field by themselves.
 //!
 //! Owns: the encoding, which is JSON, and the rule for missing nodes. Must not know: how bytes reach another node.
@@ -18,8 +18,8 @@ use std::net::IpAddr;
 
 pub(super) use super::listing::Answers;
 
-pub(super) trait Question: Serialize + DeserializeOwned + Sync {
-    /// Names the question between nodes. A node that lacks the name counts as missing.
+pub(super) trait PeerRequest: Serialize + DeserializeOwned + Sync {
+    /// Names the request between nodes. A node that lacks the name counts as missing.
     const NAME: &'static str;
     type Answer: Serialize + DeserializeOwned + Send;
 
@@ -34,7 +34,8 @@ pub(super) struct Envelope {
     pub observes: Option<Observed>,
     pub address: IpAddr,
     pub name: String,
-    pub question: Box<RawValue>,
+    #[serde(rename = "question")]
+    pub request: Box<RawValue>,
 }
 
 impl Admin {
@@ -42,11 +43,11 @@ impl Admin {
     ///
     /// # Errors
     /// The error of this node's own answer.
-    pub(super) async fn ask_all<Q: Question>(&self, question: &Q) -> Result<Answers<Q::Answer>> {
+    pub(super) async fn ask_all<Q: PeerRequest>(&self, request: &Q) -> Result<Answers<Q::Answer>> {
         let others = self.host.cluster().nodes.into_iter().filter(|node| !node.is_local);
         let others: Vec<_> = others.filter(|node| node.state != NodeWord::Left).map(|node| NodeId(node.id)).collect();
-        let asked = if others.is_empty() { None } else { Some(self.host.ask_nodes(others, &self.envelope(question)?)) };
-        let mut answers = Answers { given: vec![question.answer(self).await?], missing_nodes: Vec::new() };
+        let asked = if others.is_empty() { None } else { Some(self.host.ask_nodes(others, &self.envelope(request)?)) };
+        let mut answers = Answers { given: vec![request.answer(self).await?], missing_nodes: Vec::new() };
         let Some(asked) = asked else { return Ok(answers) };
         for (node, answer) in asked.await {
             match decoded(node, answer.as_deref()) {
@@ -61,21 +62,21 @@ impl Admin {
     ///
     /// # Errors
     /// The node's own error. `NotFound` for an unknown or stopped node, and `Unavailable` without an answer.
-    pub(super) async fn ask_one<Q: Question>(&self, id: u32, question: &Q) -> Result<Q::Answer> {
+    pub(super) async fn ask_one<Q: PeerRequest>(&self, id: u32, request: &Q) -> Result<Q::Answer> {
         let node = self.host.cluster().nodes.into_iter().find(|node| node.id == id && node.state != NodeWord::Left);
         if node.ok_or_else(|| AdminError::not_found("node", &id.to_string()))?.is_local {
-            return question.answer(self).await;
+            return request.answer(self).await;
         }
-        let answers = self.host.ask_nodes(vec![NodeId(id)], &self.envelope(question)?).await;
+        let answers = self.host.ask_nodes(vec![NodeId(id)], &self.envelope(request)?).await;
         decoded(NodeId(id), answers.first().and_then(|(_, answer)| answer.as_deref()))
     }
 
-    fn envelope<Q: Question>(&self, question: &Q) -> Result<Vec<u8>> {
+    fn envelope<Q: PeerRequest>(&self, request: &Q) -> Result<Vec<u8>> {
         let Admin { skips_permissions, observes, address, .. } = *self;
-        let question = serde_json::value::to_raw_value(question).map_err(|_| unreadable())?;
+        let request = serde_json::value::to_raw_value(request).map_err(|_| unreadable())?;
         let user = self.user.to_string();
         let name = Q::NAME.to_owned();
-        serde_json::to_vec(&Envelope { user, skips_permissions, observes, address, name, question })
+        serde_json::to_vec(&Envelope { user, skips_permissions, observes, address, name, request })
             .map_err(|_| unreadable())
     }
 }

@@ -7,7 +7,7 @@ use super::dialect::KeyDialect;
 use super::listing::{Key, Row, Selector};
 use super::rules::{self, Rule};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
-use kernel::auth::entries::{FactKey, Grant, KeyGrant, NameGrant};
+use kernel::auth::entries::{AuthEntryKey, Grant, KeyGrant, NameGrant};
 use kernel::auth::{Access, views};
 use model::NamespaceId;
 use schemars::JsonSchema;
@@ -156,13 +156,14 @@ impl Admin {
         let access = &catalog.access;
         for (name, found) in access.namespaces().filter(|(name, _)| namespace.is_none_or(|only| only == &***name)) {
             let granted = access.grants_in(found.id).filter(|(_, grant)| grant.names.is_some()).map(|(user, _)| user);
-            let holders: BTreeSet<_> = granted.chain(access.rules(found.id).map(|rule| &rule.user)).collect();
-            for holder in holders.into_iter().filter(|holder| user.is_none_or(|only| only == rules::user_word(holder)))
+            let grantees: BTreeSet<_> = granted.chain(access.rules(found.id).map(|rule| &rule.user)).collect();
+            for grantee in
+                grantees.into_iter().filter(|grantee| user.is_none_or(|only| only == rules::user_word(grantee)))
             {
-                selector.offer(Key::within(name, rules::user_word(holder)), (found.id, holder));
+                selector.offer(Key::within(name, rules::user_word(grantee)), (found.id, grantee));
             }
         }
-        Ok(selector.finish_with(|key, (id, holder)| permission(access, self.host.key_dialects(), key, id, holder)))
+        Ok(selector.finish_with(|key, (id, grantee)| permission(access, self.host.key_dialects(), key, id, grantee)))
     }
 
     /// Lists key permissions. The query's filter tests the user's name.
@@ -231,7 +232,7 @@ impl Admin {
 
     async fn update_grant<T>(&self, namespace: &str, user: &str, edit: impl Fn(&mut Grant) -> Result<T>) -> Result<T> {
         self.require(Right::Administer)?;
-        let key = FactKey::Grant(Scope::system(&self.host, namespace)?.ctx.namespace, user.into());
+        let key = AuthEntryKey::Grant(Scope::system(&self.host, namespace)?.ctx.namespace, user.into());
         self.account(user)?;
         let edit = move |grant: &mut Option<Grant>| {
             let outcome = edit(grant.get_or_insert_default())?;

@@ -189,19 +189,19 @@ async fn renew(scope: &Scope) -> Result<u64> {
     let dialect = scope.dialect();
     let mut changed = 0;
     let mut queues = scope.queues();
-    while let Some(piece) = queues.next().await? {
-        let commands = piece.iter().filter_map(|figures| {
-            let queue = &figures.queue;
-            let settings = Arc::new(dialect.renewed_queue(&figures.queue)?);
+    while let Some(page) = queues.next().await? {
+        let commands = page.iter().filter_map(|stats| {
+            let queue = &stats.queue;
+            let settings = Arc::new(dialect.renewed_queue(&stats.queue)?);
             Some(Command::AlterQueue(Alter { name: queue.name.clone(), seen: queue.settings.clone(), settings }))
         });
         changed += alter(scope, commands.collect()).await?;
     }
     let mut exchanges = scope.exchanges();
-    while let Some(piece) = exchanges.next().await? {
-        let commands = piece.iter().filter_map(|exchange| {
+    while let Some(page) = exchanges.next().await? {
+        let commands = page.iter().filter_map(|exchange| {
             let settings = Arc::new(dialect.renewed_exchange(exchange)?);
-            Some(Command::AlterRoutedTopic(Alter {
+            Some(Command::AlterExchange(Alter {
                 name: exchange.name.clone(),
                 seen: exchange.settings.clone(),
                 settings,

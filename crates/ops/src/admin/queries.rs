@@ -11,7 +11,7 @@
 pub use super::query_page::SqlPage;
 
 use super::claims::Basis;
-use super::peer_requests::Question;
+use super::peer_requests::PeerRequest;
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use sql_api::worker::STATEMENT_BYTES_MAX;
 
 /// A request waits at most this long, and by default: proxies and clients often give up after 30 s.
 const WAIT_MS_MAX: u64 = 20_000;
-/// A node answers only a few questions of other nodes at a time.
+/// A node answers only a few requests of other nodes at a time.
 const FORWARDED_WAIT_MS_MAX: u64 = 200;
 /// The audit log keeps this much of a statement.
 const AUDITED_CHARS_MAX: usize = 1024;
@@ -86,10 +86,10 @@ impl Admin {
     /// # Errors
     /// `NotFound` for a query that has ended or is another user's.
     pub async fn cancel_query(&self, id: &str) -> Result<()> {
-        let question = CancelQuery(id.to_owned());
+        let request = CancelQuery(id.to_owned());
         match self.other_node_of(id)? {
-            None => question.answer(self).await,
-            Some(node) => self.ask_one(node, &question).await,
+            None => request.answer(self).await,
+            Some(node) => self.ask_one(node, &request).await,
         }
     }
 
@@ -121,7 +121,7 @@ pub(super) struct FetchPage {
     wait_ms: u64,
 }
 
-impl Question for FetchPage {
+impl PeerRequest for FetchPage {
     const NAME: &'static str = "sql_fetch";
     type Answer = SqlPage;
 
@@ -134,7 +134,7 @@ impl Question for FetchPage {
 #[derive(Serialize, Deserialize)]
 pub(super) struct CancelQuery(String);
 
-impl Question for CancelQuery {
+impl PeerRequest for CancelQuery {
     const NAME: &'static str = "sql_cancel";
     type Answer = ();
 

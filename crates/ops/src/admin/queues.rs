@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Queues, and streams: topics that a client declared as queues.
 //!
-//! Owns: the operations on queues and their figures. Must not know: the meaning of a queue's arguments.
+//! Owns: the operations on queues and their stats. Must not know: the meaning of a queue's arguments.
 
 use super::dialect::QueueChange;
 use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
 use super::policies::AppliedPolicies;
-use super::scope::surveyed;
+use super::scope::report;
 use super::topics::{TopicSummary, by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
 use crate::history::Kind;
 use kernel::Command;
-use kernel::api::query::{Flow, QueueFigures, Survey};
+use kernel::api::query::{Flow, QueueQuery, QueueStats};
 use kernel::api::queue::Lifetime;
 use kernel::catalog::Topic;
 use kernel::ledger::queue::Depth;
@@ -182,12 +182,14 @@ impl Admin {
         let readers = if has_streams { self.reader_counts().await } else { None };
         for run in page.rows.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
             let scope = &scopes[run[0].0];
-            let surveys =
-                run.iter().map(|(_, chosen)| Command::Survey(Survey::Queue { name: chosen.name.clone() })).collect();
-            for ((_, chosen), reply) in run.iter().zip(scope.ask_all(surveys).await?) {
-                match (&chosen.stream, optional(surveyed(reply))?) {
+            let queries = run
+                .iter()
+                .map(|(_, chosen)| Command::DescribeQueues(QueueQuery::Queue { name: chosen.name.clone() }))
+                .collect();
+            for ((_, chosen), reply) in run.iter().zip(scope.ask_all(queries).await?) {
+                match (&chosen.stream, optional(report(reply))?) {
                     (Some(stream), _) => rows.push(stream_row(scope, stream, readers.as_ref()).await?),
-                    (None, Some(found)) => rows.extend(found.queues.iter().map(|figures| row(scope, figures))),
+                    (None, Some(found)) => rows.extend(found.queues.iter().map(|stats| row(scope, stats))),
                     (None, None) => {}
                 }
             }
@@ -197,8 +199,8 @@ impl Admin {
 
     pub async fn queue(&self, namespace: &str, name: &str) -> Result<Queue> {
         let scope = self.enter(namespace)?;
-        match (figures(&scope, name).await?, stream(&scope, name)) {
-            (Some(figures), _) => Ok(row(&scope, &figures)),
+        match (stats(&scope, name).await?, stream(&scope, name)) {
+            (Some(stats), _) => Ok(row(&scope, &stats)),
             (None, Some(stream)) => stream_row(&scope, &stream, self.reader_counts().await.as_ref()).await,
             (None, None) => Err(AdminError::not_found("queue", name)),
         }
@@ -247,19 +249,19 @@ impl Admin {
         for scope in self.enter_each(namespace)? {
             topics += scope.catalog().topics(&scope.ctx).count() as u64;
             received += received_by(&scope, vec!["".into()]).await?;
-            let mut pieces = scope.exchanges();
-            while let Some(piece) = pieces.next().await? {
-                exchanges += piece.len() as u64;
-                received += received_by(&scope, piece.iter().map(|exchange| exchange.name.clone()).collect()).await?;
+            let mut pager = scope.exchanges();
+            while let Some(page) = pager.next().await? {
+                exchanges += page.len() as u64;
+                received += received_by(&scope, page.iter().map(|exchange| exchange.name.clone()).collect()).await?;
             }
-            let mut pieces = scope.queues();
-            while let Some(piece) = pieces.next().await? {
-                for figures in piece {
+            let mut pager = scope.queues();
+            while let Some(page) = pager.next().await? {
+                for stats in page {
                     queues += 1;
-                    consumers += figures.consumer_count;
-                    ready += figures.depth.ready;
-                    unacknowledged += figures.depth.leased + figures.depth.held;
-                    flow += figures.flow;
+                    consumers += stats.consumer_count;
+                    ready += stats.depth.ready;
+                    unacknowledged += stats.depth.leased + stats.depth.held;
+                    flow += stats.flow;
                 }
             }
         }
@@ -273,13 +275,13 @@ impl Admin {
     }
 }
 
-pub(super) async fn figures(scope: &Scope, name: &str) -> Result<Option<QueueFigures>> {
-    let surveyed = optional(scope.survey(Survey::Queue { name: name.into() }).await)?;
-    Ok(surveyed.and_then(|mut surveyed| surveyed.queues.pop()))
+pub(super) async fn stats(scope: &Scope, name: &str) -> Result<Option<QueueStats>> {
+    let report = optional(scope.describe_queues(QueueQuery::Queue { name: name.into() }).await)?;
+    Ok(report.and_then(|mut report| report.queues.pop()))
 }
 
 async fn received_by(scope: &Scope, names: Vec<Arc<str>>) -> Result<u64> {
-    Ok(scope.survey(Survey::TopicFlows { names }).await?.flows.iter().map(|flow| flow.received).sum())
+    Ok(scope.describe_queues(QueueQuery::TopicFlows { names }).await?.flows.iter().map(|flow| flow.received).sum())
 }
 
 pub(super) fn streams(scope: &Scope) -> Vec<Arc<Topic>> {
@@ -290,8 +292,8 @@ pub(super) fn stream(scope: &Scope, name: &str) -> Option<Arc<Topic>> {
     scope.catalog().by_name(&scope.ctx, name).filter(|topic| topic.settings.is_queue).cloned()
 }
 
-fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
-    let QueueFigures { queue, depth, delayed, consumer_count, unused_ms, flow, drops, .. } = figures;
+fn row(scope: &Scope, stats: &QueueStats) -> Queue {
+    let QueueStats { queue, depth, delayed, consumer_count, unused_ms, flow, drops, .. } = stats;
     let declaration = scope.dialect().describe_queue(queue);
     let rates = scope::rates(scope, Kind::Queue, &queue.name);
     Queue {
@@ -300,7 +302,7 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         r#type: declaration.type_name,
         durable: queue.settings.life == Lifetime::Durable,
         auto_delete: queue.settings.auto_delete,
-        owner: if let Lifetime::Holder(holder) = queue.settings.life { Some(holder.0) } else { None },
+        owner: if let Lifetime::Connection(connection) = queue.settings.life { Some(connection.0) } else { None },
         arguments: declaration.arguments,
         policies: declaration.policies,
         order_by_key: queue.settings.ledger.order_by_key,

@@ -4,7 +4,7 @@
 //! Owns: the shapes, and the sum over the nodes. Must not know: how a node arrives at its limit.
 
 use super::node_state::{LimitReason, Reading};
-use super::peer_requests::Question;
+use super::peer_requests::PeerRequest;
 use super::{Admin, Result, Right};
 use kernel::auth::quotas::{Measure, Subject};
 use schemars::JsonSchema;
@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A default quota shows this many holders for each measure: the throttled ones, and then the busiest.
-const HOLDERS_MAX: usize = 20;
+const CONNECTIONS_MAX: usize = 20;
 
 /// One holder's use of one limit. Every amount has the unit of the measure.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaUse {
     /// The clients that share the amount, such as `user ann`. A default quota has many holders.
-    pub holder: String,
+    #[serde(rename = "holder")]
+    pub applies_to: String,
     /// The name of the measure.
     pub measure: String,
     /// The use on all nodes. A rate is a mean of the last seconds.
@@ -58,7 +59,7 @@ type Uses = BTreeMap<String, Vec<QuotaUse>>;
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadUses;
 
-impl Question for ReadUses {
+impl PeerRequest for ReadUses {
     const NAME: &'static str = "quota_uses";
     type Answer = Uses;
 
@@ -74,7 +75,7 @@ impl Question for ReadUses {
             // JSON has no infinite number.
             let [ceiling, limit] = [burst, factor].map(|factor| (guarantee * factor).min(f64::MAX));
             uses.entry(key(&allowance.subject)).or_default().push(QuotaUse {
-                holder: allowance.holder.to_string(),
+                applies_to: allowance.applies_to.to_string(),
                 measure: allowance.measure.name().to_owned(),
                 used,
                 guarantee,
@@ -101,7 +102,7 @@ pub(super) fn join(answers: Vec<Uses>) -> Uses {
     for (subject, added) in answers.into_iter().flatten() {
         let uses = joined.entry(subject).or_default();
         for new in added {
-            match uses.iter_mut().find(|known| known.holder == new.holder && known.measure == new.measure) {
+            match uses.iter_mut().find(|known| known.applies_to == new.applies_to && known.measure == new.measure) {
                 Some(known) => known.add(new),
                 None => uses.push(new),
             }
@@ -115,7 +116,7 @@ fn keep_largest(uses: &mut Vec<QuotaUse>) {
     let is_throttled = |it: &QuotaUse| it.throttled_for_ms.is_some();
     uses.sort_by(|one, other| is_throttled(other).cmp(&is_throttled(one)).then(other.used.total_cmp(&one.used)));
     let mut counts = BTreeMap::<String, usize>::new();
-    uses.retain(|it| *counts.entry(it.measure.clone()).and_modify(|count| *count += 1).or_insert(1) <= HOLDERS_MAX);
+    uses.retain(|it| *counts.entry(it.measure.clone()).and_modify(|count| *count += 1).or_insert(1) <= CONNECTIONS_MAX);
 }
 
 impl QuotaUse {

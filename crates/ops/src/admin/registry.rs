@@ -10,7 +10,7 @@
 use super::host::{Host, Lock};
 use super::{Admin, AdminError, Result, Right};
 use kernel::auth::Principal;
-use kernel::auth::entries::{Account, Fact, FactKey, Grant, Namespace, Settings};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, Namespace, Settings, UserDefinition};
 use kernel::auth::registry::{Change, Changed};
 use model::NamespaceId;
 
@@ -19,32 +19,32 @@ const ATTEMPTS_MAX: usize = 3;
 
 /// One kind of record in the registry.
 pub(super) trait Record: Sized {
-    fn from_fact(fact: Fact) -> Option<Self>;
-    fn into_fact(self) -> Fact;
+    fn from_entry(entry: AuthEntry) -> Option<Self>;
+    fn into_entry(self) -> AuthEntry;
 }
 
 macro_rules! records {
     ($($record:ident in $variant:ident),+) => { $(
         impl Record for $record {
-            fn from_fact(fact: Fact) -> Option<$record> {
-                if let Fact::$variant(record) = fact { Some(record) } else { None }
+            fn from_entry(entry: AuthEntry) -> Option<$record> {
+                if let AuthEntry::$variant(record) = entry { Some(record) } else { None }
             }
 
-            fn into_fact(self) -> Fact {
-                Fact::$variant(self)
+            fn into_entry(self) -> AuthEntry {
+                AuthEntry::$variant(self)
             }
         }
     )+ };
 }
 
-records!(Account in User, Namespace in Namespace, Grant in Grant);
+records!(UserDefinition in User, Namespace in Namespace, Grant in Grant);
 
 /// Applies `changes` only if the caller is still an administrator when the registry decides.
 ///
 /// This node's tables can be old, and a request can wait. A deleted caller must not leave a new user behind.
 pub(super) async fn change_as(admin: &Admin, seen: Vec<Change>, changes: Vec<Change>) -> Result<Vec<Changed>> {
-    let key = FactKey::User(admin.user.clone());
-    let current = || (!admin.is_operator()).then(|| (key.clone(), admin.host.catalog().access.fact(&key)));
+    let key = AuthEntryKey::User(admin.user.clone());
+    let current = || (!admin.is_operator()).then(|| (key.clone(), admin.host.catalog().access.entry(&key)));
     for _ in 0..ATTEMPTS_MAX {
         let caller = current();
         admin.require(Right::Administer)?;
@@ -60,34 +60,34 @@ pub(super) async fn change_as(admin: &Admin, seen: Vec<Change>, changes: Vec<Cha
 /// Lets `edit` change the newest version of a record and stores the result. `None` stands for an absent record.
 pub(super) async fn update<R: Record, T>(
     admin: &Admin,
-    key: FactKey,
+    key: AuthEntryKey,
     edit: impl Fn(&mut Option<R>) -> Result<T>,
 ) -> Result<T> {
     update_with(&*admin.host, |seen, changes| change_as(admin, seen, changes), key, edit).await
 }
 
 /// Edits the caller's own account, whatever the caller's tags. The edit must not add a right.
-pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut Account) -> Result<()>) -> Result<()> {
+pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut UserDefinition) -> Result<()>) -> Result<()> {
     let store = |seen, changes| admin.host.change_registry(admin.trusted(""), seen, changes);
-    let edit = move |account: &mut Option<Account>| {
+    let edit = move |account: &mut Option<UserDefinition>| {
         edit(account.as_mut().ok_or_else(|| AdminError::not_found("user", &admin.user))?)
     };
-    update_with(&*admin.host, store, FactKey::User(admin.user.clone()), edit).await
+    update_with(&*admin.host, store, AuthEntryKey::User(admin.user.clone()), edit).await
 }
 
 async fn update_with<R: Record, T, F: Future<Output = Result<Vec<Changed>>>>(
     host: &dyn Host,
     store: impl Fn(Vec<Change>, Vec<Change>) -> F,
-    key: FactKey,
+    key: AuthEntryKey,
     edit: impl Fn(&mut Option<R>) -> Result<T>,
 ) -> Result<T> {
     let _guard = host.lock(Lock::Registry).await;
-    let current = || host.catalog().access.fact(&key);
+    let current = || host.catalog().access.entry(&key);
     for _ in 0..ATTEMPTS_MAX {
         let seen = current();
-        let mut record = seen.clone().and_then(R::from_fact);
+        let mut record = seen.clone().and_then(R::from_entry);
         let outcome = edit(&mut record)?;
-        let change = (key.clone(), record.map(R::into_fact));
+        let change = (key.clone(), record.map(R::into_entry));
         match store(vec![(key.clone(), seen.clone())], vec![change]).await {
             Err(_) if current() != seen => {}
             result => return result.map(|_| outcome),
@@ -110,7 +110,7 @@ pub(super) async fn update_namespace<T>(
     update_with(
         host,
         |seen, changes| host.change_registry(by.clone(), seen, changes),
-        FactKey::Namespace(name.into()),
+        AuthEntryKey::Namespace(name.into()),
         edit,
     )
     .await
@@ -121,6 +121,6 @@ pub(super) async fn remove_grants(admin: &Admin, namespace: NamespaceId) -> Resu
     let _guard = admin.host.lock(Lock::Registry).await;
     let access = admin.host.catalog().access.clone();
     let mut removals: Vec<_> = access.rules(namespace).map(|rule| rule.remove(namespace)).collect();
-    removals.extend(access.grants_in(namespace).map(|(user, _)| (FactKey::Grant(namespace, user.clone()), None)));
+    removals.extend(access.grants_in(namespace).map(|(user, _)| (AuthEntryKey::Grant(namespace, user.clone()), None)));
     change_as(admin, Vec::new(), removals).await.map(drop)
 }

@@ -9,7 +9,7 @@ use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
 use kernel::auth::entries::Grant;
 use kernel::auth::registry::{Change, Changed};
-use kernel::auth::{self, Action, EVERYONE, Kind, Names, Verdict, views};
+use kernel::auth::{self, Action, AuthDecision, EVERYONE, Kind, Names, views};
 use model::NamespaceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -199,7 +199,7 @@ impl NewRule {
             kind: choose("resource", &self.resource, &Kind::ALL, resource_word)?,
             names,
             action: choose("action", &self.action, &actions, action_word)?,
-            verdict: choose("effect", &self.effect, &Verdict::ALL, effect_word)?,
+            verdict: choose("effect", &self.effect, &AuthDecision::ALL, effect_word)?,
             source: self.source.as_deref().map(str::parse).transpose()?,
         };
         rule.check().map(|()| rule)
@@ -215,11 +215,11 @@ pub(super) fn user_word(user: &str) -> &str {
     if user == EVERYONE { ALL_USERS } else { user }
 }
 
-fn effect_word(verdict: Verdict) -> &'static str {
+fn effect_word(verdict: AuthDecision) -> &'static str {
     match verdict {
-        Verdict::Allow => "allow",
-        Verdict::Deny => "deny",
-        Verdict::DenyByDefault => "deny_by_default",
+        AuthDecision::Allow => "allow",
+        AuthDecision::Deny => "deny",
+        AuthDecision::DenyByDefault => "deny_by_default",
     }
 }
 

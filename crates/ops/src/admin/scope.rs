@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One principal inside one namespace: the way from an operation to the shards.
 //!
-//! Owns: sending commands, walking surveys piece by piece, and reading the present rates.
+//! Owns: sending commands, walking queries chunk by chunk, and reading the present rates.
 //! Must not know: which operation asks.
 
 use super::dialect::QueueDialect;
 use super::host::Host;
 use super::{AdminError, Result};
 use crate::history::{Key, Kind, Rates};
-use kernel::api::query::{QueueFigures, QueueMeasure, Survey, Surveyed};
-use kernel::api::queue::RoutedTopic;
+use kernel::api::query::{QueueMeasure, QueueQuery, QueueReport, QueueStats};
+use kernel::api::queue::Exchange;
 use kernel::auth::Principal;
 use kernel::auth::entries::Namespace;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{HolderId, PartitionId, ShardId};
+use model::{ConnectionId, PartitionId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const LINK_COMMANDS_MAX: usize = 1_024;
 pub struct Scope {
     pub name: Arc<str>,
     pub namespace: Arc<Namespace>,
-    /// The holder is a placeholder, because each link gets its own.
+    /// The connection is a placeholder, because each link gets its own.
     pub ctx: Ctx,
     pub host: Arc<dyn Host>,
 }
@@ -40,7 +40,7 @@ impl Scope {
             None => return Err(AdminError::not_found("namespace", name)),
         };
         // Unchecked: `rights.rs` replaces this principal, or has checked the caller's tags.
-        let ctx = Ctx { principal: Principal::System, namespace: namespace.id, holder: HolderId(0) };
+        let ctx = Ctx { principal: Principal::System, namespace: namespace.id, connection: ConnectionId(0) };
         Ok(Scope { name: name.into(), namespace, ctx, host: host.clone() })
     }
 
@@ -54,7 +54,7 @@ impl Scope {
 
     /// Returns the shard that owns the namespace.
     pub(super) fn shard(&self) -> ShardId {
-        self.catalog().cell(self.ctx.namespace)
+        self.catalog().home_shard(self.ctx.namespace)
     }
 
     pub(super) fn dialect(&self) -> Arc<dyn QueueDialect> {
@@ -104,11 +104,11 @@ impl Scope {
         Ok(replies)
     }
 
-    pub(crate) async fn survey(&self, survey: Survey) -> Result<Surveyed> {
-        surveyed(self.ask(Command::Survey(survey)).await?)
+    pub(crate) async fn describe_queues(&self, query: QueueQuery) -> Result<QueueReport> {
+        report(self.ask(Command::DescribeQueues(query)).await?)
     }
 
-    /// Calls `visit` with the name and the measure of every visible queue. Memory holds one piece at a time.
+    /// Calls `visit` with the name and the measure of every visible queue. Memory holds one chunk at a time.
     pub(super) async fn index_queues(
         &self,
         measure: Option<QueueMeasure>,
@@ -116,26 +116,26 @@ impl Scope {
     ) -> Result<()> {
         let mut next = Some(PartitionId(0));
         while let Some(from) = next {
-            let piece = self.survey(Survey::QueueIndex { from, measure }).await?;
+            let page = self.describe_queues(QueueQuery::QueueIndex { from, measure }).await?;
             // Generated names ascend with age. Starting at both ends gives a selector a tight cutoff in either order.
-            let mut entries = piece.index.iter();
+            let mut entries = page.index.iter();
             while let Some((name, value)) = entries.next() {
                 visit(name, value);
                 if let Some((name, value)) = entries.next_back() {
                     visit(name, value);
                 }
             }
-            next = piece.next;
+            next = page.next;
         }
         Ok(())
     }
 
-    pub(crate) fn queues(&self) -> QueuePieces<'_> {
-        QueuePieces { scope: self, from: Some(PartitionId(0)) }
+    pub(crate) fn queues(&self) -> QueuePager<'_> {
+        QueuePager { scope: self, from: Some(PartitionId(0)) }
     }
 
-    pub(super) fn exchanges(&self) -> ExchangePieces<'_> {
-        ExchangePieces { scope: self, behind: None }
+    pub(super) fn exchanges(&self) -> ExchangePager<'_> {
+        ExchangePager { scope: self, behind: None }
     }
 }
 
@@ -143,35 +143,35 @@ fn is_turned_away(command: &Command, reply: &Reply) -> bool {
     !matches!(command, Command::Mirror(_)) && Reply::not_owner(command).as_ref() == Some(reply)
 }
 
-pub(super) fn surveyed(reply: Reply) -> Result<Surveyed> {
-    let Reply::Surveyed(surveyed) = reply else { return Err(AdminError::wrong_reply()) };
-    Ok(*surveyed?)
+pub(super) fn report(reply: Reply) -> Result<QueueReport> {
+    let Reply::QueuesDescribed(report) = reply else { return Err(AdminError::wrong_reply()) };
+    Ok(*report?)
 }
 
-/// Walks the visible queues of a namespace with all their figures.
-pub(crate) struct QueuePieces<'a> {
+/// Walks the visible queues of a namespace with all their stats.
+pub(crate) struct QueuePager<'a> {
     scope: &'a Scope,
     from: Option<PartitionId>,
 }
 
-impl QueuePieces<'_> {
-    pub async fn next(&mut self) -> Result<Option<Vec<QueueFigures>>> {
+impl QueuePager<'_> {
+    pub async fn next(&mut self) -> Result<Option<Vec<QueueStats>>> {
         let Some(from) = self.from else { return Ok(None) };
-        let piece = self.scope.survey(Survey::Queues { from }).await?;
-        self.from = piece.next;
-        Ok(Some(piece.queues))
+        let page = self.scope.describe_queues(QueueQuery::Queues { from }).await?;
+        self.from = page.next;
+        Ok(Some(page.queues))
     }
 }
 
 /// Walks the visible named exchanges of a namespace.
-pub(super) struct ExchangePieces<'a> {
+pub(super) struct ExchangePager<'a> {
     scope: &'a Scope,
     behind: Option<Arc<str>>,
 }
 
-impl ExchangePieces<'_> {
-    pub async fn next(&mut self) -> Result<Option<Vec<Arc<RoutedTopic>>>> {
-        let exchanges = self.scope.survey(Survey::Topics { behind: self.behind.clone() }).await?.topics;
+impl ExchangePager<'_> {
+    pub async fn next(&mut self) -> Result<Option<Vec<Arc<Exchange>>>> {
+        let exchanges = self.scope.describe_queues(QueueQuery::Topics { behind: self.behind.clone() }).await?.topics;
         let Some(last) = exchanges.last() else { return Ok(None) };
         self.behind = Some(last.name.clone());
         Ok(Some(exchanges))

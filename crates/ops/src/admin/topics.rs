@@ -190,19 +190,19 @@ impl Admin {
         let from = after.map_or(0, |after| after as usize + 1);
         let until = topic.partitions.len().min(from.saturating_add(limit.max(1)));
         let placements = topic.partitions.get(from..until).unwrap_or_default();
-        let figures = describe(&scope, placements).await?;
+        let stats = describe(&scope, placements).await?;
         let catalog = scope.catalog();
-        let partitions = (from..).zip(placements).zip(figures).filter_map(|((number, placement), figures)| {
-            figures.map(|figures| PartitionShape {
+        let partitions = (from..).zip(placements).zip(stats).filter_map(|((number, placement), stats)| {
+            stats.map(|stats| PartitionShape {
                 partition: number as u32,
                 shard: placement.shard.0,
                 leader_epoch: catalog.leader_epoch(placement).0,
-                start_offset: figures.start.0,
-                end_offset: figures.high.0,
+                start_offset: stats.start.0,
+                end_offset: stats.high.0,
                 gaps: catalog.gaps_at(&topic, number as u32).0.into_iter().map(|gap| [gap.start, gap.end]).collect(),
-                stored_bytes: figures.stored_bytes,
-                pinned_bytes: figures.pinned_bytes,
-                dropped: by_reason(figures.drops.as_deref()),
+                stored_bytes: stats.stored_bytes,
+                pinned_bytes: stats.pinned_bytes,
+                dropped: by_reason(stats.drops.as_deref()),
             })
         });
         let rule = Check::of_topic(&topic.name, &topic.settings.stored).and_then(|check| check.values.clone());
@@ -290,7 +290,7 @@ async fn settings_after(
     // Unchecked: this only reads the broker's defaults, and the kernel checks the change itself.
     let system = scope.acting_as(Principal::System);
     let settings = scope.host.log_dialect().topic_settings(&system, current, &changes).await?;
-    // A cell of the previous version would store the pool without checking a right.
+    // A home shard of the previous version would store the pool without checking a right.
     let pool = pools::named_in(&settings.stored);
     if pool.is_some() && pool != current.and_then(|before| pools::named_in(&before.stored)) {
         scope.host.catalog().format().require(Format::V4, pools::POOL).map_err(AdminError::conflict)?;
@@ -301,7 +301,7 @@ async fn settings_after(
 
 /// The counts of the reasons that have occurred.
 pub(super) fn by_reason(drops: Option<&Drops>) -> BTreeMap<String, u64> {
-    drops.into_iter().flat_map(Drops::iter).map(|(reason, count)| (reason.word().to_owned(), count)).collect()
+    drops.into_iter().flat_map(Drops::iter).map(|(reason, count)| (reason.as_str().to_owned(), count)).collect()
 }
 
 pub(super) fn find(scope: &Scope, name: &str) -> Result<Arc<Topic>> {
@@ -328,24 +328,24 @@ pub(super) fn alter_command(topic: &Topic, settings: TopicSettings, partition_co
     })
 }
 
-/// Returns the figures of each partition, or `None` for a partition that is being created or deleted.
+/// Returns the stats of each partition, or `None` for a partition that is being created or deleted.
 pub(crate) async fn describe(scope: &Scope, placements: &[Placement]) -> Result<Vec<Option<Described>>> {
     let command = |partition| Command::Describe(Describe { partition, producers_max: 0 });
     let commands = placements.iter().map(|placement| (placement.shard, command(placement.partition))).collect();
-    let figures = |reply| match reply {
+    let stats = |reply| match reply {
         Reply::Described(described) => Ok(described.ok()),
         _ => Err(AdminError::wrong_reply()),
     };
-    scope.ask_shards(commands).await?.into_iter().map(figures).collect()
+    scope.ask_shards(commands).await?.into_iter().map(stats).collect()
 }
 
 /// Returns one summary for each topic.
 pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Vec<TopicSummary>> {
     let placements: Vec<Placement> = topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
-    let mut figures = describe(scope, &placements).await?.into_iter();
+    let mut stats = describe(scope, &placements).await?.into_iter();
     let catalog = scope.catalog();
     let summary = |topic: &Arc<Topic>| {
-        let own: Vec<Option<Described>> = figures.by_ref().take(topic.partitions.len()).collect();
+        let own: Vec<Option<Described>> = stats.by_ref().take(topic.partitions.len()).collect();
         let count = |(index, it): (u32, &Option<Described>)| {
             it.as_ref().map_or(0, |it| catalog.gaps_at(topic, index).count_in(it.start.0..it.high.0))
         };
@@ -360,8 +360,8 @@ pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Ve
             partition_count: topic.partitions.len() as u32,
             ack: TopicAck::of(topic),
             records,
-            stored_bytes: own.iter().map(|figures| figures.stored_bytes).sum(),
-            pinned_bytes: own.iter().map(|figures| figures.pinned_bytes).sum(),
+            stored_bytes: own.iter().map(|stats| stats.stored_bytes).sum(),
+            pinned_bytes: own.iter().map(|stats| stats.pinned_bytes).sum(),
         }
     };
     Ok(topics.iter().map(summary).collect())

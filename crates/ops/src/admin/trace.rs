@@ -11,7 +11,7 @@ use super::{Admin, AdminError, Result, Right, Scope, queues, registry, topics};
 use kernel::api::system;
 use kernel::auth::{Action, Principal, Resource};
 use kernel::telemetry::trace::Target;
-use model::{HolderId, NamespaceId, PartitionId};
+use model::{ConnectionId, NamespaceId, PartitionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
@@ -33,8 +33,8 @@ pub fn object_key(namespace: NamespaceId, partition: PartitionId, name: &str) ->
 }
 
 /// A further key of the spans of a traced connection.
-pub fn connection_key(holder: HolderId) -> String {
-    format!("connection:{holder}")
+pub fn connection_key(connection: ConnectionId) -> String {
+    format!("connection:{connection}")
 }
 
 /// The stored form of what one client did to one partition or queue within a second.
@@ -176,7 +176,7 @@ impl Admin {
             }
             Traced::Connection(id) => {
                 self.require(Right::Administer)?;
-                (None, connection_key(HolderId(id)), Some((None, Target::Connection(HolderId(id)))))
+                (None, connection_key(ConnectionId(id)), Some((None, Target::Connection(ConnectionId(id)))))
             }
         };
         self.host.store_trace().await;
@@ -219,7 +219,7 @@ impl Admin {
     pub async fn start_trace(&self, subject: Traced<'_>, new: NewTrace) -> Result<RunningTrace> {
         let (namespace, target) = self.target(subject).await?;
         let namespace = match (namespace, &target) {
-            (None, Target::Connection(holder)) => self.connection(holder.0).await?.namespace,
+            (None, Target::Connection(connection)) => self.connection(connection.0).await?.namespace,
             (namespace, _) => namespace.unwrap_or_default().to_owned(),
         };
         let duration_ms @ 1..=DURATION_MS_MAX = new.duration_ms.unwrap_or(DURATION_MS_DEFAULT) else {
@@ -253,7 +253,9 @@ impl Admin {
                 readable_queue(&self.enter(namespace)?, name).await?;
                 Ok((Some(namespace), Target::Queue(name.into())))
             }
-            Traced::Connection(id) => self.require(Right::Administer).map(|_| (None, Target::Connection(HolderId(id)))),
+            Traced::Connection(id) => {
+                self.require(Right::Administer).map(|_| (None, Target::Connection(ConnectionId(id))))
+            }
         }
     }
 
@@ -361,20 +363,20 @@ async fn readable_queue(scope: &Scope, name: &str) -> Result<PartitionId> {
     if !scope.ctx.may(queue(scope, name), Action::Read) {
         return Err(AdminError::forbidden("the user has no permission to read this queue"));
     }
-    Ok(queues::figures(scope, name).await?.ok_or_else(|| AdminError::not_found("queue", name))?.queue.id)
+    Ok(queues::stats(scope, name).await?.ok_or_else(|| AdminError::not_found("queue", name))?.queue.id)
 }
 
 fn words(target: &Target) -> String {
     match target {
         Target::Queue(name) => format!("queue {name}"),
-        Target::Connection(holder) => format!("connection {holder}"),
+        Target::Connection(connection) => format!("connection {connection}"),
     }
 }
 
 fn row(namespace: &str, target: &Target, until_ms: u64) -> RunningTrace {
     let (queue, connection) = match target {
         Target::Queue(name) => (Some(name.to_string()), None),
-        Target::Connection(holder) => (None, Some(holder.0)),
+        Target::Connection(connection_id) => (None, Some(connection_id.0)),
     };
     RunningTrace { namespace: namespace.to_owned(), queue, connection, until_ms }
 }

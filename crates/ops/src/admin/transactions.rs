@@ -7,8 +7,8 @@
 use super::error::not_now;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope};
-use kernel::api::error::WriterError;
-use kernel::api::transaction::{Answer, Request, Selection, Target, TransactionError, WriterRow};
+use kernel::api::error::TransactionalIdError;
+use kernel::api::transaction::{Answer, Request, Selection, Target, TransactionDescription, TransactionError};
 use kernel::{Command, Reply};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ impl Admin {
                 continue;
             }
             for described in list(scope, Request::List(Selection::Named(own.keys().cloned().collect()))).await? {
-                // The transaction may have ended between the two questions.
+                // The transaction may have ended between the two requests.
                 if let Some(row) = own.get_mut(&described.name).filter(|row| row.since_ms == described.since_ms) {
                     row.partitions = described.partitions;
                 }
@@ -74,11 +74,13 @@ impl Admin {
         let scope = self.enter_audited(namespace)?;
         let Err(error) = ask(&scope, Request::Abort(Target::Name(id.into()))).await? else { return Ok(()) };
         Err(match error {
-            TransactionError::Writer(WriterError::Denied) => {
+            TransactionError::TransactionalId(TransactionalIdError::Denied) => {
                 AdminError::forbidden(format!("the user has no permission to write transactional id {id:?}"))
             }
-            TransactionError::Writer(WriterError::Unknown) => AdminError::not_found("transactional id", id),
-            TransactionError::Writer(_) => AdminError::conflict(format!("{id:?} has no open transaction")),
+            TransactionError::TransactionalId(TransactionalIdError::Unknown) => {
+                AdminError::not_found("transactional id", id)
+            }
+            TransactionError::TransactionalId(_) => AdminError::conflict(format!("{id:?} has no open transaction")),
             TransactionError::Unconfirmed => {
                 AdminError::unavailable("the transaction is aborted, but a shard with its partitions does not answer")
             }
@@ -100,7 +102,7 @@ pub(super) async fn purge(scope: &Scope) -> Result<()> {
     Ok(())
 }
 
-async fn list(scope: &Scope, request: Request) -> Result<Vec<WriterRow>> {
+async fn list(scope: &Scope, request: Request) -> Result<Vec<TransactionDescription>> {
     match ask(scope, request).await? {
         Ok(Answer::Listed(rows)) => Ok(rows),
         Ok(Answer::Done(_)) => Err(AdminError::wrong_reply()),
@@ -109,7 +111,7 @@ async fn list(scope: &Scope, request: Request) -> Result<Vec<WriterRow>> {
     }
 }
 
-fn transaction(scope: &Scope, row: WriterRow, now_ms: u64) -> Transaction {
+fn transaction(scope: &Scope, row: TransactionDescription, now_ms: u64) -> Transaction {
     let catalog = scope.catalog();
     let mut topics = BTreeMap::<String, Vec<u32>>::new();
     for (topic, index) in row.partitions {

@@ -4,7 +4,7 @@
 //! Owns: the shapes and the rights of these operations. Must not know: where the format is stored.
 
 pub use super::node_state::NodeVersions;
-use super::peer_requests::Question;
+use super::peer_requests::PeerRequest;
 use super::{Admin, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub enum UpgradeWord {
 #[derive(Serialize, Deserialize)]
 pub(super) struct RefreshFormat;
 
-impl Question for RefreshFormat {
+impl PeerRequest for RefreshFormat {
     const NAME: &'static str = "refresh-format";
     type Answer = ();
 

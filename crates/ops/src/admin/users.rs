@@ -10,7 +10,7 @@ use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
 use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::entries::{Account, FactKey};
+use kernel::auth::entries::{AuthEntryKey, UserDefinition};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub enum Secret {
     Credentials(Vec<Arc<str>>),
 }
 
-fn row(access: &Access, name: &str, account: &Account) -> User {
+fn row(access: &Access, name: &str, account: &UserDefinition) -> User {
     let tags = account.tags.iter().map(ToString::to_string).collect();
     let keys = account.credentials.iter().filter_map(|key| users::key_name(key)).map(str::to_owned).collect();
     let namespace = account.settings.get(NAMESPACE_SETTING).map(ToString::to_string);
@@ -67,7 +67,7 @@ impl Admin {
     pub fn whoami(&self) -> Result<User> {
         let name = self.require(Right::Manage)?;
         let account = match self.is_operator() {
-            true => Arc::new(Account { tags: vec![ADMINISTRATOR.into()], ..Account::default() }),
+            true => Arc::new(UserDefinition { tags: vec![ADMINISTRATOR.into()], ..UserDefinition::default() }),
             false => self.account(name)?,
         };
         Ok(row(&self.host.catalog().access, name, &account))
@@ -128,7 +128,7 @@ impl Admin {
             Some(Secret::Credentials(credentials)) => Some(credentials),
             None => None,
         };
-        let edit = |account: &mut Option<Account>| {
+        let edit = |account: &mut Option<UserDefinition>| {
             let created = account.is_none();
             let account = account.get_or_insert_default();
             if let Some(credentials) = &credentials {
@@ -142,18 +142,19 @@ impl Admin {
             }
             Ok(Saved { created })
         };
-        registry::update(self, FactKey::User(name.into()), edit).await
+        registry::update(self, AuthEntryKey::User(name.into()), edit).await
     }
 
     /// Deletes a user together with the user's permissions.
     pub async fn delete_user(&self, name: &str) -> Result<()> {
         self.require(Right::Administer)?;
-        let edit = |account: &mut Option<Account>| account.take().ok_or_else(|| AdminError::not_found("user", name));
-        registry::update(self, FactKey::User(name.into()), edit).await?;
+        let edit =
+            |account: &mut Option<UserDefinition>| account.take().ok_or_else(|| AdminError::not_found("user", name));
+        registry::update(self, AuthEntryKey::User(name.into()), edit).await?;
         self.forget_limits(Limited::User(name)).await
     }
 
-    pub(super) fn account(&self, name: &str) -> Result<Arc<Account>> {
+    pub(super) fn account(&self, name: &str) -> Result<Arc<UserDefinition>> {
         self.host.catalog().access.user(name).cloned().ok_or_else(|| AdminError::not_found("user", name))
     }
 }

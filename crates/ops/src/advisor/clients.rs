@@ -4,7 +4,7 @@
 use super::{Code, Finding, Object, ObjectKind, Severity, command};
 use crate::admin::connections::Connection;
 use crate::admin::limits::DEFAULT_NAME;
-use crate::metrics::departures::Manner;
+use crate::metrics::departures::DepartureMode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,14 +22,15 @@ pub struct Departed {
     pub namespace: String,
     pub protocol: String,
     pub user: Option<String>,
-    pub manner: Manner,
+    #[serde(rename = "manner")]
+    pub mode: DepartureMode,
 }
 
 /// The connections of one client that share a habit: the first of them, their number, and the sum of their amounts.
 type Sharers<'a> = (&'a Connection, u64, u64);
 
 /// Finds the habits of open connections. Connections with one name, user and address share a finding.
-pub fn habits(connections: &[Connection], now_ms: u64) -> impl Iterator<Item = Finding> {
+pub fn client_stats(connections: &[Connection], now_ms: u64) -> impl Iterator<Item = Finding> {
     let mut clients: BTreeMap<_, Sharers<'_>> = BTreeMap::new();
     for it in connections {
         for (code, amount) in amounts(it, now_ms).into_iter().filter_map(|(code, amount)| Some((code, amount?))) {
@@ -43,16 +44,16 @@ pub fn habits(connections: &[Connection], now_ms: u64) -> impl Iterator<Item = F
 
 /// The amount of each habit that the connection has.
 fn amounts(connection: &Connection, now_ms: u64) -> [(Code, Option<u64>); 4] {
-    let habits = &connection.habits;
+    let client_stats = &connection.client_stats;
     let age_ms = now_ms.saturating_sub(connection.connected_at_ms).max(AGE_MS_MIN);
-    let batches_per_s = habits.batches * 1_000 / age_ms;
-    let polls_per_s = habits.polls * 1_000 / age_ms;
-    let is_tiny = batches_per_s > TINY_BATCHES_PER_S_MAX && habits.records < 2 * habits.batches;
+    let batches_per_s = client_stats.batches * 1_000 / age_ms;
+    let polls_per_s = client_stats.polls * 1_000 / age_ms;
+    let is_tiny = batches_per_s > TINY_BATCHES_PER_S_MAX && client_stats.records < 2 * client_stats.batches;
     [
-        (Code::NoAcks, (habits.acks == Some(0) && habits.records > 0).then_some(habits.records)),
+        (Code::NoAcks, (client_stats.acks == Some(0) && client_stats.records > 0).then_some(client_stats.records)),
         (Code::TinyBatches, is_tiny.then_some(batches_per_s)),
-        (Code::UnlimitedPrefetch, (habits.unlimited_consumers > 0).then_some(habits.unlimited_consumers)),
-        (Code::Polling, (habits.polls > POLLS_MAX && polls_per_s >= POLLS_PER_S_MAX).then_some(polls_per_s)),
+        (Code::UnlimitedPrefetch, (client_stats.unlimited_consumers > 0).then_some(client_stats.unlimited_consumers)),
+        (Code::Polling, (client_stats.polls > POLLS_MAX && polls_per_s >= POLLS_PER_S_MAX).then_some(polls_per_s)),
     ]
 }
 
@@ -67,8 +68,8 @@ fn habit(code: Code, (first, count, amount): Sharers<'_>) -> Finding {
     let user = ("user", first.user.as_deref());
     let list =
         command::line("connection list", &[("protocol", Some(&first.protocol)), user, command::vhost(&object)], &[]);
-    let finding = |severity, figure, evidence| {
-        Finding::new(code, severity, object, &[(figure, amount), ("connections", count)], evidence)
+    let finding = |severity, stat, evidence| {
+        Finding::new(code, severity, object, &[(stat, amount), ("connections", count)], evidence)
     };
     match code {
         Code::NoAcks => {
@@ -109,37 +110,36 @@ fn habit(code: Code, (first, count, amount): Sharers<'_>) -> Finding {
 
 /// Finds a client whose connections end in the same bad manner `count` times within 10 minutes.
 pub fn departures(departed: &Departed, count: u64) -> Option<Finding> {
-    let Departed { namespace, protocol, user, manner } = departed;
+    let Departed { namespace, protocol, user, mode } = departed;
     let object = |kind, client: &str| Object {
         protocol: Some(protocol.clone()),
         user: user.clone(),
         ..Object::within(kind, namespace, client)
     };
-    match manner {
-        Manner::Brief { address } if count > BRIEF_CONNECTIONS_MAX => {
+    match mode {
+        DepartureMode::Brief { address } if count > BRIEF_CONNECTIONS_MAX => {
             let address = address.to_string();
             let evidence = format!("Within 10 minutes, {count} connections published one or two messages and ended.");
             let remedy = "Keep one connection open. Until then, a quota on new connections protects the broker.";
             let command = command::line("quota set", &[("address", Some(&address))], &["connections_per_s=10"]);
             let code = Code::ConnectionPerMessage;
-            let figures = [("connections", count)];
+            let stats = [("connections", count)];
             Some(
-                Finding::new(code, Severity::Warning, object(ObjectKind::Client, &address), &figures, evidence)
+                Finding::new(code, Severity::Warning, object(ObjectKind::Client, &address), &stats, evidence)
                     .mended(remedy, command),
             )
         }
-        Manner::Displaced { client_id } if count > DISPLACEMENTS_MAX => {
+        DepartureMode::Displaced { client_id } if count > DISPLACEMENTS_MAX => {
             let evidence =
                 format!("Within 10 minutes, a new connection with this id pushed out another {count} times.");
             let remedy = "Give each client an id of its own. The command shows the address that holds the session now.";
             let object = object(ObjectKind::Session, client_id);
             let command = command::on(&object, &format!("{protocol} session describe"), client_id, &[]);
-            let figures = [("take_overs", count)];
+            let stats = [("take_overs", count)];
             Some(
-                Finding::new(Code::SharedClientId, Severity::Warning, object, &figures, evidence)
-                    .mended(remedy, command),
+                Finding::new(Code::SharedClientId, Severity::Warning, object, &stats, evidence).mended(remedy, command),
             )
         }
-        Manner::Brief { .. } | Manner::Displaced { .. } => None,
+        DepartureMode::Brief { .. } | DepartureMode::Displaced { .. } => None,
     }
 }

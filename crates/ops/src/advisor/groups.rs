@@ -30,7 +30,7 @@ pub fn lag_near_retention(group: &Object, partitions: &[Unread]) -> Option<Findi
     let is_near = |(it, max): &(&Unread, u64)| {
         it.bytes > 0 && u128::from(it.bytes) * 100 >= u128::from(*max) * u128::from(RETENTION_PERCENT_MAX)
     };
-    let (worst, figures, setting, evidence) = match by_age.max_by_key(|(it, _)| it.old_records) {
+    let (worst, stats, setting, evidence) = match by_age.max_by_key(|(it, _)| it.old_records) {
         Some((it, ms)) => {
             let number = it.partition;
             let count = it.old_records;
@@ -48,12 +48,12 @@ pub fn lag_near_retention(group: &Object, partitions: &[Unread]) -> Option<Findi
             (it, [("unread_bytes", it.bytes), ("retention_bytes", max)], "retention.bytes", evidence)
         }
     };
-    let doubled = format!("{setting}={}", figures[1].1.saturating_mul(2).min(i64::MAX as u64));
+    let doubled = format!("{setting}={}", stats[1].1.saturating_mul(2).min(i64::MAX as u64));
     let command = command::on(group, "topic alter", &worst.topic, &[("config", Some(&doubled))]);
     let object = Object { topic: Some(worst.topic.clone()), ..group.clone() };
-    let figures = [figures[0], figures[1], ("partition", worst.partition.into())];
+    let stats = [stats[0], stats[1], ("partition", worst.partition.into())];
     let remedy = "Double the retention to gain time, and then start or add consumers. Delete an abandoned group.";
-    Some(Finding::new(Code::LagNearRetention, Severity::Serious, object, &figures, evidence).mended(remedy, command))
+    Some(Finding::new(Code::LagNearRetention, Severity::Serious, object, &stats, evidence).mended(remedy, command))
 }
 
 /// Finds a group with more members than partitions. `largest` is the group's largest topic, with its partitions.
@@ -66,9 +66,9 @@ pub fn idle_members(group: &Object, members: u64, partitions: u64, largest: (&st
     let wanted = (topic_partitions + idle).to_string();
     let command = command::on(group, "topic alter", topic, &[("partitions", Some(&wanted))]);
     let object = Object { topic: Some(topic.to_owned()), ..group.clone() };
-    let figures = [("idle_members", idle), ("members", members), ("partitions", partitions)];
+    let stats = [("idle_members", idle), ("members", members), ("partitions", partitions)];
     let remedy = "Stop the spare members, or add partitions. Keys may change their partition.";
-    Some(Finding::new(Code::IdleMembers, Severity::Notice, object, &figures, evidence).mended(remedy, command))
+    Some(Finding::new(Code::IdleMembers, Severity::Notice, object, &stats, evidence).mended(remedy, command))
 }
 
 /// Finds a group with more `rebalances` in the last 10 minutes than a rolling restart of its members explains.
@@ -77,9 +77,9 @@ pub fn repeated_rebalances(group: &Object, members: u64, rebalances: u64) -> Opt
         return None;
     }
     let evidence = format!("The group has rebalanced {rebalances} times within 10 minutes. Members now: {members}.");
-    let figures = [("rebalances", rebalances), ("members", members)];
+    let stats = [("rebalances", rebalances), ("members", members)];
     let remedy = "A member crashes, or works too long between two polls. The command shows the members.";
-    let finding = Finding::new(Code::RepeatedRebalances, Severity::Warning, group.clone(), &figures, evidence);
+    let finding = Finding::new(Code::RepeatedRebalances, Severity::Warning, group.clone(), &stats, evidence);
     let change = "group.instance.id=NAME max.poll.interval.ms=600000";
     Some(finding.mended(remedy, command::on_group(group, "group describe")).changing(change))
 }

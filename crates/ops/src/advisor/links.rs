@@ -9,7 +9,7 @@ use crate::text::counted;
 const LAG_S_MAX: u64 = 60;
 
 /// Finds a link whose target is not a current and complete copy of its source.
-pub fn link_trouble(link: &Link) -> Option<Finding> {
+pub fn link_problem(link: &Link) -> Option<Finding> {
     let lag_s = link.lag_ms.unwrap_or(0) / 1000;
     let is_split = link.state == LinkState::Split;
     let (severity, evidence, remedy) = match link.state {
@@ -37,13 +37,13 @@ pub fn link_trouble(link: &Link) -> Option<Finding> {
     };
     let object = Object::within(ObjectKind::Link, &link.namespace, &link.name);
     let line = command::on(&object, "link status", &link.name, &[]);
-    let figures = [
+    let stats = [
         ("lag_s", lag_s),
         ("missed_records", link.missed_records),
         ("broken_s", if link.state == LinkState::Broken { (link.state_ms / 1000).max(1) } else { 0 }),
         ("homes", 1 + u64::from(is_split)),
     ];
-    Some(Finding::new(Code::LinkTrouble, severity, object, &figures, evidence).mended(remedy, line))
+    Some(Finding::new(Code::LinkProblem, severity, object, &stats, evidence).mended(remedy, line))
 }
 
 pub fn plaintext_link(link: &Link) -> Option<Finding> {

@@ -33,10 +33,10 @@ pub fn node_skew(nodes: &[NodeLoad]) -> Option<Finding> {
     // A gain under a twentieth is within the noise of the rates.
     let (_, shard) = moves.min().filter(|(new_peak, _)| new_peak * 20 <= peak * 19)?;
     let evidence = format!("The node carries {}/s, and the mean of all nodes is {}/s.", bytes(peak), bytes(mean));
-    let figures = [("bytes_per_s", peak), ("mean_bytes_per_s", mean)];
+    let stats = [("bytes_per_s", peak), ("mean_bytes_per_s", mean)];
     let command = command::line("shard move", &[("to", Some(&idlest.id.to_string()))], &[&shard.to_string()]);
     let object = Object::global(ObjectKind::Node, busiest.id);
-    let finding = Finding::new(Code::NodeSkew, Severity::Warning, object, &figures, evidence);
+    let finding = Finding::new(Code::NodeSkew, Severity::Warning, object, &stats, evidence);
     Some(finding.mended("Move a shard to the idlest node.", command))
 }
 
@@ -54,12 +54,12 @@ pub fn partition_skew(namespace: &str, topic: &str, bytes_per_s: u64, new_record
     let percent = most * 100 / all;
     let shown = bytes(rate);
     let evidence = format!("Partition {partition} of {count} gets {percent} % of the records, about {shown}/s.");
-    let figures =
+    let stats =
         [("bytes_per_s", rate), ("partition", partition as u64), ("partitions", count), ("share_percent", percent)];
     let object = Object::within(ObjectKind::Topic, namespace, topic);
     let command = doubling(&object, count);
     let remedy = "Give the records more distinct keys. More partitions help only if several busy keys share this one.";
-    Some(Finding::new(Code::PartitionSkew, Severity::Warning, object, &figures, evidence).mended(remedy, command))
+    Some(Finding::new(Code::PartitionSkew, Severity::Warning, object, &stats, evidence).mended(remedy, command))
 }
 
 /// Finds the largest partition of a topic, if that partition holds 100 GiB.
@@ -71,9 +71,9 @@ pub fn oversize_partition(namespace: &str, topic: &str, stored_bytes: &[u64]) ->
     let evidence = format!("Partition {partition} holds {}, which one consumer must read alone.", bytes(most));
     let object = Object::within(ObjectKind::Topic, namespace, topic);
     let command = doubling(&object, stored_bytes.len() as u64);
-    let figures = [("stored_bytes", most), ("partition", partition as u64)];
+    let stats = [("stored_bytes", most), ("partition", partition as u64)];
     let remedy = "Spread new records over more partitions, or shorten the retention. Keys may change their partition.";
-    Some(Finding::new(Code::OversizePartition, Severity::Warning, object, &figures, evidence).mended(remedy, command))
+    Some(Finding::new(Code::OversizePartition, Severity::Warning, object, &stats, evidence).mended(remedy, command))
 }
 
 fn doubling(topic: &Object, partition_count: u64) -> String {

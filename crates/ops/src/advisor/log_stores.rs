@@ -22,7 +22,7 @@ pub fn weak_log(node: &NodeLogStores) -> Option<Finding> {
         ),
     };
     let object = Object::global(ObjectKind::Storage, "bucket");
-    let figures = [("failing", failing), ("stores", all)];
-    let finding = Finding::new(Code::WeakLog, severity, object, &figures, evidence);
+    let stats = [("failing", failing), ("stores", all)];
+    let finding = Finding::new(Code::WeakLog, severity, object, &stats, evidence);
     Some(finding.mended(remedy, command::line("log-store status", &[], &[])))
 }

@@ -55,7 +55,8 @@ pub struct Finding {
     /// The measurement, in English.
     pub evidence: String,
     /// The numbers of the evidence. Each name ends with its unit.
-    pub figures: BTreeMap<String, u64>,
+    #[serde(rename = "figures")]
+    pub stats: BTreeMap<String, u64>,
     /// The cure, in English.
     pub remedy: String,
     /// The change in the client or in the settings file, if no command can make the change.
@@ -76,7 +77,8 @@ pub enum Code {
     /// A listener on a public address serves without TLS.
     PlaintextListener,
     /// A link is broken, far behind or overtaken by retention, or both of its sites are home.
-    LinkTrouble,
+    #[serde(rename = "link_trouble")]
+    LinkProblem,
     /// This site has records that the home site lacks.
     Orphans,
     /// A link leaves the machine without TLS.
@@ -223,11 +225,11 @@ impl Object {
 
 impl Finding {
     /// The first figure orders the findings of the code.
-    fn new(code: Code, severity: Severity, object: Object, figures: &[(&str, u64)], evidence: String) -> Finding {
-        let weight = figures.first().map_or(0, |(_, value)| *value);
-        let figures = figures.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+    fn new(code: Code, severity: Severity, object: Object, stats: &[(&str, u64)], evidence: String) -> Finding {
+        let weight = stats.first().map_or(0, |(_, value)| *value);
+        let stats = stats.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
         let (remedy, command) = Default::default();
-        Finding { code, severity, object, evidence, figures, remedy, change: None, command, weight }
+        Finding { code, severity, object, evidence, stats, remedy, change: None, command, weight }
     }
 
     fn mended(self, remedy: &str, command: String) -> Finding {

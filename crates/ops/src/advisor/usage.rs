@@ -24,7 +24,7 @@ pub fn unused(usage: Usage, unused_ms_min: u64) -> Option<Finding> {
         return None;
     }
     let time = span(unused_ms_min);
-    let (code, figure, evidence, command) = match object.kind {
+    let (code, stat, evidence, command) = match object.kind {
         ObjectKind::Topic => {
             let size = crate::text::bytes(contents);
             let evidence = format!("Nobody has written or read a record for {time}. The topic holds {size}.");
@@ -41,8 +41,7 @@ pub fn unused(usage: Usage, unused_ms_min: u64) -> Option<Finding> {
         }
         _ => return None,
     };
-    let figures: Vec<_> =
-        figure.map(|name| (name, contents)).into_iter().chain([("unused_ms", unused_ms_min)]).collect();
+    let stats: Vec<_> = stat.map(|name| (name, contents)).into_iter().chain([("unused_ms", unused_ms_min)]).collect();
     let remedy = "If no application needs it, delete it. The command asks first.";
-    Some(Finding::new(code, Severity::Notice, object, &figures, evidence).mended(remedy, command))
+    Some(Finding::new(code, Severity::Notice, object, &stats, evidence).mended(remedy, command))
 }

@@ -3,7 +3,7 @@
 //!
 //! Owns: the shape and the sentence. Must not know: who reads the alert.
 
-use super::machine::{Duty, ObjectKind, State};
+use super::machine::{Assignment, ObjectKind, State};
 use super::rules::{AlertSeries, AlertSeverity};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl Alert {
             namespace: given(&state.object.namespace),
             name: state.object.name.clone(),
             protocol: given(&state.object.protocol),
-            node: if let Duty::Node(id) = state.duty { Some(id) } else { None },
+            node: if let Assignment::Node(id) = state.assignment { Some(id) } else { None },
             series: state.series,
             value: state.value,
             threshold: state.threshold,
@@ -88,14 +88,14 @@ impl State {
         use AlertSeries::*;
         let object = &self.object;
         let value = (self.value * 10.0).round() / 10.0;
-        let subject = match (object.kind, object.namespace.as_str(), self.duty) {
-            (ObjectKind::Node | ObjectKind::Shard, ..) => format!("{} {}", object.kind.word(), object.name),
+        let subject = match (object.kind, object.namespace.as_str(), self.assignment) {
+            (ObjectKind::Node | ObjectKind::Shard, ..) => format!("{} {}", object.kind.as_str(), object.name),
             (ObjectKind::Site, ..) => format!("vhost {:?}", object.name),
-            (kind, _, Duty::Node(node)) => format!("{} {:?} on node {node}", kind.word(), object.name),
-            (kind, "/", _) => format!("{} {:?}", kind.word(), object.name),
-            (kind, namespace, _) => format!("{} {:?} in {namespace:?}", kind.word(), object.name),
+            (kind, _, Assignment::Node(node)) => format!("{} {:?} on node {node}", kind.as_str(), object.name),
+            (kind, "/", _) => format!("{} {:?}", kind.as_str(), object.name),
+            (kind, namespace, _) => format!("{} {:?} in {namespace:?}", kind.as_str(), object.name),
         };
-        let fact = match self.series {
+        let detail = match self.series {
             Lag => format!("has a lag of {value}"),
             LagSeconds => format!("is {value} s behind"),
             Members => format!("has a member count of {value}"),
@@ -127,6 +127,6 @@ impl State {
             CertificateDaysLeft => format!("has a certificate with {value} days left"),
             ShardZeroUnreachable => "cannot reach shard 0".to_owned(),
         };
-        format!("{subject} {fact}")
+        format!("{subject} {detail}")
     }
 }

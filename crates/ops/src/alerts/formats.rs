@@ -62,7 +62,7 @@ pub(super) struct Sender<'a> {
 impl ChannelKind {
     pub const WORDS: &'static [&'static str] = &["webhook", "slack", "dingtalk", "feishu", "heartbeat"];
 
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         ChannelKind::WORDS[self as usize]
     }
 }
@@ -150,7 +150,7 @@ fn event(notice: &Notice, sender: &Sender<'_>) -> Value {
 /// The console's page of an alert's object.
 fn page(state: &State) -> String {
     let object = &state.object;
-    let named = || format!("/console/{}?name={}", object.kind.word(), encoded(&object.name));
+    let named = || format!("/console/{}?name={}", object.kind.as_str(), encoded(&object.name));
     let namespace = encoded(&object.namespace);
     match object.kind {
         _ if object.is_cut => "/console/alerts".to_owned(),
@@ -190,7 +190,7 @@ fn text(notice: &Notice, sender: &Sender<'_>) -> String {
         count => format!("Polylog {cluster_id}: {} firing, {resolved} resolved", count - resolved),
     }];
     for state in notice.alerts.iter().take(LINES_MAX) {
-        let word = if state.resolved_ms.is_some() { "resolved" } else { state.severity.word() };
+        let word = if state.resolved_ms.is_some() { "resolved" } else { state.severity.as_str() };
         let sentence = defused(&state.sentence());
         lines.push(format!("[{word}] {}: {sentence}", state.rule));
     }

@@ -30,7 +30,7 @@ const RESOLUTION_MS_MAX: u64 = 3_600_000;
 /// The part of the rules that one watch evaluates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Duty {
+pub enum Assignment {
     /// Groups, topics, queues, shards and lost nodes.
     Cluster,
     /// The node's own faults.
@@ -104,7 +104,8 @@ pub(super) enum Sight {
 /// A firing or resolved alert. This is also the stored form.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    pub duty: Duty,
+    #[serde(rename = "duty")]
+    pub assignment: Assignment,
     pub rule: String,
     pub object: Object,
     pub series: AlertSeries,
@@ -127,9 +128,9 @@ pub struct Notice {
     pub alerts: Vec<State>,
 }
 
-/// The fate of an attempt to notify.
+/// The outcome of an attempt to notify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum NotifyOutcome {
     Delivered,
     Failed,
     Dropped,
@@ -153,7 +154,7 @@ struct Delivery {
 }
 
 pub(super) struct Machine {
-    duty: Duty,
+    assignment: Assignment,
     now_ms: u64,
     rules: Vec<AlertRule>,
     pending: BTreeMap<Key, Pending>,
@@ -170,7 +171,7 @@ pub(super) struct Machine {
 }
 
 impl ObjectKind {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             ObjectKind::Group => "group",
             ObjectKind::Topic => "topic",
@@ -213,7 +214,7 @@ impl Object {
 impl State {
     /// The same rule and object always have the same id.
     pub fn id(&self) -> String {
-        digest(&(self.duty, self.key()))
+        digest(&(self.assignment, self.key()))
     }
 
     fn key(&self) -> Key {
@@ -226,11 +227,11 @@ impl State {
 }
 
 impl Machine {
-    /// Continues the stored alerts of `duty`. Pending alerts start their durations again.
-    pub fn new(duty: Duty, stored: impl IntoIterator<Item = State>) -> Machine {
-        let own = stored.into_iter().filter(|state| state.duty == duty);
+    /// Continues the stored alerts of `assignment`. Pending alerts start their durations again.
+    pub fn new(assignment: Assignment, stored: impl IntoIterator<Item = State>) -> Machine {
+        let own = stored.into_iter().filter(|state| state.assignment == assignment);
         Machine {
-            duty,
+            assignment,
             now_ms: 0,
             rules: Vec::new(),
             pending: BTreeMap::new(),
@@ -249,7 +250,7 @@ impl Machine {
 
     /// Begins a round. [`Machine::observe`] and [`Machine::finish`] follow.
     pub fn begin(&mut self, now_ms: u64, mut rules: Vec<AlertRule>) {
-        rules.retain(|rule| rule.enabled && rule.series.is_local() == (self.duty != Duty::Cluster));
+        rules.retain(|rule| rule.enabled && rule.series.is_local() == (self.assignment != Assignment::Cluster));
         (self.now_ms, self.rules, self.left_out) = (now_ms, rules, 0);
         self.kept.clear();
         self.counts.clear();
@@ -284,7 +285,7 @@ impl Machine {
             self.kept.insert(key);
             return;
         }
-        if !self.pending.contains_key(&key) && !self.make_room(&key) {
+        if !self.pending.contains_key(&key) && !self.free_capacity(&key) {
             self.left_out += 1;
             return;
         }
@@ -300,7 +301,7 @@ impl Machine {
         }
         self.pending.remove(&key);
         let state = State {
-            duty: self.duty,
+            assignment: self.assignment,
             rule: rule.name.clone(),
             object: object.clone(),
             series: rule.series,
@@ -316,7 +317,7 @@ impl Machine {
         self.states.insert(key, state);
     }
 
-    fn make_room(&mut self, (rule, object): &Key) -> bool {
+    fn free_capacity(&mut self, (rule, object): &Key) -> bool {
         let is_crowded = self.pending.len() + self.states.len() >= ALERTS_MAX && !object.namespace.is_empty();
         if is_crowded {
             return false;
@@ -386,15 +387,15 @@ impl Machine {
     }
 
     /// A firing alert is tried for as long as the alert fires. Only an old resolution is given up.
-    pub fn settle(&mut self, channel: &str, notice: &Notice, is_delivered: bool) -> Fate {
-        let mut fate = Fate::Delivered;
+    pub fn settle(&mut self, channel: &str, notice: &Notice, is_delivered: bool) -> NotifyOutcome {
+        let mut outcome = NotifyOutcome::Delivered;
         if is_delivered {
             self.deliveries.remove(channel);
         } else {
             let delivery = self.deliveries.entry(channel.to_owned()).or_default();
             delivery.wait_rounds = (1 << delivery.failure_count) - 1;
             delivery.failure_count = DOUBLINGS_MAX.min(delivery.failure_count + 1);
-            fate = Fate::Failed;
+            outcome = NotifyOutcome::Failed;
         }
         for sent in &notice.alerts {
             let Some(state) = self.states.get_mut(&sent.key()) else { continue };
@@ -403,20 +404,20 @@ impl Machine {
                 (Some(_), true) => _ = state.told.remove(channel),
                 (Some(resolved_ms), false) if self.now_ms >= resolved_ms + RESOLUTION_MS_MAX => {
                     state.told.remove(channel);
-                    fate = Fate::Dropped;
+                    outcome = NotifyOutcome::Dropped;
                 }
                 (_, false) => {}
             }
         }
         self.drop_finished();
-        fate
+        outcome
     }
 
     /// Takes over the stored alerts of forgotten nodes, each only once. No rule of this duty keeps them firing.
     pub fn adopt(&mut self, orphans: BTreeMap<String, State>) {
         // A node that has returned watches its alerts again.
         self.adopted.retain(|id| orphans.contains_key(id));
-        self.states.retain(|_, state| state.duty == self.duty || self.adopted.contains(&state.id()));
+        self.states.retain(|_, state| state.assignment == self.assignment || self.adopted.contains(&state.id()));
         for (id, state) in orphans {
             // Two nodes can have an alert for one user. The second alert waits until the first is gone.
             if !self.states.contains_key(&state.key()) && self.adopted.insert(id) {
@@ -427,7 +428,7 @@ impl Machine {
 
     /// True if this machine decides about the stored alert.
     pub fn owns(&self, state: &State) -> bool {
-        state.duty == self.duty || self.adopted.contains(&state.id())
+        state.assignment == self.assignment || self.adopted.contains(&state.id())
     }
 
     fn drop_finished(&mut self) {

@@ -26,7 +26,7 @@ const FAMILIES: [(AlertSeries, &str, &str); 9] = [
 #[derive(Clone, Debug, Default)]
 pub(super) struct Readings(BTreeMap<AlertSeries, Samples<u64>>);
 
-/// The figures of this node's watches.
+/// The stats of this node's watches.
 #[derive(Clone, Debug, Default)]
 pub struct AlertLevels {
     pub(super) readings: Vec<Readings>,
@@ -34,7 +34,7 @@ pub struct AlertLevels {
     pub(super) firing: Vec<AlertSeverity>,
     pub(super) left_out: u64,
     /// Delivered, failed and dropped notifications.
-    pub(super) fates: [u64; 3],
+    pub(super) outcomes: [u64; 3],
 }
 
 impl Readings {
@@ -50,11 +50,11 @@ impl Readings {
         let labels = match object.kind {
             ObjectKind::Group => vec![vhost, ("group", name), ("protocol", object.protocol.clone())],
             ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Job | ObjectKind::Table => {
-                vec![vhost, ("kind", object.kind.word().into()), ("name", name)]
+                vec![vhost, ("kind", object.kind.as_str().into()), ("name", name)]
             }
             ObjectKind::Trigger | ObjectKind::Webhook | ObjectKind::Link => vec![vhost, ("name", name)],
             ObjectKind::Site => vec![vhost],
-            ObjectKind::User | ObjectKind::Shard => vec![(object.kind.word(), name)],
+            ObjectKind::User | ObjectKind::Shard => vec![(object.kind.as_str(), name)],
             ObjectKind::Node => Vec::new(),
         };
         let samples = self.0.entry(series).or_default();
@@ -81,12 +81,12 @@ impl AlertLevels {
             page.levels(name, Measure::Count, help, samples.cloned().collect())?;
         }
         let firing = [AlertSeverity::Warning, AlertSeverity::Critical]
-            .map(|severity| (severity.word(), self.firing.iter().filter(|other| **other == severity).count() as u64));
+            .map(|severity| (severity.as_str(), self.firing.iter().filter(|other| **other == severity).count() as u64));
         let help = "Firing alerts that this node evaluates";
         page.levels("alerts_firing", Measure::Count, help, labelled("severity", firing))?;
         let help = "Objects beyond a threshold that found no room for an alert";
         page.levels("alerts_left_out", Measure::Count, help, one(self.left_out))?;
-        let fates = labelled("result", ["delivered", "failed", "dropped"].into_iter().zip(self.fates));
-        page.counts("alert_notifications", Measure::Count, "Attempts to notify a channel", fates)
+        let outcomes = labelled("result", ["delivered", "failed", "dropped"].into_iter().zip(self.outcomes));
+        page.counts("alert_notifications", Measure::Count, "Attempts to notify a channel", outcomes)
     }
 }

@@ -4,7 +4,7 @@
 //! Owns: the choice between memory and documents. Must not know: how a round runs.
 
 use super::formats::Post;
-use super::machine::{Duty, State};
+use super::machine::{Assignment, State};
 use super::metrics::{AlertLevels, Readings};
 use super::store::{Channel, Deliveries, Stored};
 use crate::admin::Result;
@@ -44,9 +44,9 @@ pub trait Outlet: Send + Sync {
 /// The memory of this node's watches. The board is ahead of the documents while writes fail.
 #[derive(Default)]
 pub struct Board {
-    pub(super) duties: BTreeMap<Duty, Posted>,
+    pub(super) duties: BTreeMap<Assignment, Posted>,
     pub(super) deliveries: BTreeMap<String, Deliveries>,
-    pub(super) fates: [u64; 3],
+    pub(super) outcomes: [u64; 3],
 }
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ pub(super) struct Posted {
 impl Board {
     /// The firing alerts: from memory for the duties of this node, and from the documents for all other duties.
     pub(crate) fn firing(&self, documents: &Documents) -> Vec<State> {
-        let foreign = State::all(documents).into_values().filter(|state| !self.duties.contains_key(&state.duty));
+        let foreign = State::all(documents).into_values().filter(|state| !self.duties.contains_key(&state.assignment));
         let own = self.duties.values().flat_map(|posted| posted.states.iter().cloned());
         foreign.chain(own).filter(|state| state.resolved_ms.is_none()).collect()
     }
@@ -77,7 +77,7 @@ impl Board {
             readings: self.duties.values().flat_map(|posted| posted.readings.clone()).collect(),
             firing: states.filter(|state| state.resolved_ms.is_none()).map(|state| state.severity).collect(),
             left_out: self.duties.values().map(|posted| posted.left_out).sum(),
-            fates: self.fates,
+            outcomes: self.outcomes,
         }
     }
 

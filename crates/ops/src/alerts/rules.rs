@@ -18,7 +18,7 @@ macro_rules! series {
         impl AlertSeries {
             pub const WORDS: &'static [&'static str] = &[$($word,)+];
 
-            pub fn word(self) -> &'static str {
+            pub fn as_str(self) -> &'static str {
                 match self {
                     $(AlertSeries::$variant => $word,)+
                 }
@@ -158,7 +158,7 @@ pub struct AlertSilence {
 }
 
 impl AlertSeverity {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             AlertSeverity::Warning => "warning",
             AlertSeverity::Critical => "critical",

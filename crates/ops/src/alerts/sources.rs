@@ -13,7 +13,7 @@ use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
 use crate::admin::links::shapes::LinkState;
 use crate::admin::links::{count_orphans, links_of};
-use crate::admin::sql_jobs::Cells;
+use crate::admin::sql_jobs::HomeShards;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
 use kernel::api::browse::Browse;
@@ -39,7 +39,7 @@ pub(super) type Observer<'a> = &'a mut (dyn FnMut(Series, &Object, Value) + Send
 
 /// The facts that only the node itself knows. `None` means that the node has no such part.
 #[derive(Clone, Debug, Default)]
-pub struct NodeFacts {
+pub struct NodeDetails {
     /// The free bytes and the size of the data directory's file system.
     pub disk_bytes: Option<(u64, u64)>,
     pub is_disk_full: bool,
@@ -71,32 +71,32 @@ fn is_served(cluster: &Cluster, id: ShardId) -> bool {
 
 pub(super) fn read_node(
     id: u32,
-    facts: &NodeFacts,
+    details: &NodeDetails,
     cluster: &Cluster,
     (now_ms, disk): (u64, &mut DiskTrend),
     observe: Observer<'_>,
 ) {
     let node = Object::new(ObjectKind::Node, "", &id.to_string());
-    if let Some((free_bytes, all_bytes)) = facts.disk_bytes.filter(|(_, all_bytes)| *all_bytes > 0) {
+    if let Some((free_bytes, all_bytes)) = details.disk_bytes.filter(|(_, all_bytes)| *all_bytes > 0) {
         observe(Series::DiskPercent, &node, Value::Exactly(100.0 - 100.0 * free_bytes as f64 / all_bytes as f64));
         observe(Series::DiskHoursLeft, &node, disk.hours_left(now_ms, free_bytes));
     }
-    observe(Series::DiskFull, &node, flag(facts.is_disk_full));
-    observe(Series::BucketFailing, &node, flag(facts.is_bucket_failing));
-    if let Some(failing) = facts.failing_log_stores {
+    observe(Series::DiskFull, &node, flag(details.is_disk_full));
+    observe(Series::BucketFailing, &node, flag(details.is_bucket_failing));
+    if let Some(failing) = details.failing_log_stores {
         observe(Series::LogStoresFailing, &node, count(failing));
     }
-    if let Some(age_s) = facts.backup_age_s {
+    if let Some(age_s) = details.backup_age_s {
         observe(Series::BackupAge, &node, count(age_s));
     }
-    if let Some(age_s) = facts.instant_age_s {
+    if let Some(age_s) = details.instant_age_s {
         observe(Series::InstantAge, &node, count(age_s));
     }
-    if let Some(expiry_ms) = facts.certificate_expiry_ms {
+    if let Some(expiry_ms) = details.certificate_expiry_ms {
         observe(Series::CertificateDaysLeft, &node, Value::Exactly(expiry_ms.saturating_sub(now_ms) as f64 / 864e5));
     }
-    observe(Series::ShardZeroUnreachable, &node, flag(facts.is_unfit || !is_served(cluster, ShardId::META)));
-    for user in &facts.throttled_users {
+    observe(Series::ShardZeroUnreachable, &node, flag(details.is_unfit || !is_served(cluster, ShardId::META)));
+    for user in &details.throttled_users {
         observe(Series::Throttled, &Object::new(ObjectKind::User, "", user), flag(true));
     }
 }
@@ -127,13 +127,16 @@ pub(super) async fn read_objects(
     let names: Vec<Arc<str>> = catalog.access.namespaces().map(|(name, _)| name.clone()).collect();
     for name in names {
         let Ok(scope) = Scope::system(host, &name) else { continue };
-        // A shard that has let one question time out gets no further question in this round.
-        let cell = catalog.cell(scope.ctx.namespace);
+        // A shard that has let one request time out gets no further request in this round.
+        let home_shard = catalog.home_shard(scope.ctx.namespace);
         let began_us = host.now().mono_us;
         let has_waited = || host.now().mono_us > began_us + SILENCE_US;
-        if !is_served(cluster, cell) || silent.contains(&cell) || read_cell(&scope, observe).await.is_err() {
+        if !is_served(cluster, home_shard)
+            || silent.contains(&home_shard)
+            || read_home_shard(&scope, observe).await.is_err()
+        {
             if has_waited() {
-                silent.insert(cell);
+                silent.insert(home_shard);
             }
             hidden.extend(
                 [ObjectKind::Queue, ObjectKind::Trigger, ObjectKind::Webhook, ObjectKind::Link]
@@ -149,21 +152,24 @@ pub(super) async fn read_objects(
         }
         hidden.extend([ObjectKind::Topic, ObjectKind::Group, ObjectKind::Site].map(|kind| (kind, name.to_string())));
     }
-    let cells = Cells::of(host);
+    let home_shards = HomeShards::of(host);
     let mut lost = BTreeSet::new();
-    for cell in cells.shards() {
-        if !is_served(cluster, cell) || silent.contains(&cell) || read_jobs(&cells, cell, observe).await.is_err() {
-            lost.insert(cell);
+    for home_shard in home_shards.shards() {
+        if !is_served(cluster, home_shard)
+            || silent.contains(&home_shard)
+            || read_jobs(&home_shards, home_shard, observe).await.is_err()
+        {
+            lost.insert(home_shard);
         }
     }
-    for (name, _) in catalog.access.namespaces().filter(|(_, it)| lost.contains(&catalog.cell(it.id))) {
+    for (name, _) in catalog.access.namespaces().filter(|(_, it)| lost.contains(&catalog.home_shard(it.id))) {
         hidden.extend([ObjectKind::Job, ObjectKind::Table].map(|kind| (kind, name.to_string())));
     }
     hidden
 }
 
 /// Reads the objects that a namespace's own shard holds.
-async fn read_cell(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+async fn read_home_shard(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     read_queues(scope, observe).await?;
     read_links(scope, observe).await?;
     let Census { triggers, webhooks, .. } = Census::of(&scope.host, &scope.name).await?;
@@ -200,8 +206,8 @@ async fn read_orphans(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn read_jobs(cells: &Cells, cell: ShardId, observe: Observer<'_>) -> Result<()> {
-    for (namespace, job) in cells.jobs(cell).await? {
+async fn read_jobs(home_shards: &HomeShards, home_shard: ShardId, observe: Observer<'_>) -> Result<()> {
+    for (namespace, job) in home_shards.jobs(home_shard).await? {
         let Definition { kind, topic, inputs: mut topics, .. } = job.definition;
         topics.push(topic);
         let fits = topics.iter().map(|topic| topic.len() + 3).sum::<usize>() <= TOPICS_BYTES_MAX;
@@ -260,26 +266,26 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         let history = scope.host.history().lock();
         (history.arrivals(Kind::Queue, scope.ctx.namespace), history.busy(Kind::Queue, scope.ctx.namespace))
     };
-    let mut pieces = scope.queues();
+    let mut pager = scope.queues();
     let mut candidates = Vec::new();
     let mut has_source = false;
-    while let Some(piece) = pieces.next().await? {
-        for figures in piece {
-            let name = &figures.queue.name;
-            let depth = &figures.depth;
+    while let Some(page) = pager.next().await? {
+        for stats in page {
+            let name = &stats.queue.name;
+            let depth = &stats.depth;
             let object = Object::new(ObjectKind::Queue, &scope.name, name);
             let arrivals = arrivals.of(name);
             observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
             read_traffic(&object, arrivals, observe);
-            let dead_letter = figures.queue.settings.dead_letter.as_ref();
+            let dead_letter = stats.queue.settings.dead_letter.as_ref();
             has_source |= dead_letter.is_some();
             // A client that polls is no consumer, and the queue of an offline device is meant to wait.
-            let is_attended = figures.consumer_count > 0
+            let is_attended = stats.consumer_count > 0
                 || busy.get(name).is_some_and(|rates| rates.outgoing > 0.0)
                 || scope.host.key_dialects().iter().any(|dialect| dialect.owns_queue(name));
             observe(Series::Unattended, &object, count(if is_attended { 0 } else { depth.ready }));
             // A queue with consumers, or with a way on, is part of a loop of retries.
-            let is_end = figures.consumer_count == 0 && dead_letter.is_none();
+            let is_end = stats.consumer_count == 0 && dead_letter.is_none();
             match arrivals {
                 None => observe(Series::DeadLetters, &object, Value::Unknown),
                 Some(Arrivals { count, .. }) if is_end && count > 0.0 => candidates.push((name.clone(), count)),

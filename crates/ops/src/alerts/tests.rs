@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The machine and the trends over virtual time. `polylog/tests/it/admin_http/alerts.rs` checks the formats.
 
-use super::machine::{Duty, Fate, Machine, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
+use super::machine::{Assignment, Machine, NotifyOutcome, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules, matches};
 use super::store::text_of;
 use super::trends::{DiskTrend, TakeOvers};
@@ -19,14 +19,14 @@ struct World {
     silences: Vec<AlertSilence>,
     sight: Sight,
     is_receiver_up: bool,
-    /// The second, the id and the fate of each attempt, with `+name` for a firing and `-name` for a resolution.
-    attempts: Vec<(u64, String, Fate, String)>,
+    /// The second, the id and the outcome of each attempt, with `+name` for a firing and `-name` for a resolution.
+    attempts: Vec<(u64, String, NotifyOutcome, String)>,
 }
 
 impl World {
     fn new() -> World {
         World {
-            machine: Machine::new(Duty::Cluster, []),
+            machine: Machine::new(Assignment::Cluster, []),
             now_ms: 0,
             rules: built_in_rules(),
             channels: [("team".to_owned(), AlertSeverity::Warning)].into(),
@@ -56,8 +56,8 @@ impl World {
                 .iter()
                 .map(|it| format!("{}{}", if it.resolved_ms.is_some() { '-' } else { '+' }, it.object.name));
             let words = words.collect();
-            let fate = self.machine.settle(&channel, &notice, self.is_receiver_up);
-            self.attempts.push((self.now_ms / 1000, notice.id, fate, words));
+            let outcome = self.machine.settle(&channel, &notice, self.is_receiver_up);
+            self.attempts.push((self.now_ms / 1000, notice.id, outcome, words));
         }
     }
 
@@ -68,11 +68,11 @@ impl World {
     fn restart(&mut self) {
         let stored: Vec<_> =
             self.machine.states().map(|state| serde_json::from_str(&text_of(state)).unwrap()).collect();
-        self.machine = Machine::new(Duty::Cluster, stored);
+        self.machine = Machine::new(Assignment::Cluster, stored);
     }
 
     fn heard(&self) -> Vec<(u64, &str)> {
-        self.attempts.iter().filter(|it| it.2 == Fate::Delivered).map(|it| (it.0, it.3.as_str())).collect()
+        self.attempts.iter().filter(|it| it.2 == NotifyOutcome::Delivered).map(|it| (it.0, it.3.as_str())).collect()
     }
 }
 
@@ -151,12 +151,12 @@ fn retries_keep_their_id_and_a_channel_that_recovers_late_hears_of_all_that_stil
     world.rounds(360, &[]);
     assert_eq!(world.machine.states().count(), 2);
     world.rounds(33, &[]);
-    assert_eq!((world.machine.states().count(), world.attempts.last().unwrap().2), (0, Fate::Dropped));
+    assert_eq!((world.machine.states().count(), world.attempts.last().unwrap().2), (0, NotifyOutcome::Dropped));
 }
 
 #[test]
 fn the_alert_of_a_forgotten_node_resolves_once_even_if_its_document_stays() {
-    let mut lost = Machine::new(Duty::Node(7), []);
+    let mut lost = Machine::new(Assignment::Node(7), []);
     lost.begin(0, built_in_rules());
     lost.observe(AlertSeries::DiskFull, &Object::new(ObjectKind::Node, "", "7"), Value::Exactly(1.0));
     let mut stored = lost.states().next().unwrap().clone();
@@ -178,7 +178,7 @@ fn a_name_forms_no_link_and_no_mention() {
 }
 
 #[test]
-fn a_flood_of_one_tenant_leaves_room_for_another_and_long_names_stay_apart() {
+fn a_flood_of_one_tenant_leaves_capacity_for_another_and_long_names_stay_apart() {
     let mut world = World::eager();
     let names: Vec<_> = (0..150).map(|number| format!("eve:{}{number}", "é".repeat(500))).collect();
     let lags: Vec<_> = names.iter().map(String::as_str).chain(["ann:g"]).map(|name| (name, HIGH)).collect();

@@ -5,11 +5,11 @@
 //! A notification is stored after its delivery. A crash between the two repeats the notification with the same id.
 
 use super::formats::{ChannelKind, Destination, Sender};
-use super::machine::{Duty, Fate, Machine, Notice, Object, Sight, State};
+use super::machine::{Assignment, Machine, Notice, NotifyOutcome, Object, Sight, State};
 use super::metrics::Readings;
 use super::outlet::Posted;
 use super::rules::AlertSilence;
-use super::sources::{self, NodeFacts};
+use super::sources::{self, NodeDetails};
 use super::store::{self, Channel, Stored};
 use super::trends::{DiskTrend, TakeOvers};
 use crate::admin::host::{Host, Pending};
@@ -29,7 +29,7 @@ const ORPHAN_MS: u64 = 600_000;
 /// The two watches of a node take one value of this type each.
 pub struct Watch {
     host: Arc<dyn Host>,
-    duty: Duty,
+    assignment: Assignment,
     /// The machine and its first round. `None` while another node has the duty.
     running: Option<(Machine, u64)>,
     round_count: u64,
@@ -42,9 +42,9 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub fn new(host: Arc<dyn Host>, duty: Duty) -> Watch {
+    pub fn new(host: Arc<dyn Host>, assignment: Assignment) -> Watch {
         let (disk, take_overs, walk, walked) = Default::default();
-        Watch { host, duty, running: None, round_count: 0, disk, take_overs, walk, walked }
+        Watch { host, assignment, running: None, round_count: 0, disk, take_overs, walk, walked }
     }
 
     /// Notes the owners of the shards. Every node looks, so that a new owner of shard 0 knows the recent take-overs.
@@ -55,38 +55,41 @@ impl Watch {
     /// Gives up the duty. The next round starts from the documents.
     pub fn rest(&mut self) {
         (self.running, self.walk, self.walked) = Default::default();
-        self.host.outlet().board().lock().duties.remove(&self.duty);
+        self.host.outlet().board().lock().duties.remove(&self.assignment);
     }
 
-    /// Runs one round. Only the watch of a node reads `facts`. A family of metrics gets at most `samples_max` samples.
-    pub async fn round(&mut self, facts: &NodeFacts, samples_max: usize) {
+    /// Runs one round. Only the watch of a node reads `details`.
+    /// A family of metrics gets at most `samples_max` samples.
+    pub async fn round(&mut self, details: &NodeDetails, samples_max: usize) {
         let host = self.host.clone();
         let cluster = self.host.cluster();
         let now = host.now();
         let documents = host.catalog().access.documents.clone();
-        let stored = || (Machine::new(self.duty, State::all(&documents).into_values()), now.wall_ms);
+        let stored = || (Machine::new(self.assignment, State::all(&documents).into_values()), now.wall_ms);
         let (mut machine, since_ms) = self.running.take().unwrap_or_else(stored);
-        let is_orphan = |duty| match duty {
-            Duty::Node(id) if self.duty == Duty::Cluster && now.wall_ms > since_ms + ORPHAN_MS => {
+        let is_orphan = |assignment| match assignment {
+            Assignment::Node(id) if self.assignment == Assignment::Cluster && now.wall_ms > since_ms + ORPHAN_MS => {
                 cluster.nodes.iter().all(|node| node.id != id)
             }
             _ => false,
         };
-        machine.adopt(State::all(&documents).into_iter().filter(|(_, state)| is_orphan(state.duty)).collect());
+        machine.adopt(State::all(&documents).into_iter().filter(|(_, state)| is_orphan(state.assignment)).collect());
         machine.begin(now.wall_ms, store::rules(&documents).into_values().collect());
         let mut readings = Readings::default();
         let mut observe = |series, object: &Object, value| {
             machine.observe(series, object, value);
             readings.add(series, object, value, samples_max);
         };
-        match self.duty {
-            Duty::Node(id) => sources::read_node(id, facts, &cluster, (now.wall_ms, &mut self.disk), &mut observe),
-            Duty::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
+        match self.assignment {
+            Assignment::Node(id) => {
+                sources::read_node(id, details, &cluster, (now.wall_ms, &mut self.disk), &mut observe)
+            }
+            Assignment::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
         }
         let left_out = machine.left_out;
         let mut hidden = None;
         self.walk.1 += 1;
-        if self.duty == Duty::Cluster && (now.mono_us >= self.walk.0 || self.walk.1 > WALK_SKIPS_MAX) {
+        if self.assignment == Assignment::Cluster && (now.mono_us >= self.walk.0 || self.walk.1 > WALK_SKIPS_MAX) {
             let mut readings = Readings::default();
             let mut observe = |series, object: &Object, value| {
                 machine.observe(series, object, value);
@@ -119,7 +122,7 @@ impl Watch {
         changes.truncate(CHANGES_MAX);
         let readings = vec![readings, self.walked.0.clone()];
         let posted = Posted { states, readings, left_out: left_out + self.walked.1 };
-        host.outlet().board().lock().duties.insert(self.duty, posted);
+        host.outlet().board().lock().duties.insert(self.assignment, posted);
         (self.running, self.round_count) = (Some((machine, since_ms)), self.round_count + 1);
         if !changes.is_empty() {
             host.outlet().store(changes).await;
@@ -136,16 +139,16 @@ impl Watch {
         let (hearts, others): (Vec<_>, Vec<_>) = channels.iter().partition(|it| it.1.kind == ChannelKind::Heartbeat);
         let wanted = others.iter().map(|(name, channel)| ((*name).clone(), channel.severity_min)).collect();
         let mut notices = machine.notices(&wanted, &silences.into_values().collect::<Vec<_>>());
-        if self.duty == Duty::Cluster && self.round_count.is_multiple_of(HEARTBEAT_ROUNDS) {
+        if self.assignment == Assignment::Cluster && self.round_count.is_multiple_of(HEARTBEAT_ROUNDS) {
             notices.extend(hearts.iter().map(|(name, _)| ((*name).clone(), test_notice(host))));
         }
         let posts: Vec<_> = notices.iter().map(|(name, notice)| deliver(host, name, &channels[name], notice)).collect();
         for ((name, notice), post) in notices.iter().zip(posts) {
             let is_delivered = post.await.is_ok();
             if !notice.alerts.is_empty() {
-                let fate = machine.settle(name, notice, is_delivered);
-                host.outlet().board().lock().fates[fate as usize] += 1;
-                if fate == Fate::Dropped {
+                let final_outcome = machine.settle(name, notice, is_delivered);
+                host.outlet().board().lock().outcomes[final_outcome as usize] += 1;
+                if final_outcome == NotifyOutcome::Dropped {
                     let outcome = format_args!("dropped a resolution, because channel {name} keeps failing");
                     kernel::telemetry::refusal::Requester::default().refused(
                         "a notification",

@@ -165,7 +165,8 @@ pub struct BucketShape {
     /// The bucket and the prefix.
     pub url: String,
     /// The store's words while requests keep failing.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
     /// Requests that reached the store, by kind: `put`, `get`, `list` and `delete`.
     pub requests: BTreeMap<String, u64>,
     /// Attempts without a definite answer.

@@ -48,8 +48,8 @@ impl Age {
 impl Ends {
     /// At `bytes_max`, a known partition gets coarser marks, and a new partition gets none.
     pub fn sample(&mut self, partition: PartitionId, end: u64, now_ms: u64, bytes_max: usize) {
-        let has_room = self.bytes < bytes_max;
-        if !has_room && !self.partitions.contains_key(&partition) {
+        let has_capacity = self.bytes < bytes_max;
+        if !has_capacity && !self.partitions.contains_key(&partition) {
             return;
         }
         let marks = self.partitions.entry(partition).or_default();
@@ -64,7 +64,7 @@ impl Ends {
                 marks.retain(|mark| mark.end < end);
                 marks.reserve_exact(1);
                 marks.push(Mark { end, first_ms: now_ms, last_ms: now_ms });
-                if marks.len() > MARKS_MAX || !has_room {
+                if marks.len() > MARKS_MAX || !has_capacity {
                     thin(marks, now_ms);
                 }
             }

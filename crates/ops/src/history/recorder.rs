@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Keeps the series of all objects within one bound on memory.
 //!
-//! Owns: the difference between zero and a gap, eviction, and the saved form. Must not know: where figures come from.
+//! Owns: the difference between zero and a gap, eviction, and the saved form. Must not know: where stats come from.
 //!
 //! An idle object stores nothing. Three series of the recorder itself tell in which steps silence meant "no traffic".
 //!
@@ -158,7 +158,7 @@ impl Key {
 }
 
 impl Series {
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Series::In => "in",
             Series::Out => "out",
@@ -234,7 +234,7 @@ impl Recorder {
         self.bytes
     }
 
-    /// Begins the sample of `step`. Later figures belong to this step.
+    /// Begins the sample of `step`. Later stats belong to this step.
     pub(super) fn begin(&mut self, step: u64, coverage: Coverage) {
         let is_new_hour = step / HOUR_STEPS != self.past.step / HOUR_STEPS;
         self.past.step = step;
@@ -254,10 +254,10 @@ impl Recorder {
     }
 
     /// Records counts of the present step, and present levels. A count of 0 and an unchanged level store nothing.
-    pub(super) fn record(&mut self, key: &Key, figures: &[(Series, f32)]) {
+    pub(super) fn record(&mut self, key: &Key, stats: &[(Series, f32)]) {
         let step = self.past.step;
         self.change(key, |track| {
-            for &(series, value) in figures {
+            for &(series, value) in stats {
                 let is_news = match series.fold() {
                     Fold::Sum => value > 0.0,
                     Fold::Last => track.rings(series).and_then(Rings::newest) != Some(value),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Takes the samples: one survey of each shard, the node's own counters, and the lag of the groups.
+//! Takes the samples: one query of each shard, the node's own counters, and the lag of the groups.
 //!
 //! Owns: the source of each series. Must not know: when a sample is due.
 //! Invariant: the work of [`Sampler::sample`] follows the number of objects with traffic, never the number of objects.
@@ -13,7 +13,7 @@ use crate::admin::host::Host;
 use crate::admin::{AdminError, Result, Scope};
 use crate::histogram::Counts;
 use crate::metrics::ProtocolMetrics;
-use kernel::api::query::Survey;
+use kernel::api::query::QueueQuery;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::telemetry::traffic::Window;
 use kernel::{Command, Reply};
@@ -65,23 +65,22 @@ impl Sampler {
         recorder.begin(step, coverage);
         // After a missed sample, the counters have grown for several steps.
         let step_count = previous.map_or(1, |previous| step.saturating_sub(previous).max(1));
-        grown.iter().for_each(|(key, reading)| recorder.record(key, &reading.figures(step_count)));
+        grown.iter().for_each(|(key, reading)| recorder.record(key, &reading.stats(step_count)));
         let Some(windows) = windows else { return false };
         let bytes = |window: &Window| window.topics.iter().map(|row| row.bytes_in + row.bytes_out).sum::<u64>();
         let rates: Vec<f64> = windows.iter().map(|window| bytes(window) as f64 * 1e3 / STEP_MS as f64).collect();
-        recorder.watch.note_shards(&rates);
+        recorder.watch.track_shards(&rates);
         let backlog: u64 = windows.iter().map(|window| window.backlog).sum();
         recorder.record(&Key::node(), &[(Series::Backlog, backlog as f32)]);
         for row in windows.iter().flat_map(|window| &window.topics) {
             let counts = [row.records_in, row.records_out, row.bytes_in, row.bytes_out];
-            let figures = [0, 1, 2, 3].map(|at| (COUNTED[at], counts[at] as f32));
-            recorder.record(&Key::new(Kind::Topic, row.namespace, row.name.clone()), &figures);
+            let stats = [0, 1, 2, 3].map(|at| (COUNTED[at], counts[at] as f32));
+            recorder.record(&Key::new(Kind::Topic, row.namespace, row.name.clone()), &stats);
         }
         for row in windows.iter().flat_map(|window| &window.queues) {
-            let figures =
-                [(Series::In, row.records_in), (Series::Out, row.records_out), (Series::Backlog, row.backlog)];
+            let stats = [(Series::In, row.records_in), (Series::Out, row.records_out), (Series::Backlog, row.backlog)];
             let key = Key::new(Kind::Queue, row.namespace, row.name.clone());
-            recorder.record(&key, &figures.map(|(series, value)| (series, value as f32)));
+            recorder.record(&key, &stats.map(|(series, value)| (series, value as f32)));
         }
         windows.iter().any(|window| !window.topics.is_empty())
     }
@@ -113,7 +112,7 @@ async fn sample_lags_in(host: &Arc<dyn Host>, namespace: &str) -> Result<u64> {
     count_lags(&scope, &mut groups).await?;
     let mut recorder = host.history().lock();
     let samples: Vec<_> = groups.iter().map(|group| group.sample()).collect();
-    recorder.watch.note_groups(host.now().wall_ms, scope.ctx.namespace, &samples);
+    recorder.watch.track_groups(host.now().wall_ms, scope.ctx.namespace, &samples);
     for (lag, group) in groups.iter().filter_map(|group| group.lag.zip(Some(group))) {
         let kind = Kind::Group { protocol: group.protocol.as_str().into() };
         let key = Key::new(kind, scope.ctx.namespace, group.group_id.as_str());
@@ -123,12 +122,13 @@ async fn sample_lags_in(host: &Arc<dyn Host>, namespace: &str) -> Result<u64> {
 }
 
 async fn windows(host: &Arc<dyn Host>) -> Result<Vec<Window>> {
-    let surveys = (0..host.catalog().shard_count()).map(|shard| (ShardId(shard), Command::Survey(Survey::Traffic)));
+    let queries =
+        (0..host.catalog().shard_count()).map(|shard| (ShardId(shard), Command::DescribeQueues(QueueQuery::Traffic)));
     let window = |reply| match reply {
-        Reply::Surveyed(Ok(surveyed)) => surveyed.traffic.map(|window| *window).ok_or_else(AdminError::wrong_reply),
+        Reply::QueuesDescribed(Ok(report)) => report.traffic.map(|window| *window).ok_or_else(AdminError::wrong_reply),
         _ => Err(AdminError::wrong_reply()),
     };
-    Scope::system(host, DEFAULT_NAMESPACE)?.ask_shards(surveys.collect()).await?.into_iter().map(window).collect()
+    Scope::system(host, DEFAULT_NAMESPACE)?.ask_shards(queries.collect()).await?.into_iter().map(window).collect()
 }
 
 impl Reading {
@@ -152,7 +152,7 @@ impl Reading {
         }
     }
 
-    fn figures(&self, step_count: u64) -> Vec<(Series, f32)> {
+    fn stats(&self, step_count: u64) -> Vec<(Series, f32)> {
         let counts = COUNTED.into_iter().zip(self.counts.map(|count| count as f32 / step_count as f32));
         let p99 = self.publish_times.quantile_us(0.99).map(|us| (Series::PublishP99, us as f32 / 1e3));
         counts.chain([(Series::Connections, self.connections as f32)]).chain(p99).collect()

@@ -77,7 +77,7 @@ pub struct GroupWatch {
     progress: Progress,
 }
 
-/// The commits of a group, reduced to the two figures whose changes the watch follows.
+/// The commits of a group, reduced to the two stats whose changes the watch follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Progress {
     /// The wrapping sum of all committed offsets.
@@ -150,13 +150,13 @@ impl Groups {
 
 impl Watch {
     /// Replaces the groups of a namespace by all of its present groups.
-    pub fn note_groups(&mut self, now_ms: u64, namespace: NamespaceId, groups: &[GroupSample<'_>]) {
+    pub fn track_groups(&mut self, now_ms: u64, namespace: NamespaceId, groups: &[GroupSample<'_>]) {
         let known = self.groups.remove(&namespace).unwrap_or_default();
-        let room = (GROUPS_BYTES_MAX as u64).saturating_sub(self.groups.values().map(|other| other.bytes).sum());
+        let capacity = (GROUPS_BYTES_MAX as u64).saturating_sub(self.groups.values().map(|other| other.bytes).sum());
         let mut next = Groups { sampled_ms: now_ms, is_complete: true, ..Groups::default() };
         for &group in groups {
             let bytes = next.bytes + (GROUP_BYTES + group.id.len()) as u64;
-            if bytes > room {
+            if bytes > capacity {
                 next.is_complete = false;
                 break;
             }
@@ -187,7 +187,7 @@ impl Watch {
         self.groups.retain(|namespace, _| kept.contains(namespace));
     }
 
-    pub(super) fn note_births(&mut self, now_ms: u64, catalog: Arc<Catalog>, born: Vec<TopicId>) {
+    pub(super) fn track_births(&mut self, now_ms: u64, catalog: Arc<Catalog>, born: Vec<TopicId>) {
         self.catalog = Some(catalog);
         self.births.retain(|_, born_ms| *born_ms + RANGE_MS_MAX > now_ms);
         if self.births.len() + born.len() > BIRTHS_MAX {
@@ -208,7 +208,7 @@ impl Watch {
     }
 
     /// Adds one sample of each shard's bytes per second.
-    pub(super) fn note_shards(&mut self, rates: &[f64]) {
+    pub(super) fn track_shards(&mut self, rates: &[f64]) {
         self.shard_sample_count = (self.shard_sample_count + 1).min(SHARD_SAMPLES_MAX);
         self.shard_rates.resize(rates.len(), 0.0);
         for (mean, rate) in self.shard_rates.iter_mut().zip(rates) {
@@ -223,7 +223,7 @@ impl Watch {
     }
 
     /// Replaces the watched topics. Each comes with the present end offsets of its partitions.
-    pub fn note_ends(&mut self, now_ms: u64, topics: Vec<(TopicId, Vec<u64>)>) {
+    pub fn track_ends(&mut self, now_ms: u64, topics: Vec<(TopicId, Vec<u64>)>) {
         let mut known = std::mem::take(&mut self.ends);
         for (topic, offsets) in topics {
             let now = Ends { at_ms: now_ms, offsets };

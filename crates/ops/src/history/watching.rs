@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Takes the samples of the watch that need a walk or a question: new topics, and the partitions of busy topics.
+//! Takes the samples of the watch that need a walk or a request: new topics, and the partitions of busy topics.
 //!
 //! Must not know: when a sample is due.
 
@@ -35,7 +35,7 @@ pub fn watch_births(host: &Arc<dyn Host>) {
     if before.is_some() {
         watch.keep_namespaces(&namespaces);
     }
-    watch.note_births(host.now().wall_ms, catalog, born);
+    watch.track_births(host.now().wall_ms, catalog, born);
 }
 
 /// Notes the end offsets of the topics that are busy enough for skew to matter.
@@ -43,16 +43,16 @@ pub(super) async fn watch_ends(host: &Arc<dyn Host>) -> Result<()> {
     let catalog = host.catalog();
     let heavy = host.history().lock().heavy_topics(BYTES_PER_S_MIN);
     let mut all = Vec::new();
-    let mut room = BUSY_PARTITIONS_MAX;
+    let mut capacity = BUSY_PARTITIONS_MAX;
     for (key, _) in heavy.into_iter().take(BUSY_TOPICS_MAX) {
         let Some(namespace) = catalog.access.namespace_name(key.namespace) else { continue };
         let scope = Scope::system(host, namespace)?;
-        let topic = catalog.by_name(&scope.ctx, &key.name).filter(|it| (2..=room).contains(&it.partitions.len()));
+        let topic = catalog.by_name(&scope.ctx, &key.name).filter(|it| (2..=capacity).contains(&it.partitions.len()));
         let Some(topic) = topic else { continue };
-        room -= topic.partitions.len();
+        capacity -= topic.partitions.len();
         let ends = topics::describe(&scope, &topic.partitions).await?.into_iter().map(|it| Some(it?.high.0));
         all.extend(ends.collect::<Option<Vec<u64>>>().map(|ends| (topic.id, ends)));
     }
-    host.history().lock().watch.note_ends(host.now().wall_ms, all);
+    host.history().lock().watch.track_ends(host.now().wall_ms, all);
     Ok(())
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const MONTH_S: u128 = 30 * 24 * 3600;
 const WINDOW_MINUTES: u64 = 60;
 /// Single failures are normal. Failures without any success for this long are trouble.
-const TROUBLE_AFTER: Duration = Duration::from_secs(3);
+const PROBLEM_AFTER: Duration = Duration::from_secs(3);
 /// A failure that no retry has confirmed for this long says nothing about the present.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(30);
 
@@ -30,7 +30,7 @@ pub enum RequestKind {
 impl RequestKind {
     pub const ALL: [RequestKind; 4] = [RequestKind::Put, RequestKind::Get, RequestKind::List, RequestKind::Delete];
 
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             RequestKind::Put => "put",
             RequestKind::Get => "get",
@@ -48,7 +48,7 @@ pub struct Prices {
     pub tib_month_cents: u64,
 }
 
-/// The figures of one bucket.
+/// The stats of one bucket.
 #[derive(Debug)]
 pub struct BucketMetrics {
     /// Bytes of request bodies.
@@ -63,7 +63,7 @@ pub struct BucketMetrics {
     minutes: Mutex<VecDeque<(u64, u64)>>,
 }
 
-/// The figures of one kind of request.
+/// The stats of one kind of request.
 #[derive(Debug, Default)]
 pub struct KindMetrics {
     /// Requests that got a response of any status.
@@ -80,7 +80,7 @@ struct Streak {
     first: Instant,
     last: Instant,
     why: String,
-    is_trouble: bool,
+    is_problem: bool,
 }
 
 impl BucketMetrics {
@@ -129,18 +129,18 @@ impl BucketMetrics {
     }
 
     /// The store's words while puts or gets keep failing. A node can serve without lists and deletes.
-    pub fn trouble(&self, now: Instant) -> Option<String> {
+    pub fn problem(&self, now: Instant) -> Option<String> {
         [RequestKind::Put, RequestKind::Get]
             .into_iter()
-            .find_map(|kind| Some(format!("{}s to the bucket fail: {}", kind.word(), self.of(kind).trouble(now)?)))
+            .find_map(|kind| Some(format!("{}s to the bucket fail: {}", kind.as_str(), self.of(kind).problem(now)?)))
     }
 
     /// The bucket's part of `/v1/node`.
     pub fn shape(&self, stored_bytes: u64, now: Instant) -> BucketShape {
         BucketShape {
             url: self.url.clone(),
-            trouble: self.trouble(now),
-            requests: RequestKind::ALL.map(|kind| (kind.word().to_owned(), self.of(kind).requests.get())).into(),
+            problem: self.problem(now),
+            requests: RequestKind::ALL.map(|kind| (kind.as_str().to_owned(), self.of(kind).requests.get())).into(),
             failures: self.failure_count(),
             sent_bytes: self.sent.get(),
             received_bytes: self.received.get(),
@@ -152,25 +152,25 @@ impl BucketMetrics {
 
 impl KindMetrics {
     /// The store's words while these requests keep failing.
-    pub fn trouble(&self, now: Instant) -> Option<String> {
+    pub fn problem(&self, now: Instant) -> Option<String> {
         let streak = lock(&self.streak);
-        let streak = streak.as_ref().filter(|streak| streak.is_trouble && now - streak.last <= FAILURE_AGE_MAX)?;
+        let streak = streak.as_ref().filter(|streak| streak.is_problem && now - streak.last <= FAILURE_AGE_MAX)?;
         Some(streak.why.clone())
     }
 
     /// Records a definite answer. Returns whether the answer ends trouble.
     pub fn succeeded(&self) -> bool {
-        lock(&self.streak).take().is_some_and(|streak| streak.is_trouble)
+        lock(&self.streak).take().is_some_and(|streak| streak.is_problem)
     }
 
     /// Records a failed attempt. Returns whether the failure starts trouble, which a refusal does at once.
     pub fn failed(&self, why: String, is_refusal: bool, now: Instant) -> bool {
         self.failures.add(1);
         let mut streak = lock(&self.streak);
-        let (first, was_trouble) = streak.as_ref().map_or((now, false), |streak| (streak.first, streak.is_trouble));
-        let is_trouble = was_trouble || is_refusal || now - first >= TROUBLE_AFTER;
-        *streak = Some(Streak { first, last: now, why, is_trouble });
-        is_trouble && !was_trouble
+        let (first, was_problem) = streak.as_ref().map_or((now, false), |streak| (streak.first, streak.is_problem));
+        let is_problem = was_problem || is_refusal || now - first >= PROBLEM_AFTER;
+        *streak = Some(Streak { first, last: now, why, is_problem });
+        is_problem && !was_problem
     }
 }
 
@@ -211,10 +211,10 @@ mod tests {
             [false, false, true, false]
         );
         assert!(!bucket.of(RequestKind::Get).succeeded());
-        assert_eq!(bucket.trouble(at(5)).unwrap(), "puts to the bucket fail: 503");
+        assert_eq!(bucket.problem(at(5)).unwrap(), "puts to the bucket fail: 503");
         assert!(puts.succeeded());
-        assert_eq!(bucket.trouble(at(5)), None);
+        assert_eq!(bucket.problem(at(5)), None);
         assert!(puts.failed("403".into(), true, at(6)));
-        assert_eq!(bucket.trouble(at(60)), None);
+        assert_eq!(bucket.problem(at(60)), None);
     }
 }

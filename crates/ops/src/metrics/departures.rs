@@ -28,11 +28,11 @@ pub struct Departure {
     pub namespace: NamespaceId,
     pub user: Option<Arc<str>>,
     pub protocol: &'static str,
-    pub manner: Manner,
+    pub mode: DepartureMode,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Manner {
+pub enum DepartureMode {
     /// The connection served only to publish a message or two.
     Brief { address: IpAddr },
     /// A newer connection with the same id pushed the connection out.
@@ -50,8 +50,8 @@ struct Periods {
     before: BTreeMap<Departure, u64>,
 }
 
-impl Manner {
-    /// True if a connection of this age that published so many messages is [`Manner::Brief`].
+impl DepartureMode {
+    /// True if a connection of this age that published so many messages is [`DepartureMode::Brief`].
     pub fn is_brief(age_ms: u64, published_count: u32) -> bool {
         age_ms <= BRIEF_MS_MAX && (1..=BRIEF_MESSAGES_MAX).contains(&published_count)
     }
@@ -59,7 +59,7 @@ impl Manner {
 
 impl Departure {
     fn bytes(&self) -> usize {
-        let id_bytes = if let Manner::Displaced { client_id } = &self.manner { client_id.len() } else { 0 };
+        let id_bytes = if let DepartureMode::Displaced { client_id } = &self.mode { client_id.len() } else { 0 };
         ENTRY_BYTES + id_bytes + self.user.as_ref().map_or(0, |user| user.len())
     }
 }

@@ -38,7 +38,7 @@ impl LogStoreMetrics {
         )
     }
 
-    fn of_each<'a, T>(&'a self, figure: impl Fn(&'a BucketMetrics) -> T) -> Samples<T> {
-        labelled("store", (1..).zip(self.requests.get().into_iter().flatten().map(|store| figure(store))))
+    fn of_each<'a, T>(&'a self, stat: impl Fn(&'a BucketMetrics) -> T) -> Samples<T> {
+        labelled("store", (1..).zip(self.requests.get().into_iter().flatten().map(|store| stat(store))))
     }
 }

@@ -22,7 +22,7 @@ use crate::admin::cluster::Cluster;
 use crate::alerts::AlertLevels;
 use crate::histogram::Histogram;
 use kernel::api::live_state::Fallback;
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,7 +92,7 @@ pub struct ClusterMetrics {
     /// The load of this node's shards: bytes a second, and 1 KiB for each command.
     pub load: std::sync::atomic::AtomicU64,
     pub link_breaks: Counter,
-    /// Questions that another node did not answer in time.
+    /// Requests that another node did not answer in time.
     pub missing_answers: Counter,
     /// Connections to the cluster port that proved no membership.
     pub refusals: Counter,
@@ -250,7 +250,7 @@ pub struct Metrics {
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
 
-/// The commands between this node and its peers. `cluster::forward::Figures` explains the fields.
+/// The commands between this node and its peers. `cluster::forward::ForwardStats` explains the fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForwardLevels {
     pub sent: u64,
@@ -282,7 +282,7 @@ pub struct Levels {
     /// Unix time in seconds.
     pub started_at_s: u64,
     /// The shards on this node, by number.
-    pub shards: BTreeMap<u32, ShardFigures>,
+    pub shards: BTreeMap<u32, ShardStats>,
     pub mailbox_bytes: u64,
     /// `None` until a cluster has a backup.
     pub backup_age_s: Option<u64>,

@@ -99,8 +99,8 @@ impl ProtocolMetrics {
             return api.succeeded.add(count);
         }
         let mut failed = api.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_room = failed.len() < ERROR_CODES_MAX || failed.contains_key(&served.error_code);
-        *failed.entry(if has_room { served.error_code } else { OTHER_ERROR }).or_default() += count;
+        let has_capacity = failed.len() < ERROR_CODES_MAX || failed.contains_key(&served.error_code);
+        *failed.entry(if has_capacity { served.error_code } else { OTHER_ERROR }).or_default() += count;
     }
 
     pub(super) fn apis(&self) -> impl Iterator<Item = &Api> {

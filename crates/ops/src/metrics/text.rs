@@ -9,7 +9,7 @@ use super::page::{Measure, Page, Samples, labelled, one, render};
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, Levels, Metrics};
 use crate::admin::cluster::{NodeWord, ShardWord};
 use kernel::api::live_state::Fallback;
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use kernel::telemetry::drops::DropReason;
 use std::fmt;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn tally(name: &'static str, words: &[&str], found: impl Iterator<Item = &'stati
     labelled(name, words.iter().map(|word| (word, found.clone().filter(|other| other == word).count() as u64)))
 }
 
-type ShardFigure = fn(&ShardFigures) -> u64;
+type ShardStat = fn(&ShardStats) -> u64;
 
 impl Scrape {
     fn write(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -166,7 +166,7 @@ impl Scrape {
         let commands = levels().flat_map(|all| [("sent", all.sent), ("served", all.served)]);
         let help = "Commands sent to another node, and served for another node";
         page.counts("forward_commands", Measure::Count, help, labelled("direction", commands))?;
-        let fates = levels().flat_map(|all| {
+        let forwarded = levels().flat_map(|all| {
             [
                 ("returned", all.returned),
                 ("refused", all.refused),
@@ -175,7 +175,7 @@ impl Scrape {
             ]
         });
         let help = "Commands that met a lost owner, a broken link or a slow peer";
-        page.counts("forward_disruptions", Measure::Count, help, labelled("outcome", fates))?;
+        page.counts("forward_disruptions", Measure::Count, help, labelled("outcome", forwarded))?;
         let reads = levels().flat_map(|all| [("crossed", all.crossed_bytes), ("saved", all.saved_bytes)]);
         let help = "Records that this node read from other zones, by whether they crossed the link";
         page.counts("forward_zone_read", Measure::Bytes, help, labelled("outcome", reads))?;
@@ -193,15 +193,15 @@ impl Scrape {
         let metrics = &*self.metrics;
         let levels = &self.levels;
         let owners = [
-            ("tail", levels.shards.values().map(|figures| figures.tail_bytes).sum()),
+            ("tail", levels.shards.values().map(|stats| stats.tail_bytes).sum()),
             ("mailbox", levels.mailbox_bytes),
             ("zone cache", levels.forward.map_or(0, |all| all.kept_bytes)),
-            ("declared", levels.shards.values().map(|figures| figures.declared_bytes).sum()),
+            ("declared", levels.shards.values().map(|stats| stats.declared_bytes).sum()),
             ("sessions", levels.session_bytes),
             ("input", metrics.input.get()),
             ("output", metrics.output.get()),
             ("fetch", metrics.fetch_memory.get()),
-            ("block cache", levels.shards.values().map(|figures| figures.block_cache_bytes).sum()),
+            ("block cache", levels.shards.values().map(|stats| stats.block_cache_bytes).sum()),
         ];
         let help = "Memory by purpose";
         page.levels("memory", Measure::Bytes, help, labelled("owner", owners))?;
@@ -278,7 +278,7 @@ impl Scrape {
 
     fn bucket(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let bucket = || self.metrics.bucket.get().into_iter();
-        let kinds = || bucket().flat_map(|bucket| RequestKind::ALL.map(|kind| (kind.word(), bucket.of(kind))));
+        let kinds = || bucket().flat_map(|bucket| RequestKind::ALL.map(|kind| (kind.as_str(), bucket.of(kind))));
         let requests = labelled("kind", kinds().map(|(word, kind)| (word, kind.requests.get())));
         page.counts("bucket_requests", Measure::Count, "Requests that reached the object store", requests)?;
         let failures = labelled("kind", kinds().map(|(word, kind)| (word, kind.failures.get())));
@@ -305,8 +305,8 @@ impl Scrape {
         page.counts("blob_read_failures", Measure::Count, "Cold reads that failed", failures)?;
         let mended = one(metrics.mended_objects.get());
         page.counts("mended_objects", Measure::Count, "Missing or damaged objects that the node replaced", mended)?;
-        fn of<'a, T>(metrics: &'a Metrics, figure: impl Fn(&'a BackgroundMetrics) -> T) -> Samples<T> {
-            labelled("kind", BACKGROUND_KINDS.map(|(what, word)| (word, figure(metrics.made(what)))))
+        fn of<'a, T>(metrics: &'a Metrics, stat: impl Fn(&'a BackgroundMetrics) -> T) -> Samples<T> {
+            labelled("kind", BACKGROUND_KINDS.map(|(what, word)| (word, stat(metrics.made(what)))))
         }
         let running = of(metrics, |made| made.running.get());
         page.levels(
@@ -330,8 +330,8 @@ impl Scrape {
             "Segment and checkpoint writes that failed and are retried",
             failures,
         )?;
-        let disk = |figure: fn(&super::DiskLevels) -> u64| {
-            self.levels.disk.as_ref().map_or_else(Vec::new, |disk| one(figure(disk)))
+        let disk = |stat: fn(&super::DiskLevels) -> u64| {
+            self.levels.disk.as_ref().map_or_else(Vec::new, |disk| one(stat(disk)))
         };
         page.levels("data", Measure::Bytes, "Size of the data directory", disk(|disk| disk.used_bytes))?;
         page.levels("disk", Measure::Bytes, "Size of the data directory's file system", disk(|disk| disk.disk_bytes))?;
@@ -364,10 +364,9 @@ impl Scrape {
     }
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let per_shard = |figure: ShardFigure| {
-            labelled("shard", self.levels.shards.keys().zip(self.levels.shards.values().map(figure)))
-        };
-        let levels: [(&str, Measure, &str, ShardFigure); _] = [
+        let per_shard =
+            |stat: ShardStat| labelled("shard", self.levels.shards.keys().zip(self.levels.shards.values().map(stat)));
+        let levels: [(&str, Measure, &str, ShardStat); _] = [
             ("topics", Measure::Count, "Topics in the shard's catalog", |f| f.topics),
             ("partitions", Measure::Count, "Partitions owned", |f| f.partitions),
             ("queues", Measure::Count, "Queues", |f| f.queues),
@@ -377,7 +376,7 @@ impl Scrape {
                 f.queue_unsettled
             }),
             ("producers", Measure::Count, "Idempotent producers remembered, counted per partition", |f| f.producers),
-            ("transactional_ids", Measure::Count, "Transactional ids remembered", |f| f.transactions.writers),
+            ("transactional_ids", Measure::Count, "Transactional ids remembered", |f| f.transactions.transactional_ids),
             ("transactions_open", Measure::Count, "Open transactions", |f| f.transactions.open),
             ("transaction_oldest_age", Measure::Seconds, "Age of the oldest open transaction, or 0", |f| {
                 let since = f.transactions.oldest_since_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
@@ -413,10 +412,10 @@ impl Scrape {
                 f.applied.0.saturating_sub(f.durable.0)
             }),
         ];
-        for (name, of, help, figure) in levels {
-            page.levels(name, of, help, per_shard(figure))?;
+        for (name, of, help, stat) in levels {
+            page.levels(name, of, help, per_shard(stat))?;
         }
-        let counts: [(&str, Measure, &str, ShardFigure); _] = [
+        let counts: [(&str, Measure, &str, ShardStat); _] = [
             ("transactions_committed", Measure::Count, "Transactions committed", |f| f.transactions.committed),
             ("transactions_aborted", Measure::Count, "Transactions aborted, for any reason", |f| {
                 f.transactions.aborted
@@ -476,11 +475,11 @@ impl Scrape {
                 f.corrupt_reads
             }),
         ];
-        for (name, of, help, figure) in counts {
-            page.counts(name, of, help, per_shard(figure))?;
+        for (name, of, help, stat) in counts {
+            page.counts(name, of, help, per_shard(stat))?;
         }
-        let dropped = |reason| self.levels.shards.values().map(|figures| figures.drops.of(reason)).sum::<u64>();
-        let dropped = labelled("reason", DropReason::ALL.iter().map(|reason| (reason.word(), dropped(*reason))));
+        let dropped = |reason| self.levels.shards.values().map(|stats| stats.drops.of(reason)).sum::<u64>();
+        let dropped = labelled("reason", DropReason::ALL.iter().map(|reason| (reason.as_str(), dropped(*reason))));
         page.counts("dropped_messages", Measure::Count, "Messages that left without reaching a consumer", dropped)
     }
 }
@@ -501,8 +500,8 @@ mod tests {
         metrics.made(BackgroundKind::Checkpoint).put_bytes.add(5);
         kafka.count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
         kafka.count(contract::Served { api: "Produce", error_code: 3, count: 1, took_us: 900 });
-        let figures = ShardFigures { tail_bytes: 7, appended_bytes: 99, ..ShardFigures::default() };
-        let shards = [(0, figures), (1, ShardFigures::default())].into();
+        let stats = ShardStats { tail_bytes: 7, appended_bytes: 99, ..ShardStats::default() };
+        let shards = [(0, stats), (1, ShardStats::default())].into();
         metrics.text(Levels { version: "1.2.3", shards, ..Levels::default() }).unwrap()
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The figures of tiered storage, and of the cache for reads from a bucket. All figures are zero without a bucket.
+//! The stats of tiered storage, and of the cache for reads from a bucket. All stats are zero without a bucket.
 //!
 //! Must not know: how segments move.
 

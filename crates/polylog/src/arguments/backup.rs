@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
 use cli::{Column, Table};
 use ops::text::bytes;
-use repair::backup::{self, Destination, Folder, Origin, Place, Progress, Target};
+use repair::backup::{self, BackupStore, Destination, Folder, Origin, Progress, Target};
 use repair::restore::{self, RestorePlan};
 use s3::Store;
 use std::num::NonZeroUsize;
@@ -200,8 +200,12 @@ impl Restore {
     }
 }
 
-fn open_place(name: &str, flags: &SettingFlags) -> Result<Place, CommandError> {
-    if name.contains("://") { open_store(name, flags).map(Place::new) } else { Ok(Place::new(Folder(name.into()))) }
+fn open_place(name: &str, flags: &SettingFlags) -> Result<BackupStore, CommandError> {
+    if name.contains("://") {
+        open_store(name, flags).map(BackupStore::new)
+    } else {
+        Ok(BackupStore::new(Folder(name.into())))
+    }
 }
 
 fn open_store(url: &str, flags: &SettingFlags) -> Result<Store, CommandError> {

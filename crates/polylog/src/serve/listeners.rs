@@ -45,13 +45,13 @@ impl Listening {
 }
 
 /// The memory and the sockets that the machine has for connections.
-pub struct ConnectionRoom {
+pub struct ConnectionCapacity {
     limits: Limits,
     sockets_max: u64,
     open_files_max: u64,
 }
 
-impl ConnectionRoom {
+impl ConnectionCapacity {
     /// Fits the settings' limits on connections into this room.
     pub fn counts(&self, settings: &Settings) -> Counts {
         let counts = budget::connections(settings, &self.limits, self.sockets_max);
@@ -94,7 +94,7 @@ pub fn share(
         lingering: Semaphore::new(linger::SOCKETS_MAX),
         stop: watch::Sender::new(false),
     });
-    super::live::follow(&shared, ConnectionRoom { limits, sockets_max, open_files_max });
+    super::live::follow(&shared, ConnectionCapacity { limits, sockets_max, open_files_max });
     node.runtime.spawn(accept::reclaim(shared.clone()));
     shared
 }

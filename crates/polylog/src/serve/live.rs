@@ -4,7 +4,7 @@
 //! Fairness, `/metrics` and the console read their settings at each use instead.
 //! Must not know: where a value comes from.
 
-use super::listeners::ConnectionRoom;
+use super::listeners::ConnectionCapacity;
 use node::net::accept::Shared;
 use node::net::mailbox::ConnectionMail;
 use node::process::logging;
@@ -16,38 +16,38 @@ use std::time::Duration;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Acts on the present settings, and then on each new revision until the runtime ends.
-pub fn follow(shared: &Arc<Shared>, room: ConnectionRoom) {
+pub fn follow(shared: &Arc<Shared>, capacity: ConnectionCapacity) {
     let runtime = &shared.node.runtime;
     let shared = shared.clone();
-    let mut acted = shared.node.newest_settings();
-    act(&shared, &room, &acted);
-    if acted.report.ignores_central {
+    let mut applied = shared.node.newest_settings();
+    apply_settings(&shared, &capacity, &applied);
+    if applied.report.ignores_central {
         tracing::warn!("the node ignores the central settings until a start without ignore_central_settings");
     }
     runtime.spawn(async move {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             let newest = shared.node.newest_settings();
-            if !Arc::ptr_eq(&newest, &acted) {
-                act(&shared, &room, &newest);
-                acted = newest;
+            if !Arc::ptr_eq(&newest, &applied) {
+                apply_settings(&shared, &capacity, &newest);
+                applied = newest;
             }
         }
     });
 }
 
-fn act(shared: &Shared, room: &ConnectionRoom, current: &Current) {
+fn apply_settings(shared: &Shared, capacity: &ConnectionCapacity, current: &Current) {
     let node = &shared.node;
     let settings = &current.loaded.settings;
     let report = &current.report;
     logging::set_level(&settings.log_level);
     node.logins.set_failure_delay(Duration::from_millis(settings.auth_failure_delay_ms));
-    let counts = room.counts(settings);
+    let counts = capacity.counts(settings);
     shared.admission.set_limits(counts);
     *node.connection_limits.of_node.lock() = Some(counts);
     node.metrics.connections_limit.set(counts.total as u64);
     // A waiting connection computes its deadlines again when any mail arrives.
-    node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
+    node.mailboxes.each(|mailbox| mailbox.tell(ConnectionMail::Access));
     node.metrics.settings_pending.set(report.settings.iter().filter(|it| it.pending.is_some()).count() as u64);
     node.metrics.settings_revision.set(report.revision);
 }

@@ -99,7 +99,7 @@ impl Member {
         let node = &self.node;
         let mut catalogs = std::pin::pin!(node.router().ready());
         while timeout(START_POLL, &mut catalogs).await.is_err() {
-            node.health.starting(node.trouble().unwrap_or_else(|| "waiting for the owners of the shards".to_owned()));
+            node.health.starting(node.problem().unwrap_or_else(|| "waiting for the owners of the shards".to_owned()));
         }
         // The creation is conditional, so only one of several new nodes succeeds. The others wait for the result.
         loop {

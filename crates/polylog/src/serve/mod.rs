@@ -222,7 +222,7 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
         slot_bytes: settings.wal_slot_bytes,
         retention_check_ms: settings.retention_check_ms,
         producer_expiry_ms: settings.producer_expiry_ms,
-        writer_expiry_ms: settings.writer_expiry_ms,
+        transactional_id_expiry_ms: settings.transactional_id_expiry_ms,
         producers_max: producers_max as u32,
         validator,
         heads: loaded.heads,

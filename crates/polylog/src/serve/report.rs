@@ -147,10 +147,10 @@ impl Report {
 
 /// Returns a protocol's lines of the banner. Listeners with the same note share a line.
 fn describe(Listening { protocol, endpoints, skipped }: &Listening) -> Vec<String> {
-    let note = |endpoint: &Endpoint| protocol.start_note.replace("{advertised}", &endpoint.advertised());
-    let served = endpoints.chunk_by(|left, right| note(left) == note(right)).map(|alike| {
+    let remark = |endpoint: &Endpoint| protocol.start_remark.replace("{advertised}", &endpoint.advertised());
+    let served = endpoints.chunk_by(|left, right| remark(left) == remark(right)).map(|alike| {
         let addresses: Vec<String> = alike.iter().map(|endpoint| endpoint.address.to_string()).collect();
-        format!("{} ({})", addresses.join(", "), note(&alike[0]))
+        format!("{} ({})", addresses.join(", "), remark(&alike[0]))
     });
     served.chain(skipped.iter().map(|why| format!("not served: {why}"))).collect()
 }

@@ -8,7 +8,7 @@ use crate::heads::{SQL_LINK, TABLE, private_addresses};
 use admin_http::Server;
 use contract::settings::Values;
 use node::net::accept::Shared;
-use node::net::listener::{Bound, note_own_port};
+use node::net::listener::{Bound, track_own_port};
 use node::process::supervisor::{self, Presence};
 use node::settings::{Grants, Listener, ListenerLogin, Loaded, Proxies, Source};
 use secrets::random;
@@ -49,7 +49,7 @@ pub fn start(loaded: &Loaded, server: Arc<Server>, shared: Arc<Shared>) -> Resul
         (_, Some((wanted, Err(error)))) => format!("`polylog sql` and the console; not on {wanted}: {error}"),
     };
     if let Some(address) = free.or(wanted) {
-        note_own_port(address.port());
+        track_own_port(address.port());
     }
     let postgres = free.or(wanted).map(|bind| Postgres { bind, tls_certificate, tls_key });
     let scratch = if settings.storage.uses_directory() {

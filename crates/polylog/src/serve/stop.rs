@@ -142,11 +142,11 @@ fn has_staying_peer(table: &NodeTable) -> bool {
 }
 
 async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
-    node.holders.each(|mailbox| mailbox.ask_finish());
-    let drained = until(Instant::now() + drain, || node.holders.count() == 0).await;
+    node.mailboxes.each(|mailbox| mailbox.ask_finish());
+    let drained = until(Instant::now() + drain, || node.mailboxes.count() == 0).await;
     if !drained {
-        tracing::info!(connections = node.holders.count(), "closing connections with unfinished requests");
-        node.holders.each(|mailbox| mailbox.ask_close());
+        tracing::info!(connections = node.mailboxes.count(), "closing connections with unfinished requests");
+        node.mailboxes.each(|mailbox| mailbox.ask_close());
     }
     node::own_records::flush(node).await;
     node::own_records::close(node);

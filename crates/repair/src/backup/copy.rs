@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Copies one blob, and checks its checksums on the way. Later backups reuse the copy, so a bad download must not stay.
 //!
-//! Bound: one checkpoint, or one piece of a segment.
+//! Bound: one checkpoint, or one chunk of a segment.
 
 use super::place::READS_MAX;
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, Stora
 use storage::disk::FileName;
 use storage::encrypted::Cipher;
 
-/// A piece grows to the end of its last block.
-const PIECE_BYTES: u64 = 8 << 20;
+/// A chunk grows to the end of its last block.
+const CHUNK_BYTES: u64 = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Copied {
@@ -35,12 +35,12 @@ pub(super) fn copy(
     to: &mut dyn Blobs,
     (name, length): (BlobName, u64),
     cipher: &Cipher,
-    note_bytes: &dyn Fn(u64),
+    pair_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
     let copied = match name.kind {
-        _ if cipher.is_on() => copy_encrypted(from, to, (name, length), cipher, note_bytes),
-        BlobKind::Checkpoint => copy_checkpoint(from, to, name, length).inspect(|_| note_bytes(length)),
-        _ => copy_segment(from, to, name, length, note_bytes),
+        _ if cipher.is_on() => copy_encrypted(from, to, (name, length), cipher, pair_bytes),
+        BlobKind::Checkpoint => copy_checkpoint(from, to, name, length).inspect(|_| pair_bytes(length)),
+        _ => copy_segment(from, to, name, length, pair_bytes),
     };
     match copied {
         // A delete would end the unfinished upload, but could also remove the finished copy of another backup.
@@ -57,14 +57,14 @@ fn copy_encrypted(
     to: &mut dyn Blobs,
     (name, length): (BlobName, u64),
     cipher: &Cipher,
-    note_bytes: &dyn Fn(u64),
+    pair_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
     let plain_bytes = cipher.plain_bytes(length);
     let mut held = Vec::new();
     let mut is_intact = true;
-    for plain_at in (0..plain_bytes.max(1)).step_by(PIECE_BYTES as usize) {
-        let (at, len) = cipher.stored_range(plain_at, PIECE_BYTES as u32);
-        let is_last = plain_bytes - plain_at <= PIECE_BYTES;
+    for plain_at in (0..plain_bytes.max(1)).step_by(CHUNK_BYTES as usize) {
+        let (at, len) = cipher.stored_range(plain_at, CHUNK_BYTES as u32);
+        let is_last = plain_bytes - plain_at <= CHUNK_BYTES;
         let len = if is_last { length - at } else { len.into() };
         let mut bytes = Bytes::new();
         let mut is_sound = false;
@@ -72,17 +72,17 @@ fn copy_encrypted(
             bytes = get(from, name, at, len)?;
             // A truncated blob has more clear text than its length tells.
             match cipher.open_range(FileName::Blob(name), plain_at, u32::MAX, bytes.clone()) {
-                Ok(plain) if plain.len() as u64 == PIECE_BYTES.min(plain_bytes - plain_at) => is_sound = true,
+                Ok(plain) if plain.len() as u64 == CHUNK_BYTES.min(plain_bytes - plain_at) => is_sound = true,
                 Ok(_) | Err(StorageError::Corrupt(_)) => continue,
                 Err(error) => return Err(CopyError::Read(error)),
             }
             break;
         }
         is_intact &= is_sound;
-        note_bytes(len);
+        pair_bytes(len);
         match name.kind {
             BlobKind::Checkpoint => held.push(bytes),
-            _ => write(to, BlobOp::PutPiece { name, at, parts: vec![bytes], is_last })?,
+            _ => write(to, BlobOp::PutChunk { name, at, parts: vec![bytes], is_last })?,
         }
     }
     match (name.kind, is_intact) {
@@ -95,9 +95,9 @@ fn copy_encrypted(
 
 fn copy_checkpoint(from: &mut dyn Blobs, to: &mut dyn Blobs, name: BlobName, length: u64) -> Result<Copied, CopyError> {
     for _ in 0..READS_MAX {
-        let starts = (0..length).step_by(PIECE_BYTES as usize);
-        let pieces = starts.map(|at| get(from, name, at, PIECE_BYTES.min(length - at)));
-        let bytes = pieces.collect::<Result<Vec<Bytes>, _>>()?.concat();
+        let starts = (0..length).step_by(CHUNK_BYTES as usize);
+        let chunks = starts.map(|at| get(from, name, at, CHUNK_BYTES.min(length - at)));
+        let bytes = chunks.collect::<Result<Vec<Bytes>, _>>()?.concat();
         if checkpoint::decode(&bytes, name, |_, _| {}).is_ok() {
             return write(to, BlobOp::Put { name, parts: vec![bytes.into()] }).map(|()| Copied::Intact);
         }
@@ -110,7 +110,7 @@ fn copy_segment(
     to: &mut dyn Blobs,
     name: BlobName,
     length: u64,
-    note_bytes: &dyn Fn(u64),
+    pair_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
     let blocks = blocks_of(from, name, length).map_err(CopyError::Read)?;
     let mut is_intact = blocks.is_some();
@@ -119,11 +119,11 @@ fn copy_segment(
         let mut rest = blocks.as_deref().unwrap_or_default();
         while at < length {
             let inside;
-            (inside, rest) = rest.split_at(rest.partition_point(|block| block.pos() < at + PIECE_BYTES));
-            let end = inside.iter().map(Block::end).fold(at + PIECE_BYTES, u64::max).min(length);
+            (inside, rest) = rest.split_at(rest.partition_point(|block| block.pos() < at + CHUNK_BYTES));
+            let end = inside.iter().map(Block::end).fold(at + CHUNK_BYTES, u64::max).min(length);
             let (bytes, is_sound) = get_blocks(from, name, at..end, inside)?;
-            write(to, BlobOp::PutPiece { name, at, parts: vec![bytes], is_last: end == length })?;
-            note_bytes(end - at);
+            write(to, BlobOp::PutChunk { name, at, parts: vec![bytes], is_last: end == length })?;
+            pair_bytes(end - at);
             (at, is_intact) = (end, is_intact && is_sound);
         }
         // No block covers the head and the footer, so the copy must show them.
@@ -189,7 +189,7 @@ pub(super) fn delete(to: &mut dyn Blobs, name: BlobName) -> Result<(), CopyError
 fn write(to: &mut dyn Blobs, op: BlobOp) -> Result<(), CopyError> {
     to.submit(BlobTag(0), op);
     match to.wait_done().1 {
-        BlobDone::Put(done) | BlobDone::PutPiece(done) | BlobDone::Deleted(done) => done.map_err(CopyError::Write),
+        BlobDone::Put(done) | BlobDone::PutChunk(done) | BlobDone::Deleted(done) => done.map_err(CopyError::Write),
         other => unreachable!("a write yielded {other:?}"),
     }
 }

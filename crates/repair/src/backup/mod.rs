@@ -21,7 +21,7 @@ mod transfer;
 mod verify;
 
 pub use folder::Folder;
-pub use place::{Objects, Place};
+pub use place::{BackupStore, Objects};
 pub use restore::{Destination, Origin, Restored, restore};
 pub use save::{Saved, save};
 pub use source::is_cluster;

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the order is no lock. Two commands that fight over the order lose time, but make no wrong backup.
 
-use super::place::Place;
+use super::place::BackupStore;
 use super::transfer::{Cut, Progress};
 use crate::CannotRun;
 use cluster::backup::objects::{self, Finished, ORDER, Order, Running};
@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(200);
 const IMAGE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Nodes<'a> {
-    bucket: &'a Place,
+    bucket: &'a BackupStore,
     progress: &'a Progress,
     /// The lock also keeps the puts in order.
     order: Mutex<Order>,
@@ -30,7 +30,7 @@ pub(super) struct Nodes<'a> {
 impl<'a> Nodes<'a> {
     /// Runs `work` while a thread renews the order, and ends the order afterwards. `record` names a finished backup.
     pub fn order<T>(
-        (bucket, progress): (&'a Place, &'a Progress),
+        (bucket, progress): (&'a BackupStore, &'a Progress),
         target: String,
         work: impl FnOnce(&Nodes) -> Result<T, CannotRun>,
         record: impl FnOnce(&T) -> Option<Finished>,
@@ -95,7 +95,7 @@ impl<'a> Nodes<'a> {
 }
 
 /// Returns the bucket's order, unless a living command renews that order.
-fn wait_for_turn(bucket: &Place) -> Result<Order, CannotRun> {
+fn wait_for_turn(bucket: &BackupStore) -> Result<Order, CannotRun> {
     let read = || -> Result<Order, CannotRun> {
         Ok(bucket.fetch(ORDER, |bytes| objects::decode(&bytes))?.intact().unwrap_or_default())
     };

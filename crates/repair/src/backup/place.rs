@@ -2,7 +2,7 @@
 //! A bucket or a folder, as blocking requests. A failed request never passes for a missing object.
 
 use crate::CannotRun;
-use crate::objects::{self, PATIENCE_US, Stored};
+use crate::objects::{self, Stored, TIMEOUT_US};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use std::collections::BTreeMap;
@@ -24,16 +24,16 @@ pub trait Objects: fmt::Display + Send + Sync {
 
 impl Objects for s3::Store {
     fn answer(&self, request: Request) -> Outcome {
-        Ok(self.ask_all(vec![request], PATIENCE_US)?.remove(0))
+        Ok(self.ask_all(vec![request], TIMEOUT_US)?.remove(0))
     }
 }
 
 #[derive(Clone)]
-pub struct Place(Arc<dyn Objects>);
+pub struct BackupStore(Arc<dyn Objects>);
 
-impl Place {
-    pub fn new(objects: impl Objects + 'static) -> Place {
-        Place(Arc::new(objects))
+impl BackupStore {
+    pub fn new(objects: impl Objects + 'static) -> BackupStore {
+        BackupStore(Arc::new(objects))
     }
 
     pub(super) fn ask(&self, request: Request) -> Result<Answer, CannotRun> {
@@ -79,7 +79,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for BackupStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -87,7 +87,7 @@ impl fmt::Display for Place {
 
 /// Finishes each operation during its submission.
 pub(super) struct PlaceBlobs {
-    place: Place,
+    place: BackupStore,
     machine: BucketBlobs,
 }
 

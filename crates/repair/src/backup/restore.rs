@@ -8,7 +8,7 @@
 //! Exit codes: 0 restored, 1 restored with damage, 2 could not run.
 
 use super::copy::{self, CopyError};
-use super::place::Place;
+use super::place::BackupStore;
 use super::save::blobs_among;
 use super::source::{self, Common};
 use super::target::Target;
@@ -85,7 +85,9 @@ pub fn restore(
 ) -> Result<Restored, CannotRun> {
     let fill = |from: &dyn Source, cluster_id: &str, common: &dyn Fn() -> Result<Common, CannotRun>| match destination {
         Destination::Directory(path) => fill_directory(from, common, path, progress),
-        Destination::Cluster(store, _) => fill_prefix(from, cluster_id, common, &Place::new(store.clone()), progress),
+        Destination::Cluster(store, _) => {
+            fill_prefix(from, cluster_id, common, &BackupStore::new(store.clone()), progress)
+        }
     };
     let (name, start) = match destination {
         Destination::Directory(path) => (path.display().to_string(), format!("polylog --data-dir {}", path.display())),
@@ -158,7 +160,7 @@ fn fill_prefix(
     source: &dyn Source,
     origin_id: &str,
     read_common: &dyn Fn() -> Result<Common, CannotRun>,
-    place: &Place,
+    place: &BackupStore,
     progress: &Progress,
 ) -> Result<Transferred, CannotRun> {
     let in_use = || CannotRun(format!("cannot restore into {place}: the prefix is in use. Choose an unused prefix"));
@@ -232,7 +234,7 @@ impl Sink for Directory<'_> {
 }
 
 struct Prefix<'a> {
-    place: &'a Place,
+    place: &'a BackupStore,
     cluster_id: [u8; 16],
 }
 

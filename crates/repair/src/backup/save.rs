@@ -7,7 +7,7 @@
 //! Invariant: the listing precedes the cut. A listed blob that the cut omits is therefore dead for ever.
 //! Exit codes: 0 saved, 1 saved with the source's damage, 2 could not run.
 
-use super::place::Place;
+use super::place::BackupStore;
 use super::source::{self, Common};
 use super::target::{self, Manifest, Target};
 use super::time_text;
@@ -42,7 +42,7 @@ pub struct Saved {
 pub fn save(
     store: &Store,
     keys: &OuterKeys,
-    to: &Place,
+    to: &BackupStore,
     keep: Option<NonZeroUsize>,
     progress: &Progress,
 ) -> Result<Saved, CannotRun> {
@@ -102,7 +102,7 @@ pub(super) fn blobs_among(listed: &BTreeMap<String, u64>) -> BTreeMap<BlobName, 
 }
 
 struct Writer<'a> {
-    place: &'a Place,
+    place: &'a BackupStore,
     /// Each round has its own keys, so no late put can change a later round's image.
     nonce: AtomicU64,
     /// The images of all rounds, with their lengths.

@@ -8,7 +8,7 @@
 //! | a tiered node | is the node's own newest backup |
 
 use super::nodes::Nodes;
-use super::place::Place;
+use super::place::BackupStore;
 use super::transfer::{Cut, Progress, Source};
 use crate::CannotRun;
 use crate::fsck_bucket::rehearse;
@@ -102,7 +102,7 @@ pub(super) fn with_source<T>(
     work: impl FnOnce(&dyn Source) -> Result<T, CannotRun>,
     record: impl FnOnce(&T) -> Option<Finished>,
 ) -> Result<T, CannotRun> {
-    let place = Place::new(store.clone());
+    let place = BackupStore::new(store.clone());
     if !is_cluster(store)? {
         return work(&Tiered(place, cipher));
     }
@@ -113,13 +113,13 @@ pub(super) fn with_source<T>(
 
 struct Cluster<'a, 'b> {
     store: &'a Store,
-    place: &'a Place,
+    place: &'a BackupStore,
     cipher: &'a Cipher,
     nodes: &'a Nodes<'b>,
 }
 
 impl Source for Cluster<'_, '_> {
-    fn place(&self) -> &Place {
+    fn place(&self) -> &BackupStore {
         self.place
     }
 
@@ -162,7 +162,7 @@ impl Source for Cluster<'_, '_> {
 }
 
 /// Reads every log twice. The images come from a third reading, so that no more than a few are in memory.
-fn read_at_rest<'a>(store: &'a Store, place: &'a Place, cipher: &'a Cipher) -> Result<Cut<'a>, CannotRun> {
+fn read_at_rest<'a>(store: &'a Store, place: &'a BackupStore, cipher: &'a Cipher) -> Result<Cut<'a>, CannotRun> {
     let taken_ms = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as u64);
     let first = identity(store)?;
     let identity = Identity { shard_count: pools(store, first)?.len() as u32, ..first };
@@ -188,7 +188,7 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a Place, cipher: &'a Cipher) -> R
 /// The newest epoch, and the state that the next owner would find.
 fn read_shard(
     store: &Store,
-    (place, cipher): (&Place, &Cipher),
+    (place, cipher): (&BackupStore, &Cipher),
     identity: Identity,
     shard: ShardId,
 ) -> Result<(ShardEpoch, ShardImage), CannotRun> {
@@ -208,14 +208,14 @@ fn read_shard(
     Ok((ShardEpoch(log.epoch.0 - 1), image))
 }
 
-struct Tiered<'a>(Place, &'a Cipher);
+struct Tiered<'a>(BackupStore, &'a Cipher);
 
 impl Source for Tiered<'_> {
     fn cipher(&self) -> &Cipher {
         self.1
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &BackupStore {
         &self.0
     }
 

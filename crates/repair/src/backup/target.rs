@@ -11,7 +11,7 @@
 //! - A manifest is written last, with put-if-absent, and deleted first. A crash therefore leaves only unnamed objects.
 //! - The newest instant stays. A dead blob never lives again, so no running backup can name an object that goes.
 
-use super::place::Place;
+use super::place::BackupStore;
 use super::source::Common;
 use super::time_text;
 use super::transfer::{Cut, Source};
@@ -61,7 +61,7 @@ pub struct Listed {
 }
 
 pub struct Target {
-    pub(super) place: Place,
+    pub(super) place: BackupStore,
     pub(super) cluster_id: String,
 }
 
@@ -83,7 +83,7 @@ fn instant_key(number: u64) -> String {
 
 impl Target {
     /// Returns `None` for a place without backups. Writes nothing.
-    pub fn find(place: &Place) -> Result<Option<Target>, CannotRun> {
+    pub fn find(place: &BackupStore) -> Result<Option<Target>, CannotRun> {
         match place.fetch(MARKER, |bytes| decode(&bytes))? {
             Stored::Intact(Marker { version: VERSION, cluster_id }) => {
                 Ok(Some(Target { place: place.clone(), cluster_id }))
@@ -97,12 +97,12 @@ impl Target {
     }
 
     /// Like [`Target::find`], but a place without backups is an error.
-    pub fn open(place: &Place) -> Result<Target, CannotRun> {
+    pub fn open(place: &BackupStore) -> Result<Target, CannotRun> {
         Target::find(place)?.ok_or_else(|| CannotRun(format!("{place} holds no backup. Check the name")))
     }
 
     /// Takes an empty place for the cluster, or goes on in the cluster's own place.
-    pub(super) fn claim(place: &Place, cluster_id: String) -> Result<Target, CannotRun> {
+    pub(super) fn claim(place: &BackupStore, cluster_id: String) -> Result<Target, CannotRun> {
         if Target::find(place)?.is_none() {
             let is_foreign = |key: &&String| *key != MARKER && !key.starts_with(super::folder::PARTIAL);
             if let Some(key) = place.list("")?.keys().find(is_foreign) {
@@ -228,7 +228,7 @@ impl Kept<'_> {
 }
 
 impl Source for Kept<'_> {
-    fn place(&self) -> &Place {
+    fn place(&self) -> &BackupStore {
         &self.target.place
     }
 

@@ -34,7 +34,7 @@ impl Memory {
     }
 
     fn target(&self) -> Target {
-        Target::claim(&Place::new(self.clone()), "ours".to_owned()).unwrap()
+        Target::claim(&BackupStore::new(self.clone()), "ours".to_owned()).unwrap()
     }
 }
 
@@ -54,14 +54,14 @@ impl std::fmt::Display for Memory {
 }
 
 /// Has the blobs of the last state. Each cut shows the next state, and then the last state again.
-struct Cluster<'a>(Place, &'a [State], AtomicUsize, Cipher);
+struct Cluster<'a>(BackupStore, &'a [State], AtomicUsize, Cipher);
 
 impl Source for Cluster<'_> {
     fn cipher(&self) -> &Cipher {
         &self.3
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &BackupStore {
         &self.0
     }
 
@@ -73,7 +73,7 @@ impl Source for Cluster<'_> {
 }
 
 fn back_up(states: &[State], target: &Target, keep: usize) -> Result<Saved, CannotRun> {
-    let place = Place::new(Memory::with(states.last().unwrap().blobs.clone()));
+    let place = BackupStore::new(Memory::with(states.last().unwrap().blobs.clone()));
     let source = Cluster(place, states, AtomicUsize::new(0), Cipher::default());
     let common = Common { format: 4, ..Common::default() };
     add_instant(&source, &|| Ok(common.clone()), target, NonZeroUsize::new(keep), &Progress::default())
@@ -95,7 +95,7 @@ fn a_segment(state: &State) -> String {
 fn a_folder_gives_back_each_instant_and_a_later_backup_copies_only_the_difference() {
     let dir = Scratch::new();
     let states = two_states();
-    let target = Target::claim(&Place::new(Folder(dir.join("backups"))), "ours".to_owned()).unwrap();
+    let target = Target::claim(&BackupStore::new(Folder(dir.join("backups"))), "ours".to_owned()).unwrap();
     let [first, second] = [0, 1].map(|at| back_up(&states[at..=at], &target, 0).unwrap());
     assert_eq!(first.copied_bytes, first.finished.bytes);
     assert!(second.copied_bytes < second.finished.bytes);
@@ -161,11 +161,11 @@ fn a_vanished_blob_means_another_round_and_a_lost_or_damaged_segment_is_reported
 
 #[test]
 fn a_foreign_target_is_refused_and_stays_untouched() {
-    let stranger = Memory::with([("notes.txt".to_owned(), "mine".into())]);
+    let unauthenticated = Memory::with([("notes.txt".to_owned(), "mine".into())]);
     let other = Memory::with([]);
-    Target::claim(&Place::new(other.clone()), "theirs".to_owned()).unwrap();
-    for (memory, why) in [(stranger, "holds other data"), (other, "the cluster theirs")] {
-        let refusal = Target::claim(&Place::new(memory.clone()), "ours".to_owned()).err().unwrap();
+    Target::claim(&BackupStore::new(other.clone()), "theirs".to_owned()).unwrap();
+    for (memory, why) in [(unauthenticated, "holds other data"), (other, "the cluster theirs")] {
+        let refusal = Target::claim(&BackupStore::new(memory.clone()), "ours".to_owned()).err().unwrap();
         assert!(refusal.0.contains(why) && memory.objects().len() == 1, "{refusal}");
     }
 }

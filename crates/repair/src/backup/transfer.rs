@@ -6,7 +6,7 @@
 //! Must not know: what makes a cut, or how a sink commits.
 
 use super::copy::{self, Copied, CopyError};
-use super::place::Place;
+use super::place::BackupStore;
 use crate::{CannotRun, Finding};
 use model::storage::{BlobKind, BlobName, Blobs, ShardImage};
 use model::{Lsn, ShardEpoch, ShardId};
@@ -16,7 +16,7 @@ use storage::bucket::names;
 use storage::encrypted::Cipher;
 
 const ROUNDS_MAX: u32 = 8;
-/// Each thread holds an image, a checkpoint, or two pieces of a segment.
+/// Each thread holds an image, a checkpoint, or two chunks of a segment.
 const THREADS_MAX: usize = 8;
 
 /// The state of a running transfer, for another thread to show.
@@ -36,7 +36,7 @@ impl Progress {
 
 pub(super) trait Source {
     /// Holds the blobs.
-    fn place(&self) -> &Place;
+    fn place(&self) -> &BackupStore;
     /// Checks the blobs. Encrypted blobs and frames travel as they are stored.
     fn cipher(&self) -> &Cipher;
     fn cut(&self) -> Result<Cut<'_>, CannotRun>;
@@ -93,8 +93,8 @@ pub(super) fn transfer(
         let copied_bytes = progress.copied_bytes.load(Relaxed);
         progress.total_bytes.store(copied_bytes + wanted.iter().map(|(_, length)| length).sum::<u64>(), Relaxed);
         let outcomes = in_parallel(&wanted, |blob| {
-            let note_bytes = |bytes: u64| _ = progress.copied_bytes.fetch_add(bytes, Relaxed);
-            copy::copy(&mut from.blobs(), &mut *sink.blobs()?, *blob, cipher, &note_bytes).map_err(
+            let pair_bytes = |bytes: u64| _ = progress.copied_bytes.fetch_add(bytes, Relaxed);
+            copy::copy(&mut from.blobs(), &mut *sink.blobs()?, *blob, cipher, &pair_bytes).map_err(
                 |error| match error {
                     CopyError::Read(error) => CannotRun(format!("cannot read from {from}: {error}")),
                     CopyError::Write(error) => sink.cannot_write(&error),
@@ -130,7 +130,7 @@ pub(super) fn transfer(
 /// A shard's next frame, and its blobs, each with its length if the source has the blob.
 type Needs = (Lsn, Vec<(BlobName, Option<u64>)>);
 
-fn keep_images(from: &Place, cut: &Cut, sink: &dyn Sink) -> Result<Option<Vec<Needs>>, CannotRun> {
+fn keep_images(from: &BackupStore, cut: &Cut, sink: &dyn Sink) -> Result<Option<Vec<Needs>>, CannotRun> {
     let shards: Vec<_> = (0..).map(ShardId).zip(&cut.epochs).collect();
     let is_spoiled = AtomicBool::new(false);
     let needs = in_parallel(&shards, |&(shard, epoch)| {
@@ -151,7 +151,7 @@ fn keep_images(from: &Place, cut: &Cut, sink: &dyn Sink) -> Result<Option<Vec<Ne
 
 /// The blobs to copy. Checkpoints come first, because a new owner deletes them soonest.
 fn plan(
-    from: &Place,
+    from: &BackupStore,
     named: &BTreeMap<BlobName, Option<u64>>,
     stored: &BTreeMap<BlobName, u64>,
 ) -> Result<Vec<(BlobName, u64)>, CannotRun> {
@@ -173,7 +173,11 @@ fn plan(
     Ok(wanted)
 }
 
-fn findings(from: &Place, lost: &BTreeSet<BlobName>, damaged: &BTreeSet<BlobName>) -> Result<Vec<Finding>, CannotRun> {
+fn findings(
+    from: &BackupStore,
+    lost: &BTreeSet<BlobName>,
+    damaged: &BTreeSet<BlobName>,
+) -> Result<Vec<Finding>, CannotRun> {
     if let Some(name) = lost.iter().find(|name| name.kind == BlobKind::Checkpoint) {
         return Err(CannotRun(format!(
             "the checkpoint {} in {from} is missing or damaged. In a cluster, move shard {}, which writes a new \

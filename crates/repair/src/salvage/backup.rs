@@ -7,7 +7,7 @@
 use super::{LogStart, Output, SalvageReport, Source, put, read_all_shards};
 use crate::bucket_disk::BucketDisk;
 use crate::fsck_bucket::restate_for_bucket;
-use crate::objects::{self, PATIENCE_US, Stored};
+use crate::objects::{self, Stored, TIMEOUT_US};
 use crate::{CannotRun, Coordinators, Finding};
 use bytes::Bytes;
 use model::storage::ShardImage;
@@ -41,7 +41,7 @@ pub(crate) fn run(
     let claim = find_claim(store, identity, &keys, report)?;
     let (complete_ms, images) = find_images(store, &claim, &keys, report)?;
     let mut source =
-        Remains { identity, images, cipher: cipher.clone(), disk: BucketDisk::new(store.blobs(PATIENCE_US), cipher) };
+        Remains { identity, images, cipher: cipher.clone(), disk: BucketDisk::new(store.blobs(TIMEOUT_US), cipher) };
     for shard in (0..identity.shard_count).map(ShardId) {
         // Blobs that are newer than the backup would show another instant.
         let image = source.images.get(shard.0 as usize);

@@ -14,7 +14,7 @@
 use super::{LogStart, Output, SalvageReport, Saved, ShardSalvage, Source, bucket_log, mend, prove, put};
 use crate::bucket_disk::BucketDisk;
 use crate::fsck_bucket::{changed, rehearse, restate_for_bucket};
-use crate::objects::{self, PATIENCE_US, overwrite};
+use crate::objects::{self, TIMEOUT_US, overwrite};
 use crate::shared_values::{KeyPlace, SharedValues};
 use crate::{CannotRun, Coordinators, Finding};
 use model::storage::BlobKind;
@@ -58,7 +58,7 @@ pub fn run(
     }
     let identity = values.identity;
     let cipher = values.cipher;
-    let disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
+    let disk = BucketDisk::new(store.blobs(TIMEOUT_US), &cipher);
     let mut cluster =
         Cluster { store, identity, cipher, disk, coordinators, verdicts: BTreeMap::new(), sealed: BTreeMap::new() };
     let (mut report, damaged) = cluster.check()?;
@@ -128,7 +128,7 @@ impl Cluster<'_> {
         if let Some(shard) = now_damaged.into_iter().find(|shard| !damaged.contains(shard)) {
             return Err(changed(shard));
         }
-        let mut blobs = EncryptedBlobs::new(self.store.blobs(PATIENCE_US), &self.cipher);
+        let mut blobs = EncryptedBlobs::new(self.store.blobs(TIMEOUT_US), &self.cipher);
         let mut all_saved = Vec::new();
         for mut one in shards.into_iter().filter(|one| damaged.contains(&one.shard)) {
             let output = Output::Beside(self.sealed[&one.shard]);

@@ -22,7 +22,7 @@ use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs};
 use storage::identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::{Salvaged, read_for_salvage};
-use storage::local::wal::scan::{SurveyRequest, survey};
+use storage::local::wal::scan::{WalScanRequest, scan};
 use storage::local::wal::slot::{self, SlotPage};
 
 /// Copies the intact data of `source` into `target`, which must be missing or empty.
@@ -123,14 +123,14 @@ impl Source for Files<'_> {
             }
         }
         let cluster_id = self.directory.cluster_id;
-        let question = SurveyRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
-        let found = read_for_salvage(&mut self.disk, question).map_err(|error| CannotRun(error.to_string()))?;
+        let request = WalScanRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
+        let found = read_for_salvage(&mut self.disk, request).map_err(|error| CannotRun(error.to_string()))?;
         Ok((found, epoch))
     }
 
     fn is_log_enough(&mut self, LogStart { shard, from, lent, .. }: LogStart<'_>) -> bool {
         let cluster_id = self.directory.cluster_id;
         let may_be_new = !self.directory.made && from == Lsn(1);
-        survey(&mut self.disk, SurveyRequest { shard, cluster_id, from, may_be_new, lent }).is_ok()
+        scan(&mut self.disk, WalScanRequest { shard, cluster_id, from, may_be_new, lent }).is_ok()
     }
 }

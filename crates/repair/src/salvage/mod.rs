@@ -39,9 +39,9 @@ use super::fsck::partition_name;
 use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
 use kernel::api::command::{Origin, TopicSettings};
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
-use kernel::auth::entries::{Fact, FactKey, Namespace};
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::meta::count_of;
 use kernel::catalog::{Placement, Topic};
@@ -52,14 +52,14 @@ use kernel::format::v1::object::{Compacted, Object, encode_compacted, hosted_of,
 use kernel::format::v1::segment::{Run, SHARED, SegmentIndex, salvage_index};
 use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::segments::checkpoint::{LoadedCheckpoints, load};
-use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
+use kernel::segments::{CheckpointPlan, PartitionChunk, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::limits::BATCH_BYTES_MAX;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened, blob_number};
-use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId, crc};
+use model::{Lsn, NamespaceId, Now, Offset, PartitionId, RequestId, ShardEpoch, ShardId, TopicId, crc};
 use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub struct SalvageReport {
     pub bytes: u64,
     /// Lost offset ranges, by partition.
     pub lost: Vec<LostRange>,
-    /// The damage found. Repaired damage appears as notes.
+    /// The damage found. Repaired damage appears as key-value pairs.
     pub findings: Vec<Finding>,
 }
 
@@ -158,7 +158,7 @@ struct Saved {
 fn mend(shards: &mut [ShardSalvage], source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
     mend_catalog(shards, source.disk(), report)?;
     mend_namespaces(shards, report);
-    transactions::mend_cells(shards, report);
+    transactions::mend_home_shards(shards, report);
     let topics = || shards.iter().flat_map(|shard| shard.state.topics.all());
     let own_count = topics().filter(|topic| kernel::api::system::owns(topic.namespace, &topic.name)).count();
     let partition_count: usize = shards.iter().map(|shard| shard.state.partitions.len()).sum();
@@ -217,7 +217,7 @@ impl ShardSalvage {
             coordinators,
             shard,
             shard_count: source.shard_count(),
-            state: State::new(Catalog::of_cell(shard), Vec::new()),
+            state: State::new(Catalog::of_home_shard(shard), Vec::new()),
             epoch: ShardEpoch(0),
             lsn: Lsn(0),
             lsn_reached: Lsn(0),
@@ -255,7 +255,7 @@ impl ShardSalvage {
             {
                 certain.insert(passed.number);
                 let consequence = "nothing is lost: the previous checkpoint and the WAL are intact";
-                report.findings.push(Finding::note(
+                report.findings.push(Finding::remark(
                     &passed.corrupt.name,
                     passed.corrupt.at,
                     passed.corrupt.why,
@@ -326,8 +326,8 @@ impl ShardSalvage {
         // Objects are sorted by kind, so hosted topics load before their partitions.
         for (key, value) in &objects {
             let loaded = match Object::decode(key, value) {
-                Ok(Object::Note { which, key, value }) => {
-                    self.keep_note(which, &Note { key: key.into(), value: Some(value.into()) });
+                Ok(Object::KvPair { which, key, value }) => {
+                    self.keep_pair(which, &KvPair { key: key.into(), value: Some(value.into()) });
                     Ok(())
                 }
                 Ok(Object::Partition(object)) if object.topic != TopicId::NONE => {
@@ -439,9 +439,9 @@ impl ShardSalvage {
         self.epoch = self.epoch.max(epoch);
         let ends = found.frames.iter().map(|(lsn, _)| *lsn).chain(found.lost.iter().map(|lost| lost.last));
         self.log_end = ends.fold(self.lsn_reached, Lsn::max);
-        for note in found.notes {
+        for remark in found.remarks {
             let consequence = "any durable frames lost here are listed separately";
-            report.findings.push(Finding::note(note.name, note.at, note.why, consequence));
+            report.findings.push(Finding::remark(remark.name, remark.at, remark.why, consequence));
         }
         // Checkpointed frames may be gone. Any that remain can replace records that a segment has lost.
         let needed = self.lsn_reached.next();
@@ -508,18 +508,18 @@ impl ShardSalvage {
                     .partitions
                     .get(append.partition)
                     .is_some_and(|partition| append.header.base_offset < partition.next) => {}
-            Entry::Note { which, note } => {
-                self.keep_note(*which, note);
+            Entry::KvPair { which, pair } => {
+                self.keep_pair(*which, pair);
             }
             record => self.state.apply(lsn, record),
         }
     }
 
-    fn keep_note(&mut self, which: u8, note: &Note) {
+    fn keep_pair(&mut self, which: u8, pair: &KvPair) {
         let beside = self.state.coordinators.entry(which);
         let beside = beside
             .or_insert_with(|| HostedCoordinator { machine: machine(which, self.coordinators), last_lsn: Lsn(0) });
-        beside.machine.apply(note);
+        beside.machine.apply(pair);
     }
 
     /// Writes the intact records as segments, and returns the checkpoint that lists them.
@@ -565,7 +565,7 @@ impl ShardSalvage {
         for (name, length) in files {
             highest = highest.max(name.number);
             let (batches, intact) = self.read_segment(disk, name, length, &mut covered, report)?;
-            self.note_transactions(&batches);
+            self.track_transactions(&batches);
             if let (Some(index), Output::Beside(_)) = (intact, output) {
                 self.live_runs(&index).for_each(|run| covered.seal(run));
                 report.bytes += index.data_bytes;
@@ -645,7 +645,7 @@ impl ShardSalvage {
                 let mut read = |file, at, bytes| salvage_block(disk, file, at, bytes).ok();
                 let saved = salvage_index(name, length, &mut read);
                 if let Ok((index, false)) = saved {
-                    report.findings.push(Finding::note(name, at, why, "repaired without loss"));
+                    report.findings.push(Finding::remark(name, at, why, "repaired without loss"));
                     index
                 } else {
                     let consequence =
@@ -706,7 +706,7 @@ impl ShardSalvage {
                         format!("{what} ({} offsets {first}..{end})", partition_name(Some(&self.state), run.partition));
                     let at = block.pos() + *pos as u64;
                     report.findings.push(if walk.mended {
-                        Finding::note(file, at, what, "repaired without loss")
+                        Finding::remark(file, at, what, "repaired without loss")
                     } else {
                         Finding::damage(file, at, what, "the block's intact batches are saved")
                     });
@@ -736,7 +736,7 @@ impl ShardSalvage {
                 batches.push((id, kept));
             }
         }
-        self.note_transactions(&batches);
+        self.track_transactions(&batches);
         batches.extend(self.restore_markers(covered, report));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(PartitionId(0)).collect();
         for id in ids {
@@ -775,7 +775,7 @@ impl ShardSalvage {
             return Ok(false);
         }
         batches.sort_by_key(|(partition, kept)| (*partition, kept.base));
-        let mut pieces: Vec<PartitionPiece> = Vec::new();
+        let mut chunks: Vec<PartitionChunk> = Vec::new();
         let mut before: Option<(PartitionId, Offset)> = None;
         for (partition, kept) in batches {
             report.bytes += kept.bytes.len() as u64;
@@ -783,7 +783,7 @@ impl ShardSalvage {
             // A run must not span offsets that another segment holds.
             let is_cut = gap.is_some_and(|(_, end)| !covered.is_known_gap(partition, end, kept.base));
             if is_cut || before.is_none_or(|(before, _)| before != partition) {
-                pieces.push(PartitionPiece { partition, batches: Vec::new() });
+                chunks.push(PartitionChunk { partition, batches: Vec::new() });
             }
             before = Some((partition, kept.end));
             let batch = PlannedBatch {
@@ -796,15 +796,15 @@ impl ShardSalvage {
                 // The segment builder copies these batches unchanged.
                 origin: Origin::VERBATIM,
             };
-            pieces.last_mut().expect("a piece was pushed above").batches.push(batch);
+            chunks.last_mut().expect("a piece was pushed above").batches.push(batch);
         }
         let shard = name.shard;
         let number = name.number;
         let lent = BTreeMap::new();
         let epoch = self.epoch;
         let shared_bytes_min = SHARED_BYTES_MIN;
-        let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
-        let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, pieces, lent, shared_bytes_min, indexed });
+        let indexed = self.state.indexed(chunks.iter().map(|chunk| chunk.partition));
+        let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, chunks, lent, shared_bytes_min, indexed });
         if let WorkDone::Segment { parts, .. } = work.run() {
             put(name, parts)?;
         }
@@ -989,28 +989,31 @@ fn mend_namespaces(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
     let Some(meta) = shards.first_mut() else { return };
     let mut registry = Registry::new(meta.shard_count);
     if let Some(hosted) = meta.state.coordinators.get(&ACCESS) {
-        hosted.machine.snapshot(&mut |note: Note| registry.apply(&note));
+        hosted.machine.snapshot(&mut |pair: KvPair| registry.apply(&pair));
     }
     let access = registry.access().unwrap_or_default();
     let mut next = access.namespace_next();
     // An intact registry has deleted each namespace that has an issued id and no row.
-    lost.retain(|id, _| access.cells().get(*id).is_none() && (meta.state_is_damaged || id.0 >= next));
+    lost.retain(|id, _| access.home_shards().get(*id).is_none() && (meta.state_is_damaged || id.0 >= next));
     if lost.is_empty() && !meta.state_is_damaged {
         return;
     }
-    let mut keep = |key: FactKey, fact: Fact| {
-        meta.keep_note(ACCESS, &Note { key: key.encode(), value: Some(fact.encode()) });
+    let mut keep = |key: AuthEntryKey, entry: AuthEntry| {
+        meta.keep_pair(ACCESS, &KvPair { key: key.encode(), value: Some(entry.encode()) });
     };
     for (id, shard) in lost {
         let name = format!("salvaged-namespace-{id}");
         let what = format!("the name and the settings of namespace {id} are lost");
         let consequence = format!("the namespace's queues and topics are saved in {name}");
         report.findings.push(Finding::damage("ckpt/00", None, what, consequence));
-        keep(FactKey::Namespace(name.into()), Fact::Namespace(Namespace { id, shard, ..Namespace::default() }));
+        keep(
+            AuthEntryKey::Namespace(name.into()),
+            AuthEntry::Namespace(Namespace { id, shard, ..Namespace::default() }),
+        );
         next = next.max(id.0 + 1);
     }
     next = access.namespaces().map(|(_, row)| row.id.0 + 1).fold(next, u64::max);
-    keep(FactKey::NamespaceNext, Fact::NamespaceNext(next + IDS_LEFT_OUT));
+    keep(AuthEntryKey::NamespaceNext, AuthEntry::NamespaceNext(next + IDS_LEFT_OUT));
 }
 
 /// A placeholder for a topic whose name is lost. Retention is off, so an operator can inspect the records.
@@ -1054,8 +1057,8 @@ fn mend_topics(
     }
     for (id, (hosted, rows)) in orphans {
         let first = rows.values().next().filter(|_| hosted.namespace != NamespaceId::DEFAULT);
-        let cell = first.map_or(ShardId::META, |first| first.partition.issuer());
-        let place = format!("ckpt/{:02}", cell.0);
+        let home_shard = first.map_or(ShardId::META, |first| first.partition.issuer());
+        let place = format!("ckpt/{:02}", home_shard.0);
         let what = format!("the catalog entry of topic {} is lost", hosted.name);
         if !rows.keys().copied().eq(0..rows.len() as u32) {
             let indexes: Vec<String> = rows.keys().map(u32::to_string).collect();
@@ -1096,11 +1099,11 @@ fn mend_topics(
                 // The partitions keep their choice, so the topic must show that choice.
                 stored: match hosted.ack {
                     kernel::api::command::Ack::Synced => Arc::from([]),
-                    ack => Arc::from([(kernel::api::command::ACK_SETTING.into(), ack.word().into())]),
+                    ack => Arc::from([(kernel::api::command::ACK_SETTING.into(), ack.as_str().into())]),
                 },
             },
         };
-        if let Some(home) = shards.iter_mut().find(|one| one.shard == cell) {
+        if let Some(home) = shards.iter_mut().find(|one| one.shard == home_shard) {
             home.state.apply(home.state.applied, &Entry::TopicPut(Arc::new(topic)));
         }
     }
@@ -1161,19 +1164,19 @@ fn refuse_newer_segments(disk: &mut dyn Disk, shard: ShardId) -> Result<(), Cann
     Ok(())
 }
 
-/// Prefers the head's real coordinator, which knows the notes to drop when the WAL deletes a topic.
+/// Prefers the head's real coordinator, which knows the key-value pairs to drop when the WAL deletes a topic.
 fn machine(which: u8, coordinators: Coordinators) -> Box<dyn Coordinator> {
     let known = coordinators().into_iter().find(|machine| machine.which() == which);
-    known.unwrap_or_else(|| Box::new(NoteKeeper { which, notes: BTreeMap::new() }))
+    known.unwrap_or_else(|| Box::new(PairKeeper { which, pairs: BTreeMap::new() }))
 }
 
-/// Preserves the notes of a coordinator that belongs to no head.
-struct NoteKeeper {
+/// Preserves the key-value pairs of a coordinator that belongs to no head.
+struct PairKeeper {
     which: u8,
-    notes: BTreeMap<Bytes, Bytes>,
+    pairs: BTreeMap<Bytes, Bytes>,
 }
 
-impl Coordinator for NoteKeeper {
+impl Coordinator for PairKeeper {
     fn which(&self) -> u8 {
         self.which
     }
@@ -1182,28 +1185,28 @@ impl Coordinator for NoteKeeper {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, _ctx: &Ctx, _ticket: Ticket, _input: &Bytes) -> Decision {
+    fn handle(&mut self, _now: Now, _ctx: &Ctx, _request_id: RequestId, _input: &Bytes) -> Decision {
         Decision::default()
     }
 
-    fn apply(&mut self, note: &Note) {
-        match &note.value {
-            Some(value) => self.notes.insert(note.key.clone(), value.clone()),
-            None => self.notes.remove(&note.key),
+    fn apply(&mut self, pair: &KvPair) {
+        match &pair.value {
+            Some(value) => self.pairs.insert(pair.key.clone(), value.clone()),
+            None => self.pairs.remove(&pair.key),
         };
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.get(key).cloned()
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (key, value) in &self.notes {
-            emit(Note { key: key.clone(), value: Some(value.clone()) });
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (key, value) in &self.pairs {
+            emit(KvPair { key: key.clone(), value: Some(value.clone()) });
         }
     }
 }

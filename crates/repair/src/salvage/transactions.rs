@@ -17,7 +17,7 @@ use kernel::api::transaction::{Identity, Marker};
 use kernel::log::partition::Partition;
 use kernel::log::transactions::{Open, Transactions};
 use kernel::tables::outbox::{OUTBOX, Stage, Step, Transfer, untaken};
-use kernel::tables::transactions::{Key, WRITERS, Writer, Writers};
+use kernel::tables::transactions::{Key, TRANSACTIONS, TransactionMetadata, TransactionTable};
 use model::batch::{self, Header};
 use model::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,47 +25,58 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The knowledge of one shard's salvage about transactions.
 #[derive(Default)]
 pub(super) struct Outcomes {
-    /// After a loss of state on any shard: the open entries that a cell will still end.
-    cells_end: Option<BTreeSet<(PartitionId, ProducerId)>>,
+    /// After a loss of state on any shard: the open entries that a home shard will still end.
+    ended_by_home_shards: Option<BTreeSet<(PartitionId, ProducerId)>>,
     /// After a loss of this shard's state: the saved transactional batches and markers.
     saved: BTreeMap<(PartitionId, Offset), (Header, Option<Marker>)>,
 }
 
-fn notes(one: &ShardSalvage, which: u8) -> Option<&dyn Coordinator> {
+fn pairs(one: &ShardSalvage, which: u8) -> Option<&dyn Coordinator> {
     one.state.coordinators.get(&which).map(|hosted| &*hosted.machine)
 }
 
-/// Lets the open transactions of all cells time out at the next start, if any shard has lost state.
-pub(super) fn mend_cells(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
+/// Lets the open transactions of all home shards time out at the next start, if any shard has lost state.
+pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
     if !shards.iter().any(|one| one.state_is_damaged) {
         return;
     }
-    let mut cells_end = BTreeSet::new();
+    let mut ended_by_home_shards = BTreeSet::new();
     for one in shards.iter_mut() {
-        let mut writers = Writers::default();
-        notes(one, WRITERS).into_iter().for_each(|stored| stored.snapshot(&mut |note| writers.apply(&note)));
-        for (name, writer) in writers.open().iter().filter_map(|(_, producer)| writers.with_id(*producer)) {
-            cells_end.extend(writers.joined(writer.producer.id).map(|(partition, _)| (partition, writer.producer.id)));
+        let mut transaction_table = TransactionTable::default();
+        pairs(one, TRANSACTIONS)
+            .into_iter()
+            .for_each(|stored| stored.snapshot(&mut |pair| transaction_table.apply(&pair)));
+        for (name, metadata) in
+            transaction_table.open().iter().filter_map(|(_, producer)| transaction_table.with_id(*producer))
+        {
+            ended_by_home_shards.extend(
+                transaction_table.joined(metadata.producer.id).map(|(partition, _)| (partition, metadata.producer.id)),
+            );
             let what = format!("transaction {:?} is open, and may have lost records", name.name);
-            report.findings.push(Finding::note(
+            report.findings.push(Finding::remark(
                 format!("ckpt/{:02}", one.shard.0),
                 None,
                 what,
                 "the next start aborts it",
             ));
-            one.keep_note(WRITERS, &Key::Writer(name).note(Some(Writer { since_ms: 0, ..writer }.encode())));
+            one.keep_pair(
+                TRANSACTIONS,
+                &Key::Metadata(name).pair(Some(TransactionMetadata { since_ms: 0, ..metadata }.encode())),
+            );
         }
     }
-    for (cell, sent) in shards.iter().filter_map(|cell| Some((cell.shard, notes(cell, OUTBOX)?))) {
+    for (home_shard, sent) in
+        shards.iter().filter_map(|home_shard| Some((home_shard.shard, pairs(home_shard, OUTBOX)?)))
+    {
         for owner in shards.iter() {
-            for transfer in untaken(Stage::Transaction, (cell, sent), (owner.shard, notes(owner, OUTBOX))) {
+            for transfer in untaken(Stage::Transaction, (home_shard, sent), (owner.shard, pairs(owner, OUTBOX))) {
                 if let Transfer::Transaction { producer, partitions, step: Step::End(_) } = transfer {
-                    cells_end.extend(partitions.into_iter().map(|partition| (partition, producer.id)));
+                    ended_by_home_shards.extend(partitions.into_iter().map(|partition| (partition, producer.id)));
                 }
             }
         }
     }
-    shards.iter_mut().for_each(|one| one.outcomes.cells_end = Some(cells_end.clone()));
+    shards.iter_mut().for_each(|one| one.outcomes.ended_by_home_shards = Some(ended_by_home_shards.clone()));
 }
 
 /// An abort marker for this offset.
@@ -79,7 +90,7 @@ fn abort_at(partition: &Partition, producer: Identity, offset: Offset) -> (Heade
 }
 
 impl ShardSalvage {
-    pub(super) fn note_transactions(&mut self, batches: &Batches) {
+    pub(super) fn track_transactions(&mut self, batches: &Batches) {
         for (id, kept) in batches.iter().filter(|_| self.state_is_damaged) {
             if let Some(header) = Header::read(&kept.bytes).filter(Header::transactional) {
                 let marker = Marker::of(&kept.bytes, &header);
@@ -103,7 +114,7 @@ impl ShardSalvage {
                 }
             }
         }
-        self.note_transactions(&markers);
+        self.track_transactions(&markers);
         let saved = std::mem::take(&mut self.outcomes.saved);
         let with_lists = self.state.partitions.iter().filter(|it| self.state_is_damaged && it.transactions.is_some());
         let ids: BTreeSet<PartitionId> = saved.keys().map(|(id, _)| *id).chain(with_lists.map(|it| it.id)).collect();
@@ -142,12 +153,15 @@ impl ShardSalvage {
 
     /// Applies rule 4 to the partitions. Returns the markers, which follow each partition's last offset.
     pub(super) fn abort_orphans(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
-        let (Some(cells_end), mut markers) = (&self.outcomes.cells_end, Vec::new()) else { return Vec::new() };
+        let (Some(ended_by_home_shards), mut markers) = (&self.outcomes.ended_by_home_shards, Vec::new()) else {
+            return Vec::new();
+        };
         let open = self.state.partitions.iter().flat_map(|partition| {
             let open = partition.transactions.iter().flat_map(|lists| lists.open());
             open.map(|(id, open)| (partition.id, Identity { id: *id, epoch: open.epoch }))
         });
-        for (id, producer) in open.filter(|(id, of)| !cells_end.contains(&(*id, of.id))).collect::<Vec<_>>() {
+        for (id, producer) in open.filter(|(id, of)| !ended_by_home_shards.contains(&(*id, of.id))).collect::<Vec<_>>()
+        {
             let name = partition_name(Some(&self.state), id);
             let Some(partition) = self.state.partitions.get_mut(id) else { continue };
             let (header, batch) = abort_at(partition, producer, partition.next);
@@ -169,7 +183,7 @@ fn rebuilt(before: &Transactions, batches: impl Iterator<Item = (Header, Option<
         lists.put_open(header.producer_id, Open { epoch: header.producer_epoch, name, first: None });
         lists.append(&header, marker);
     }
-    lists.owed = before.owed.clone();
+    lists.pending_feed = before.pending_feed.clone();
     lists
 }
 

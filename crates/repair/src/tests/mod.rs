@@ -19,7 +19,7 @@ use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Command, Ctx, Effect, Reply, Shard};
 use model::batch::{Header, NewRecord, Numbering, Record, Records, build, inflate};
 use model::storage::{BlobKind, Blobs, Wal};
-use model::{HolderId, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, Offset, PartitionId, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -95,7 +95,7 @@ fn flip(file: &Path, at: u64, bit: u32) {
 struct Broker {
     shards: Vec<OneShard>,
     replies: BTreeMap<u64, Reply>,
-    ticket: u64,
+    request_id: u64,
     _lock: DirLock,
 }
 
@@ -135,7 +135,7 @@ impl Broker {
         }
         identity::finish(&mut disk, identity).unwrap();
         let epochs: Arc<[ShardEpoch]> = shards.iter().map(|one| one.shard.epoch()).collect();
-        let mut broker = Broker { shards, replies: BTreeMap::new(), ticket: 0, _lock: lock };
+        let mut broker = Broker { shards, replies: BTreeMap::new(), request_id: 0, _lock: lock };
         for one in &mut broker.shards {
             one.shard.hello(NOW, epochs.clone());
         }
@@ -159,7 +159,7 @@ impl Broker {
                 while let Some(effect) = one.shard.poll_effect() {
                     moved = true;
                     match effect {
-                        Effect::Reply { ticket, reply, .. } => drop(self.replies.insert(ticket.0, reply)),
+                        Effect::Reply { request_id, reply, .. } => drop(self.replies.insert(request_id.0, reply)),
                         Effect::Wal(op) => one.wal.submit(op),
                         Effect::Blob(tag, op) => one.blobs.submit(tag, op),
                         Effect::Blocks(tag, read) => reads.push((tag, read)),
@@ -200,11 +200,11 @@ impl Broker {
     }
 
     fn ask_in(&mut self, namespace: NamespaceId, shard: ShardId, command: Command) -> Reply {
-        self.ticket += 1;
-        let ctx = Ctx { principal: Principal::System, namespace, holder: HolderId(1) };
-        self.shards[shard.0 as usize].shard.submit(NOW, &ctx, Ticket(self.ticket), command);
+        self.request_id += 1;
+        let ctx = Ctx { principal: Principal::System, namespace, connection: ConnectionId(1) };
+        self.shards[shard.0 as usize].shard.submit(NOW, &ctx, RequestId(self.request_id), command);
         self.settle();
-        self.replies.remove(&self.ticket).expect("everything is answered")
+        self.replies.remove(&self.request_id).expect("everything is answered")
     }
 
     fn declare(&mut self, name: &str, partition_count: u32) {
@@ -223,7 +223,7 @@ impl Broker {
 
     fn placement(&self, name: &str, index: usize) -> (PartitionId, ShardId) {
         let catalog = self.shards[0].shard.catalog();
-        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
         let topic = catalog.by_name(&ctx, name).unwrap();
         (topic.partitions[index].partition, topic.partitions[index].shard)
     }
@@ -248,7 +248,7 @@ impl Broker {
             origin: Origin::VERBATIM,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         match self.ask(shard, Command::Publish(publish)) {
             Reply::Published(Ok(published)) => assert_eq!(published.base_offset, Offset(first)),
@@ -394,8 +394,8 @@ fn topic_id(name: &str) -> TopicId {
 
 fn take(reply: &ReadReply, found: &mut BTreeMap<u64, Bytes>) -> u64 {
     let mut next = 0;
-    for piece in &reply.pieces {
-        let mut rest = piece.clone();
+    for chunk in &reply.chunks {
+        let mut rest = chunk.clone();
         while !rest.is_empty() {
             let header = Header::read(&rest).unwrap();
             let batch = rest.split_to(header.bytes);
@@ -736,7 +736,7 @@ fn a_flip_anywhere_is_found_or_harmless() {
 fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
     let mut broker = Broker::open(dir, 1).unwrap();
     let mut all = BTreeMap::new();
-    let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+    let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
     for (name, index) in PARTITIONS {
         if broker.shards[0].shard.catalog().by_name(&ctx, name).is_some() {
             let found = broker.read(name, index);
@@ -747,25 +747,25 @@ fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 }
 
 #[test]
-fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
-    use kernel::auth::entries::{Fact, FactKey, Namespace};
+fn records_of_a_second_home_shard_are_saved_when_only_its_segments_are_left() {
+    use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
     use kernel::auth::registry;
     let dir = filled(2);
     let namespace = NamespaceId(1);
-    let cell = ShardId(1);
+    let home_shard = ShardId(1);
     let declare = |broker: &mut Broker| {
         let declare = DeclareQueue { name: "q".into(), settings: Some(Arc::default()), by_policy: false };
-        let reply = broker.ask_in(namespace, cell, Command::DeclareQueue(declare));
+        let reply = broker.ask_in(namespace, home_shard, Command::DeclareQueue(declare));
         let Reply::Queue(Ok(declared)) = reply else { panic!("{reply:?}") };
         declared.object.id
     };
     let mut broker = Broker::open(&dir.data(), 2).unwrap();
-    let row = (FactKey::Namespace("second".into()), Some(Fact::Namespace(Namespace::default())));
+    let row = (AuthEntryKey::Namespace("second".into()), Some(AuthEntry::Namespace(Namespace::default())));
     broker.ask(ShardId::META, Command::Coordinator { which: registry::ACCESS, input: registry::ask(&[], &[row]) });
     let lost = declare(&mut broker);
     let batch = build(&[NewRecord { value: Some(sent(0)), ..NewRecord::default() }], Numbering::NONE);
     let route = Route::plain("".into(), [Bytes::from("q")].into_iter().collect(), batch, Origin::of_head(2));
-    broker.ask_in(namespace, cell, Command::Route(Box::new(route)));
+    broker.ask_in(namespace, home_shard, Command::Route(Box::new(route)));
     broker.checkpoint();
     drop(broker);
     for file in files_of(&dir.data().join("ckpt/01")) {

@@ -39,7 +39,7 @@ impl Writer {
                 origin,
                 feeds_queues: true,
                 needs_sync: false,
-                writer,
+                transaction: writer,
             };
             let reply = broker.ask(shard, Command::Publish(publish));
             assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");

@@ -150,12 +150,12 @@ pub fn put_method(out: &mut Vec<u8>, method: Method, arguments: &Arguments) {
     put_frame(out, METHOD, channel, &[&method.0.to_be_bytes(), &arguments.bytes]);
 }
 
-pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, pieces: &[&[u8]]) {
-    let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, chunks: &[&[u8]]) {
+    let length: usize = chunks.iter().map(|chunk| chunk.len()).sum();
     out.push(kind);
     out.extend(channel.to_be_bytes());
     out.extend((length as u32).to_be_bytes());
-    pieces.iter().for_each(|piece| out.extend_from_slice(piece));
+    chunks.iter().for_each(|chunk| out.extend_from_slice(chunk));
     out.push(END);
 }
 

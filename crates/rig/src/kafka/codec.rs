@@ -120,15 +120,15 @@ impl<'a> Decoder<'a> {
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (piece, rest) = self.rest.split_at_checked(count).ok_or(Malformed("the response is truncated"))?;
+        let (chunk, rest) = self.rest.split_at_checked(count).ok_or(Malformed("the response is truncated"))?;
         self.rest = rest;
-        Ok(piece)
+        Ok(chunk)
     }
 
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (piece, rest) = self.rest.split_first_chunk::<N>().ok_or(Malformed("the response is truncated"))?;
+        let (chunk, rest) = self.rest.split_first_chunk::<N>().ok_or(Malformed("the response is truncated"))?;
         self.rest = rest;
-        Ok(*piece)
+        Ok(*chunk)
     }
 
     pub fn i8(&mut self) -> Result<i8, Malformed> {

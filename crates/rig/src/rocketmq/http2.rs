@@ -85,8 +85,8 @@ impl Http2 {
         self.next_stream += 2;
         for (name, value) in headers {
             // HPACK's literal form without indexing.
-            for piece in [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()] {
-                block.extend_from_slice(piece);
+            for chunk in [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()] {
+                block.extend_from_slice(chunk);
             }
         }
         self.put(HEADERS, END_HEADERS, stream, &block);
@@ -95,8 +95,8 @@ impl Http2 {
     }
 
     fn put(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        for piece in [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload] {
-            self.link.out.extend_from_slice(piece);
+        for chunk in [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload] {
+            self.link.out.extend_from_slice(chunk);
         }
     }
 

@@ -5,7 +5,7 @@
 //! Must not know: the purpose of a request.
 
 use super::answers::{self, Answer};
-use super::encoding::{Piece, Request};
+use super::encoding::{Chunk, Request};
 use super::{Listeners, Size, Template, Wire};
 use crate::rocketmq::link::big_endian;
 use bytes::{Buf, Bytes, BytesMut};
@@ -43,7 +43,7 @@ pub struct Client {
     pub sent_bytes: usize,
     pub received_bytes: usize,
     socket: TcpStream,
-    waiting: VecDeque<Piece>,
+    waiting: VecDeque<Chunk>,
     /// The rest of the frames that the socket has begun to take.
     writing: Bytes,
     input: BytesMut,
@@ -203,18 +203,18 @@ impl Client {
         while self.writing.is_empty() {
             self.writing = match self.waiting.pop_front() {
                 None => return false,
-                Some(Piece::Plain(bytes)) => bytes,
-                Some(Piece::Headers(block)) => {
+                Some(Chunk::Plain(bytes)) => bytes,
+                Some(Chunk::Headers(block)) => {
                     (streams.last, streams.stream_balance_bytes) = ((streams.last + 1) | 1, 0);
                     http2_frame(HEADERS, END_HEADERS, streams.last, &block)
                 }
-                Some(Piece::Data { mut bytes, ends_stream }) => {
+                Some(Chunk::Data { mut bytes, ends_stream }) => {
                     let stream_credit_bytes = streams.first_window_bytes + streams.stream_balance_bytes;
                     let room = stream_credit_bytes.min(streams.connection_credit_bytes).clamp(0, DATA_FRAME_BYTES);
                     let part = bytes.split_to(bytes.len().min(room as usize));
                     let flags = if ends_stream && bytes.is_empty() { END_STREAM } else { 0 };
                     if !bytes.is_empty() {
-                        self.waiting.push_front(Piece::Data { bytes, ends_stream });
+                        self.waiting.push_front(Chunk::Data { bytes, ends_stream });
                     }
                     if part.is_empty() {
                         return false;
@@ -241,12 +241,12 @@ impl Client {
                 if let Some(value) = payload.chunks(6).find_map(|setting| setting.strip_prefix(&INITIAL_WINDOW_SIZE)) {
                     streams.first_window_bytes = big_endian(value) as i64;
                 }
-                self.waiting.push_front(Piece::Plain(http2_frame(SETTINGS, ACK, 0, &[])));
+                self.waiting.push_front(Chunk::Plain(http2_frame(SETTINGS, ACK, 0, &[])));
             }
-            PING if flags & ACK == 0 => self.waiting.push_front(Piece::Plain(http2_frame(PING, ACK, 0, payload))),
+            PING if flags & ACK == 0 => self.waiting.push_front(Chunk::Plain(http2_frame(PING, ACK, 0, payload))),
             WINDOW_UPDATE if stream == 0 => streams.connection_credit_bytes += big_endian(payload) as i64,
             WINDOW_UPDATE if stream == streams.last => streams.stream_balance_bytes += big_endian(payload) as i64,
-            RST_STREAM if stream == streams.last && matches!(self.waiting.front(), Some(Piece::Data { .. })) => {
+            RST_STREAM if stream == streams.last && matches!(self.waiting.front(), Some(Chunk::Data { .. })) => {
                 self.waiting.pop_front();
             }
             _ => {}

@@ -38,10 +38,10 @@ const AMQP_BODY_FRAME_BYTES: usize = 128_000;
 
 /// Encoded requests. A clone shares the bytes.
 #[derive(Clone, Debug)]
-pub struct Request(pub(super) Vec<Piece>);
+pub struct Request(pub(super) Vec<Chunk>);
 
 #[derive(Clone, Debug)]
-pub(super) enum Piece {
+pub(super) enum Chunk {
     Plain(Bytes),
     /// The header block of a gRPC call, which opens the next stream.
     Headers(Bytes),
@@ -55,7 +55,7 @@ pub(super) enum Piece {
 impl Request {
     pub(super) fn encode(wire: Wire, user: Option<&str>, text: &str) -> Request {
         let words: Vec<&str> = text.split(' ').filter(|word| !word.is_empty()).collect();
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let mut plain = Vec::new();
         for words in words.split(|word| *word == "&") {
             match (wire, words) {
@@ -70,18 +70,18 @@ impl Request {
                 (Wire::Remoting, _) => remoting(&mut plain, user, words),
                 (Wire::Web | Wire::Http, _) => http(&mut plain, user, words),
                 (Wire::Grpc, _) => {
-                    pieces.push(Piece::Plain(std::mem::take(&mut plain).into()));
-                    grpc(&mut pieces, user, words);
+                    chunks.push(Chunk::Plain(std::mem::take(&mut plain).into()));
+                    grpc(&mut chunks, user, words);
                 }
             }
         }
-        pieces.push(Piece::Plain(plain.into()));
-        Request(pieces)
+        chunks.push(Chunk::Plain(plain.into()));
+        Request(chunks)
     }
 
     /// The size, without the frames of HTTP/2.
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(|(Piece::Plain(bytes) | Piece::Headers(bytes) | Piece::Data { bytes, .. })| bytes.len()).sum()
+        self.0.iter().map(|(Chunk::Plain(bytes) | Chunk::Headers(bytes) | Chunk::Data { bytes, .. })| bytes.len()).sum()
     }
 }
 
@@ -255,7 +255,7 @@ fn http(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
     out.extend_from_slice(body.as_bytes());
 }
 
-fn grpc(pieces: &mut Vec<Piece>, user: Option<&str>, words: &[&str]) {
+fn grpc(chunks: &mut Vec<Chunk>, user: Option<&str>, words: &[&str]) {
     let path = format!("/apache.rocketmq.v2.MessagingService/{}", words[0]);
     let mut headers = vec![(":method", "POST"), (":scheme", "http"), (":path", &path)];
     headers.extend([("content-type", "application/grpc"), ("x-mq-client-id", user.unwrap_or("nobody"))]);
@@ -274,7 +274,7 @@ fn grpc(pieces: &mut Vec<Piece>, user: Option<&str>, words: &[&str]) {
         block.push(0);
         [name, value].into_iter().for_each(|text| Layout::Amqp.put_string(&mut block, text));
     }
-    pieces.push(Piece::Headers(block.into()));
+    chunks.push(Chunk::Headers(block.into()));
     let (fields, ends_stream) = match &words[1..] {
         ["open"] => return,
         ["open", fields @ ..] => (fields, false),
@@ -282,7 +282,7 @@ fn grpc(pieces: &mut Vec<Piece>, user: Option<&str>, words: &[&str]) {
     };
     let mut message = vec![0];
     Layout::Kafka.put_block(&mut message, &protobuf(&mut fields.iter()));
-    pieces.push(Piece::Data { bytes: message.into(), ends_stream });
+    chunks.push(Chunk::Data { bytes: message.into(), ends_stream });
 }
 
 fn protobuf(words: &mut Words<'_>) -> Vec<u8> {

@@ -7,7 +7,7 @@
 //! Every keyword of drafts 4 to 2020-12 counts in every draft, because most schemas name no draft. A queue takes the
 //! place of recursion, so a chain of `$ref` needs no stack.
 
-use super::pattern::{Pattern, Room};
+use super::pattern::{Pattern, PatternBudget};
 use super::references::{Index, REFERRING};
 use super::{ALL_TYPES, ANYTHING, Count, Json, Limit, Logic, NOTHING, Node, Objects, TYPE_NAMES, Types, type_of};
 use crate::Source;
@@ -39,7 +39,7 @@ pub(crate) fn parse(text: &str, references: &[Source]) -> Result<(Json, String),
         queue: VecDeque::new(),
         patterns: Vec::new(),
         by_text: BTreeMap::new(),
-        room: Room::new(),
+        capacity: PatternBudget::new(),
         heap_bytes: 0,
     };
     parser.index.add(None, document.root())?;
@@ -76,7 +76,7 @@ struct Parser<'a> {
     queue: VecDeque<(usize, Item<'a>)>,
     patterns: Vec<Pattern>,
     by_text: BTreeMap<&'a str, usize>,
-    room: Room,
+    capacity: PatternBudget,
     heap_bytes: usize,
 }
 
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
 
     fn pattern(&mut self, text: &'a str) -> Result<usize, ParseError> {
         if !self.by_text.contains_key(text) {
-            self.patterns.push(Pattern::compile(text, &mut self.room)?);
+            self.patterns.push(Pattern::compile(text, &mut self.capacity)?);
             self.by_text.insert(text, self.patterns.len() - 1);
         }
         Ok(self.by_text[text])

@@ -22,7 +22,7 @@ const GROUP_DEPTH_MAX: u32 = 40;
 const SPACES: &str = r"\t-\r \xA0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000\uFEFF";
 
 /// The room that is left for the patterns of one schema. A schema that needs more is refused.
-pub(super) struct Room {
+pub(super) struct PatternBudget {
     count: usize,
     text_bytes: usize,
     /// Folding the case of one large class takes milliseconds, so patterns with flags get less room.
@@ -30,9 +30,9 @@ pub(super) struct Room {
     automaton_bytes: usize,
 }
 
-impl Room {
-    pub(super) fn new() -> Room {
-        Room { count: 1000, text_bytes: 32 << 10, flagged_text_bytes: 512, automaton_bytes: 8 << 20 }
+impl PatternBudget {
+    pub(super) fn new() -> PatternBudget {
+        PatternBudget { count: 1000, text_bytes: 32 << 10, flagged_text_bytes: 512, automaton_bytes: 8 << 20 }
     }
 }
 
@@ -71,25 +71,25 @@ enum Span {
 }
 
 impl Pattern {
-    pub(super) fn compile(text: &str, room: &mut Room) -> Result<Pattern, ParseError> {
+    pub(super) fn compile(text: &str, capacity: &mut PatternBudget) -> Result<Pattern, ParseError> {
         let is_flag = |letter: char| letter.is_ascii_lowercase() || matches!(letter, 'R' | 'U' | '-');
         let has_flags = text.split("(?").skip(1).any(|rest| rest.starts_with(is_flag));
-        take(&mut room.count, 1)?;
-        take(&mut room.text_bytes, text.len())?;
-        take(&mut room.flagged_text_bytes, if has_flags { text.len() } else { 0 })?;
-        let compile = |room: &mut Room| {
+        take(&mut capacity.count, 1)?;
+        take(&mut capacity.text_bytes, text.len())?;
+        take(&mut capacity.flagged_text_bytes, if has_flags { text.len() } else { 0 })?;
+        let compile = |capacity: &mut PatternBudget| {
             let (outer, inner) = translate(text)?;
-            let automaton = build(&outer, room)?;
+            let automaton = build(&outer, capacity)?;
             let groups = automaton.group_info();
             let mut look_arounds = Vec::new();
             for (number, (inner, is_ahead, wants_match)) in inner.into_iter().enumerate() {
                 let group = groups.to_index(PatternID::ZERO, &format!("look_around_{number}"));
                 let slot = group.and_then(|group| groups.slot(PatternID::ZERO, group));
-                look_arounds.push(LookAround { slot, automaton: build(&inner, room)?, is_ahead, wants_match });
+                look_arounds.push(LookAround { slot, automaton: build(&inner, capacity)?, is_ahead, wants_match });
             }
             Ok(Pattern { text: text.to_owned(), automaton, look_arounds })
         };
-        compile(room).map_err(|error: ParseError| error.within(&format!("the pattern {}", Short(text))))
+        compile(capacity).map_err(|error: ParseError| error.within(&format!("the pattern {}", Short(text))))
     }
 
     fn automata(&self) -> impl Iterator<Item = &NFA> {
@@ -125,10 +125,10 @@ fn too_large() -> ParseError {
     ParseError::TooComplex("the schema's patterns are too many or too large".to_owned())
 }
 
-fn build(text: &str, room: &mut Room) -> Result<NFA, ParseError> {
+fn build(text: &str, capacity: &mut PatternBudget) -> Result<NFA, ParseError> {
     let mut compiler = thompson::Compiler::new();
     compiler.syntax(syntax::Config::new().nest_limit(GROUP_DEPTH_MAX));
-    compiler.configure(thompson::Config::new().nfa_size_limit(Some(room.automaton_bytes)));
+    compiler.configure(thompson::Config::new().nfa_size_limit(Some(capacity.automaton_bytes)));
     let automaton = compiler.build(text).map_err(|error| match std::error::Error::source(&error) {
         // The last line is the reason, and the lines before show the translated text.
         Some(cause) => {
@@ -137,7 +137,7 @@ fn build(text: &str, room: &mut Room) -> Result<NFA, ParseError> {
         }
         None => too_large(),
     })?;
-    take(&mut room.automaton_bytes, automaton.memory_usage())?;
+    take(&mut capacity.automaton_bytes, automaton.memory_usage())?;
     Ok(automaton)
 }
 

@@ -5,7 +5,7 @@
 //! Must not know: files on a disk. An import's path is only a name.
 
 use super::known;
-use super::shape::Room;
+use super::shape::SchemaBudget;
 use crate::Source;
 use crate::errors::{ParseError, Short};
 use base64::Engine;
@@ -20,7 +20,8 @@ const OWN_NAME: &str = "default";
 const IMPORT_DEPTH_MAX: usize = 32;
 
 pub(super) fn load(text: &str, references: &[Source]) -> Result<FileDescriptor, ParseError> {
-    let mut loader = Loader { references, pool: DescriptorPool::new(), room: Room::new(), importers: Vec::new() };
+    let mut loader =
+        Loader { references, pool: DescriptorPool::new(), capacity: SchemaBudget::new(), importers: Vec::new() };
     let file = loader.read(OWN_NAME, text)?;
     loader.link(file)?;
     loader.pool.get_file_by_name(OWN_NAME).ok_or_else(|| malformed("the schema defines no file"))
@@ -36,7 +37,7 @@ fn malformed(error: impl ToString) -> ParseError {
 struct Loader<'a> {
     references: &'a [Source<'a>],
     pool: DescriptorPool,
-    room: Room,
+    capacity: SchemaBudget,
     importers: Vec<String>,
 }
 
@@ -53,7 +54,7 @@ impl Loader<'_> {
             Ok(bytes) if bytes.is_empty() => return Err(malformed("the schema is empty")),
             Ok(bytes) => self.decode(name, &bytes)?,
             Err(_) => {
-                self.room.check_text(text)?;
+                self.capacity.check_text(text)?;
                 // The debug form adds the line and the column.
                 let parsed = protox::file::File::from_source(name, text)
                     .map_err(|error| malformed(format!("{error:?}").replacen(&format!("{name}:"), "line ", 1)))?;
@@ -61,7 +62,7 @@ impl Loader<'_> {
                 File { proto: FileDescriptorProto { source_code_info: None, ..parsed.into() }, encoded: None }
             }
         };
-        self.room.check_file(&file.proto)?;
+        self.capacity.check_file(&file.proto)?;
         Ok(Box::new(file))
     }
 
@@ -71,7 +72,7 @@ impl Loader<'_> {
             DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes).map_err(no_descriptor)?;
         file.clear_field_by_name("source_code_info");
         file.set_field_by_name("name", Value::String(name.to_owned()));
-        self.room.check_descriptor(&file)?;
+        self.capacity.check_descriptor(&file)?;
         let encoded = file.encode_to_vec();
         Ok(File { proto: FileDescriptorProto::decode(&encoded[..]).map_err(no_descriptor)?, encoded: Some(encoded) })
     }

@@ -5,7 +5,7 @@
 //! Must not know: descriptors.
 //!
 //! A well-formed field with an unknown number passes. A known field with another wire type is invalid. The decoder
-//! first lists a message's fields on one shared stack, so that each field gives its events once and in one piece.
+//! first lists a message's fields on one shared stack, so that each field gives its events once and in one chunk.
 
 use super::wire::{self, Raw, WireType};
 use super::{Field, Kind, Label, Meaning, Message, Protobuf};

@@ -24,7 +24,7 @@ const ENUM_DEFAULTS_MAX: usize = 500;
 const EXTENSION_COMMAS_MAX: usize = 16;
 
 /// The room that is left for a schema and its references.
-pub(super) struct Room {
+pub(super) struct SchemaBudget {
     tokens: usize,
     definitions: usize,
     enum_defaults: usize,
@@ -38,9 +38,9 @@ fn malformed<T>(reason: impl Into<String>) -> Result<T, ParseError> {
     Err(ParseError::Malformed(reason.into()))
 }
 
-impl Room {
-    pub(super) fn new() -> Room {
-        Room { tokens: TOKENS_MAX, definitions: DEFINITIONS_MAX, enum_defaults: ENUM_DEFAULTS_MAX }
+impl SchemaBudget {
+    pub(super) fn new() -> SchemaBudget {
+        SchemaBudget { tokens: TOKENS_MAX, definitions: DEFINITIONS_MAX, enum_defaults: ENUM_DEFAULTS_MAX }
     }
 
     fn take_token(&mut self) -> Result<(), ParseError> {
@@ -214,7 +214,7 @@ impl Room {
 /// The linker panics on an octal escape above 255, and on a hexadecimal escape with other letters than ASCII.
 fn is_escaped_bytes(default: &str) -> bool {
     let is_too_high = |escape: &str| matches!(escape.as_bytes(), [b'4'..=b'7', b'0'..=b'7', b'0'..=b'7', ..]);
-    default.is_ascii() && !default.split(r"\\").any(|piece| piece.split('\\').skip(1).any(is_too_high))
+    default.is_ascii() && !default.split(r"\\").any(|part| part.split('\\').skip(1).any(is_too_high))
 }
 
 fn is_map_entry(message: &DescriptorProto) -> bool {

@@ -29,13 +29,13 @@ fn check(format: Format, table: &str, expand: impl Fn(&str) -> String) {
 /// Quotes the bare words of a JSON text.
 fn quoted(text: &str) -> String {
     let is_sign = |letter: char| "{}[]:, \n".contains(letter);
-    let quote = |piece: &str| {
-        let word = piece.trim_end_matches(is_sign);
+    let quote = |part: &str| {
+        let word = part.trim_end_matches(is_sign);
         let is_bare = word.is_empty() || word.starts_with('"') || word.parse::<f64>().is_ok();
         if is_bare || matches!(word, "true" | "false") {
-            piece.to_owned()
+            part.to_owned()
         } else {
-            piece.replacen(word, &format!("\"{word}\""), 1)
+            part.replacen(word, &format!("\"{word}\""), 1)
         }
     };
     text.split_inclusive(is_sign).map(quote).collect()

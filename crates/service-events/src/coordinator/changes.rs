@@ -6,18 +6,18 @@
 //! Invariant: every change gives the definition a new revision, so no round of an earlier revision passes.
 
 use super::queries::not_found;
-use super::store::{Body, Definition, Entry, Id, Run, cursors_key, note_bytes};
+use super::store::{Body, Definition, Entry, Id, Run, cursors_key, pair_bytes};
 use super::{Call, Decided, Events, cut};
 use crate::definitions::{Cause, Destination, Kind, Owner, PARTITIONS_MAX, PER_NAMESPACE_MAX, Pause, Secrets};
 use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_name};
 use crate::pattern::Pattern;
 use crate::requests::SetPause;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
-use kernel::api::coordinator::{Act, Decision, Note, PaidBy};
+use kernel::api::coordinator::{Decision, InlineCommand, KvPair, PaidBy};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
 use kernel::{Command, Ctx};
-use model::{NamespaceId, Now, Ticket, TopicId};
+use model::{NamespaceId, Now, RequestId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,13 +28,13 @@ const KEY_BYTES_MAX: usize = 255;
 
 /// Adds the deletion of a definition and of its queues. The caller has checked the right.
 pub(super) fn add_deletion(decision: &mut Decision, ctx: &Ctx, id: &Id) {
-    decision.notes.push(Note { key: id.key(), value: None });
-    decision.acts.extend(id.queues().map(|name| queue_deletion(ctx, name.into())));
+    decision.pairs.push(KvPair { key: id.key(), value: None });
+    decision.inline_commands.extend(id.queues().map(|name| queue_deletion(ctx, name.into())));
 }
 
-pub(super) fn queue_deletion(ctx: &Ctx, name: Arc<str>) -> Act {
+pub(super) fn queue_deletion(ctx: &Ctx, name: Arc<str>) -> InlineCommand {
     let command = Command::DeleteQueue { name, if_unused: false, if_empty: false };
-    Act { ctx: ctx.clone(), ticket: Ticket(0), command }
+    InlineCommand { ctx: ctx.clone(), request_id: RequestId(0), command }
 }
 
 /// Checks that the caller may configure both queues of a definition.
@@ -183,7 +183,7 @@ impl Events {
             [Some(Cause::OwnerDeleted), _] | [_, Some(_)] => {
                 require_rights(call, &id, definition.missing_right(&call.ctx))?;
                 definition.owner = Owner::of(&call.ctx);
-                self.check_room(&id, &definition, 0)?;
+                self.check_capacity(&id, &definition, 0)?;
                 Ok(call.answer::<Resume>((), self.owned_by_caller(call, &id, definition)))
             }
             [Some(_), None] => Ok(self.keep::<Resume>(call, &id, definition)),
@@ -205,7 +205,7 @@ impl Events {
             run.replay_ends[partition] = run.replay_ends[partition].max(cursor.offset);
         }
         run.number = self.next_revision(call.now);
-        self.check_room(&id, &definition, 0)?;
+        self.check_capacity(&id, &definition, 0)?;
         Ok(self.keep::<Replay>(call, &id, definition))
     }
 
@@ -215,7 +215,7 @@ impl Events {
         let Body::Webhook(_, secrets) = &mut definition.body else { return Err(not_found(&id)) };
         let old = std::mem::replace(&mut secrets.current, secret);
         secrets.previous = (overlap_ms > 0).then(|| (old, call.now.wall_ms.saturating_add(overlap_ms)));
-        self.check_room(&id, &definition, 0)?;
+        self.check_capacity(&id, &definition, 0)?;
         Ok(self.keep::<Rotate>(call, &id, definition))
     }
 
@@ -224,35 +224,36 @@ impl Events {
         now.wall_ms.max(self.store.revision_max + 1)
     }
 
-    /// The note of a changed definition.
-    pub(super) fn revised(&mut self, now: Now, id: &Id, definition: Definition) -> Note {
+    /// The key-value pair of a changed definition.
+    pub(super) fn revised(&mut self, now: Now, id: &Id, definition: Definition) -> KvPair {
         self.store.revision_max = self.next_revision(now);
-        Definition { revision: self.store.revision_max, changed_ms: now.wall_ms, ..definition }.note(id)
+        Definition { revision: self.store.revision_max, changed_ms: now.wall_ms, ..definition }.pair(id)
     }
 
     /// Stores a change for which the owner goes on paying.
     fn keep<R: Request<Answer = ()>>(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
-        let notes = vec![self.revised(call.now, id, definition)];
-        let payers = BTreeMap::from([(id.key(), PaidBy::PayerOf(id.key()))]);
-        call.answer::<R>((), Decision { notes, payers, ..Decision::default() })
+        let pairs = vec![self.revised(call.now, id, definition)];
+        let accounts = BTreeMap::from([(id.key(), PaidBy::AccountOf(id.key()))]);
+        call.answer::<R>((), Decision { pairs, accounts, ..Decision::default() })
     }
 
     pub(super) fn owned_by_caller(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
-        let payers = BTreeMap::from([(id.key(), PaidBy::Payer(kernel::api::account::Payer::of(&call.ctx)))]);
-        Decision { notes: vec![self.revised(call.now, id, definition)], payers, ..Decision::default() }
+        let accounts = BTreeMap::from([(id.key(), PaidBy::Account(kernel::api::account::Account::of(&call.ctx)))]);
+        Decision { pairs: vec![self.revised(call.now, id, definition)], accounts, ..Decision::default() }
     }
 
-    /// Checks the definition's size, and the caller's room for the growth and for this many notes of cursors.
-    pub(super) fn check_room(&self, id: &Id, definition: &Definition, cursors: usize) -> Result<(), EventsError> {
-        let Note { key, value } = definition.note(id);
+    /// Checks the definition's size, and the caller's capacity for the growth and for this many
+    /// key-value pairs of cursors.
+    pub(super) fn check_capacity(&self, id: &Id, definition: &Definition, cursors: usize) -> Result<(), EventsError> {
+        let KvPair { key, value } = definition.pair(id);
         let value = value.unwrap_or_default();
         if value.len() > DEFINITION_BYTES_MAX {
             return Err(EventsError::Invalid(format!("a definition has at most {DEFINITION_BYTES_MAX} bytes")));
         }
         let is_paid = self.store.entries.get(id).is_some_and(|it| it.definition.owner.user == definition.owner.user);
-        let paid_bytes = self.store.notes.get(&key).filter(|_| is_paid).map_or(0, |old| note_bytes(&key, old));
-        let bytes = note_bytes(&key, &value) + cursors as u64 * note_bytes(&cursors_key(TopicId::NONE, 0), &[]);
-        self.room.check(id, bytes.saturating_sub(paid_bytes)).map_err(EventsError::Full)
+        let paid_bytes = self.store.pairs.get(&key).filter(|_| is_paid).map_or(0, |old| pair_bytes(&key, old));
+        let bytes = pair_bytes(&key, &value) + cursors as u64 * pair_bytes(&cursors_key(TopicId::NONE, 0), &[]);
+        self.capacity.check(id, bytes.saturating_sub(paid_bytes)).map_err(EventsError::Full)
     }
 
     fn changeable(&self, call: &Call, kind: Kind, name: String, action: Action) -> Result<(Id, &Entry), EventsError> {

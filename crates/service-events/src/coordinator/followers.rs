@@ -10,26 +10,26 @@ use super::{Call, encode};
 use crate::definitions::Kind;
 use crate::requests::{Active, ActiveTrigger, ActiveWebhook, Follow, Update};
 use kernel::api::coordinator::Decision;
-use model::{HolderId, Ticket, TopicId};
+use model::{ConnectionId, RequestId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Followers(BTreeMap<(HolderId, Kind), Follower>);
+pub(super) struct Followers(BTreeMap<(ConnectionId, Kind), Follower>);
 
 struct Follower {
     changed: BTreeSet<Id>,
-    waiting: Option<Ticket>,
+    waiting: Option<RequestId>,
 }
 
 impl Followers {
     /// The answer leaves with the next timeout at which something has changed.
     pub fn follow(&mut self, store: &Store, call: &Call, request: &Follow) -> Decision {
-        let key = (call.ctx.holder, request.kind);
+        let key = (call.ctx.connection, request.kind);
         let changed = match self.0.remove(&key) {
             Some(follower) if !request.is_first => follower.changed,
             _ => store.entries.keys().filter(|id| id.kind == request.kind).cloned().collect(),
         };
-        self.0.insert(key, Follower { changed, waiting: Some(call.ticket) });
+        self.0.insert(key, Follower { changed, waiting: Some(call.request_id) });
         Decision::default()
     }
 
@@ -39,12 +39,12 @@ impl Followers {
         }
     }
 
-    pub fn has(&self, holder: HolderId, kind: Kind) -> bool {
-        self.0.contains_key(&(holder, kind))
+    pub fn has(&self, connection: ConnectionId, kind: Kind) -> bool {
+        self.0.contains_key(&(connection, kind))
     }
 
-    pub fn forget(&mut self, holder: HolderId) {
-        self.0.retain(|(other, _), _| *other != holder);
+    pub fn forget(&mut self, connection: ConnectionId) {
+        self.0.retain(|(other, _), _| *other != connection);
     }
 
     pub fn is_due(&self) -> bool {
@@ -53,8 +53,8 @@ impl Followers {
 
     pub fn answer(&mut self, store: &Store) -> Decision {
         let mut decision = Decision::default();
-        for ((holder, _), follower) in self.0.iter_mut().filter(|(_, follower)| !follower.changed.is_empty()) {
-            let Some(ticket) = follower.waiting.take() else { continue };
+        for ((connection, _), follower) in self.0.iter_mut().filter(|(_, follower)| !follower.changed.is_empty()) {
+            let Some(request_id) = follower.waiting.take() else { continue };
             let mut updates = Vec::new();
             let mut bytes = 0;
             while bytes < PAGE_BYTES
@@ -66,7 +66,7 @@ impl Followers {
                 bytes += borsh::object_length(&update).unwrap_or(PAGE_BYTES);
                 updates.push(update);
             }
-            decision.replies.push((*holder, ticket, encode::<Follow>(updates)));
+            decision.replies.push((*connection, request_id, encode::<Follow>(updates)));
         }
         decision
     }

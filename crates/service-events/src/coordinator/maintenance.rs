@@ -6,45 +6,45 @@
 //! - A definition pauses while its owner lacks a right. Nothing is stored, so the pause ends by itself.
 //! - The deletion of a user pauses that user's definitions durably. A later user of the same name inherits nothing.
 //! - The deletion of a topic deletes its triggers with their queues.
-//! - A trigger's note grows with its topic, so the owner pays for the new partitions.
+//! - A trigger's key-value pair grows with its topic, so the owner pays for the new partitions.
 //! - A mirror pauses every definition, and leaves the cleanup to the home site.
 
 use super::store::{Body, Definition, Id, cursors_key};
 use super::{Events, changes};
 use crate::definitions::{Cause, PARTITIONS_MAX, Pause};
 use crate::watch::system_ctx;
-use kernel::api::coordinator::{Decision, Note};
+use kernel::api::coordinator::{Decision, KvPair};
 use kernel::auth::Access;
 use kernel::{Catalog, Ctx};
-use model::{HolderId, NamespaceId, Now, TopicId};
+use model::{ConnectionId, NamespaceId, Now, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// One decision changes at most this many triggers, which keeps the decision far below a frame.
 const CHANGES_MAX: usize = 32;
-/// The holder of acts that no request has caused. An act's reply goes to the coordinator.
-pub(super) const NOBODY: HolderId = HolderId(0);
+/// The connection of inline commands that no request has caused. An inline command's reply goes to the coordinator.
+pub(super) const NOBODY: ConnectionId = ConnectionId(0);
 
 /// The work that is due.
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     /// The topics whose triggers and cursors may not fit together any longer.
     pub topics: BTreeSet<TopicId>,
     /// The definitions of deleted users.
     ownerless: BTreeSet<Id>,
     has_new_rights: bool,
     /// The namespaces whose home is another site.
-    resting: BTreeSet<NamespaceId>,
+    suspended: BTreeSet<NamespaceId>,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub fn is_due(&self) -> bool {
         self.has_new_rights || !self.topics.is_empty() || !self.ownerless.is_empty()
     }
 
     /// The owner with the rights of today, or the reason why the definition cannot work.
     pub fn fitness(&self, access: &Access, catalog: &Catalog, id: &Id, definition: &Definition) -> Result<Ctx, Pause> {
-        if self.resting.contains(&id.namespace) {
+        if self.suspended.contains(&id.namespace) {
             let reason = format!("this site is a mirror, and the {} runs at the home site", id.kind);
             return Err(Pause { cause: Cause::Mirror, reason });
         }
@@ -76,41 +76,41 @@ impl Events {
         let is_deleted = |user: &str| !access.is_empty() && access.user(user).is_none() && before.user(user).is_some();
         for (id, entry) in &self.store.entries {
             if entry.definition.owner.user.as_deref().is_some_and(is_deleted)
-                && !self.upkeep.resting.contains(&id.namespace)
+                && !self.maintenance.suspended.contains(&id.namespace)
             {
-                self.upkeep.ownerless.insert(id.clone());
+                self.maintenance.ownerless.insert(id.clone());
             }
         }
-        self.upkeep.has_new_rights = !self.store.entries.is_empty();
+        self.maintenance.has_new_rights = !self.store.entries.is_empty();
     }
 
-    pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_resting: bool) {
-        if is_resting {
-            self.upkeep.resting.insert(namespace);
-            self.upkeep.ownerless.retain(|id| id.namespace != namespace);
+    pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_suspended: bool) {
+        if is_suspended {
+            self.maintenance.suspended.insert(namespace);
+            self.maintenance.ownerless.retain(|id| id.namespace != namespace);
         } else {
-            self.upkeep.resting.remove(&namespace);
-            self.upkeep.topics.extend(self.store.buses.keys());
+            self.maintenance.suspended.remove(&namespace);
+            self.maintenance.topics.extend(self.store.buses.keys());
         }
-        self.upkeep.has_new_rights = !self.store.entries.is_empty();
+        self.maintenance.has_new_rights = !self.store.entries.is_empty();
     }
 
     pub(super) fn take_catalog(&mut self, catalog: &Catalog) {
         let buses = &self.store.buses;
         if !buses.is_empty() {
             let changed = catalog.changed_since(&self.catalog).unwrap_or_else(|| buses.keys().copied().collect());
-            self.upkeep.topics.extend(changed.into_iter().filter(|topic| buses.contains_key(topic)));
+            self.maintenance.topics.extend(changed.into_iter().filter(|topic| buses.contains_key(topic)));
         }
         self.catalog = catalog.clone();
     }
 
     /// Precedes every decision, so no copy leaves under rights that the shard knows to be gone.
     pub(super) fn renew_rights(&mut self) {
-        if !std::mem::take(&mut self.upkeep.has_new_rights) {
+        if !std::mem::take(&mut self.maintenance.has_new_rights) {
             return;
         }
         for (id, entry) in &mut self.store.entries {
-            let fitness = self.upkeep.fitness(&self.access, &self.catalog, id, &entry.definition);
+            let fitness = self.maintenance.fitness(&self.access, &self.catalog, id, &entry.definition);
             if fitness.is_ok() != entry.fitness.is_ok() {
                 self.followers.tell(id);
             }
@@ -118,9 +118,9 @@ impl Events {
         }
     }
 
-    /// Returns one piece of the due work. `None` means that nothing is left.
+    /// Returns one chunk of the due work. `None` means that nothing is left.
     pub(super) fn tend(&mut self, now: Now) -> Option<Decision> {
-        while let Some(id) = self.upkeep.ownerless.pop_first() {
+        while let Some(id) = self.maintenance.ownerless.pop_first() {
             let Some(mut definition) = self.store.entries.get(&id).map(|entry| entry.definition.clone()) else {
                 continue;
             };
@@ -129,12 +129,12 @@ impl Events {
             if let Body::Webhook(_, secrets) = &mut definition.body {
                 secrets.headers_giver = None;
             }
-            return Some(Decision { notes: vec![self.revised(now, &id, definition)], ..Decision::default() });
+            return Some(Decision { pairs: vec![self.revised(now, &id, definition)], ..Decision::default() });
         }
-        // The notes of a decision mark their topic again, so the work goes on until a pass finds nothing.
-        while let Some(topic) = self.upkeep.topics.pop_first() {
+        // The key-value pairs of a decision mark their topic again, so the work goes on until a pass finds nothing.
+        while let Some(topic) = self.maintenance.topics.pop_first() {
             let decision = self.tend_topic(now, topic);
-            if !decision.notes.is_empty() {
+            if !decision.pairs.is_empty() {
                 return Some(decision);
             }
         }
@@ -148,33 +148,33 @@ impl Events {
             bus.triggers.iter().any(|id| id.namespace == *namespace)
                 || self.catalog.by_id(&system_ctx(*namespace, NOBODY), topic).is_some()
         };
-        if self.upkeep.resting.iter().any(owns) {
+        if self.maintenance.suspended.iter().any(owns) {
             return decision;
         }
         if bus.triggers.is_empty() {
-            let deletion = |partition: &u32| Note { key: cursors_key(topic, *partition), value: None };
-            return Decision { notes: bus.cursors.keys().map(deletion).collect(), ..decision };
+            let deletion = |partition: &u32| KvPair { key: cursors_key(topic, *partition), value: None };
+            return Decision { pairs: bus.cursors.keys().map(deletion).collect(), ..decision };
         }
         let is_deleted = !bus.cursors.contains_key(&0);
         for id in bus.triggers.clone() {
-            if decision.notes.len() >= CHANGES_MAX {
+            if decision.pairs.len() >= CHANGES_MAX {
                 break;
             }
             if is_deleted {
                 changes::add_deletion(&mut decision, &system_ctx(id.namespace, NOBODY), &id);
             } else if let Some(definition) = self.grown(&id) {
-                decision.notes.push(self.revised(now, &id, definition));
+                decision.pairs.push(self.revised(now, &id, definition));
             }
         }
         decision
     }
 
-    /// The trigger with a start for each new partition. `None` if no note is needed.
+    /// The trigger with a start for each new partition. `None` if no key-value pair is needed.
     fn grown(&mut self, id: &Id) -> Option<Definition> {
         let entry = self.store.entries.get_mut(id)?;
         let count = partition_count(&self.catalog, id, &entry.definition);
         if count > PARTITIONS_MAX {
-            entry.fitness = self.upkeep.fitness(&self.access, &self.catalog, id, &entry.definition);
+            entry.fitness = self.maintenance.fitness(&self.access, &self.catalog, id, &entry.definition);
             self.followers.tell(id);
             return None;
         }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Triggers and webhooks as a shard sees them: requests in; notes, acts and replies out.
+//! Triggers and webhooks as a shard sees them: requests in; key-value pairs, acts and replies out.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `store.rs` | the notes, and the state that they build |
+//! | `store.rs` | the pairs, and the state that they build |
 //! | `changes.rs`, `saving.rs` | the requests that change a definition, and the queues of a definition |
 //! | `queries.rs` | lists, descriptions and the sender's reports |
 //! | `rounds.rs` | the router's copies, in one frame with their cursors |
@@ -24,30 +24,30 @@ use crate::definitions::EVENTS;
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
 use crate::requests::{ListTriggers, ListWebhooks, Purge, PutTrigger, PutWebhook, Replay, Report, Request, Resume};
 use crate::requests::{Rotate, SetPause, WORDS_BYTES_MAX};
-use crate::round::Round;
+use crate::round::TriggerRound;
 use bytes::Bytes;
 use followers::Followers;
-use kernel::api::coordinator::{Acted, Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, InlineResult, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::auth::{Access, Principal};
-use kernel::limits::capacity::Room;
+use kernel::limits::capacity::Capacity;
 use kernel::{Catalog, Command, Ctx};
-use maintenance::Upkeep;
-use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
+use maintenance::Maintenance;
+use model::{ConnectionId, NamespaceId, Now, RequestId, TopicId};
 use std::sync::Arc;
 use store::{Key, Store};
 
-/// The definitions of all namespaces whose cell is one shard.
+/// The definitions of all namespaces whose home shard is one shard.
 #[derive(Default)]
 struct Events {
     store: Store,
     followers: Followers,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     catalog: Catalog,
     access: Arc<Access>,
-    /// The room of the latest request.
-    room: Room,
-    /// The request that waits for the results of its acts.
+    /// The capacity of the latest request.
+    capacity: Capacity,
+    /// The request that waits for the results of its inline commands.
     acting: Option<Acting>,
     /// Only a planted bug postpones the end of a round, until this monotonic time.
     withheld: Option<(u64, Decision)>,
@@ -63,7 +63,7 @@ enum Acting {
 struct Call {
     now: Now,
     ctx: Ctx,
-    ticket: Ticket,
+    request_id: RequestId,
 }
 
 type Decided = Result<Decision, EventsError>;
@@ -80,13 +80,13 @@ pub fn purge() -> Command {
 impl Call {
     /// Adds the reply to a decision.
     fn answer<R: Request>(&self, answer: R::Answer, mut decision: Decision) -> Decision {
-        decision.replies.push((self.ctx.holder, self.ticket, encode::<R>(answer)));
+        decision.replies.push((self.ctx.connection, self.request_id, encode::<R>(answer)));
         decision
     }
 
     fn refuse(&self, error: &EventsError) -> Decision {
         let reply = borsh::to_vec(&Err::<(), _>(error)).expect("a vector takes all bytes");
-        Decision { replies: vec![(self.ctx.holder, self.ticket, reply.into())], ..Decision::default() }
+        Decision { replies: vec![(self.ctx.connection, self.request_id, reply.into())], ..Decision::default() }
     }
 
     fn is_broker(&self) -> bool {
@@ -112,10 +112,10 @@ impl Events {
         }
         let (number, body) = input.split_first().ok_or(EventsError::Malformed)?;
         match *number {
-            Follow::NUMBER | Report::NUMBER | Round::NUMBER if !call.is_broker() => {
+            Follow::NUMBER | Report::NUMBER | TriggerRound::NUMBER if !call.is_broker() => {
                 Err(EventsError::Denied("only the broker sends this request".to_owned()))
             }
-            Round::NUMBER => Ok(self.begin_round(call, read(body)?)),
+            TriggerRound::NUMBER => Ok(self.begin_round(call, read(body)?)),
             Follow::NUMBER => Ok(self.followers.follow(&self.store, call, &read(body)?)),
             Report::NUMBER => Ok(self.take_report(call, read(body)?)),
             ListTriggers::NUMBER => Ok(self.list_triggers(call, &read(body)?)),
@@ -148,14 +148,14 @@ impl Coordinator for Events {
         }
     }
 
-    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
-        self.change_rest(namespace, is_resting);
+    fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        self.change_rest(namespace, is_suspended);
         Decision::default()
     }
 
     /// The followers run on the shard's own node, so the next owner starts new ones.
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
     /// Each request checks its own rights, which depend on the state.
@@ -163,14 +163,14 @@ impl Coordinator for Events {
         true
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         self.acting = None;
         self.renew_rights();
-        let call = Call { now, ctx: ctx.clone(), ticket };
+        let call = Call { now, ctx: ctx.clone(), request_id };
         self.dispatch(&call, input).unwrap_or_else(|error| call.refuse(&error))
     }
 
-    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
+    fn handle_inline_results(&mut self, _now: Now, results: Vec<InlineResult>) -> Decision {
         match self.acting.take() {
             Some(Acting::Saving(saving)) => self.continue_saving(saving, results),
             Some(Acting::Round(round)) => self.end_round(round, results),
@@ -179,7 +179,7 @@ impl Coordinator for Events {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        (self.upkeep.is_due() || self.followers.is_due())
+        (self.maintenance.is_due() || self.followers.is_due())
             .then_some(0)
             .or(self.withheld.as_ref().map(|(due_us, _)| *due_us))
     }
@@ -190,12 +190,12 @@ impl Coordinator for Events {
         if let Some((_, decision)) = self.withheld.take() {
             return decision;
         }
-        // The followers learn the outcome of the upkeep, and never the state before.
+        // The followers learn the outcome of the maintenance, and never the state before.
         self.tend(now).unwrap_or_else(|| self.followers.answer(&self.store))
     }
 
-    fn handle_gone(&mut self, _now: Now, holder: HolderId) -> Decision {
-        self.followers.forget(holder);
+    fn handle_gone(&mut self, _now: Now, connection: ConnectionId) -> Decision {
+        self.followers.forget(connection);
         Decision::default()
     }
 
@@ -216,12 +216,12 @@ impl Coordinator for Events {
         self.store.held_bytes
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        store::note_bytes(key, value)
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        store::pair_bytes(key, value)
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -238,37 +238,37 @@ impl Coordinator for Events {
         store::knows(key, value)
     }
 
-    fn apply(&mut self, note: &Note) {
+    fn apply(&mut self, pair: &KvPair) {
         let Events { store, access, catalog, .. } = self;
-        let known = match Key::decode(&note.key) {
+        let known = match Key::decode(&pair.key) {
             Some(Key::Definition(id)) => store.entries.get(&id).and_then(|entry| entry.definition.topic()),
             Some(Key::Cursors(topic, _)) => Some(topic).filter(|topic| !store.buses.contains_key(topic)),
             None => None,
         };
-        self.upkeep.topics.extend(known);
-        let key = store.apply(note, |id, definition| self.upkeep.fitness(access, catalog, id, definition));
+        self.maintenance.topics.extend(known);
+        let key = store.apply(pair, |id, definition| self.maintenance.fitness(access, catalog, id, definition));
         if let Some(Key::Definition(id)) = key {
-            self.upkeep.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
+            self.maintenance.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
             self.followers.tell(&id);
         }
     }
 
-    /// The triggers follow in the upkeep, which can delete their queues in the same frame.
+    /// The triggers follow in the maintenance, which can delete their queues in the same frame.
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let Some(bus) = self.store.buses.get(&topic) else { return Vec::new() };
         let keys: Vec<Bytes> = bus.cursors.keys().map(|partition| store::cursors_key(topic, *partition)).collect();
-        keys.iter().for_each(|key| self.apply(&Note { key: key.clone(), value: None }));
-        self.upkeep.topics.insert(topic);
+        keys.iter().for_each(|key| self.apply(&KvPair { key: key.clone(), value: None }));
+        self.maintenance.topics.insert(topic);
         keys
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        for (key, value) in &self.store.notes {
-            emit(Note { key: key.clone(), value: Some(value.clone()) });
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        for (key, value) in &self.store.pairs {
+            emit(KvPair { key: key.clone(), value: Some(value.clone()) });
         }
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.store.notes.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.pairs.get(key).cloned()
     }
 }

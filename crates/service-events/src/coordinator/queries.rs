@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Shows definitions with their figures, and takes the sender's figures.
+//! Shows definitions with their stats, and takes the sender's stats.
 //!
 //! Owns: who may see a definition. Must not know: how a definition changes.
-//! Invariant: no answer holds a secret, and a stranger cannot tell whether a name exists.
+//! Invariant: no answer holds a secret, and an unauthenticated client cannot tell whether a name exists.
 
 use super::store::{Entry, Id};
 use super::{Call, Decided, Events, cut};
 use crate::definitions::Kind;
 use crate::requests::{ATTEMPTS_MAX, Attempt, DescribeTrigger, DescribeWebhook, EventsError, ListTriggers};
-use crate::requests::{ListWebhooks, Offsets, Page, Report, Standing, TriggerStatus, WebhookStatus};
+use crate::requests::{DefinitionStatus, ListWebhooks, Offsets, Page, Report, TriggerStatus, WebhookStatus};
 use borsh::BorshSerialize;
 use kernel::Ctx;
 use kernel::api::coordinator::Decision;
@@ -28,9 +28,9 @@ fn may_see(ctx: &Ctx, id: &Id, entry: Option<&Entry>) -> bool {
     (owner.is_some() && owner == ctx.user().map(|user| &**user)) || id.queues().iter().any(reads)
 }
 
-fn standing(entry: &Entry) -> Standing {
+fn status(entry: &Entry) -> DefinitionStatus {
     let definition = &entry.definition;
-    Standing {
+    DefinitionStatus {
         owner: definition.owner.clone(),
         pause: entry.pause().cloned(),
         revision: definition.revision,
@@ -44,7 +44,7 @@ fn webhook_status(call: &Call, entry: &Entry, attempts_max: usize) -> Option<Web
     let until_ms = secrets.previous.as_ref().map(|(_, until_ms)| *until_ms);
     Some(WebhookStatus {
         webhook: webhook.clone(),
-        standing: standing(entry),
+        status: status(entry),
         header_names: secrets.headers.iter().map(|(name, _)| name.clone()).collect(),
         previous_secret_until_ms: until_ms.filter(|until_ms| *until_ms > call.now.wall_ms),
         counts: entry.webhook_counts,
@@ -143,10 +143,10 @@ impl Events {
         let cursors = Offsets { topic, offsets };
         Some(TriggerStatus {
             trigger: trigger.clone(),
-            standing: standing(entry),
+            status: status(entry),
             replay_count: cursors.backlog(&Offsets { topic, offsets: run.replay_ends.clone() }),
             cursors,
-            figures: entry.trigger_figures.clone(),
+            stats: entry.trigger_stats.clone(),
         })
     }
 }

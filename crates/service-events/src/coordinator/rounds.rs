@@ -2,7 +2,7 @@
 //! Stores the router's copies in one frame with their cursors.
 //!
 //! ```text
-//! compare each cursor -> one atomic act for each trigger -> note the cursors of the acts that passed
+//! compare each cursor -> one atomic inline command for each trigger -> note the cursors of the inline commands that passed
 //! ```
 //! Owns: that comparison, and the route to each target. Must not know: what a copy holds.
 //!
@@ -11,20 +11,21 @@
 //! - A route comes from the stored definition, whose owner has the right to write there now.
 
 use super::saving::{declare, queues_of};
-use super::store::{Entry, Id, cursors_note};
+use super::store::{Entry, Id, cursors_pair};
 use super::{Acting, Call, Events, cut};
 use crate::definitions::{Destination, Kind, ORIGIN, Trigger};
 use crate::requests::Position;
-use crate::round::{Advance, Outcome, Parcel, Round, Step};
-use kernel::api::coordinator::{Act, Acted, Decision, PaidBy};
+use crate::round::{Advance, Outcome, Parcel, Step, TriggerRound};
+use kernel::api::coordinator::{Decision, InlineCommand, InlineResult, PaidBy};
 use kernel::api::queue::{Atomic, Attributes, QueueError, Route, Settle, SettleAction};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
-use model::{Ticket, TopicId};
+use model::{RequestId, TopicId};
 use std::collections::BTreeMap;
 
-/// The ticket of the acts whose results do not matter. An atomic act has the index of its step.
-const UNHEARD: Ticket = Ticket(u64::MAX);
+/// The request id of the inline commands whose results do not matter.
+/// An atomic inline command has the index of its step.
+const UNHEARD: RequestId = RequestId(u64::MAX);
 
 /// A round whose acts are under way.
 pub(super) struct OpenRound {
@@ -72,9 +73,13 @@ fn outcome_of(reply: Reply) -> (Outcome, Option<String>) {
 }
 
 impl Events {
-    pub(super) fn begin_round(&mut self, call: &Call, Round { topic, partition, steps }: Round) -> Decision {
+    pub(super) fn begin_round(
+        &mut self,
+        call: &Call,
+        TriggerRound { topic, partition, steps }: TriggerRound,
+    ) -> Decision {
         let mut round = OpenRound { call: call.clone(), topic, partition, steps: Vec::new() };
-        let mut acts = Vec::new();
+        let mut inline_commands = Vec::new();
         for mut step in steps {
             let parcels = std::mem::take(&mut step.parcels);
             let count = |is_dead: bool| {
@@ -83,18 +88,25 @@ impl Events {
             };
             let delivered_count = count(false);
             let dead_count = count(true);
-            let outcome = self.add_acts(&round, &step, parcels, &mut acts).unwrap_or(Outcome::Outdated);
+            let outcome =
+                self.add_inline_commands(&round, &step, parcels, &mut inline_commands).unwrap_or(Outcome::Outdated);
             round.steps.push(OpenStep { step, outcome, delivered_count, dead_count });
         }
-        if acts.is_empty() {
+        if inline_commands.is_empty() {
             return self.end_round(round, Vec::new());
         }
         self.acting = Some(Acting::Round(round));
-        Decision { acts, ..Decision::default() }
+        Decision { inline_commands, ..Decision::default() }
     }
 
     /// Returns the step's outcome so far, or `None` if the step's trigger does not work under this revision.
-    fn add_acts(&self, round: &OpenRound, step: &Step, parcels: Vec<Parcel>, acts: &mut Vec<Act>) -> Option<Outcome> {
+    fn add_inline_commands(
+        &self,
+        round: &OpenRound,
+        step: &Step,
+        parcels: Vec<Parcel>,
+        inline_commands: &mut Vec<InlineCommand>,
+    ) -> Option<Outcome> {
         let (id, entry) = self.trigger_of(round, step.revision)?;
         let owner = entry.working_ctx()?;
         let (trigger, run) = entry.definition.trigger()?;
@@ -105,23 +117,27 @@ impl Events {
                 return Some(Outcome::Moved(self.store.cursor(run, round.partition)));
             }
             // A parked round can outlast its router, whose letters are then back in the queue.
-            Advance::Letters(_) if !self.followers.has(round.call.ctx.holder, Kind::Trigger) => return None,
+            Advance::Letters(_) if !self.followers.has(round.call.ctx.connection, Kind::Trigger) => return None,
             Advance::Cursor { .. } | Advance::Letters(_) => {}
         }
         if parcels.is_empty() {
             return Some(Outcome::Done);
         }
         // Unchecked: the entry's fitness covers the owner's right on every target.
-        let ctx = Ctx { holder: round.call.ctx.holder, ..owner.unchecked() };
+        let ctx = Ctx { connection: round.call.ctx.connection, ..owner.unchecked() };
         if parcels.iter().any(|parcel| parcel.target.is_none()) {
             // A user may have deleted the trigger's queues.
             for (name, settings) in queues_of(id, &entry.definition.body) {
-                acts.push(Act { ctx: ctx.clone(), ticket: UNHEARD, command: declare(name, Some(settings)) });
+                inline_commands.push(InlineCommand {
+                    ctx: ctx.clone(),
+                    request_id: UNHEARD,
+                    command: declare(name, Some(settings)),
+                });
             }
         }
         let routes = parcels.into_iter().map(|parcel| route_of(trigger, parcel)).collect::<Option<_>>()?;
         let command = Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() }));
-        acts.push(Act { ctx, ticket: Ticket(round.steps.len() as u64), command });
+        inline_commands.push(InlineCommand { ctx, request_id: RequestId(round.steps.len() as u64), command });
         Some(Outcome::Busy)
     }
 
@@ -133,10 +149,10 @@ impl Events {
         (has_topic && is_meant).then_some((id, entry))
     }
 
-    pub(super) fn end_round(&mut self, mut round: OpenRound, results: Vec<Acted>) -> Decision {
-        for acted in results.into_iter().filter(|acted| acted.ticket != UNHEARD) {
-            let open = &mut round.steps[acted.ticket.0 as usize];
-            let (outcome, error) = outcome_of(acted.reply);
+    pub(super) fn end_round(&mut self, mut round: OpenRound, results: Vec<InlineResult>) -> Decision {
+        for result in results.into_iter().filter(|result| result.request_id != UNHEARD) {
+            let open = &mut round.steps[result.request_id.0 as usize];
+            let (outcome, error) = outcome_of(result.reply);
             (open.outcome, open.step.error) = (outcome, error.or(open.step.error.take()));
         }
         let mut decision = Decision::default();
@@ -150,7 +166,11 @@ impl Events {
                 Advance::Cursor { to, .. } => moved.extend([(open.step.revision, to)]),
                 Advance::Letters(leases) => {
                     let command = Command::Settle(Settle { leases, how: SettleAction::Ack });
-                    decision.acts.push(Act { ctx: round.call.ctx.clone(), ticket: UNHEARD, command });
+                    decision.inline_commands.push(InlineCommand {
+                        ctx: round.call.ctx.clone(),
+                        request_id: UNHEARD,
+                        command,
+                    });
                 }
             }
             outcomes.push(open.outcome);
@@ -158,7 +178,7 @@ impl Events {
         if !moved.is_empty() {
             self.add_cursors(&round, &moved, &mut decision);
         }
-        let decision = round.call.answer::<Round>(outcomes, decision);
+        let decision = round.call.answer::<TriggerRound>(outcomes, decision);
         if planted(Bug::CursorApartFromRoutes) && self.withheld.is_none() {
             self.withheld = Some((round.call.now.mono_us_after_ms(2), decision));
             return Decision::default();
@@ -169,21 +189,21 @@ impl Events {
     fn count(&mut self, call: &Call, open: &mut OpenStep) {
         let id = self.store.by_revision.get(&(call.ctx.namespace, open.step.revision));
         let Some(entry) = id.and_then(|id| self.store.entries.get_mut(id)) else { return };
-        let figures = &mut entry.trigger_figures;
+        let stats = &mut entry.trigger_stats;
         let now_ms = call.now.wall_ms;
         if let Some(error) = open.step.error.take() {
-            figures.last_error = Some((now_ms, cut(error)));
+            stats.last_error = Some((now_ms, cut(error)));
         }
         if open.outcome == Outcome::Done {
-            figures.matched += open.step.matched_count;
-            figures.delivered += open.delivered_count;
-            figures.dead += open.dead_count;
-            figures.lost += open.step.lost_count;
+            stats.matched += open.step.matched_count;
+            stats.delivered += open.delivered_count;
+            stats.dead += open.dead_count;
+            stats.lost += open.step.lost_count;
             if open.step.lost_count > 0 {
-                figures.lost_ms = Some(now_ms);
+                stats.lost_ms = Some(now_ms);
             }
             if open.step.matched_count > 0 {
-                figures.matched_ms = Some(now_ms);
+                stats.matched_ms = Some(now_ms);
             }
         }
     }
@@ -197,8 +217,8 @@ impl Events {
             let position = moved.get(&definition.revision).copied();
             Some((run.number, position.unwrap_or_else(|| self.store.cursor(run, round.partition))))
         };
-        let note = cursors_note(round.topic, round.partition, &triggers.iter().filter_map(cursor).collect());
-        decision.payers.extend(triggers.first().map(|first| (note.key.clone(), PaidBy::PayerOf(first.key()))));
-        decision.notes.push(note);
+        let pair = cursors_pair(round.topic, round.partition, &triggers.iter().filter_map(cursor).collect());
+        decision.accounts.extend(triggers.first().map(|first| (pair.key.clone(), PaidBy::AccountOf(first.key()))));
+        decision.pairs.push(pair);
     }
 }

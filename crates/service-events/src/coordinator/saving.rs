@@ -7,15 +7,15 @@
 //! Owns: that chain of decisions. Must not know: whether the definition is valid (`changes.rs`).
 
 use super::changes::queue_deletion;
-use super::store::{Body, Definition, Id, cursors_note};
+use super::store::{Body, Definition, Id, cursors_pair};
 use super::{Acting, Call, Decided, Events};
 use crate::definitions::{Cause, Destination, Owner, Trigger, dead_queue_settings};
 use crate::requests::{EventsError, PutTrigger, Saved};
-use kernel::api::coordinator::{Act, Acted, Decision};
+use kernel::api::coordinator::{Decision, InlineCommand, InlineResult};
 use kernel::api::error::CoordinatorError;
-use kernel::api::queue::{Alter, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueError, QueueSettings};
+use kernel::api::queue::{Alter, DeclareExchange, DeclareQueue, Lifetime, QueueError, QueueSettings};
 use kernel::{Command, Reply};
-use model::{Ticket, TopicId};
+use model::{RequestId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ pub(super) fn declare(name: Arc<str>, settings: Option<Arc<QueueSettings>>) -> C
 
 fn error_of(reply: &Reply) -> Option<&QueueError> {
     match reply {
-        Reply::Queue(Err(error)) | Reply::RoutedTopic(Err(error)) | Reply::Done(Err(error)) => Some(error),
+        Reply::Queue(Err(error)) | Reply::Exchange(Err(error)) | Reply::Done(Err(error)) => Some(error),
         _ => None,
     }
 }
@@ -77,16 +77,17 @@ impl Saving {
             Destination::Exchange { name, .. } => {
                 let id = TopicId::NONE;
                 let name = name.as_str().into();
-                let lookup = DeclareRoutedTopic { id, name, settings: None, by_policy: false, is_given: false };
-                Command::DeclareRoutedTopic(lookup)
+                let lookup = DeclareExchange { id, name, settings: None, by_policy: false, is_given: false };
+                Command::DeclareExchange(lookup)
             }
             _ => declare(to.name().into(), None),
         });
         own.into_iter().chain(targets).collect()
     }
 
-    /// The commands that bring the queues into shape. A change comes last, because no act could undo the change.
-    fn declarations(&self, found: &[Acted]) -> Result<Vec<Command>, EventsError> {
+    /// The commands that bring the queues into shape.
+    /// A change comes last, because no inline command could undo the change.
+    fn declarations(&self, found: &[InlineResult]) -> Result<Vec<Command>, EventsError> {
         let own = queues_of(&self.id, &self.definition.body);
         for (to, found) in self.hidden_targets().zip(found.iter().skip(own.len())) {
             error_of(&found.reply).map_or(Ok(()), |error| Err(refusal(to, error)))?;
@@ -118,45 +119,48 @@ impl Events {
         let definition =
             Definition { owner: Owner::of(&call.ctx), pause, revision: now_ms, created_ms, changed_ms: now_ms, body };
         let new_run = definition.trigger().filter(|(_, run)| !self.store.buses.contains_key(&TopicId(run.topic)));
-        self.check_room(&id, &definition, new_run.map_or(0, |(_, run)| run.starts.len()))?;
+        self.check_capacity(&id, &definition, new_run.map_or(0, |(_, run)| run.starts.len()))?;
         let saving = Box::new(Saving { call: call.clone(), id, definition, is_created, is_declaring: false });
-        Ok(self.act(saving.lookups(), saving))
+        Ok(self.run_inline(saving.lookups(), saving))
     }
 
-    pub(super) fn continue_saving(&mut self, mut saving: Box<Saving>, results: Vec<Acted>) -> Decision {
+    pub(super) fn continue_saving(&mut self, mut saving: Box<Saving>, results: Vec<InlineResult>) -> Decision {
         if !std::mem::replace(&mut saving.is_declaring, true) {
             return match saving.declarations(&results) {
                 Ok(commands) if commands.is_empty() => self.end_saving(*saving),
-                Ok(commands) => self.act(commands, saving),
+                Ok(commands) => self.run_inline(commands, saving),
                 Err(error) => saving.call.refuse(&error),
             };
         }
-        let Some(error) = results.iter().find_map(|acted| error_of(&acted.reply)) else {
+        let Some(error) = results.iter().find_map(|result| error_of(&result.reply)) else {
             return self.end_saving(*saving);
         };
         let mut decision = saving.call.refuse(&refusal(format_args!("queues of the {}", saving.id), error));
-        for acted in results {
-            if let Reply::Queue(Ok(declared)) = acted.reply {
+        for result in results {
+            if let Reply::Queue(Ok(declared)) = result.reply {
                 // Unchecked: this request has just made the queue.
-                decision.acts.push(queue_deletion(&saving.call.ctx.unchecked(), declared.object.name.clone()));
+                decision
+                    .inline_commands
+                    .push(queue_deletion(&saving.call.ctx.unchecked(), declared.object.name.clone()));
             }
         }
         decision
     }
 
-    fn act(&mut self, commands: Vec<Command>, saving: Box<Saving>) -> Decision {
+    fn run_inline(&mut self, commands: Vec<Command>, saving: Box<Saving>) -> Decision {
         // Unchecked: `changes.rs` has checked the rights on the queues and the targets.
         let ctx = saving.call.ctx.unchecked();
         self.acting = Some(Acting::Saving(saving));
-        let acts = commands.into_iter().map(|command| Act { ctx: ctx.clone(), ticket: Ticket(0), command });
-        Decision { acts: acts.collect(), ..Decision::default() }
+        let inline_commands =
+            commands.into_iter().map(|command| InlineCommand { ctx: ctx.clone(), request_id: RequestId(0), command });
+        Decision { inline_commands: inline_commands.collect(), ..Decision::default() }
     }
 
     fn end_saving(&mut self, Saving { call, id, definition, is_created, .. }: Saving) -> Decision {
         let has_cursors = |topic: &TopicId| self.store.buses.get(topic).is_some_and(|bus| bus.cursors.contains_key(&0));
         let first_cursors = definition.topic().filter(|topic| !has_cursors(topic));
         let mut decision = self.owned_by_caller(&call, &id, definition);
-        decision.notes.extend(first_cursors.map(|topic| cursors_note(topic, 0, &BTreeMap::new())));
+        decision.pairs.extend(first_cursors.map(|topic| cursors_pair(topic, 0, &BTreeMap::new())));
         // Both kinds of request have the same answer.
         call.answer::<PutTrigger>(Saved { is_created }, decision)
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The definitions and cursors of one shard, as the notes build them.
+//! The definitions and cursors of one shard, as the key-value pairs build them.
 //!
-//! Owns: the stored format, the indexes, and the price of a note. Must not know: who may change what.
+//! Owns: the stored format, the indexes, and the memory charge of a pair. Must not know: who may change what.
 //!
 //! ```text
 //! key: kind u8 | rest (big-endian)            value
@@ -9,26 +9,26 @@
 //!   1 webhook  namespace u64 | name           JSON of `Definition`
 //!   2 cursors  topic id | partition u32       count | each, by run { run - last | offset - last | target } (varints)
 //! ```
-//! One note holds the cursors of all triggers in a partition, so a round of 100 triggers writes about 300 bytes.
-//! A trigger without an entry there stands at its own start, so a creation or a replay writes only the trigger's note.
+//! One pair holds the cursors of all triggers in a partition, so a round of 100 triggers writes about 300 bytes.
+//! A trigger without an entry there stands at its own start, so a creation or a replay writes only the trigger's pair.
 //!
 //! Invariants:
 //! - Notes may arrive in any order.
 //! - The cursors of partition 0 exist as long as the topic and one of its triggers exist.
 
 use crate::definitions::{Kind, Owner, Pause, Secrets, Trigger, Webhook};
-use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerFigures, WORDS_BYTES_MAX, WebhookCounts};
+use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerStats, WORDS_BYTES_MAX, WebhookCounts};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use model::varint::{read_u64, write_u64};
 use model::{NamespaceId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-/// The memory of a note beside its bytes: entries in up to four trees, and their allocations.
-const NOTE_BYTES: usize = 640;
+/// The memory of a key-value pair beside its bytes: entries in up to four trees, and their allocations.
+const PAIR_BYTES: usize = 640;
 /// A compiled pattern, or a trigger's lane in one partition, takes at most this many times the length of its JSON.
 const TRIGGER_SPREAD: usize = 32;
 /// Parsed text, and its copy in a session.
@@ -83,7 +83,7 @@ pub(super) struct Entry {
     pub definition: Definition,
     /// The owner, or the reason why the definition cannot work.
     pub fitness: Result<Ctx, Pause>,
-    pub trigger_figures: TriggerFigures,
+    pub trigger_stats: TriggerStats,
     pub webhook_counts: WebhookCounts,
     pub failure_streak: u32,
     /// The latest attempt comes first.
@@ -100,7 +100,7 @@ pub(super) struct Bus {
 
 #[derive(Default)]
 pub(super) struct Store {
-    pub notes: BTreeMap<Bytes, Bytes>,
+    pub pairs: BTreeMap<Bytes, Bytes>,
     pub entries: BTreeMap<Id, Entry>,
     pub by_revision: BTreeMap<(NamespaceId, u64), Id>,
     pub buses: BTreeMap<TopicId, Bus>,
@@ -147,7 +147,7 @@ pub(super) fn cursors_key(topic: TopicId, partition: u32) -> Bytes {
     [&[2][..], &topic.0, &partition.to_be_bytes()].concat().into()
 }
 
-pub(super) fn cursors_note(topic: TopicId, partition: u32, cursors: &BTreeMap<u64, Position>) -> Note {
+pub(super) fn cursors_pair(topic: TopicId, partition: u32, cursors: &BTreeMap<u64, Position>) -> KvPair {
     let mut value = Vec::new();
     let mut last = (0, 0);
     write_u64(&mut value, cursors.len() as u64);
@@ -157,7 +157,7 @@ pub(super) fn cursors_note(topic: TopicId, partition: u32, cursors: &BTreeMap<u6
         }
         last = (*run, *offset);
     }
-    Note { key: cursors_key(topic, partition), value: Some(value.into()) }
+    KvPair { key: cursors_key(topic, partition), value: Some(value.into()) }
 }
 
 fn read_cursors(mut value: &[u8]) -> Option<Vec<(u64, Position)>> {
@@ -172,7 +172,7 @@ fn read_cursors(mut value: &[u8]) -> Option<Vec<(u64, Position)>> {
     value.is_empty().then_some(cursors)
 }
 
-/// False for a note that only a newer version writes.
+/// False for a key-value pair that only a newer version writes.
 pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
     match Key::decode(key) {
         Some(Key::Definition(_)) => value.is_none_or(|value| serde_json::from_slice::<Definition>(value).is_ok()),
@@ -182,18 +182,18 @@ pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
 }
 
 /// Includes the memory that the definition takes in its session, and a webhook's attempts.
-pub(super) fn note_bytes(key: &[u8], value: &[u8]) -> u64 {
+pub(super) fn pair_bytes(key: &[u8], value: &[u8]) -> u64 {
     let value_bytes = match key.first() {
         Some(0) => TRIGGER_SPREAD * value.len(),
         Some(1) => SPREAD * value.len() + ATTEMPTS_BYTES,
         _ => SPREAD * value.len(),
     };
-    (NOTE_BYTES + SPREAD * key.len() + value_bytes) as u64
+    (PAIR_BYTES + SPREAD * key.len() + value_bytes) as u64
 }
 
 impl Definition {
-    pub fn note(&self, id: &Id) -> Note {
-        Note { key: id.key(), value: Some(serde_json::to_vec(self).expect("all keys are text").into()) }
+    pub fn pair(&self, id: &Id) -> KvPair {
+        KvPair { key: id.key(), value: Some(serde_json::to_vec(self).expect("all keys are text").into()) }
     }
 
     pub fn trigger(&self) -> Option<(&Trigger, &Run)> {
@@ -234,18 +234,18 @@ impl Entry {
 }
 
 impl Store {
-    /// Folds a note. `judge` gives [`Entry::fitness`]. Returns the note's key.
-    pub fn apply(&mut self, note: &Note, judge: impl FnOnce(&Id, &Definition) -> Result<Ctx, Pause>) -> Option<Key> {
-        let key = Key::decode(&note.key)?;
-        let before = match &note.value {
-            Some(value) => self.notes.insert(note.key.clone(), value.clone()),
-            None => self.notes.remove(&note.key),
+    /// Folds a key-value pair. `judge` gives [`Entry::fitness`]. Returns the pair's key.
+    pub fn apply(&mut self, pair: &KvPair, judge: impl FnOnce(&Id, &Definition) -> Result<Ctx, Pause>) -> Option<Key> {
+        let key = Key::decode(&pair.key)?;
+        let before = match &pair.value {
+            Some(value) => self.pairs.insert(pair.key.clone(), value.clone()),
+            None => self.pairs.remove(&pair.key),
         };
-        let price = |value: Option<&Bytes>| value.map_or(0, |value| note_bytes(&note.key, value));
-        self.held_bytes = self.held_bytes + price(note.value.as_ref()) - price(before.as_ref());
+        let memory_bytes = |value: Option<&Bytes>| value.map_or(0, |value| pair_bytes(&pair.key, value));
+        self.held_bytes = self.held_bytes + memory_bytes(pair.value.as_ref()) - memory_bytes(before.as_ref());
         match &key {
             Key::Cursors(topic, partition) => {
-                let cursors = note.value.as_deref().and_then(read_cursors);
+                let cursors = pair.value.as_deref().and_then(read_cursors);
                 // The entry of a deleted trigger stays until the next round, and must not pass for a later run.
                 self.revision_max = cursors.iter().flatten().fold(self.revision_max, |max, (run, _)| max.max(*run));
                 self.change_bus(*topic, |bus| match cursors {
@@ -255,7 +255,7 @@ impl Store {
             }
             Key::Definition(id) => {
                 let before = self.remove(id);
-                if let Some(definition) = note.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
+                if let Some(definition) = pair.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
                     let fitness = judge(id, &definition);
                     self.insert(id, definition, fitness, before);
                 }
@@ -282,8 +282,8 @@ impl Store {
         let entry = match before {
             Some(before) => Entry { definition, fitness, ..before },
             None => {
-                let (trigger_figures, webhook_counts, failure_streak, attempts) = Default::default();
-                Entry { definition, fitness, trigger_figures, webhook_counts, failure_streak, attempts }
+                let (trigger_stats, webhook_counts, failure_streak, attempts) = Default::default();
+                Entry { definition, fitness, trigger_stats, webhook_counts, failure_streak, attempts }
             }
         };
         self.entries.insert(id.clone(), entry);

@@ -7,21 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// First in, first out, without repetitions.
-pub(super) struct Line<T> {
+pub(super) struct UniqueQueue<T> {
     order: VecDeque<T>,
     members: BTreeSet<T>,
 }
 
 /// The jobs that want a turn, now or later.
 pub(super) struct Agenda<T> {
-    ready: Line<T>,
+    ready: UniqueQueue<T>,
     timers: BTreeSet<(u64, T)>,
     due_us: BTreeMap<T, u64>,
 }
 
-impl<T: Copy + Ord> Line<T> {
-    pub fn new() -> Line<T> {
-        Line { order: VecDeque::new(), members: BTreeSet::new() }
+impl<T: Copy + Ord> UniqueQueue<T> {
+    pub fn new() -> UniqueQueue<T> {
+        UniqueQueue { order: VecDeque::new(), members: BTreeSet::new() }
     }
 
     pub fn push(&mut self, job: T) {
@@ -41,7 +41,7 @@ impl<T: Copy + Ord> Line<T> {
 
 impl<T: Copy + Ord> Agenda<T> {
     pub fn new() -> Agenda<T> {
-        Agenda { ready: Line::new(), timers: BTreeSet::new(), due_us: BTreeMap::new() }
+        Agenda { ready: UniqueQueue::new(), timers: BTreeSet::new(), due_us: BTreeMap::new() }
     }
 
     /// Gives the job a turn soon, and ends its timer.

@@ -5,8 +5,8 @@
 //! Must not know: what a partition does.
 
 use super::copies::Rule;
-use super::lane::Lane;
-use super::packing::Place;
+use super::lane::TriggerLane;
+use super::packing::RoundContext;
 use super::partition::{Next, Partition};
 use crate::debts::Debts;
 use crate::pattern::Index;
@@ -38,12 +38,12 @@ impl Bus {
     pub fn insert(&mut self, rule: &Arc<Rule>, cursors: &[Position]) {
         while self.partitions.len() < cursors.len() {
             let mut partition = Partition::default();
-            partition.lanes.extend(self.rules.iter().map(|rule| Lane::new(rule.clone(), Position::default())));
+            partition.lanes.extend(self.rules.iter().map(|rule| TriggerLane::new(rule.clone(), Position::default())));
             self.partitions.push(partition);
         }
         let at = self.rules.partition_point(|other| other.name < rule.name);
         for (index, partition) in self.partitions.iter_mut().enumerate() {
-            partition.lanes.insert(at, Lane::new(rule.clone(), cursors.get(index).copied().unwrap_or_default()));
+            partition.lanes.insert(at, TriggerLane::new(rule.clone(), cursors.get(index).copied().unwrap_or_default()));
         }
         self.rules.insert(at, rule.clone());
         self.index = None;
@@ -58,7 +58,7 @@ impl Bus {
 
     pub fn advance(&mut self, now: Now, catalog: &Catalog, partition: u32, debts: &mut Debts) -> Option<Next> {
         let index = self.index.get_or_insert_with(|| Index::new(self.rules.iter().map(|rule| rule.pattern.clone())));
-        let place = Place { catalog, ctx: &self.ctx, partition };
+        let place = RoundContext { catalog, ctx: &self.ctx, partition };
         Some(self.partitions.get_mut(partition as usize)?.advance(now, (&self.topic, index), place, debts))
     }
 }

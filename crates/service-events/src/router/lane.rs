@@ -9,7 +9,7 @@
 //! Invariant: the pending copies are exactly the trigger's copies between the two positions.
 
 use super::copies::{EventCopy, Failure, Original, Rule, Source};
-use super::packing::Place;
+use super::packing::RoundContext;
 use super::pending::Pending;
 use crate::requests::Position;
 use crate::round::{Advance, Outcome, Step};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const BUSY_COUNT_MAX: u32 = 10;
 const MEMORY_WAIT_US: u64 = 50_000;
 
-pub(super) struct Lane {
+pub(super) struct TriggerLane {
     pub pending: Pending,
     stored: Position,
     pub scanned: Position,
@@ -31,10 +31,10 @@ pub(super) struct Lane {
     lost_count: u64,
 }
 
-impl Lane {
-    pub fn new(rule: Arc<Rule>, cursor: Position) -> Lane {
+impl TriggerLane {
+    pub fn new(rule: Arc<Rule>, cursor: Position) -> TriggerLane {
         let pending = Pending::new(rule);
-        Lane { pending, stored: cursor, scanned: cursor, is_held: false, is_scanning: false, lost_count: 0 }
+        TriggerLane { pending, stored: cursor, scanned: cursor, is_held: false, is_scanning: false, lost_count: 0 }
     }
 
     pub fn is_due(&self, now: Now) -> bool {
@@ -55,26 +55,27 @@ impl Lane {
         self.stored != self.scanned
     }
 
-    /// Makes the copies of a matching event, as long as `room_bytes` lasts. Returns false if copies are left to make.
+    /// Makes the copies of a matching event, as long as `available_bytes` lasts.
+    /// Returns false if copies are left to make.
     pub fn take_event(
         &mut self,
         now: Now,
         (offset, original): (u64, &Original<'_>),
         failure: Option<&Failure>,
-        room_bytes: &mut usize,
+        available_bytes: &mut usize,
     ) -> bool {
         if !self.is_scanning || self.scanned.offset > offset {
             return true;
         }
         self.scanned = self.scanned.max(Position::at(offset));
         while usize::from(self.scanned.target) < self.pending.rule.targets.len() {
-            if *room_bytes == 0 {
+            if *available_bytes == 0 {
                 return false;
             }
             let source = Source::Log(self.scanned);
             let target = Some(self.scanned.target);
             let copy = original.copy(&self.pending.rule, source, target, failure.cloned());
-            *room_bytes = room_bytes.saturating_sub(copy.cost_bytes());
+            *available_bytes = available_bytes.saturating_sub(copy.cost_bytes());
             if self.pending.push(copy).is_err() {
                 // The other lanes go on, and this lane catches up by itself.
                 self.is_scanning = false;
@@ -98,7 +99,7 @@ impl Lane {
         }
     }
 
-    pub fn step(&mut self, place: Place<'_>) -> Step {
+    pub fn step(&mut self, place: RoundContext<'_>) -> Step {
         let (parcels, error) = self.pending.pack(place);
         let is_first = |copy: &&EventCopy| matches!(copy.source, Source::Log(Position { target: 0, .. }));
         Step {
@@ -111,7 +112,7 @@ impl Lane {
         }
     }
 
-    /// Takes the outcome of [`Lane::step`]. The lane has not changed in between.
+    /// Takes the outcome of [`TriggerLane::step`]. The lane has not changed in between.
     pub fn take(&mut self, now: Now, outcome: &Outcome) {
         match outcome {
             Outcome::Done => (self.stored, self.lost_count) = (self.step_end(), 0),

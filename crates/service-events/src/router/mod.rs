@@ -27,13 +27,13 @@ mod scan;
 use crate::debts::Debts;
 use crate::definitions::{Kind, Owner};
 use crate::requests::{Active, ActiveTrigger, Request, Update};
-use crate::round::Round;
+use crate::round::TriggerRound;
 use crate::watch::{Watch, system_ctx};
-use agenda::{Agenda, Line};
+use agenda::{Agenda, UniqueQueue};
 use bus::Bus;
 use contract::memory::{self, Budget, ClientMemory};
 use contract::service::{Opening, Service};
-use contract::{Close, Event, Served, Session, Submission, Tickets};
+use contract::{Close, Event, RequestIds, Served, Session, Submission};
 use copies::Rule;
 use core::net::Ipv4Addr;
 use kernel::api::command::{Isolation, Read};
@@ -41,8 +41,8 @@ use kernel::api::error::ReadError;
 use kernel::api::queue::{Delivery, Notice};
 use kernel::ledger::queue::ConsumerId;
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{NamespaceId, Now, Offset, ShardId, Ticket, TopicId};
-use packing::Place;
+use model::{NamespaceId, Now, Offset, RequestId, ShardId, TopicId};
+use packing::RoundContext;
 use partition::{Next, Partition};
 use redrive::Redrive;
 use scan::ScanMemory;
@@ -78,12 +78,12 @@ struct Router {
     consumer_count: u64,
     agenda: Agenda<Job>,
     readers: BTreeMap<PartitionKey, NamespaceId>,
-    waiting_readers: BTreeMap<NamespaceId, Line<PartitionKey>>,
+    waiting_readers: BTreeMap<NamespaceId, UniqueQueue<PartitionKey>>,
     /// The namespace that has started the latest read.
     last_reading: NamespaceId,
     /// By the watch's number, which is the partition's id.
     watches: BTreeMap<u64, (ShardId, PartitionKey)>,
-    tickets: Tickets<Job>,
+    request_ids: RequestIds<Job>,
     commands: VecDeque<Submission>,
     budget: Budget,
     owners: BTreeMap<(NamespaceId, Option<String>), Weak<ClientMemory>>,
@@ -94,9 +94,9 @@ struct Router {
 /// Opens the router of one shard.
 pub fn open(opening: &Opening) -> Box<dyn Service> {
     Box::new(Router {
-        ctx: system_ctx(NamespaceId::DEFAULT, opening.holder),
+        ctx: system_ctx(NamespaceId::DEFAULT, opening.connection),
         shard: opening.shard,
-        watch: Watch::new(Kind::Trigger, opening.shard, opening.holder),
+        watch: Watch::new(Kind::Trigger, opening.shard, opening.connection),
         triggers: BTreeMap::new(),
         buses: BTreeMap::new(),
         redrives: BTreeMap::new(),
@@ -107,7 +107,7 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
         waiting_readers: BTreeMap::new(),
         last_reading: NamespaceId::DEFAULT,
         watches: BTreeMap::new(),
-        tickets: Tickets::default(),
+        request_ids: RequestIds::default(),
         commands: VecDeque::new(),
         budget: opening.memory.clone(),
         owners: BTreeMap::new(),
@@ -146,7 +146,7 @@ impl Router {
         let memory = self.memory_of(catalog, namespace, &active.owner);
         let Some(rule) = Rule::compile(namespace, active, memory) else { return };
         let rule = Arc::new(rule);
-        let ctx = system_ctx(namespace, self.ctx.holder);
+        let ctx = system_ctx(namespace, self.ctx.connection);
         let bus = self.buses.entry(active.topic).or_insert_with(|| Bus::new(ctx.clone(), active.trigger.topic.clone()));
         bus.insert(&rule, &active.cursors);
         self.consumer_count += 1;
@@ -173,12 +173,13 @@ impl Router {
     }
 
     fn submit(&mut self, shard: ShardId, ctx: Arc<Ctx>, job: Option<Job>, command: Command) {
-        let ticket = job.filter(|_| command.is_answered()).map_or(Tickets::<Job>::NONE, |job| self.tickets.put(job));
-        self.commands.push_back(Submission { shard, ctx, ticket, command });
+        let request_id =
+            job.filter(|_| command.is_answered()).map_or(RequestIds::<Job>::NONE, |job| self.request_ids.put(job));
+        self.commands.push_back(Submission { shard, ctx, request_id, command });
     }
 
-    fn take_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        let Some(job) = self.tickets.take(ticket) else { return };
+    fn take_reply(&mut self, now: Now, catalog: &Catalog, request_id: RequestId, reply: Reply) {
+        let Some(job) = self.request_ids.take(request_id) else { return };
         match job {
             Job::Partition((topic, index)) => {
                 let partition = self.buses.get_mut(&topic).and_then(|bus| bus.partitions.get_mut(index as usize));
@@ -262,9 +263,9 @@ impl Router {
         match next {
             Some(Next::Turn) => self.agenda.wake(job),
             Some(Next::Round(steps)) => {
-                self.submit(self.shard, ctx, Some(job), Round { topic, partition, steps }.command());
+                self.submit(self.shard, ctx, Some(job), TriggerRound { topic, partition, steps }.command());
             }
-            Some(Next::Read) => self.waiting_readers.entry(ctx.namespace).or_insert_with(Line::new).push(key),
+            Some(Next::Read) => self.waiting_readers.entry(ctx.namespace).or_insert_with(UniqueQueue::new).push(key),
             Some(Next::Wait(Some(due_us))) => self.agenda.sleep(job, due_us),
             Some(Next::Wait(None)) | None => {}
         }
@@ -303,7 +304,7 @@ impl Router {
                 let commands = self.redrives.remove(&consumer).into_iter().flat_map(|(_, redrive)| redrive.end());
                 commands.for_each(|command| self.submit(self.shard, ctx.clone(), None, command));
             }
-        } else if let Some(command) = redrive.advance(now, Place { catalog, ctx: &ctx, partition: 0 }) {
+        } else if let Some(command) = redrive.advance(now, RoundContext { catalog, ctx: &ctx, partition: 0 }) {
             self.submit(self.shard, ctx, Some(job), command);
             self.agenda.wake(job);
         } else if let Some(due_us) = redrive.due_us() {
@@ -319,11 +320,11 @@ impl Session for Router {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Reply(Watch::TICKET, reply) => {
+            Event::Reply(Watch::REQUEST_ID, reply) => {
                 let updates = self.watch.handle_reply(now, catalog, reply);
                 self.take_updates(catalog, updates);
             }
-            Event::Reply(ticket, reply) => self.take_reply(now, catalog, ticket, reply),
+            Event::Reply(request_id, reply) => self.take_reply(now, catalog, request_id, reply),
             Event::Wake(number) => {
                 if let Some((_, key)) = self.watches.get(&number) {
                     self.wake_partition(*key);

@@ -23,7 +23,7 @@ const BATCH_BYTES: usize = 64 * 1024;
 
 /// The surroundings of a round.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct RoundContext<'a> {
     pub catalog: &'a Catalog,
     pub ctx: &'a Ctx,
     /// The partition from which the events come.
@@ -60,7 +60,7 @@ struct Shape {
 }
 
 impl Shape {
-    fn of(to: &Destination, place: Place<'_>) -> Shape {
+    fn of(to: &Destination, place: RoundContext<'_>) -> Shape {
         let plain = Shape { fixed_key: None, partition_count: 0, batch_bytes_max: usize::MAX };
         match to {
             // The shard refuses the first partition of a missing topic.
@@ -77,14 +77,14 @@ impl Shape {
     }
 
     /// The events without a key follow their own partition, and so keep their order.
-    fn partition(&self, copy: &EventCopy, place: Place<'_>) -> Option<u32> {
+    fn partition(&self, copy: &EventCopy, place: RoundContext<'_>) -> Option<u32> {
         let following = (place.partition as usize).checked_rem(self.partition_count)?;
         Some(copy.content().key.as_ref().map_or(following, |key| place_of(key, self.partition_count)) as u32)
     }
 }
 
 /// Packs `copies`. A copy beyond its topic's size limit becomes a dead letter.
-pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: Place<'_>) -> Packed {
+pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: RoundContext<'_>) -> Packed {
     let shapes: Vec<Shape> = rule.targets.iter().map(|(to, _)| Shape::of(to, place)).collect();
     // One open parcel for each target, and the last one for the dead letters.
     let mut open: Vec<Option<OpenParcel>> = (0..=shapes.len()).map(|_| None).collect();
@@ -116,7 +116,7 @@ pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: Place<'_>) -> P
         }
         let made_ms = copy.made_ms;
         let parcel = open[slot].get_or_insert_with(|| {
-            let records = Builder::with_room(HEADER_BYTES + copy.record_bytes());
+            let records = Builder::with_spare_capacity(HEADER_BYTES + copy.record_bytes());
             OpenParcel { way, records, members: Vec::new(), made_ms }
         });
         copy.write(rule, &routing_key, &mut headers, &mut parcel.records);

@@ -4,7 +4,7 @@
 //! ```text
 //! read -> match a slice -> ... -> round -> ... -> read, with a watch -> wait
 //! ```
-//! Owns: the order of these moves, and the offset of the next read. Must not know: tickets or other partitions.
+//! Owns: the order of these moves, and the offset of the next read. Must not know: request ids or other partitions.
 //!
 //! One read serves every lane that stands within the read. Lanes at other offsets take turns, so a replay holds no
 //! other trigger back, and a lane that catches up falls into step again.
@@ -12,13 +12,13 @@
 //! Bound: one command is under way at a time.
 
 use super::copies::{EventCopy, Rule};
-use super::lane::Lane;
-use super::packing::Place;
+use super::lane::TriggerLane;
+use super::packing::RoundContext;
 use super::scan::{Scan, ScanMemory, Slice, Sliced};
 use crate::debts::Debts;
 use crate::pattern::Index;
 use crate::requests::{Position, Request};
-use crate::round::{Outcome, Round, Step};
+use crate::round::{Outcome, Step, TriggerRound};
 use kernel::Reply;
 use kernel::api::error::ReadError;
 use model::Now;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// A scan stops for a round once its copies take this much memory. That size keeps a shard's turn short.
 pub(super) const ROUND_BYTES: usize = 2 * 1024 * 1024;
-/// Events that match nothing move the stored cursors after this time, in one note.
+/// Events that match nothing move the stored cursors after this time, in one key-value pair.
 const TRAIL_US: u64 = 1_000_000;
 const READ_RETRY_US: u64 = 200_000;
 const DAMAGE_RETRY_US: u64 = 5_000_000;
@@ -35,7 +35,7 @@ const MEMORY_WAIT_US: u64 = 5_000;
 #[derive(Default)]
 pub(super) struct Partition {
     /// By the triggers' names.
-    pub lanes: Vec<Lane>,
+    pub lanes: Vec<TriggerLane>,
     flight: Option<Flight>,
     scan: Option<Scan>,
     /// The memory of the copies that no round has seen yet.
@@ -77,7 +77,13 @@ impl Partition {
     }
 
     /// Does at most one slice of work.
-    pub fn advance(&mut self, now: Now, (topic, index): (&str, &Index), place: Place<'_>, debts: &mut Debts) -> Next {
+    pub fn advance(
+        &mut self,
+        now: Now,
+        (topic, index): (&str, &Index),
+        place: RoundContext<'_>,
+        debts: &mut Debts,
+    ) -> Next {
         if self.flight.is_some() {
             return Next::Wait(None);
         }
@@ -86,9 +92,10 @@ impl Partition {
         let mut sliced = None;
         if let Some(scan) = self.scan.as_mut().filter(|_| !has_leftovers) {
             let lanes = &mut self.lanes[..];
-            let room_bytes = &mut ROUND_BYTES.saturating_sub(self.fresh_bytes);
-            sliced = Some(scan.advance(Slice { now, topic, partition: place.partition, index, lanes, room_bytes }));
-            self.fresh_bytes = ROUND_BYTES - *room_bytes;
+            let available_bytes = &mut ROUND_BYTES.saturating_sub(self.fresh_bytes);
+            sliced =
+                Some(scan.advance(Slice { now, topic, partition: place.partition, index, lanes, available_bytes }));
+            self.fresh_bytes = ROUND_BYTES - *available_bytes;
         }
         if let Some(spent) = self.scan.take_if(|scan| scan.is_spent()) {
             self.read_end = spent.front;
@@ -119,12 +126,12 @@ impl Partition {
         }
     }
 
-    fn begin_round(&mut self, now: Now, place: Place<'_>) -> Option<Vec<Step>> {
+    fn begin_round(&mut self, now: Now, place: RoundContext<'_>) -> Option<Vec<Step>> {
         self.fresh_bytes = 0;
         let due = || self.lanes.iter().filter(|lane| lane.is_due(now));
-        if !due().any(Lane::has_news) {
+        if !due().any(TriggerLane::has_news) {
             let due_us = self.trail_due_us.unwrap_or(now.mono_us + TRAIL_US);
-            self.trail_due_us = due().any(Lane::trails).then_some(due_us);
+            self.trail_due_us = due().any(TriggerLane::trails).then_some(due_us);
             self.trail_due_us.filter(|due_us| *due_us <= now.mono_us)?;
         }
         let mut steps = Vec::new();
@@ -210,7 +217,7 @@ impl Partition {
 
     /// A round with an unknown outcome counts as refused: its repetition finds the cursors moved.
     fn end_round(&mut self, now: Now, rules: Vec<Written>, reply: Reply) -> Vec<Written> {
-        let outcomes = Round::answer(reply).unwrap_or_default();
+        let outcomes = TriggerRound::answer(reply).unwrap_or_default();
         for (index, (rule, _)) in rules.iter().enumerate() {
             let found = self.lanes.binary_search_by(|lane| lane.pending.rule.name.cmp(&rule.name));
             // An update may have replaced the lane.

@@ -10,7 +10,7 @@
 //! ```
 
 use super::copies::{EventCopy, Failure, Rule};
-use super::packing::{self, Place};
+use super::packing::{self, RoundContext};
 use crate::round::{Outcome, Parcel};
 use contract::memory::{Charge, Exhausted};
 use kernel::api::queue::{FailedRoute, QueueError, RouteFailure};
@@ -34,7 +34,7 @@ pub(super) struct Pending {
     pub busy_count: u32,
     /// The monotonic time before which nothing happens.
     pub due_us: u64,
-    /// For the trigger's figures, with the next step.
+    /// For the trigger's stats, with the next step.
     pub error: Option<String>,
 }
 
@@ -70,7 +70,7 @@ impl Pending {
     }
 
     /// Packs [`Pending::next`]. Also returns the latest trouble.
-    pub fn pack(&mut self, place: Place<'_>) -> (Vec<Parcel>, Option<String>) {
+    pub fn pack(&mut self, place: RoundContext<'_>) -> (Vec<Parcel>, Option<String>) {
         let count = self.next().len();
         if count == 0 {
             return (Vec::new(), self.error.take());
@@ -126,20 +126,21 @@ impl Pending {
                 return first.drop_content();
             }
             // The copies have no other place, so the trigger waits.
-            self.error = Some(format!("the trigger waits: its queue of dead letters {}", trouble(why)));
+            self.error = Some(format!("the trigger waits: its queue of dead letters {}", error(why)));
             return self.delay(now);
         };
         let to = &self.rule.targets[usize::from(target)].0;
         let kind =
             if matches!(why, RouteFailure::Full { .. }) { SettleReason::Dropped } else { SettleReason::Rejected };
-        let failure = Failure::new(kind, format_args!("the {to} {}", trouble(why)));
+        let failure = Failure::new(kind, format_args!("the {to} {}", error(why)));
         for (index, member) in (0..).zip(members) {
             let copy = &mut self.copies[*member];
             copy.failure = match why {
                 RouteFailure::Full { fitting_count } if index < *fitting_count => None,
                 RouteFailure::NoKey if copy.content().key.is_some() && members.len() > 1 => None,
                 RouteFailure::Error(QueueError::Invalid(rejection)) => {
-                    let refusal = |flaw| Failure::rejected(format_args!("the {to} refuses the event: {flaw}"));
+                    let refusal =
+                        |violation| Failure::rejected(format_args!("the {to} refuses the event: {violation}"));
                     rejection.reason_of(index).map(refusal)
                 }
                 _ => Some(failure.clone()),
@@ -149,7 +150,7 @@ impl Pending {
 }
 
 /// The predicate of a sentence about the destination.
-fn trouble(why: &RouteFailure) -> String {
+fn error(why: &RouteFailure) -> String {
     match why {
         RouteFailure::Full { .. } => "is full".to_owned(),
         RouteFailure::NoKey => "is compacted, and the event has no key".to_owned(),

@@ -9,13 +9,13 @@
 //! A letter skips the pattern, and meets the target and the transform of today. A failure makes a dead letter again.
 
 use super::copies::{EventCopy, Failure, Original, Rule, Source};
-use super::packing::Place;
+use super::packing::RoundContext;
 use super::partition::ROUND_BYTES;
 use super::pending::Pending;
 use crate::definitions::Kind;
 use crate::event::{self, Event};
 use crate::requests::Request;
-use crate::round::{Advance, Outcome, Round, Step};
+use crate::round::{Advance, Outcome, Step, TriggerRound};
 use contract::memory::Charge;
 use kernel::api::queue::{Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::ledger::queue::ConsumerId;
@@ -80,7 +80,7 @@ impl Redrive {
     }
 
     /// The next command. A command with a reply is the last one before [`Redrive::handle_reply`].
-    pub fn advance(&mut self, now: Now, place: Place<'_>) -> Option<Command> {
+    pub fn advance(&mut self, now: Now, place: RoundContext<'_>) -> Option<Command> {
         if self.flight.is_some() {
             return None;
         }
@@ -94,7 +94,7 @@ impl Redrive {
                 exclusive: false,
                 records_max: Some(PREFETCH_COUNT),
                 pool: None,
-                room_bytes: PREFETCH_BYTES,
+                available_bytes: PREFETCH_BYTES,
             }));
         }
         if self.pending.due_us > now.mono_us {
@@ -103,7 +103,7 @@ impl Redrive {
         if self.pending.copies.is_empty() {
             if self.used_bytes > 0 {
                 let bytes = std::mem::take(&mut self.used_bytes);
-                return Some(Command::Credit(Credit::Room { consumer: self.consumer, bytes }));
+                return Some(Command::Credit(Credit::Capacity { consumer: self.consumer, bytes }));
             }
             self.make_copies(now);
         }
@@ -116,7 +116,7 @@ impl Redrive {
         let step =
             Step { revision, advance: Advance::Letters(leases), parcels, matched_count: 0, lost_count: 0, error };
         self.flight = Some(Flight::Round);
-        Some(Round { topic: self.topic, partition: 0, steps: vec![step] }.command())
+        Some(TriggerRound { topic: self.topic, partition: 0, steps: vec![step] }.command())
     }
 
     /// The monotonic time at which [`Redrive::advance`] has something to do without an event.
@@ -130,7 +130,8 @@ impl Redrive {
         match self.flight.take() {
             Some(Flight::Attach) if !matches!(reply, Reply::Done(Ok(_))) => self.detach(now),
             // An unknown outcome comes only with the loss of the shard, which ends the session and its leases.
-            Some(Flight::Round) => match Round::answer(reply).unwrap_or_default().pop().unwrap_or(Outcome::Busy) {
+            Some(Flight::Round) => match TriggerRound::answer(reply).unwrap_or_default().pop().unwrap_or(Outcome::Busy)
+            {
                 Outcome::Outdated => self.pending.due_us = u64::MAX,
                 outcome => self.pending.take(now, &outcome),
             },
@@ -163,7 +164,7 @@ impl Redrive {
                 return;
             }
             self.charge.shrink(delivery.record.len());
-            self.used_bytes += u64::from(delivery.room_bytes);
+            self.used_bytes += u64::from(delivery.available_bytes);
             self.arrived.pop_front();
         }
     }

@@ -6,7 +6,7 @@
 //! Invariant: a lane joins a slice only if the lane has seen every record before that slice.
 
 use super::copies::{Failure, Original};
-use super::lane::Lane;
+use super::lane::TriggerLane;
 use crate::event::{self, Event};
 use crate::pattern::Index;
 use crate::requests::Position;
@@ -36,7 +36,7 @@ pub(super) struct ScanMemory {
 }
 
 pub(super) struct Scan {
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     open: Option<OpenBatch>,
     /// The scan has passed all offsets from the read's start up to here.
     pub front: u64,
@@ -70,9 +70,9 @@ pub(super) struct Slice<'a> {
     pub partition: u32,
     /// Has the patterns of `lanes`, in their order.
     pub index: &'a Index,
-    pub lanes: &'a mut [Lane],
+    pub lanes: &'a mut [TriggerLane],
     /// The room for further copies in the next round.
-    pub room_bytes: &'a mut usize,
+    pub available_bytes: &'a mut usize,
 }
 
 impl Scan {
@@ -80,9 +80,9 @@ impl Scan {
         let mut charge = memory.read.charge();
         let inflated = memory.inflated.charge();
         charge.resize(read.bytes);
-        let pieces = read.pieces.into();
+        let chunks = read.chunks.into();
         let end = read.next.0;
-        Scan { pieces, open: None, front: from, end, slice_count: 0, _read: charge, inflated }
+        Scan { chunks, open: None, front: from, end, slice_count: 0, _read: charge, inflated }
     }
 
     /// True if the scan has had all its slices.
@@ -118,22 +118,22 @@ impl Scan {
     /// `Some` ends the slice.
     fn open_batch(&mut self, slice: &mut Slice<'_>, work: &mut usize) -> Option<Sliced> {
         self.inflated.resize(0);
-        let Some(piece) = self.pieces.front_mut() else {
+        let Some(chunk) = self.chunks.front_mut() else {
             self.front = self.front.max(self.end);
             return Some(Sliced::Finished);
         };
         if *work >= SLICE_WORK {
             return Some(Sliced::WorkSpent);
         }
-        let Some(header) = Header::read(piece).filter(|header| header.bytes <= piece.len()) else {
-            self.pieces.pop_front();
+        let Some(header) = Header::read(chunk).filter(|header| header.bytes <= chunk.len()) else {
+            self.chunks.pop_front();
             return None;
         };
         let is_compressed = header.compression() != Some(Compression::None);
         if is_compressed && self.inflated.memory().bytes() > INFLATED_BYTES_MAX {
             return Some(Sliced::NoMemory);
         }
-        let stored = piece.split_to(header.bytes);
+        let stored = chunk.split_to(header.bytes);
         if header.next_offset().0 <= self.front {
             return None;
         }
@@ -222,11 +222,11 @@ impl Slice<'_> {
         }
         let undecided = matching.undecided.iter().map(|(lane, why)| (*lane, Some(Failure::rejected(why))));
         for (lane, failure) in matched.iter().map(|lane| (*lane, None)).chain(undecided) {
-            let room_bytes = *self.room_bytes;
-            if !self.lanes[lane].take_event(self.now, (offset, &original), failure.as_ref(), self.room_bytes) {
+            let available_bytes = *self.available_bytes;
+            if !self.lanes[lane].take_event(self.now, (offset, &original), failure.as_ref(), self.available_bytes) {
                 return Some(Sliced::RoundFull);
             }
-            *work += room_bytes - *self.room_bytes;
+            *work += available_bytes - *self.available_bytes;
         }
         None
     }

@@ -21,7 +21,7 @@ use model::base64;
 use model::batch::Record;
 use model::cloud_event::{CONTENT_TYPE, EventError, STRUCTURED_JSON};
 use model::planted::{Bug, planted};
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
@@ -81,8 +81,8 @@ impl Endpoint {
     }
 
     /// The owner with its present rights. `None` if the owner lacks a right that the webhook needs.
-    pub fn ctx(&self, access: &Access, holder: HolderId) -> Option<Arc<Ctx>> {
-        let ctx = self.owner.ctx(access, self.namespace, holder)?;
+    pub fn ctx(&self, access: &Access, connection: ConnectionId) -> Option<Arc<Ctx>> {
+        let ctx = self.owner.ctx(access, self.namespace, connection)?;
         self.webhook.missing_right(&ctx).is_none().then(|| Arc::new(ctx))
     }
 

@@ -17,7 +17,7 @@ use kernel::api::lease::{Acquire, LeaseError, Leased, Order, Receipt, Resolution
 use kernel::auth::Access;
 use kernel::{Command, Ctx};
 use model::planted::{Bug, planted};
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -138,14 +138,15 @@ impl Hook {
     }
 
     /// Takes the owner's present rights.
-    pub fn renew(&mut self, access: &Access, holder: HolderId, budget: &Budget, out: &mut Outbox) {
+    pub fn renew(&mut self, access: &Access, connection: ConnectionId, budget: &Budget, out: &mut Outbox) {
         let Endpoint { namespace, owner, .. } = &*self.endpoint;
         let name = owner.user.as_deref().unwrap_or_default().into();
-        let payer = memory::Owner::User { name, vhost: access.namespace_name(*namespace).cloned().unwrap_or_default() };
-        if self.memory.owner() != payer {
-            self.memory = budget.open_for(payer, owner.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), "events");
+        let account =
+            memory::Owner::User { name, vhost: access.namespace_name(*namespace).cloned().unwrap_or_default() };
+        if self.memory.owner() != account {
+            self.memory = budget.open_for(account, owner.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), "events");
         }
-        self.ctx = self.endpoint.ctx(access, holder);
+        self.ctx = self.endpoint.ctx(access, connection);
         if self.ctx.is_none() {
             self.halt(out);
         }
@@ -206,8 +207,8 @@ impl Hook {
                 return Wait { until_us: Some(self.pace.start_us()), is_starved: false };
             }
             let owner_count = calls.owner_counts.get(&self.endpoint.owner.user).copied().unwrap_or(0);
-            let standing = self.pace.standing(now.mono_us, self.open_count, owner_count);
-            let Some(slot) = slots.try_take(standing) else {
+            let status = self.pace.status(now.mono_us, self.open_count, owner_count);
+            let Some(slot) = slots.try_take(status) else {
                 return Wait { until_us: Some(now.mono_us + SLOT_RETRY_US), is_starved: self.open_count == 0 };
             };
             if first.charge.try_grow(REQUEST_BYTES + self.endpoint.answer_bytes_max()).is_err() {
@@ -228,7 +229,7 @@ impl Hook {
         };
         let request = match endpoint.request(&identity.id, &event, now.wall_ms) {
             Ok(request) => request,
-            Err(flaw) => return self.give_up(now, &leased, &flaw.to_string(), out),
+            Err(violation) => return self.give_up(now, &leased, &violation.to_string(), out),
         };
         // Structured mode may have enlarged the body.
         charge.resize(request.body.len() + REQUEST_BYTES + request.answer_bytes_max);
@@ -236,7 +237,7 @@ impl Hook {
             out.resolve(endpoint.namespace, leased.receipt, Resolution::Ack);
         }
         self.open_count += 1;
-        self.pace.note_start(now.mono_us, &endpoint.webhook);
+        self.pace.track_start(now.mono_us, &endpoint.webhook);
         let call = Call {
             hook: self.number,
             deadline_ms: endpoint.deadline_ms(&leased),
@@ -273,7 +274,7 @@ impl Hook {
             wait_ms: if self.is_crowded_out { 0 } else { POLL_WAIT_MS },
             poll: self.number,
             order: if is_ordered { Order::KeyAlone } else { Order::None },
-            ends_with_holder: true,
+            ends_with_connection: true,
             ..Acquire::plain(out.group.clone(), vec![Source::Queue(self.endpoint.queue.clone())], self.lease_ms())
         };
         let asked = Asked::Poll(self.number, self.endpoint.namespace);

@@ -34,7 +34,7 @@ use outbox::{Asked, Outbox, UNTRIED};
 use pace::Pace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use verdict::Verdict;
+use verdict::DeliveryResult;
 
 /// A stopping node waits this long for open requests. Their records then get another attempt after the start.
 const STOP_MS: u64 = 1_000;
@@ -77,7 +77,7 @@ struct Answer {
 struct Storing {
     answer: Answer,
     publish_count: usize,
-    verdict: Verdict,
+    verdict: DeliveryResult,
 }
 
 /// At most one monotonic deadline for each hook.
@@ -91,17 +91,17 @@ struct Timers {
 pub fn open(opening: &Opening) -> Box<dyn Service> {
     Box::new(Sender {
         opening: opening.clone(),
-        ctx: system_ctx(NamespaceId::DEFAULT, opening.holder),
+        ctx: system_ctx(NamespaceId::DEFAULT, opening.connection),
         now: opening.now,
         random: Random::new(opening.seed),
         access: Arc::default(),
-        watch: Watch::new(Kind::Webhook, opening.shard, opening.holder),
+        watch: Watch::new(Kind::Webhook, opening.shard, opening.connection),
         hooks: BTreeMap::new(),
         numbers: BTreeMap::new(),
         last_number: 0,
         calls: Calls::default(),
         storing: BTreeMap::new(),
-        out: Outbox::new(opening.shard, opening.holder),
+        out: Outbox::new(opening.shard, opening.connection),
         due: BTreeSet::new(),
         timers: Timers::default(),
         starved: VecDeque::new(),
@@ -117,7 +117,7 @@ impl Sender {
         if !Arc::ptr_eq(&self.access, &catalog.access) && self.stop_us.is_none() {
             self.access = catalog.access.clone();
             for hook in self.hooks.values_mut() {
-                hook.renew(&self.access, self.opening.holder, &self.opening.memory, &mut self.out);
+                hook.renew(&self.access, self.opening.connection, &self.opening.memory, &mut self.out);
                 self.due.insert(hook.number);
             }
         }
@@ -141,7 +141,7 @@ impl Sender {
         self.last_number += 1;
         let mut hook = before.unwrap_or_else(|| Hook::new(self.last_number, endpoint.clone()));
         (hook.endpoint, hook.pace) = (endpoint, Pace::default());
-        hook.renew(&self.access, self.opening.holder, &self.opening.memory, &mut self.out);
+        hook.renew(&self.access, self.opening.connection, &self.opening.memory, &mut self.out);
         self.due.insert(hook.number);
         self.numbers.insert(key, hook.number);
         self.hooks.insert(hook.number, hook);
@@ -180,25 +180,31 @@ impl Sender {
     }
 
     /// Publishes the events of a successful answer. Returns the verdict if nothing is left to wait for.
-    fn store(&mut self, catalog: &Catalog, id: CallId, response: &HttpResponse, answer: Answer) -> Option<Verdict> {
+    fn store(
+        &mut self,
+        catalog: &Catalog,
+        id: CallId,
+        response: &HttpResponse,
+        answer: Answer,
+    ) -> Option<DeliveryResult> {
         let call = self.calls.open.get(&id)?;
-        let Some(name) = &call.endpoint.webhook.reply_topic else { return Some(Verdict::Delivered) };
+        let Some(name) = &call.endpoint.webhook.reply_topic else { return Some(DeliveryResult::Delivered) };
         let records = match verdict::replies(response, call.identity.hops, self.now.wall_ms) {
-            Ok(records) if records.is_empty() => return Some(Verdict::Delivered),
+            Ok(records) if records.is_empty() => return Some(DeliveryResult::Delivered),
             Ok(records) => records,
             Err(verdict) => return Some(verdict),
         };
-        let Some(ctx) = call.endpoint.ctx(&catalog.access, self.opening.holder) else {
-            return Some(Verdict::failed("the reply is not stored: the owner has lost its rights".to_owned()));
+        let Some(ctx) = call.endpoint.ctx(&catalog.access, self.opening.connection) else {
+            return Some(DeliveryResult::failed("the reply is not stored: the owner has lost its rights".to_owned()));
         };
         let Some(topic) = catalog.by_name(&ctx, name) else {
-            return Some(Verdict::failed(format!("the reply is not stored: the topic {name} does not exist")));
+            return Some(DeliveryResult::failed(format!("the reply is not stored: the topic {name} does not exist")));
         };
         let answer = Answer { reply_count: records.len() as u64, ..answer };
         let publishes = verdict::publishes(topic, records, self.random.u64() as usize);
         let bytes = publishes.iter().map(|(_, publish)| publish.batch.bytes().len()).sum();
         self.debts.add(self.now, &catalog.access, (call.endpoint.namespace, &call.endpoint.owner), bytes);
-        self.storing.insert(id, Storing { answer, publish_count: publishes.len(), verdict: Verdict::Delivered });
+        self.storing.insert(id, Storing { answer, publish_count: publishes.len(), verdict: DeliveryResult::Delivered });
         for (shard, publish) in publishes {
             self.out.ask(Some(shard), ctx.clone(), Asked::Publish(id), Command::Publish(publish));
         }
@@ -208,8 +214,8 @@ impl Sender {
     fn take_published(&mut self, id: CallId, reply: &Reply) {
         let Some(mut storing) = self.storing.remove(&id) else { return };
         storing.publish_count -= 1;
-        if storing.verdict == Verdict::Delivered {
-            storing.verdict = Verdict::of_publish(reply);
+        if storing.verdict == DeliveryResult::Delivered {
+            storing.verdict = DeliveryResult::of_publish(reply);
         }
         if storing.publish_count == 0 {
             self.conclude(id, storing.answer, storing.verdict);
@@ -219,7 +225,7 @@ impl Sender {
     }
 
     /// Resolves the record of a call, and tells the hook and the coordinator.
-    fn conclude(&mut self, id: CallId, answer: Answer, verdict: Verdict) {
+    fn conclude(&mut self, id: CallId, answer: Answer, verdict: DeliveryResult) {
         let Some(call) = self.calls.remove(id) else { return };
         self.pace_by(&call, answer, &verdict);
         let (outcome, error) = self.resolve(&call, answer.status, verdict);
@@ -236,10 +242,10 @@ impl Sender {
         let id = call.identity.id;
         let event_id = call.identity.event_id;
         let attempt = Attempt { at_ms, id, event_id, number: call.number, status, error, took_us, outcome };
-        self.out.note_attempt(&call.endpoint, attempt);
+        self.out.track_attempt(&call.endpoint, attempt);
     }
 
-    fn pace_by(&mut self, call: &Call, answer: Answer, verdict: &Verdict) {
+    fn pace_by(&mut self, call: &Call, answer: Answer, verdict: &DeliveryResult) {
         let Some(hook) = self.hooks.get_mut(&call.hook) else { return };
         hook.open_count -= 1;
         self.due.insert(hook.number);
@@ -248,10 +254,12 @@ impl Sender {
             return;
         }
         match verdict {
-            Verdict::Delivered | Verdict::Dead(_) => hook.pace.note_success(self.now.mono_us, answer.took_us),
-            Verdict::Gone => hook.pace.hold(self.now.mono_us_after_ms(GONE_MS)),
-            Verdict::Failed { after_ms, .. } => {
-                hook.pace.note_failure(self.now.mono_us, answer.took_us, call.is_probe, &mut self.random);
+            DeliveryResult::Delivered | DeliveryResult::Dead(_) => {
+                hook.pace.track_success(self.now.mono_us, answer.took_us)
+            }
+            DeliveryResult::Gone => hook.pace.hold(self.now.mono_us_after_ms(GONE_MS)),
+            DeliveryResult::Failed { after_ms, .. } => {
+                hook.pace.track_failure(self.now.mono_us, answer.took_us, call.is_probe, &mut self.random);
                 // These statuses speak of the whole endpoint.
                 if matches!(answer.status, Some(429 | 503)) {
                     hook.pace.hold(self.now.mono_us_after_ms(*after_ms));
@@ -260,21 +268,26 @@ impl Sender {
         }
     }
 
-    fn resolve(&mut self, call: &Call, status: Option<u16>, verdict: Verdict) -> (AttemptOutcome, Option<String>) {
+    fn resolve(
+        &mut self,
+        call: &Call,
+        status: Option<u16>,
+        verdict: DeliveryResult,
+    ) -> (AttemptOutcome, Option<String>) {
         let Endpoint { namespace, webhook, revision, .. } = &*call.endpoint;
         let release = |delay_ms| Resolution::Release { delay_ms, counts: true };
         let error = match verdict {
-            Verdict::Delivered => {
+            DeliveryResult::Delivered => {
                 self.out.resolve(*namespace, call.receipt, Resolution::AckLate);
                 return (AttemptOutcome::Delivered, None);
             }
-            Verdict::Gone => {
+            DeliveryResult::Gone => {
                 let why = "the endpoint answered 410";
                 self.out.resolve(*namespace, call.receipt, release(0));
                 self.out.pause(*namespace, &webhook.name, *revision, why);
                 return (AttemptOutcome::Paused, Some(why.to_owned()));
             }
-            Verdict::Failed { why, after_ms } => {
+            DeliveryResult::Failed { why, after_ms } => {
                 let delay_ms = pace::backoff_ms(call.number, &mut self.random).max(after_ms);
                 if self.now.wall_ms + delay_ms < call.deadline_ms {
                     self.out.resolve(*namespace, call.receipt, release(delay_ms));
@@ -282,7 +295,7 @@ impl Sender {
                 }
                 why + "; the record is too old for another attempt"
             }
-            Verdict::Dead(why) => why,
+            DeliveryResult::Dead(why) => why,
         };
         let death = Death { status, error: &error, attempt_count: call.number, at_ms: self.now.wall_ms };
         self.out.reject(&call.endpoint, call.receipt, call.endpoint.dead_letter(&call.identity, &death));
@@ -341,8 +354,8 @@ impl Service for Sender {
         let status = outcome.as_ref().ok().map(|it| it.status);
         let took_us = now.mono_us - call.started.mono_us;
         let answer = Answer { status, took_us, reply_count: 0 };
-        let verdict = match (Verdict::of(&outcome, now.wall_ms), &outcome) {
-            (Verdict::Delivered, Ok(response)) => self.store(catalog, id, response, answer),
+        let verdict = match (DeliveryResult::of(&outcome, now.wall_ms), &outcome) {
+            (DeliveryResult::Delivered, Ok(response)) => self.store(catalog, id, response, answer),
             (verdict, _) => Some(verdict),
         };
         if let Some(verdict) = verdict {
@@ -363,11 +376,11 @@ impl Session for Sender {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.observe(now, catalog);
-        let Event::Reply(ticket, reply) = event else { return };
-        if ticket == Watch::TICKET {
+        let Event::Reply(request_id, reply) = event else { return };
+        if request_id == Watch::REQUEST_ID {
             return self.watch.handle_reply(now, catalog, reply).into_iter().for_each(|update| self.update(update));
         }
-        match (self.out.tickets.take(ticket), reply) {
+        match (self.out.request_ids.take(request_id), reply) {
             (Some(Asked::Poll(number, namespace)), Reply::Acquired(polled)) => {
                 self.take_records(number, namespace, polled.map(|acquired| acquired.records));
             }
@@ -388,7 +401,7 @@ impl Session for Sender {
         true
     }
 
-    /// The shard's next owner does not know this holder, so every lease goes back by its receipt.
+    /// The shard's next owner does not know this connection, so every lease goes back by its receipt.
     fn handle_end(&mut self) -> Vec<Submission> {
         self.hooks.values_mut().for_each(|hook| hook.halt(&mut self.out));
         for call in std::mem::take(&mut self.calls.open).into_values() {

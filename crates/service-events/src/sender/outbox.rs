@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gathers the sender's commands and requests, so that many records share one command.
 //!
-//! Owns: the tickets, the resolutions of one step, and the news for the coordinator. Must not know: any decision.
+//! Owns: the request ids, the resolutions of one step, and the news for the coordinator. Must not know: any decision.
 //! Bound: a command stands for leased records or for a webhook, and the shard grants no lease while it lags.
 //!
 //! The broker resolves in its own name: an answer that has arrived must count even after the owner has lost its rights.
@@ -11,14 +11,14 @@ use crate::definitions::{Cause, Kind, Pause};
 use crate::requests::{ATTEMPTS_MAX, Attempt, Report, Request, SetPause, WebhookReport};
 use crate::watch::system_ctx;
 use contract::service::HttpRequest;
-use contract::{CallId, Submission, Tickets};
+use contract::{CallId, RequestIds, Submission};
 use kernel::api::lease::{DeadLetters, QUEUE_GROUP, Receipt, Resolution, Resolve};
 use kernel::{Command, Ctx};
-use model::{HolderId, NamespaceId, PartitionId, ShardId};
+use model::{ConnectionId, NamespaceId, PartitionId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The console's figures are at most this old.
+/// The console's stats are at most this old.
 const REPORT_US: u64 = 250_000;
 /// A report has at most about half a mebibyte: 16 webhooks with 100 attempts of 350 bytes.
 const REPORTED_WEBHOOKS_MAX: usize = 16;
@@ -39,9 +39,9 @@ pub enum Asked {
 
 pub struct Outbox {
     shard: ShardId,
-    holder: HolderId,
+    connection: ConnectionId,
     pub group: Arc<str>,
-    pub tickets: Tickets<Asked>,
+    pub request_ids: RequestIds<Asked>,
     pub requests: VecDeque<(CallId, HttpRequest)>,
     commands: VecDeque<Submission>,
     /// One command for each queue, so that a deleted queue fails no other queue's receipts.
@@ -51,12 +51,12 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(shard: ShardId, holder: HolderId) -> Outbox {
+    pub fn new(shard: ShardId, connection: ConnectionId) -> Outbox {
         Outbox {
             shard,
-            holder,
+            connection,
             group: QUEUE_GROUP.into(),
-            tickets: Tickets::default(),
+            request_ids: RequestIds::default(),
             requests: VecDeque::new(),
             commands: VecDeque::new(),
             resolutions: BTreeMap::new(),
@@ -68,15 +68,15 @@ impl Outbox {
     /// `None` stands for the session's own shard.
     pub fn ask(&mut self, shard: Option<ShardId>, ctx: Arc<Ctx>, asked: Asked, command: Command) {
         let shard = shard.unwrap_or(self.shard);
-        let ticket = self.tickets.put(asked);
-        self.commands.push_back(Submission { shard, ctx, ticket, command });
+        let request_id = self.request_ids.put(asked);
+        self.commands.push_back(Submission { shard, ctx, request_id, command });
     }
 
     /// Sends a command in the broker's name, and ignores any reply.
     pub fn tell(&mut self, namespace: NamespaceId, command: Command) {
-        let ctx = system_ctx(namespace, self.holder);
-        let ticket = Tickets::<()>::NONE;
-        self.commands.push_back(Submission { shard: self.shard, ctx, ticket, command });
+        let ctx = system_ctx(namespace, self.connection);
+        let request_id = RequestIds::<()>::NONE;
+        self.commands.push_back(Submission { shard: self.shard, ctx, request_id, command });
     }
 
     /// A resolution that fails needs no care: the lease runs out, and the record gets another attempt.
@@ -90,7 +90,7 @@ impl Outbox {
 
     pub fn reject(&mut self, endpoint: &Arc<Endpoint>, receipt: Receipt, letter: DeadLetters) {
         let resolve = Resolve::each(self.group.clone(), vec![receipt], Resolution::Reject(Some(letter)));
-        let ctx = system_ctx(endpoint.namespace, self.holder);
+        let ctx = system_ctx(endpoint.namespace, self.connection);
         self.ask(None, ctx, Asked::Reject(endpoint.clone()), Command::Resolve(Box::new(resolve)));
     }
 
@@ -107,7 +107,7 @@ impl Outbox {
         news.or_insert_with(|| WebhookReport { name: endpoint.webhook.name.clone(), ..WebhookReport::default() })
     }
 
-    pub fn note_attempt(&mut self, endpoint: &Endpoint, attempt: Attempt) {
+    pub fn track_attempt(&mut self, endpoint: &Endpoint, attempt: Attempt) {
         let attempts = &mut self.news(endpoint).attempts;
         if attempts.len() == ATTEMPTS_MAX {
             attempts.remove(0);
@@ -138,8 +138,8 @@ impl Outbox {
     pub fn poll_command(&mut self) -> Option<Submission> {
         let Some(((namespace, _), runs)) = self.resolutions.pop_first() else { return self.commands.pop_front() };
         let command = Command::Resolve(Box::new(Resolve { group: self.group.clone(), runs, is_whole: false }));
-        let ctx = system_ctx(namespace, self.holder);
-        let ticket = Tickets::<()>::NONE;
-        Some(Submission { shard: self.shard, ctx, ticket, command })
+        let ctx = system_ctx(namespace, self.connection);
+        let request_id = RequestIds::<()>::NONE;
+        Some(Submission { shard: self.shard, ctx, request_id, command })
     }
 }

@@ -5,7 +5,7 @@
 //! Must not know: records or HTTP.
 
 use crate::definitions::Webhook;
-use contract::service::{REQUESTS_MAX, Standing};
+use contract::service::{EndpointStatus, REQUESTS_MAX};
 use model::random::Random;
 
 /// After this many failures in a row, one request at a time probes the endpoint.
@@ -63,19 +63,19 @@ impl Pace {
     }
 
     /// `owner_count` is the number of the owner's open requests.
-    pub fn standing(&self, now_us: u64, open_count: usize, owner_count: usize) -> Standing {
+    pub fn status(&self, now_us: u64, open_count: usize, owner_count: usize) -> EndpointStatus {
         if self.fails_slowly && (open_count > 0 || self.streak >= DOUBTED_STREAK) {
-            return Standing::Failing;
+            return EndpointStatus::Failing;
         }
         match open_count.max(usize::from(owner_count >= OWNER_COUNT_MAX)) {
             open_count @ 1.. if self.proven_until_us <= now_us => {
-                Standing::Working { open_count: open_count + UNPROVEN_HANDICAP }
+                EndpointStatus::Working { open_count: open_count + UNPROVEN_HANDICAP }
             }
-            open_count => Standing::Working { open_count },
+            open_count => EndpointStatus::Working { open_count },
         }
     }
 
-    pub fn note_start(&mut self, now_us: u64, webhook: &Webhook) {
+    pub fn track_start(&mut self, now_us: u64, webhook: &Webhook) {
         if let Some(rate) = webhook.rate_max {
             let earliest_ns = (now_us * 1_000).saturating_sub(BURST_NS);
             self.paid_at_ns = self.paid_at_ns.max(earliest_ns) + 1_000_000_000 / u64::from(rate.max(1));
@@ -83,7 +83,7 @@ impl Pace {
     }
 
     /// The endpoint has decided about a record, even by refusing the record for good.
-    pub fn note_success(&mut self, now_us: u64, took_us: u64) {
+    pub fn track_success(&mut self, now_us: u64, took_us: u64) {
         if self.is_probing() {
             self.held_until_us = 0;
         }
@@ -93,7 +93,7 @@ impl Pace {
     }
 
     /// Only the failure of a probe lengthens the wait, because many earlier requests may fail together.
-    pub fn note_failure(&mut self, now_us: u64, took_us: u64, was_probe: bool, random: &mut Random) {
+    pub fn track_failure(&mut self, now_us: u64, took_us: u64, was_probe: bool, random: &mut Random) {
         (self.streak, self.fails_slowly) = (self.streak.saturating_add(1), took_us >= SLOW_US);
         (self.proven_until_us, self.ahead_count) = (0, self.ahead_count / 2);
         if self.is_probing() {

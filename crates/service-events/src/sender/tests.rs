@@ -13,7 +13,7 @@ use kernel::api::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Receipt, S
 use kernel::api::origin::Origin;
 use kernel::catalog::{Placement, Topic};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
-use model::{HolderId, Offset, PartitionId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Offset, PartitionId, RequestId, ShardId, TopicId};
 
 const SECRET: &str = "whsec_YWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFh";
 const OLD_SECRET: &str = "whsec_YmJiYmJiYmJiYmJiYmJiYmJiYmJiYmJi";
@@ -24,7 +24,7 @@ struct Rig {
     sender: Box<dyn Service>,
     now: Now,
     catalog: Catalog,
-    polls: BTreeMap<Arc<str>, (Ticket, Acquire)>,
+    polls: BTreeMap<Arc<str>, (RequestId, Acquire)>,
     requests: VecDeque<(CallId, HttpRequest)>,
     resolutions: Vec<Resolution>,
     others: Vec<Submission>,
@@ -74,7 +74,7 @@ impl Rig {
 
     fn with_memory(webhooks: impl IntoIterator<Item = Webhook>, memory: Budget) -> Rig {
         let now = Now { mono_us: 1_000_000, wall_ms: START_MS };
-        let sender = open(&Opening { memory, ..Opening::plain(ShardId::META, HolderId(1), 1, now) });
+        let sender = open(&Opening { memory, ..Opening::plain(ShardId::META, ConnectionId(1), 1, now) });
         let partitions = [Placement { partition: PartitionId(9), shard: ShardId(1), epoch_base: 0 }].into();
         let id = TopicId([1; 16]);
         let namespace = NamespaceId::DEFAULT;
@@ -89,11 +89,11 @@ impl Rig {
 
     fn update(&mut self, updates: Vec<Update>) {
         let answer = borsh::to_vec(&Ok::<_, EventsError>(updates)).unwrap();
-        self.reply(Watch::TICKET, Reply::Coordinated(Ok(answer.into())));
+        self.reply(Watch::REQUEST_ID, Reply::Coordinated(Ok(answer.into())));
     }
 
-    fn reply(&mut self, ticket: Ticket, reply: Reply) {
-        self.sender.handle_event(self.now, &self.catalog, Event::Reply(ticket, reply));
+    fn reply(&mut self, request_id: RequestId, reply: Reply) {
+        self.sender.handle_event(self.now, &self.catalog, Event::Reply(request_id, reply));
         self.drain();
     }
 
@@ -103,7 +103,7 @@ impl Rig {
             match submission.command {
                 Command::Acquire(acquire) => {
                     let Source::Queue(queue) = acquire.sources[0].clone() else { panic!("no queue") };
-                    self.polls.insert(queue, (submission.ticket, *acquire));
+                    self.polls.insert(queue, (submission.request_id, *acquire));
                 }
                 Command::Resolve(resolve) => self.resolutions.extend(resolve.runs.into_iter().map(|(how, _)| how)),
                 _ => self.others.push(submission),
@@ -141,8 +141,8 @@ impl Rig {
     }
 
     fn lease(&mut self, name: &str, records: Vec<Leased>) {
-        let (ticket, _) = self.polls.remove(&*Kind::Webhook.queue(name)).expect("the webhook polls");
-        self.reply(ticket, Reply::Acquired(Ok(Acquired { records, ..Acquired::default() })));
+        let (request_id, _) = self.polls.remove(&*Kind::Webhook.queue(name)).expect("the webhook polls");
+        self.reply(request_id, Reply::Acquired(Ok(Acquired { records, ..Acquired::default() })));
     }
 
     /// Gives the webhook all records that its poll asks for, if the webhook polls.
@@ -365,7 +365,7 @@ fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     assert!(sent.shard == ShardId(1) && stored.headers().any(|header| header == (b"ce_hops", Some(b"4"))));
     assert!(stored.headers().skip(1).any(|(name, _)| name == b"subject"), "consumers skip the first header");
     assert!(publish.needs_sync, "a reply topic may acknowledge before the sync");
-    rig.reply(sent.ticket, Reply::Published(Err(PublishError::LogFailed)));
+    rig.reply(sent.request_id, Reply::Published(Err(PublishError::LogFailed)));
     assert!(matches!(rig.resolutions.pop(), Some(Resolution::Release { counts: true, .. })));
 
     let record = rig.record(&[("ce_hops", "15")]);

@@ -26,7 +26,7 @@ const RETRY_AFTER_MS_MAX: u64 = 60 * 60 * 1_000;
 const SUBJECT_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DeliveryResult {
     Delivered,
     /// No further attempt would succeed.
     Dead(String),
@@ -39,28 +39,28 @@ pub enum Verdict {
     },
 }
 
-impl Verdict {
-    pub fn of(outcome: &Outcome, now_ms: u64) -> Verdict {
+impl DeliveryResult {
+    pub fn of(outcome: &Outcome, now_ms: u64) -> DeliveryResult {
         let response = match outcome {
             Ok(response) => response,
-            Err(failure) => return Verdict::failed(failure.to_string()),
+            Err(failure) => return DeliveryResult::failed(failure.to_string()),
         };
         let why = || format!("the endpoint answered {}", response.status);
         match response.status {
-            200..300 => Verdict::Delivered,
-            400 | 413 | 415 | 422 => Verdict::Dead(why()),
-            410 => Verdict::Gone,
-            300..400 => Verdict::failed(why() + ", and the broker follows no redirect"),
-            _ => Verdict::Failed { why: why(), after_ms: retry_after_ms(response, now_ms).unwrap_or(0) },
+            200..300 => DeliveryResult::Delivered,
+            400 | 413 | 415 | 422 => DeliveryResult::Dead(why()),
+            410 => DeliveryResult::Gone,
+            300..400 => DeliveryResult::failed(why() + ", and the broker follows no redirect"),
+            _ => DeliveryResult::Failed { why: why(), after_ms: retry_after_ms(response, now_ms).unwrap_or(0) },
         }
     }
 
     /// The verdict after the publish of a reply.
-    pub fn of_publish(reply: &Reply) -> Verdict {
-        let dead = |why: &str| Verdict::Dead(format!("the reply topic refuses the reply: {why}"));
-        let failed = |why: &str| Verdict::failed(format!("the reply is not stored: {why}"));
+    pub fn of_publish(reply: &Reply) -> DeliveryResult {
+        let dead = |why: &str| DeliveryResult::Dead(format!("the reply topic refuses the reply: {why}"));
+        let failed = |why: &str| DeliveryResult::failed(format!("the reply is not stored: {why}"));
         match reply {
-            Reply::Published(Ok(_)) => Verdict::Delivered,
+            Reply::Published(Ok(_)) => DeliveryResult::Delivered,
             Reply::Published(Err(PublishError::TooLarge { .. })) => dead("it is too large"),
             Reply::Published(Err(PublishError::Invalid(_))) => dead("it violates the topic's schema"),
             Reply::Published(Err(PublishError::KeysUnknown | PublishError::KeyMissing { .. })) => {
@@ -73,8 +73,8 @@ impl Verdict {
         }
     }
 
-    pub fn failed(why: String) -> Verdict {
-        Verdict::Failed { why, after_ms: 0 }
+    pub fn failed(why: String) -> DeliveryResult {
+        DeliveryResult::Failed { why, after_ms: 0 }
     }
 }
 
@@ -82,15 +82,15 @@ impl Verdict {
 ///
 /// # Errors
 /// The verdict for an answer whose events cannot be stored.
-pub fn replies(response: &HttpResponse, hops: u32, now_ms: u64) -> Result<Vec<NewRecord>, Verdict> {
+pub fn replies(response: &HttpResponse, hops: u32, now_ms: u64) -> Result<Vec<NewRecord>, DeliveryResult> {
     let headers = response.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     match contract::cloud_event::of_http(headers, &response.body) {
         Ok(None) => Ok(Vec::new()),
         _ if response.is_cut && response.body.len() >= ANSWER_BYTES_MAX => {
-            Err(Verdict::Dead("the reply is larger than 1 MiB".to_owned()))
+            Err(DeliveryResult::Dead("the reply is larger than 1 MiB".to_owned()))
         }
-        _ if response.is_cut => Err(Verdict::failed("the reply broke off".to_owned())),
-        Err(_) => Err(Verdict::Dead("the reply is no valid CloudEvent".to_owned())),
+        _ if response.is_cut => Err(DeliveryResult::failed("the reply broke off".to_owned())),
+        Err(_) => Err(DeliveryResult::Dead("the reply is no valid CloudEvent".to_owned())),
         Ok(Some(events)) => events.into_iter().map(|event| record_of(event, hops, now_ms)).collect(),
     }
 }
@@ -112,7 +112,7 @@ pub fn publishes(topic: &Topic, records: Vec<NewRecord>, spare: usize) -> Vec<(S
             origin: ORIGIN,
             feeds_queues: true,
             needs_sync: true,
-            writer: None,
+            transaction: None,
         };
         Some((placement.shard, publish))
     };
@@ -120,11 +120,11 @@ pub fn publishes(topic: &Topic, records: Vec<NewRecord>, spare: usize) -> Vec<(S
 }
 
 /// An endpoint that drops or lowers the attribute `hops` cannot keep a circle alive.
-fn record_of(mut event: CloudEvent<'_>, hops: u32, now_ms: u64) -> Result<NewRecord, Verdict> {
+fn record_of(mut event: CloudEvent<'_>, hops: u32, now_ms: u64) -> Result<NewRecord, DeliveryResult> {
     let stated = event.attribute(HOPS).and_then(|text| text.parse().ok());
     let hops = hops.max(stated.unwrap_or(0)).saturating_add(1);
     if hops >= HOPS_MAX {
-        return Err(Verdict::Dead(format!("the reply would be hop {HOPS_MAX}, so the events run in a circle")));
+        return Err(DeliveryResult::Dead(format!("the reply would be hop {HOPS_MAX}, so the events run in a circle")));
     }
     event.set(Attribute::literal(HOPS, hops.to_string()));
     let owned = |name| event.attribute(name).map(|text| Bytes::copy_from_slice(text.as_bytes()));

@@ -5,7 +5,7 @@ use super::world::{Message, World, bodies, record, to_queue, to_topic, trigger};
 use crate::definitions::{Destination, HOPS_MAX, Target, TransformText};
 use kernel::api::check::VALIDATION;
 use kernel::api::command::{Compaction, Origin, TopicSettings};
-use kernel::api::queue::{Bind, BindTo, DeclareRoutedTopic, Move, MoveTo, QueueSettings, Route, RoutedTopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, ExchangeSettings, Move, MoveTo, QueueSettings, Route};
 use kernel::ledger::queue::{Overflow, Settings, SettleReason};
 use kernel::routing::Kind;
 use kernel::{Command, Reply};
@@ -30,9 +30,9 @@ fn world_with(targets: impl FnOnce(&mut World) -> Target) -> World {
 
 fn add_exchange(world: &mut World, name: &str, bound: impl IntoIterator<Item = BindTo>) -> Target {
     let id = TopicId([9; 16]);
-    let settings = Some(RoutedTopicSettings::plain(Kind::Direct).into());
-    let declare = DeclareRoutedTopic { id, name: name.into(), settings, by_policy: false, is_given: false };
-    world.ask(ShardId::META, Command::DeclareRoutedTopic(declare));
+    let settings = Some(ExchangeSettings::plain(Kind::Direct).into());
+    let declare = DeclareExchange { id, name: name.into(), settings, by_policy: false, is_given: false };
+    world.ask(ShardId::META, Command::DeclareExchange(declare));
     for destination in bound {
         let key = b"k"[..].into();
         let arguments = Default::default();
@@ -65,8 +65,8 @@ fn a_full_queue_takes_what_fits_and_a_redrive_brings_the_rest_once_through_any_c
         });
         world.publish("bus", 0, ["1", "2", "3", "4", "5"]);
         assert_eq!(bodies(&world.take("small")), ["1", "2"]);
-        let figures = world.status("t").figures;
-        assert_eq!((figures.matched, figures.delivered, figures.dead), (5, 7, 3));
+        let stats = world.status("t").stats;
+        assert_eq!((stats.matched, stats.delivered, stats.dead), (5, 7, 3));
         redrive(&mut world);
         (0..steps).for_each(|_| _ = world.step());
         if steps % 2 == 0 {
@@ -95,7 +95,7 @@ fn a_deleted_target_and_deleted_queues_of_the_trigger_block_nothing() {
     [DEAD, "trigger.t"].iter().for_each(|name| delete_queue(&mut world, name));
     world.publish("bus", 0, ["1", "2"]);
     assert_eq!(bodies(&world.take("healthy")), ["1", "2"]);
-    assert_eq!(world.status("t").figures.last_error.unwrap().1, "the topic copy does not exist");
+    assert_eq!(world.status("t").stats.last_error.unwrap().1, "the topic copy does not exist");
     world.add_topic("copy", 1, TopicSettings::default());
     redrive(&mut world);
     world.pass(5_000);
@@ -137,7 +137,7 @@ fn a_failed_transform_keeps_the_event_and_a_redrive_applies_the_mended_transform
     });
     world.publish("bus", 0, [format!(r#"{{"id":7,"padding":"{}"}}"#, "x".repeat(1 << 20))]);
     assert!(world.take("out").is_empty());
-    assert!(world.status("t").figures.last_error.unwrap().1.starts_with("the transform failed"));
+    assert!(world.status("t").stats.last_error.unwrap().1.starts_with("the transform failed"));
     world.put(trigger("t", "bus", "{}", [with_path("$.data.id")]));
     redrive(&mut world);
     assert_eq!(bodies(&world.take("out")), ["7"]);

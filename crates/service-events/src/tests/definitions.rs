@@ -46,7 +46,7 @@ fn a_trigger_needs_each_of_its_rights_and_pauses_without_them() {
     world.set_user("ann", Some([LEAST[0], "^$", LEAST[2]]));
     world.publish("bus", 0, ["2"]);
     assert_eq!(bodies(&world.take("out")), ["1"]);
-    let pause = world.as_user("ann", |world| world.status("t")).standing.pause.unwrap();
+    let pause = world.as_user("ann", |world| world.status("t")).status.pause.unwrap();
     assert_eq!((pause.cause, &*pause.reason), (Cause::Rights, "the owner ann lacks the right to write queue out"));
     world.set_user("ann", Some(LEAST));
     assert_eq!(bodies(&world.take("out")), ["2"]);
@@ -83,15 +83,15 @@ fn a_new_user_inherits_no_trigger_from_a_deleted_user_of_the_same_name() {
     world.settle();
     world.crash();
     assert!(world.take("out").is_empty());
-    assert_eq!(world.status("t").standing.pause.unwrap().cause, Cause::OwnerDeleted);
+    assert_eq!(world.status("t").status.pause.unwrap().cause, Cause::OwnerDeleted);
     world.set_user("bob", Some(LEAST));
     world.as_user("bob", |world| world.request(&Resume(Kind::Trigger, "t".into()))).unwrap();
     assert_eq!(bodies(&world.take("out")), ["1"]);
-    assert_eq!(world.status("t").standing.owner.user.as_deref(), Some("bob"));
+    assert_eq!(world.status("t").status.owner.user.as_deref(), Some("bob"));
 }
 
 #[test]
-fn a_refused_trigger_names_its_flaw_and_leaves_no_queue() {
+fn a_refused_trigger_names_its_violation_and_leaves_no_queue() {
     let mut world = world();
     world.put(trigger("first", "bus", "{}", [to_topic("next")]));
     world.put(trigger("second", "next", "{}", [to_topic("last")]));
@@ -142,7 +142,7 @@ fn the_deletion_of_a_topic_or_a_namespace_leaves_nothing_even_across_a_crash() {
     world.request(&Purge).unwrap();
     world.pass(10_000);
     assert!(!world.has_queue("trigger.u") && !world.has_queue("webhook.w.dead"));
-    assert_eq!((world.note_count(), world.routers[0].poll_timeout()), (0, None));
+    assert_eq!((world.pair_count(), world.routers[0].poll_timeout()), (0, None));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::requests::{Replay, Resume, SetPause};
 use contract::memory::Budget;
 use kernel::api::command::{AlterTopic, LocateBy, TopicSettings, Trim};
 use kernel::api::queue::QueueSettings;
-use kernel::mirror::{SiteRole, Standing, logs};
+use kernel::mirror::{SiteRole, SiteStatus, logs};
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, NewRecord, Numbering};
 use model::compression::Compression;
@@ -32,23 +32,20 @@ fn plain_world(shard_count: usize, partition_count: u32) -> World {
 
 #[test]
 fn a_mirror_pauses_its_triggers_and_a_promotion_continues_them() {
-    let set = |world: &mut World, seen: Standing, role, term| {
-        let to = Standing { role, term, ..seen };
-        world.ask(ShardId::META, logs::Request::SetStanding { seen, to, gap_offsets: None }.command());
+    let set = |world: &mut World, seen: SiteStatus, role, term| {
+        let to = SiteStatus { role, term, ..seen };
+        world.ask(ShardId::META, logs::Request::SetSiteStatus { seen, to, gap_offsets: None }.command());
         to
     };
     let mut world = plain_world(1, 1);
     world.routers.clear();
     world.publish("bus", 0, ["{}"]);
-    let mirror = set(&mut world, Standing::default(), SiteRole::Mirror, 1);
+    let mirror = set(&mut world, SiteStatus::default(), SiteRole::Mirror, 1);
     world.crash();
     world.pass(5_000);
     let status = world.status("all");
-    assert_eq!(
-        (status.standing.pause.map(|pause| pause.cause), status.figures),
-        (Some(Cause::Mirror), Default::default())
-    );
-    set(&mut world, mirror, SiteRole::Home, 2);
+    assert_eq!((status.status.pause.map(|pause| pause.cause), status.stats), (Some(Cause::Mirror), Default::default()));
+    set(&mut world, mirror, SiteRole::Primary, 2);
     world.pass(5_000);
     assert_eq!(bodies(&world.take("out")), ["{}"]);
 }
@@ -148,7 +145,7 @@ fn a_pause_loses_nothing_and_a_replay_sends_again_and_both_fall_into_step() {
     world.publish("bus", 0, ["2", "3"]);
     world.crash();
     assert_eq!(bodies(&world.take("out")), ["1"]);
-    assert_eq!(world.status("all").standing.pause.unwrap().reason, "lunch");
+    assert_eq!(world.status("all").status.pause.unwrap().reason, "lunch");
     world.request(&Resume(Kind::Trigger, "all".to_owned())).unwrap();
     assert_eq!(bodies(&world.take("out")), ["2", "3"]);
     let from = world.offsets("bus", LocateBy::Timestamp(time_ms));
@@ -164,7 +161,7 @@ fn a_pause_loses_nothing_and_a_replay_sends_again_and_both_fall_into_step() {
 }
 
 #[test]
-fn an_idle_bus_does_nothing_and_events_without_a_match_cost_one_note_a_second() {
+fn an_idle_bus_does_nothing_and_events_without_a_match_cost_one_pair_a_second() {
     let mut world = World::new(1);
     world.add_topic("bus", 1, TopicSettings::default());
     world.add_queue("out", QueueSettings::default());
@@ -227,8 +224,8 @@ fn an_overloaded_shard_delays_events_and_makes_no_dead_letter() {
     world.publish("bus", 0, ["1", "2"]);
     world.pass(20_000);
     assert_eq!(bodies(&world.take("out")), ["1", "2"]);
-    let figures = world.status("all").figures;
-    assert_eq!((figures.matched, figures.delivered, figures.dead), (2, 2, 0));
+    let stats = world.status("all").stats;
+    assert_eq!((stats.matched, stats.delivered, stats.dead), (2, 2, 0));
 }
 
 #[test]
@@ -246,9 +243,9 @@ fn trimmed_records_and_malformed_batches_count_as_lost() {
     world.ask(ShardId::META, Command::Trim(Trim { partition, before: Some(Offset(2)) }));
     world.request(&Resume(Kind::Trigger, "all".to_owned())).unwrap();
     assert_eq!(bodies(&world.take("out")), ["3", "4"]);
-    let figures = world.status("all").figures;
-    assert_eq!(figures.lost, 4);
-    assert_eq!(figures.last_error.unwrap().1, "2 records before offset 5 were lost to a malformed batch");
+    let stats = world.status("all").stats;
+    assert_eq!(stats.lost, 4);
+    assert_eq!(stats.last_error.unwrap().1, "2 records before offset 5 were lost to a malformed batch");
 }
 
 #[test]
@@ -262,7 +259,7 @@ fn copies_wait_for_their_owners_rate_and_hold_no_other_owner_back() {
         world.publish("bus", 0, [body]);
         world.pass(5_000);
     }
-    assert_eq!((world.status("all").figures.delivered, world.status("slow").figures.delivered), (2, 1));
+    assert_eq!((world.status("all").stats.delivered, world.status("slow").stats.delivered), (2, 1));
     world.limit_rate("ann", 1_000_000.0);
     world.pass(1_000);
     assert_eq!(bodies(&world.take("slow"))[1..], ["second"]);

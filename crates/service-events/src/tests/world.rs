@@ -9,10 +9,10 @@ use bytes::Bytes;
 use contract::memory::Budget;
 use contract::service::{Opening, Service};
 use contract::{Event, Submission};
-use kernel::api::check::{Flaw, Question, Validator, Verdict, Verdicts};
+use kernel::api::check::{ValidationRequest, ValidationResult, ValidationResults, Validator, Violation};
 use kernel::api::command::{DeclareTopic, Isolation, LocateBy, Origin, Publish, Read, TopicSettings};
 use kernel::api::queue::{DeclareQueue, Delivery, QueueSettings};
-use kernel::auth::entries::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, KeyGrant, NameGrant, UserDefinition};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use kernel::auth::{Access, Principal};
 use kernel::catalog::Topic;
@@ -21,11 +21,11 @@ use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Record, Records};
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, NamespaceId, Now, Offset, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, NamespaceId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-const CLIENT: HolderId = HolderId(1);
+const CLIENT: ConnectionId = ConnectionId(1);
 
 pub struct World {
     members: Vec<Member>,
@@ -41,9 +41,9 @@ pub struct World {
     pub round_count: usize,
     /// The fates of the next rounds.
     pub faults: VecDeque<Fault>,
-    mail: VecDeque<(HolderId, Event)>,
+    mail: VecDeque<(ConnectionId, Event)>,
     messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
-    verdicts: VecDeque<(usize, Verdicts)>,
+    verdicts: VecDeque<(usize, ValidationResults)>,
     number: u64,
 }
 
@@ -92,12 +92,12 @@ impl Blobs for NoBlobs {
 struct Slow;
 
 impl Validator for Slow {
-    fn passes_at_once(&self, _: Now, _: &Question, _: &mut u64) -> bool {
+    fn passes_at_once(&self, _: Now, _: &ValidationRequest, _: &mut u64) -> bool {
         false
     }
 
-    fn fingerprint(&self, question: &Question) -> u64 {
-        model::partitioner::stable_hash(question.batch.bytes())
+    fn fingerprint(&self, request: &ValidationRequest) -> u64 {
+        model::partitioner::stable_hash(request.batch.bytes())
     }
 
     fn coordinator(&self) -> u8 {
@@ -107,10 +107,11 @@ impl Validator for Slow {
     fn forget(&self, _: Option<NamespaceId>) {}
 }
 
-fn verdict(question: &Question) -> Verdict {
-    let bad = (0..).zip(messages_of(question.batch.bytes())).filter(|(_, message)| message.body.contains("bad"));
-    let flaws: Arc<[Flaw]> = bad.map(|(index, _)| Flaw { index, reason: "the value is bad".into() }).collect();
-    if flaws.is_empty() { Verdict::Valid } else { Verdict::Invalid(flaws) }
+fn verdict(request: &ValidationRequest) -> ValidationResult {
+    let bad = (0..).zip(messages_of(request.batch.bytes())).filter(|(_, message)| message.body.contains("bad"));
+    let violations: Arc<[Violation]> =
+        bad.map(|(index, _)| Violation { index, reason: "the value is bad".into() }).collect();
+    if violations.is_empty() { ValidationResult::Valid } else { ValidationResult::Invalid(violations) }
 }
 
 fn messages_of(mut batches: &[u8]) -> Vec<Message> {
@@ -179,7 +180,7 @@ impl World {
             access,
             routers,
             memory: Budget::new("", usize::MAX),
-            ctx: Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: CLIENT },
+            ctx: Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: CLIENT },
             read_count: 0,
             round_count: 0,
             faults,
@@ -205,7 +206,7 @@ impl World {
 
     pub fn add_router(&mut self) {
         self.number += 1;
-        let opening = Opening::plain(ShardId::META, HolderId(self.number), 1, self.now);
+        let opening = Opening::plain(ShardId::META, ConnectionId(self.number), 1, self.now);
         let mut router = crate::router::open(&Opening { memory: self.memory.clone(), ..opening });
         router.handle_timeout(self.now, &self.catalog);
         self.routers.push(router);
@@ -223,22 +224,22 @@ impl World {
         self.start();
     }
 
-    /// The frames of the namespace's cell.
+    /// The frames of the namespace's home shard.
     pub fn frame_count(&self) -> usize {
         self.members[0].frames.len()
     }
 
-    /// The coordinator's notes that a replay of the cell's log leaves.
-    pub fn note_count(&self) -> usize {
-        let mut notes = BTreeMap::new();
+    /// The coordinator's key-value pairs that a replay of the home shard's log leaves.
+    pub fn pair_count(&self) -> usize {
+        let mut pairs = BTreeMap::new();
         for entry in self.members[0].frames.iter().flat_map(|(_, body)| Entries::of(body)) {
             match entry.unwrap() {
-                Entry::Note { which: EVENTS, note } => notes.extend([(note.key, note.value)]),
-                Entry::TopicDelete(topic) => notes.retain(|key, _| !key[1..].starts_with(&topic.0)),
+                Entry::KvPair { which: EVENTS, pair } => pairs.extend([(pair.key, pair.value)]),
+                Entry::TopicDelete(topic) => pairs.retain(|key, _| !key[1..].starts_with(&topic.0)),
                 _ => {}
             }
         }
-        notes.values().flatten().count()
+        pairs.values().flatten().count()
     }
 
     fn drain(&mut self, index: usize) {
@@ -246,17 +247,23 @@ impl World {
         member.shard.finish(self.now);
         while let Some(effect) = member.shard.poll_effect() {
             match effect {
-                Effect::Reply { holder, ticket, reply } => self.mail.push_back((holder, Event::Reply(ticket, reply))),
-                Effect::Wake { holder, watch } => self.mail.push_back((holder, Event::Wake(watch))),
-                Effect::Deliver { holder, deliveries } => self.mail.push_back((holder, Event::Records(deliveries))),
-                Effect::Notice { holder, notice } => self.mail.push_back((holder, Event::Notice(notice))),
+                Effect::Reply { connection, request_id, reply } => {
+                    self.mail.push_back((connection, Event::Reply(request_id, reply)))
+                }
+                Effect::Wake { connection, watch } => self.mail.push_back((connection, Event::Wake(watch))),
+                Effect::Deliver { connection, deliveries } => {
+                    self.mail.push_back((connection, Event::Records(deliveries)))
+                }
+                Effect::Notice { connection, notice } => self.mail.push_back((connection, Event::Notice(notice))),
                 Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(WalOp::Append { lsn, body }) => member.frames.push((lsn, body)),
                 Effect::Send { shard, message } => self.messages.push_back((ShardId(index as u32), shard, message)),
                 Effect::Validate(deferral) => {
-                    let verdicts = deferral.questions.iter().map(|(print, question)| (*print, verdict(question)));
-                    self.verdicts
-                        .push_back((index, Verdicts { holder: deferral.holder, verdicts: verdicts.collect() }));
+                    let verdicts = deferral.requests.iter().map(|(print, request)| (*print, verdict(request)));
+                    self.verdicts.push_back((
+                        index,
+                        ValidationResults { connection: deferral.connection, verdicts: verdicts.collect() },
+                    ));
                 }
                 Effect::Work(work) => member.shard.handle_work(self.now, work.run()),
                 Effect::Wal(_) | Effect::Blob(_, BlobOp::Reserve { .. }) => {}
@@ -265,8 +272,8 @@ impl World {
         }
     }
 
-    fn submit(&mut self, Submission { shard, ctx, mut ticket, command }: Submission) {
-        self.read_count += usize::from(matches!(command, Command::Read(_)) && ctx.holder != CLIENT);
+    fn submit(&mut self, Submission { shard, ctx, mut request_id, command }: Submission) {
+        self.read_count += usize::from(matches!(command, Command::Read(_)) && ctx.connection != CLIENT);
         if matches!(command, Command::PublishVia { .. }) {
             self.round_count += 1;
             if let Some(fault) = self.faults.pop_front() {
@@ -275,12 +282,12 @@ impl World {
                     Fault::Overloaded => Reply::Coordinated(Err(busy)),
                     Fault::AnswerLost => Reply::in_doubt(&command).unwrap(),
                 };
-                self.mail.push_back((ctx.holder, Event::Reply(ticket, reply)));
+                self.mail.push_back((ctx.connection, Event::Reply(request_id, reply)));
                 let Fault::AnswerLost = fault else { return };
-                ticket = Ticket(u64::MAX);
+                request_id = RequestId(u64::MAX);
             }
         }
-        self.members[shard.0 as usize].shard.submit(self.now, &ctx, ticket, command);
+        self.members[shard.0 as usize].shard.submit(self.now, &ctx, request_id, command);
         self.drain(shard.0 as usize);
     }
 
@@ -307,13 +314,13 @@ impl World {
             has_moved = true;
         }
         if let Some((index, verdicts)) = self.verdicts.pop_front() {
-            self.members[index].shard.handle_verdicts(now, verdicts);
+            self.members[index].shard.handle_validation(now, verdicts);
             self.drain(index);
             has_moved = true;
         }
         for index in 0..self.routers.len() {
             let router = &mut self.routers[index];
-            if let Some(at) = self.mail.iter().position(|(holder, _)| *holder == router.ctx().holder) {
+            if let Some(at) = self.mail.iter().position(|(connection, _)| *connection == router.ctx().connection) {
                 router.handle_event(now, &self.catalog, self.mail.remove(at).unwrap().1);
                 has_moved = true;
             } else if router.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
@@ -346,9 +353,9 @@ impl World {
 
     /// Returns with the reply, whatever else is under way.
     pub fn ask(&mut self, shard: ShardId, command: Command) -> Reply {
-        self.submit(Submission { shard, ctx: Arc::new(self.ctx.clone()), ticket: Ticket(1), command });
+        self.submit(Submission { shard, ctx: Arc::new(self.ctx.clone()), request_id: RequestId(1), command });
         loop {
-            let at = self.mail.iter().position(|(holder, _)| *holder == CLIENT);
+            let at = self.mail.iter().position(|(connection, _)| *connection == CLIENT);
             if let Some((_, Event::Reply(_, reply))) = at.and_then(|at| self.mail.remove(at)) {
                 return reply;
             }
@@ -365,26 +372,26 @@ impl World {
         let grant = rights.map(|rights| {
             let [change, write, read] = rights.map(Arc::from);
             let names = NameGrant { change, write, read, nameless_topic: "amq.default".into() };
-            Fact::Grant(Grant { names: Some(names), keys: Vec::new() })
+            AuthEntry::Grant(Grant { names: Some(names), keys: Vec::new() })
         });
-        self.access.apply(FactKey::User("root".into()), Some(Fact::User(Account::default())));
-        self.access.apply(FactKey::User(name.into()), rights.map(|_| Fact::User(Account::default())));
-        self.access.apply(FactKey::Grant(NamespaceId::DEFAULT, name.into()), grant);
+        self.access.apply(AuthEntryKey::User("root".into()), Some(AuthEntry::User(UserDefinition::default())));
+        self.access.apply(AuthEntryKey::User(name.into()), rights.map(|_| AuthEntry::User(UserDefinition::default())));
+        self.access.apply(AuthEntryKey::Grant(NamespaceId::DEFAULT, name.into()), grant);
         self.members[0].shard.set_access(Arc::new(self.access.clone()));
     }
 
     /// Limits the keys with which a user writes one topic.
     pub fn limit_keys(&mut self, user: &str, topic: &str, keys: &str) {
-        let key = FactKey::Grant(NamespaceId::DEFAULT, user.into());
-        let Some(Fact::Grant(mut grant)) = self.access.fact(&key) else { panic!("{user} has no grant") };
+        let key = AuthEntryKey::Grant(NamespaceId::DEFAULT, user.into());
+        let Some(AuthEntry::Grant(mut grant)) = self.access.entry(&key) else { panic!("{user} has no grant") };
         grant.keys.push(KeyGrant { topic: topic.into(), write: keys.into(), read: ".*".into() });
-        self.access.apply(key, Some(Fact::Grant(grant)));
+        self.access.apply(key, Some(AuthEntry::Grant(grant)));
         self.members[0].shard.set_access(Arc::new(self.access.clone()));
     }
 
     pub fn limit_rate(&mut self, user: &str, bytes_per_s: f64) {
-        let key = FactKey::Quota(Subject::named(Party::User, user), Measure::BytesIn);
-        self.access.apply(key, Some(Fact::Quota(Amount::of(bytes_per_s))));
+        let key = AuthEntryKey::Quota(Subject::named(Party::User, user), Measure::BytesIn);
+        self.access.apply(key, Some(AuthEntry::Quota(Amount::of(bytes_per_s))));
         self.catalog.access = Arc::new(self.access.clone());
     }
 
@@ -424,7 +431,7 @@ impl World {
 
     pub fn offsets(&mut self, topic: &str, by: LocateBy) -> Offsets {
         let topic = self.topic(topic);
-        let replies = Vec::from_iter(Offsets::questions(&topic, by).map(|(shard, command)| self.ask(shard, command)));
+        let replies = Vec::from_iter(Offsets::requests(&topic, by).map(|(shard, command)| self.ask(shard, command)));
         Offsets::of(&topic, replies).unwrap_or_default()
     }
 
@@ -453,7 +460,7 @@ impl World {
             origin,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         let reply = self.ask(placement.shard, Command::Publish(publish));
         assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
@@ -472,7 +479,7 @@ impl World {
         let isolation = Isolation::Committed;
         let read = Read { partition, from: Offset(0), bytes_max: u32::MAX, isolation, leader_epoch: None, watch: None };
         let Reply::Read(Ok(read)) = self.ask(placement.shard, Command::Read(read)) else { panic!("no records") };
-        read.pieces.iter().flat_map(|piece| messages_of(piece)).collect()
+        read.chunks.iter().flat_map(|chunk| messages_of(chunk)).collect()
     }
 
     pub fn take_one(&mut self, queue: &str) -> Option<Delivery> {

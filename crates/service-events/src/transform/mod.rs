@@ -30,20 +30,20 @@ const TEXT: &str = "text/plain; charset=utf-8";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transform {
     paths: Vec<Path>,
-    pieces: Vec<Piece>,
+    parts: Vec<TemplatePart>,
     content_type: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum TemplatePart {
     Literal(String),
     /// The value at the path with this position.
-    Value(usize, Place),
+    Value(usize, PlaceholderContext),
 }
 
 /// The surroundings of a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum PlaceholderContext {
     /// The value keeps its type. A missing value is `null`.
     Json,
     /// The value's text is escaped. A missing value is empty.
@@ -78,7 +78,7 @@ impl Transform {
     pub fn constant(json: &str) -> Result<Transform, TransformError> {
         check_length(json.len())?;
         check_json(json)?;
-        Ok(Transform { paths: Vec::new(), pieces: vec![Piece::Literal(json.to_owned())], content_type: JSON })
+        Ok(Transform { paths: Vec::new(), parts: vec![TemplatePart::Literal(json.to_owned())], content_type: JSON })
     }
 
     /// Yields the JSON at a path such as `$.data.order`, or `null`.
@@ -89,7 +89,7 @@ impl Transform {
         check_length(path.len())?;
         Ok(Transform {
             paths: vec![Path::parse(path)?],
-            pieces: vec![Piece::Value(0, Place::Json)],
+            parts: vec![TemplatePart::Value(0, PlaceholderContext::Json)],
             content_type: JSON,
         })
     }
@@ -116,14 +116,14 @@ impl Transform {
         names.extend(WHOLE_EVENT);
         parsed.extend(WHOLE_EVENT.map(|_| Path::ROOT));
         let is_json = template.trim_start().starts_with(['{', '[', '"']);
-        let pieces = pieces(template, &names, if is_json { Place::Json } else { Place::Text })?;
+        let parts = parts(template, &names, if is_json { PlaceholderContext::Json } else { PlaceholderContext::Text })?;
         let mut content_type = if is_json { JSON } else { TEXT };
         if is_json {
             // No other token touches `[]` or takes it as a name, and no escape accepts `-`.
-            let sample = pieces.iter().map(|piece| match piece {
-                Piece::Literal(text) => text,
-                Piece::Value(_, Place::Json) => "[]",
-                Piece::Value(..) => "-",
+            let sample = parts.iter().map(|part| match part {
+                TemplatePart::Literal(text) => text,
+                TemplatePart::Value(_, PlaceholderContext::Json) => "[]",
+                TemplatePart::Value(..) => "-",
             });
             let sample: String = sample.collect();
             if is_quoted_lines(&sample) {
@@ -132,7 +132,7 @@ impl Transform {
                 check_json(&sample)?;
             }
         }
-        Ok(Transform { paths: parsed, pieces, content_type })
+        Ok(Transform { paths: parsed, parts, content_type })
     }
 
     /// Makes the data for a target. Paths start at the event in structured mode.
@@ -152,10 +152,12 @@ impl Transform {
 
     fn fill(&self, event: &Event<'_>, bytes_left: &mut usize) -> Result<Output, TransformError> {
         let mut body = Vec::new();
-        for piece in &self.pieces {
-            match piece {
-                Piece::Literal(text) => body.extend_from_slice(text.as_bytes()),
-                Piece::Value(at, place) => place.write(self.paths[*at].find(event.json(), bytes_left)?, &mut body),
+        for part in &self.parts {
+            match part {
+                TemplatePart::Literal(text) => body.extend_from_slice(text.as_bytes()),
+                TemplatePart::Value(at, place) => {
+                    place.write(self.paths[*at].find(event.json(), bytes_left)?, &mut body)
+                }
             }
             if body.len() > OUTPUT_BYTES_MAX {
                 return Err(TransformError::OutputTooLong);
@@ -165,34 +167,37 @@ impl Transform {
     }
 }
 
-impl Place {
+impl PlaceholderContext {
     fn write(self, json: Option<&str>, body: &mut Vec<u8>) {
         let text = || json.map_or("".into(), |json| fields::string(json).unwrap_or(json.into()));
         match self {
-            Place::Json => body.extend_from_slice(json.unwrap_or("null").as_bytes()),
-            Place::JsonString => {
+            PlaceholderContext::Json => body.extend_from_slice(json.unwrap_or("null").as_bytes()),
+            PlaceholderContext::JsonString => {
                 let quoted = serde_json::Value::from(text()).to_string();
                 body.extend_from_slice(&quoted.as_bytes()[1..quoted.len() - 1]);
             }
-            Place::Text => body.extend_from_slice(text().as_bytes()),
+            PlaceholderContext::Text => body.extend_from_slice(text().as_bytes()),
         }
     }
 }
 
 /// Splits a template at its placeholders. A `<` that starts no name in angle brackets is text.
-fn pieces(template: &str, names: &[&str], mut place: Place) -> Result<Vec<Piece>, TransformError> {
-    let mut pieces = Vec::new();
+fn parts(template: &str, names: &[&str], mut place: PlaceholderContext) -> Result<Vec<TemplatePart>, TransformError> {
+    let mut parts = Vec::new();
     let mut start = 0;
     let mut is_escaped = false;
     for (at, character) in template.char_indices() {
         match (character, place) {
-            ('"', Place::Json) => place = Place::JsonString,
-            ('"', Place::JsonString) if !is_escaped => place = Place::Json,
+            ('"', PlaceholderContext::Json) => place = PlaceholderContext::JsonString,
+            ('"', PlaceholderContext::JsonString) if !is_escaped => place = PlaceholderContext::Json,
             ('<', _) => {
                 if let Some((name, _)) = template[at + 1..].split_once('>').filter(|(name, _)| is_name(name)) {
                     let position = names.iter().position(|known| *known == name);
                     let position = position.ok_or_else(|| TransformError::UnknownName(name.to_owned()))?;
-                    pieces.extend([Piece::Literal(template[start..at].to_owned()), Piece::Value(position, place)]);
+                    parts.extend([
+                        TemplatePart::Literal(template[start..at].to_owned()),
+                        TemplatePart::Value(position, place),
+                    ]);
                     start = at + name.len() + 2;
                 }
             }
@@ -200,8 +205,8 @@ fn pieces(template: &str, names: &[&str], mut place: Place) -> Result<Vec<Piece>
         }
         is_escaped = character == '\\' && !is_escaped;
     }
-    pieces.push(Piece::Literal(template[start..].to_owned()));
-    Ok(pieces)
+    parts.push(TemplatePart::Literal(template[start..].to_owned()));
+    Ok(parts)
 }
 
 /// EventBridge's form of a text with several lines: each line is a JSON string.

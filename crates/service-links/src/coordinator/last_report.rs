@@ -2,11 +2,11 @@
 //! Turns the reports of one link into its status.
 //!
 //! Owns: the sums over sessions, the lag of a link that has stopped, and the verdict on a silent runner.
-//! Must not know: notes, or who may report.
+//! Must not know: key-value pairs, or who may report.
 
 use crate::definitions::Link;
 use crate::report::{Counts, Report, State, Status};
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 
 /// A working link reports every second. A link that stays silent this long counts as broken.
 const SILENCE_US_MAX: u64 = 30_000_000;
@@ -14,29 +14,29 @@ const SILENCE_US_MAX: u64 = 30_000_000;
 const SESSIONS_MAX: usize = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Hearing {
+pub(super) struct LastReport {
     report: Report,
     /// The monotonic time of the latest report.
-    heard_us: Option<u64>,
+    last_seen_us: Option<u64>,
     /// The monotonic time of the latest change of the state, or of the first question.
     since_us: Option<u64>,
     /// The last known lag in milliseconds, and the monotonic time of its report.
     lag: Option<(u64, u64)>,
     /// The totals that each recent session has reported, the latest session last.
-    sessions: Vec<(HolderId, Counts)>,
+    sessions: Vec<(ConnectionId, Counts)>,
     last_error: Option<(String, u64)>,
     missed_ms: Option<u64>,
 }
 
-impl Hearing {
-    pub fn hear(&mut self, now: Now, holder: HolderId, mut report: Report) {
+impl LastReport {
+    pub fn hear(&mut self, now: Now, connection: ConnectionId, mut report: Report) {
         report.cut();
-        let known = self.sessions.iter().position(|(other, _)| *other == holder);
+        let known = self.sessions.iter().position(|(other, _)| *other == connection);
         let before = known.map(|at| self.sessions.remove(at).1).unwrap_or_default();
         if self.sessions.len() == SESSIONS_MAX {
             self.sessions.remove(0);
         }
-        self.sessions.push((holder, report.counts));
+        self.sessions.push((connection, report.counts));
         let mut counts = self.report.counts;
         counts.add_growth(&before, &report.counts);
         if counts.missed_records > self.report.counts.missed_records {
@@ -44,13 +44,13 @@ impl Hearing {
         }
         // Each new attempt would otherwise hide the error for a moment, and restart the clock of an alert.
         if report.state == State::Connecting && matches!(self.report.state, State::Broken | State::Split) {
-            (self.report.counts, self.heard_us) = (counts, Some(now.mono_us));
+            (self.report.counts, self.last_seen_us) = (counts, Some(now.mono_us));
             return;
         }
         if report.state != self.report.state || self.since_us.is_none() {
             self.since_us = Some(now.mono_us);
         }
-        self.heard_us = Some(now.mono_us);
+        self.last_seen_us = Some(now.mono_us);
         self.lag = report.lag_ms.map(|lag_ms| (lag_ms, now.mono_us)).or(self.lag);
         if let Some(error) = &report.error {
             self.last_error = Some((error.clone(), now.wall_ms));
@@ -75,7 +75,7 @@ impl Hearing {
         let age_us = |then_us: Option<u64>| now.mono_us.saturating_sub(then_us.unwrap_or(now.mono_us));
         let mut report = self.report.clone();
         let mut state_us = age_us(self.since_us);
-        let silent_us = age_us(self.heard_us.max(self.since_us));
+        let silent_us = age_us(self.last_seen_us.max(self.since_us));
         let awaits_report = report.state.is_working() || (report.state == State::Connecting && link.is_accepted());
         if link.is_paused {
             (report.state, report.error) = (State::Paused, None);

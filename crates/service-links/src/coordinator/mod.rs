@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers the requests about one cell's links.
+//! Answers the requests about one home shard's links.
 //!
 //! Owns: who may ask, the bounds on links, and the name of a twin. Must not know: what a link carries.
 //!
-//! Links belong to their site. No mirror carries these notes, and a mirror's own links keep working.
+//! Links belong to their site. No mirror carries these key-value pairs, and a mirror's own links keep working.
 
 mod last_report;
 mod store;
@@ -12,18 +12,18 @@ mod tests;
 
 use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, Tls};
 use crate::report::cut;
-use crate::requests::{Answer, Change, LINKS, MET, PROGRESS_BYTES_MAX, QUESTION, REPORT, Refusal, Request, Runner};
+use crate::requests::{Answer, Change, LINKS, MET, PROGRESS_BYTES_MAX, REPORT, REQUEST, Refusal, Request, Runner};
 use crate::requests::{Shown, Verb, json};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::auth::{Action, Resource};
-use kernel::limits::capacity::{Bound, Room};
-use model::{Now, Ticket};
+use kernel::limits::capacity::{Bound, Capacity};
+use model::{Now, RequestId};
 use store::{Entry, Key, Store};
 
-/// A cell refuses further links and progress.
+/// A home shard refuses further links and progress.
 const STORE_BYTES_MAX: u64 = 64 << 20;
 /// Twins leave this many places for the links of administrators.
 const SPARED_COUNT: usize = 100;
@@ -32,17 +32,17 @@ const TWINS_MAX: usize = PER_NAMESPACE_MAX - SPARED_COUNT;
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     store: Store,
-    room: Room,
+    capacity: Capacity,
 }
 
 /// One request on its way to an answer.
-struct Turn<'a> {
+struct RequestContext<'a> {
     now: Now,
     ctx: &'a Ctx,
-    notes: Vec<Note>,
+    pairs: Vec<KvPair>,
 }
 
-impl Turn<'_> {
+impl RequestContext<'_> {
     fn key(&self, name: String) -> Key {
         Key { namespace: self.ctx.namespace, name }
     }
@@ -62,7 +62,7 @@ impl Turn<'_> {
 }
 
 impl Links {
-    fn decide(&mut self, turn: &mut Turn<'_>, request: Request) -> Result<Answer, Refusal> {
+    fn decide(&mut self, turn: &mut RequestContext<'_>, request: Request) -> Result<Answer, Refusal> {
         let now = turn.now;
         let namespace = turn.ctx.namespace;
         let is_open = matches!(request, Request::Run { .. } | Request::Accept { .. });
@@ -73,7 +73,7 @@ impl Links {
             Request::List => Ok(list(now, self.store.within(namespace))),
             Request::All => Ok(list(now, self.store.entries.iter())),
             Request::Runners => {
-                self.store.entries.values_mut().for_each(|entry| entry.hearing.notice(now));
+                self.store.entries.values_mut().for_each(|entry| entry.last_report.notice(now));
                 let needy = self.store.entries.iter().filter(|(_, entry)| entry.link.needs_runner());
                 let runners = needy.map(|(key, Entry { link, .. })| Runner {
                     namespace: key.namespace.0,
@@ -94,17 +94,17 @@ impl Links {
             Request::Create { id, definition, is_paused } => {
                 self.create(turn, Link { is_paused, ..new_link(now, id, *definition) }, PER_NAMESPACE_MAX)
             }
-            Request::Steer { name, verb } => self.steer(turn, &turn.key(name), verb),
+            Request::Control { name, verb } => self.control(turn, &turn.key(name), verb),
             Request::Run { name, id, change } => self.run(turn, &turn.key(name), id, change),
             Request::Accept { id, definition } => self.accept(turn, id, *definition),
             Request::Purge => {
-                turn.notes.extend(self.store.within(namespace).flat_map(|(key, entry)| key.remove(entry)));
+                turn.pairs.extend(self.store.within(namespace).flat_map(|(key, entry)| key.remove(entry)));
                 Ok(Answer::Done)
             }
         }
     }
 
-    fn create(&self, turn: &mut Turn<'_>, link: Link, count_max: usize) -> Result<Answer, Refusal> {
+    fn create(&self, turn: &mut RequestContext<'_>, link: Link, count_max: usize) -> Result<Answer, Refusal> {
         link.definition.check().map_err(Refusal::Invalid)?;
         let key = turn.key(link.definition.name.clone());
         if self.store.entries.contains_key(&key) {
@@ -116,7 +116,12 @@ impl Links {
         self.put(turn, &key, link)
     }
 
-    fn accept(&mut self, turn: &mut Turn<'_>, id: u64, mut definition: Definition) -> Result<Answer, Refusal> {
+    fn accept(
+        &mut self,
+        turn: &mut RequestContext<'_>,
+        id: u64,
+        mut definition: Definition,
+    ) -> Result<Answer, Refusal> {
         if !definition.kind.joins_sites() {
             return Err(Refusal::Invalid("a site accepts only mirrors and copies".into()));
         }
@@ -142,7 +147,7 @@ impl Links {
 
     /// A user may take eight tenths of the places that the other users leave, as with memory
     /// (`kernel::limits::capacity`).
-    fn check_share(&self, turn: &Turn<'_>) -> Result<(), Refusal> {
+    fn check_share(&self, turn: &RequestContext<'_>) -> Result<(), Refusal> {
         let links = || self.store.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
         let own_count = links().filter(|link| link.definition.local_user.as_deref() == Some(turn.user())).count();
         let share_count = (TWINS_MAX.saturating_sub(links().count() - own_count) * 8).div_ceil(10);
@@ -152,13 +157,13 @@ impl Links {
         Ok(())
     }
 
-    fn steer(&mut self, turn: &mut Turn<'_>, key: &Key, verb: Verb) -> Result<Answer, Refusal> {
+    fn control(&mut self, turn: &mut RequestContext<'_>, key: &Key, verb: Verb) -> Result<Answer, Refusal> {
         let entry = self.store.entries.get(key).ok_or(Refusal::Missing)?;
         let mut link = entry.link.clone();
         let conflict = |why: &str| Err(Refusal::Conflict(why.to_owned()));
         match verb {
             Verb::Delete => {
-                turn.notes.extend(key.remove(entry));
+                turn.pairs.extend(key.remove(entry));
                 return Ok(Answer::Done);
             }
             Verb::Order(Some(_)) if link.is_finished => {}
@@ -183,36 +188,36 @@ impl Links {
         let restarts = link.is_paused != entry.link.is_paused || link.definition != entry.link.definition;
         link.revision += u64::from(restarts);
         if restarts && let Some(entry) = self.store.entries.get_mut(key) {
-            entry.hearing.restart(turn.now);
+            entry.last_report.restart(turn.now);
         }
         self.put(turn, key, link)
     }
 
-    fn run(&mut self, turn: &mut Turn<'_>, key: &Key, id: u64, change: Change) -> Result<Answer, Refusal> {
+    fn run(&mut self, turn: &mut RequestContext<'_>, key: &Key, id: u64, change: Change) -> Result<Answer, Refusal> {
         let entry = self.store.entries.get_mut(key).filter(|entry| entry.link.id == id).ok_or(Refusal::Missing)?;
         if !turn.may_run(&entry.link) {
             return Err(Refusal::Denied);
         }
         let mut link = entry.link.clone();
         match change {
-            Change::Report(report) => entry.hearing.hear(turn.now, turn.ctx.holder, *report),
+            Change::Report(report) => entry.last_report.hear(turn.now, turn.ctx.connection, *report),
             Change::Progress => return Ok(Answer::Progress(entry.progress.clone())),
-            Change::Note(values) => {
+            Change::SaveProgress(values) => {
                 let mut new_bytes = 0;
                 let mut freed_bytes = 0;
                 // The last value of a key wins, and counts once.
                 for (name, value) in values.into_iter().collect::<std::collections::BTreeMap<_, _>>() {
                     let before = entry.progress.get(&name);
-                    let note = key.put_progress(&name, value.as_deref());
+                    let pair = key.put_progress(&name, value.as_deref());
                     if before != value.as_ref() {
-                        freed_bytes += before.map_or(0, |before| store::price(&note.key, before.as_bytes()));
-                        new_bytes += note.value.as_ref().map_or(0, |value| store::price(&note.key, value));
-                        turn.notes.push(note);
+                        freed_bytes += before.map_or(0, |before| store::memory_bytes(&pair.key, before.as_bytes()));
+                        new_bytes += pair.value.as_ref().map_or(0, |value| store::memory_bytes(&pair.key, value));
+                        turn.pairs.push(pair);
                     }
                 }
                 let used_bytes = entry.progress_bytes;
                 let bound = Bound { setting: "a link's progress", bytes_max: PROGRESS_BYTES_MAX, used_bytes };
-                self.check_room(&self.room.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
+                self.check_capacity(&self.capacity.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
             }
             Change::Meet(site) => {
                 // Two links would each take the other's records for a divergence.
@@ -227,7 +232,7 @@ impl Links {
                         rival.name
                     )));
                 }
-                return self.run(turn, key, id, Change::Note(vec![(MET.to_owned(), Some(site))]));
+                return self.run(turn, key, id, Change::SaveProgress(vec![(MET.to_owned(), Some(site))]));
             }
             Change::EndOrder(order) if link.order == Some(order) => {
                 (link.order, link.is_finished) = (None, !link.definition.kind.joins_sites());
@@ -238,27 +243,31 @@ impl Links {
     }
 
     /// Notes the link if it has changed, and shows the link.
-    fn put(&self, turn: &mut Turn<'_>, key: &Key, link: Link) -> Result<Answer, Refusal> {
+    fn put(&self, turn: &mut RequestContext<'_>, key: &Key, link: Link) -> Result<Answer, Refusal> {
         let entry = self.store.entries.get(key);
         if entry.is_none_or(|entry| entry.link != link) {
-            let note = key.put(&link);
+            let pair = key.put(&link);
             // A pause or an order must work without room, and adds only a few bytes.
             if entry.is_none_or(|entry| entry.link.definition != link.definition) {
-                let price = |link: &Link| store::price(&note.key, &json(link));
-                self.check_room(&self.room, key, price(&link).saturating_sub(entry.map_or(0, |it| price(&it.link))))?;
+                let memory_bytes = |link: &Link| store::memory_bytes(&pair.key, &json(link));
+                self.check_capacity(
+                    &self.capacity,
+                    key,
+                    memory_bytes(&link).saturating_sub(entry.map_or(0, |it| memory_bytes(&it.link))),
+                )?;
             }
-            turn.notes.push(note);
+            turn.pairs.push(pair);
         }
-        let status = entry.map_or(&Default::default(), |entry| &entry.hearing).status(turn.now, &link);
+        let status = entry.map_or(&Default::default(), |entry| &entry.last_report).status(turn.now, &link);
         Ok(Answer::Link(Box::new(Shown { namespace: key.namespace.0, link, status })))
     }
 
-    fn check_room(&self, room: &Room, key: &Key, bytes: u64) -> Result<(), Refusal> {
+    fn check_capacity(&self, capacity: &Capacity, key: &Key, bytes: u64) -> Result<(), Refusal> {
         if bytes == 0 {
             return Ok(());
         }
         let bound = Bound { setting: "the links of a shard", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
-        let checked = room.within(bound).check(format_args!("link {}", key.name), bytes);
+        let checked = capacity.within(bound).check(format_args!("link {}", key.name), bytes);
         checked.map_err(|full| Refusal::Full(full.to_string()))
     }
 }
@@ -273,7 +282,7 @@ fn list<'a>(now: Now, entries: impl Iterator<Item = (&'a Key, &'a Entry)>) -> An
         if let Some(Tls { ca, certificate, key, .. }) = link.definition.remote.as_mut().and_then(|it| it.tls.as_mut()) {
             ca.iter_mut().chain(certificate).chain(key.iter_mut().map(|key| &mut key.0)).for_each(String::clear);
         }
-        Shown { namespace: key.namespace.0, status: entry.hearing.status(now, &link), link }
+        Shown { namespace: key.namespace.0, status: entry.last_report.status(now, &link), link }
     });
     Answer::Links(shown.collect())
 }
@@ -298,38 +307,38 @@ impl Coordinator for Links {
     }
 
     /// Every runner reports again within a second.
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let mut turn = Turn { now, ctx, notes: Vec::new() };
+    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+        let mut turn = RequestContext { now, ctx, pairs: Vec::new() };
         let request = Request::decode(input).ok_or_else(|| Refusal::Invalid("the request is malformed".into()));
-        let (answer, notes) = match request.and_then(|request| self.decide(&mut turn, request)) {
-            Ok(answer) => (answer, turn.notes),
+        let (answer, pairs) = match request.and_then(|request| self.decide(&mut turn, request)) {
+            Ok(answer) => (answer, turn.pairs),
             Err(refusal) => (Answer::Refused(refusal), Vec::new()),
         };
-        Decision { notes, replies: vec![(ctx.holder, ticket, json(&answer))], ..Decision::default() }
+        Decision { pairs, replies: vec![(ctx.connection, request_id, json(&answer))], ..Decision::default() }
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(QUESTION | REPORT)))
+        matches!(input.first(), Some(&(REQUEST | REPORT)))
     }
 
     fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&QUESTION)
+        input.first() == Some(&REQUEST)
     }
 
     fn held_bytes(&self) -> u64 {
         self.store.bytes
     }
 
-    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        store::price(key, value)
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        store::memory_bytes(key, value)
     }
 
-    fn set_room(&mut self, room: &Room) -> bool {
-        self.room = room.clone();
+    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
+        self.capacity = capacity.clone();
         true
     }
 
@@ -337,15 +346,15 @@ impl Coordinator for Links {
         store::knows(key, value)
     }
 
-    fn apply(&mut self, note: &Note) {
-        self.store.apply(note);
+    fn apply(&mut self, pair: &KvPair) {
+        self.store.apply(pair);
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         self.store.snapshot(emit);
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.store.note(key)
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.pair(key)
     }
 }

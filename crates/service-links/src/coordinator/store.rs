@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The links of a cell, and their notes.
+//! The links of a home shard, and their key-value pairs.
 //!
-//! Owns: the stored form, and the price of a link. Must not know: why a link changes.
+//! Owns: the stored form, and the memory charge of a link. Must not know: why a link changes.
 //!
 //! ```text
 //! key:   0 | namespace u64, big-endian | name                  value: `Link` as JSON
 //! key:   1 | namespace u64, big-endian | name | 0 | key        value: one text of the link's progress
 //! ```
-//! A link's note precedes its progress, and a deletion removes the progress first.
+//! A link's pair precedes its progress, and a deletion removes the progress first.
 
-use super::last_report::Hearing;
+use super::last_report::LastReport;
 use crate::definitions::Link;
 use crate::requests::json;
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use model::NamespaceId;
 use std::collections::BTreeMap;
 
@@ -34,10 +34,10 @@ pub(super) struct Key {
 pub(super) struct Entry {
     pub link: Link,
     pub progress: BTreeMap<String, String>,
-    /// The price of `progress`.
+    /// The memory charge of `progress`.
     pub progress_bytes: u64,
-    pub hearing: Hearing,
-    /// The price of `link`.
+    pub last_report: LastReport,
+    /// The memory charge of `link`.
     bytes: u64,
 }
 
@@ -69,26 +69,26 @@ impl Key {
         Some((Key { namespace: NamespaceId(u64::from_be_bytes(*namespace)), name: name.to_owned() }, progress))
     }
 
-    pub fn put(&self, link: &Link) -> Note {
-        Note { key: self.encode(None), value: Some(json(link)) }
+    pub fn put(&self, link: &Link) -> KvPair {
+        KvPair { key: self.encode(None), value: Some(json(link)) }
     }
 
-    pub fn put_progress(&self, key: &str, value: Option<&str>) -> Note {
-        Note { key: self.encode(Some(key)), value: value.map(|value| Bytes::copy_from_slice(value.as_bytes())) }
+    pub fn put_progress(&self, key: &str, value: Option<&str>) -> KvPair {
+        KvPair { key: self.encode(Some(key)), value: value.map(|value| Bytes::copy_from_slice(value.as_bytes())) }
     }
 
-    pub fn remove(&self, entry: &Entry) -> Vec<Note> {
+    pub fn remove(&self, entry: &Entry) -> Vec<KvPair> {
         let progress = entry.progress.keys().map(|key| self.put_progress(key, None));
-        progress.chain([Note { key: self.encode(None), value: None }]).collect()
+        progress.chain([KvPair { key: self.encode(None), value: None }]).collect()
     }
 }
 
-/// The memory of a note. A link pays for its reports in advance, so no report lacks room.
-pub(super) fn price(key: &[u8], value: &[u8]) -> u64 {
+/// The memory of a key-value pair. A link pays for its reports in advance, so no report lacks room.
+pub(super) fn memory_bytes(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64 + if key.first() == Some(&LINK) { LINK_BYTES } else { PROGRESS_BYTES }
 }
 
-/// False for a note of a newer version.
+/// False for a key-value pair of a newer version.
 pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
     match Key::decode(key) {
         Some((_, None)) => value.is_none_or(|value| serde_json::from_slice::<Link>(value).is_ok()),
@@ -103,26 +103,26 @@ impl Store {
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    pub fn apply(&mut self, note: &Note) {
-        let Some((key, progress)) = Key::decode(&note.key) else { return };
+    pub fn apply(&mut self, pair: &KvPair) {
+        let Some((key, progress)) = Key::decode(&pair.key) else { return };
         let mut entry = self.entries.remove(&key);
         self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes + entry.progress_bytes);
-        match (progress, &note.value) {
+        match (progress, &pair.value) {
             (None, None) => entry = None,
             (None, Some(value)) => {
                 if let Ok(link) = serde_json::from_slice(value) {
-                    let bytes = price(&note.key, value);
-                    let (progress, progress_bytes, hearing) =
-                        entry.map(|it| (it.progress, it.progress_bytes, it.hearing)).unwrap_or_default();
-                    entry = Some(Entry { link, progress, progress_bytes, hearing, bytes });
+                    let bytes = memory_bytes(&pair.key, value);
+                    let (progress, progress_bytes, last_report) =
+                        entry.map(|it| (it.progress, it.progress_bytes, it.last_report)).unwrap_or_default();
+                    entry = Some(Entry { link, progress, progress_bytes, last_report, bytes });
                 }
             }
             (Some(name), value) => {
                 if let Some(entry) = &mut entry {
                     let before = entry.progress.remove(name);
-                    entry.progress_bytes -= before.map_or(0, |before| price(&note.key, before.as_bytes()));
+                    entry.progress_bytes -= before.map_or(0, |before| memory_bytes(&pair.key, before.as_bytes()));
                     if let Some(text) = value.as_deref().and_then(|value| str::from_utf8(value).ok()) {
-                        entry.progress_bytes += price(&note.key, text.as_bytes());
+                        entry.progress_bytes += memory_bytes(&pair.key, text.as_bytes());
                         entry.progress.insert(name.to_owned(), text.to_owned());
                     }
                 }
@@ -134,15 +134,15 @@ impl Store {
         }
     }
 
-    /// Link notes sort before progress notes, so the order of keys is also an order that `apply` accepts.
-    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+    /// Link key-value pairs sort before progress pairs, so the order of keys is also an order that `apply` accepts.
+    pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         for (key, entry) in &self.entries {
             emit(key.put(&entry.link));
             entry.progress.iter().for_each(|(name, text)| emit(key.put_progress(name, Some(text))));
         }
     }
 
-    pub fn note(&self, key: &[u8]) -> Option<Bytes> {
+    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
         let (key, progress) = Key::decode(key)?;
         let entry = self.entries.get(&key)?;
         match progress {

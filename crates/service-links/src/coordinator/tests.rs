@@ -1,43 +1,43 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The coordinator alone, with its notes applied as a shard would apply them.
+//! The coordinator alone, with its key-value pairs applied as a shard would apply them.
 
 use super::*;
 use crate::definitions::{Copying, Direction, Import, Mirroring, NamePair, Remote};
 use crate::report::{Counts, Report, State};
 use kernel::auth::Principal;
 use kernel::{Command, Reply};
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 
 #[derive(Default)]
-struct Cell {
+struct HomeShard {
     links: Links,
     now_s: u64,
 }
 
-impl Cell {
-    fn ask(&mut self, user: Option<&str>, holder: u64, request: Request) -> Result<Answer, Refusal> {
+impl HomeShard {
+    fn ask(&mut self, user: Option<&str>, connection: u64, request: Request) -> Result<Answer, Refusal> {
         let principal = user.map_or(Principal::System, |user| Principal::with_rules(user, []));
-        let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) };
+        let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) };
         let Command::Coordinator { input, .. } = request.command() else { unreachable!() };
         let now = Now { mono_us: self.now_s * 1_000_000, wall_ms: self.now_s * 1000 };
-        let mut decision = self.links.handle(now, &ctx, Ticket(0), &input);
-        assert!(decision.notes.is_empty() || !self.links.only_reads(&input));
-        decision.notes.iter().for_each(|note| self.links.apply(note));
+        let mut decision = self.links.handle(now, &ctx, RequestId(0), &input);
+        assert!(decision.pairs.is_empty() || !self.links.only_reads(&input));
+        decision.pairs.iter().for_each(|pair| self.links.apply(pair));
         Answer::of(Reply::Coordinated(Ok(decision.replies.remove(0).2)))
     }
 
-    fn shown(&mut self, user: Option<&str>, holder: u64, request: Request) -> Shown {
-        match self.ask(user, holder, request) {
+    fn shown(&mut self, user: Option<&str>, connection: u64, request: Request) -> Shown {
+        match self.ask(user, connection, request) {
             Ok(Answer::Link(shown)) => *shown,
             other => panic!("{other:?}"),
         }
     }
 
-    fn with_import() -> Cell {
-        let mut cell = Cell::default();
+    fn with_import() -> HomeShard {
+        let mut home_shard = HomeShard::default();
         let definition = definition(Kind::Kafka(Import { topics: vec!["*".into()], groups: Vec::new() }));
-        cell.shown(None, 1, Request::Create { id: 7, definition, is_paused: false });
-        cell
+        home_shard.shown(None, 1, Request::Create { id: 7, definition, is_paused: false });
+        home_shard
     }
 }
 
@@ -50,74 +50,78 @@ fn run(change: Change) -> Request {
     Request::Run { name: "dr".into(), id: 7, change }
 }
 
-fn steer(verb: Verb) -> Request {
-    Request::Steer { name: "dr".into(), verb }
+fn control(verb: Verb) -> Request {
+    Request::Control { name: "dr".into(), verb }
 }
 
 #[test]
 fn a_link_and_its_progress_survive_a_checkpoint_and_leave_nothing_behind() {
-    let mut cell = Cell::with_import();
-    cell.shown(Some("ann"), 1, run(Change::Note(vec![("a".into(), Some("1".into())), ("b".into(), None)])));
-    let mut again = Cell::default();
-    cell.links.snapshot(&mut |note| {
-        assert!(cell.links.knows(&note.key, note.value.as_deref()));
-        assert_eq!(cell.links.note(&note.key), note.value);
-        again.links.apply(&note);
+    let mut home_shard = HomeShard::with_import();
+    home_shard.shown(
+        Some("ann"),
+        1,
+        run(Change::SaveProgress(vec![("a".into(), Some("1".into())), ("b".into(), None)])),
+    );
+    let mut again = HomeShard::default();
+    home_shard.links.snapshot(&mut |pair| {
+        assert!(home_shard.links.knows(&pair.key, pair.value.as_deref()));
+        assert_eq!(home_shard.links.pair(&pair.key), pair.value);
+        again.links.apply(&pair);
     });
-    assert_eq!(again.links.held_bytes(), cell.links.held_bytes());
+    assert_eq!(again.links.held_bytes(), home_shard.links.held_bytes());
     assert_eq!(
         again.ask(Some("ann"), 1, run(Change::Progress)),
         Ok(Answer::Progress([("a".into(), "1".into())].into()))
     );
-    assert_eq!(again.ask(None, 1, steer(Verb::Delete)), Ok(Answer::Done));
+    assert_eq!(again.ask(None, 1, control(Verb::Delete)), Ok(Answer::Done));
     assert_eq!(again.links.held_bytes(), 0);
 }
 
 #[test]
-fn only_administrators_steer_and_only_the_links_user_runs() {
-    let mut cell = Cell::with_import();
-    for (user, request) in [("ann", steer(Verb::Pause)), ("ann", Request::List), ("bob", run(Change::Progress))] {
-        assert_eq!(cell.ask(Some(user), 1, request), Err(Refusal::Denied));
+fn only_administrators_control_and_only_the_links_user_runs() {
+    let mut home_shard = HomeShard::with_import();
+    for (user, request) in [("ann", control(Verb::Pause)), ("ann", Request::List), ("bob", run(Change::Progress))] {
+        assert_eq!(home_shard.ask(Some(user), 1, request), Err(Refusal::Denied));
     }
     let definition = definition(Kind::Mirror(Mirroring { direction: Direction::In }));
-    assert_eq!(cell.ask(Some("ann"), 1, Request::Accept { id: 1, definition }), Err(Refusal::Denied));
+    assert_eq!(home_shard.ask(Some("ann"), 1, Request::Accept { id: 1, definition }), Err(Refusal::Denied));
 }
 
 #[test]
 fn a_twin_never_replaces_another_link() {
-    let mut cell = Cell::with_import();
+    let mut home_shard = HomeShard::with_import();
     let topics = vec![NamePair { local: "*".into(), remote: "*".into() }];
     let definition = definition(Kind::Copy(Copying { direction: Direction::In, topics, hops_max: 1 }));
     let accept = Request::Accept { id: 7, definition };
-    let twin = cell.shown(Some("edge"), 1, accept.clone()).link;
+    let twin = home_shard.shown(Some("edge"), 1, accept.clone()).link;
     assert_eq!((&*twin.definition.name, twin.needs_runner()), ("dr-00000007", false));
-    assert_eq!(cell.shown(Some("edge"), 2, accept.clone()).link, twin);
-    assert_eq!(cell.ask(Some("thief"), 3, accept), Err(Refusal::Exists));
+    assert_eq!(home_shard.shown(Some("edge"), 2, accept.clone()).link, twin);
+    assert_eq!(home_shard.ask(Some("thief"), 3, accept), Err(Refusal::Exists));
 }
 
 #[test]
 fn one_user_cannot_take_every_place_for_twins() {
-    let mut cell = Cell::default();
+    let mut home_shard = HomeShard::default();
     let topics = vec![NamePair { local: "*".into(), remote: "*".into() }];
     let definition = definition(Kind::Copy(Copying { direction: Direction::In, topics, hops_max: 1 }));
     for id in 1..=TWINS_MAX as u64 * 8 / 10 {
         let key = Key { namespace: NamespaceId::DEFAULT, name: id.to_string() };
         let twin = Definition { name: key.name.clone(), remote: None, ..*definition.clone() };
-        cell.links.apply(&key.put(&new_link(Now::default(), id, twin)));
+        home_shard.links.apply(&key.put(&new_link(Now::default(), id, twin)));
     }
     let accept = |id| Request::Accept { id, definition: definition.clone() };
-    assert!(matches!(cell.ask(Some("ann"), 1, accept(0)), Err(Refusal::Full(_))));
-    assert!(cell.ask(Some("ann"), 1, accept(1)).is_ok() && cell.ask(Some("bob"), 2, accept(0)).is_ok());
+    assert!(matches!(home_shard.ask(Some("ann"), 1, accept(0)), Err(Refusal::Full(_))));
+    assert!(home_shard.ask(Some("ann"), 1, accept(1)).is_ok() && home_shard.ask(Some("bob"), 2, accept(0)).is_ok());
 }
 
 #[test]
 fn only_one_mirror_joins_two_sites() {
-    let mut cell = Cell::default();
+    let mut home_shard = HomeShard::default();
     let mut meet = |name: &str, site: &str| {
         let kind = Kind::Mirror(Mirroring { direction: Direction::Out });
         let definition = Box::new(Definition { name: name.into(), ..*definition(kind) });
-        cell.shown(None, 1, Request::Create { id: 7, definition, is_paused: false });
-        cell.ask(None, 1, Request::Run { name: name.into(), id: 7, change: Change::Meet(site.into()) }).map(drop)
+        home_shard.shown(None, 1, Request::Create { id: 7, definition, is_paused: false });
+        home_shard.ask(None, 1, Request::Run { name: name.into(), id: 7, change: Change::Meet(site.into()) }).map(drop)
     };
     assert_eq!([meet("east", "b"), meet("west", "c")], [Ok(()), Ok(())]);
     assert!(matches!(meet("again", "b"), Err(Refusal::Conflict(why)) if why.contains("east")));
@@ -125,29 +129,29 @@ fn only_one_mirror_joins_two_sites() {
 
 #[test]
 fn counts_add_up_over_sessions_and_the_lag_of_a_broken_link_grows() {
-    let mut cell = Cell::with_import();
+    let mut home_shard = HomeShard::with_import();
     let counts = |records_in| Counts { records_in, ..Counts::default() };
     let running =
         |count| Report { state: State::Running, lag_ms: Some(500), counts: counts(count), ..Report::default() };
     let reports =
         [(1, running(5)), (1, running(8)), (2, running(1)), (3, Report::broken("down")), (3, Report::default())];
-    for (holder, report) in reports {
-        cell.shown(Some("ann"), holder, run(Change::Report(Box::new(report))));
+    for (connection, report) in reports {
+        home_shard.shown(Some("ann"), connection, run(Change::Report(Box::new(report))));
     }
-    cell.now_s = 60;
-    let status = cell.shown(None, 1, Request::Get { name: "dr".into() }).status;
+    home_shard.now_s = 60;
+    let status = home_shard.shown(None, 1, Request::Get { name: "dr".into() }).status;
     assert_eq!((status.report.state, status.state_ms), (State::Broken, 60_000));
     assert_eq!((status.report.lag_ms, status.report.counts), (Some(60_500), counts(9)));
 }
 
 #[test]
 fn a_cut_over_finishes_an_import() {
-    let mut cell = Cell::with_import();
-    let switch = steer(Verb::Order(Some(Order::Switch { term: 1, until_ms: 0 })));
-    assert!(matches!(cell.ask(None, 1, switch), Err(Refusal::Conflict(_))));
-    cell.shown(None, 1, steer(Verb::Order(Some(Order::CutOver))));
-    assert!(!cell.shown(Some("ann"), 1, run(Change::EndOrder(Order::Promote))).link.is_finished);
-    assert!(cell.shown(Some("ann"), 1, run(Change::EndOrder(Order::CutOver))).link.is_finished);
-    let again = cell.shown(None, 1, steer(Verb::Order(Some(Order::CutOver)))).link;
+    let mut home_shard = HomeShard::with_import();
+    let switch = control(Verb::Order(Some(Order::Switch { term: 1, until_ms: 0 })));
+    assert!(matches!(home_shard.ask(None, 1, switch), Err(Refusal::Conflict(_))));
+    home_shard.shown(None, 1, control(Verb::Order(Some(Order::CutOver))));
+    assert!(!home_shard.shown(Some("ann"), 1, run(Change::EndOrder(Order::Promote))).link.is_finished);
+    assert!(home_shard.shown(Some("ann"), 1, run(Change::EndOrder(Order::CutOver))).link.is_finished);
+    let again = home_shard.shown(None, 1, control(Verb::Order(Some(Order::CutOver)))).link;
     assert!(again.order.is_none() && again.needs_runner(), "late records still need a runner");
 }

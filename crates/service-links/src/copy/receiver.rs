@@ -10,8 +10,8 @@ use super::CARRIED_SETTINGS;
 use crate::definitions::Copying;
 use crate::end::bundle;
 use crate::end::exchange::Load;
-use crate::end::link_task::{Halt, Line, Sites};
-use crate::wire::{Address, Call, Offer, Prepared, Response, Stall, Stretch};
+use crate::end::link_task::{Halt, LinkTask, Sites};
+use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response, Stall};
 use bytes::Bytes;
 use contract::tasks::Asked;
 use kernel::api::command::{AlterTopic, DeclareTopic, TopicSettings};
@@ -55,7 +55,7 @@ enum Converted {
 }
 
 struct Receiver {
-    line: Line,
+    link: LinkTask,
     copying: Copying,
     sender: SiteTag,
     /// The target's name for each source topic.
@@ -72,12 +72,12 @@ struct Wave {
 }
 
 /// Answers calls for as long as the connection lasts.
-pub(crate) async fn receive(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
-    let mut charge = line.memory.charge();
+pub(crate) async fn receive(link: LinkTask, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    let mut charge = link.memory.charge();
     let mut receiver =
-        Receiver { line: line.clone(), copying, sender: SiteTag::of(&sites.other.id.0), targets: BTreeMap::new() };
+        Receiver { link: link.clone(), copying, sender: SiteTag::of(&sites.other.id.0), targets: BTreeMap::new() };
     loop {
-        match line.until(|common| common.exchange.take_call()).await {
+        match link.until(|common| common.exchange.take_call()).await {
             _ if !receiver.copying.direction.receives() => {
                 return Err(Halt::fault("the other site sends records against the link's direction"));
             }
@@ -85,10 +85,10 @@ pub(crate) async fn receive(line: Line, sites: Sites, copying: Copying) -> Resul
                 let bytes = (receiver.targets.len() + offers.len()) * SOURCE_BYTES;
                 charge.try_resize(bytes).map_err(|_| Halt::no_memory())?;
                 let rows = receiver.prepare(offers).await?;
-                line.common.lock().exchange.answer(Response::Prepared(rows));
+                link.common.lock().exchange.answer(Response::Prepared(rows));
             }
             first => {
-                let later: Vec<Call> = std::iter::from_fn(|| line.common.lock().exchange.take_records()).collect();
+                let later: Vec<Call> = std::iter::from_fn(|| link.common.lock().exchange.take_records()).collect();
                 receiver.copy([first].into_iter().chain(later).collect()).await?;
             }
         }
@@ -133,7 +133,7 @@ impl Receiver {
         }
         let mut positions = vec![Offset(0); offer.partition_count as usize];
         for (shard, sources) in by_shard {
-            let reply = self.line.ask(shard, copies::Request::Positions(sources.clone()).command()).await;
+            let reply = self.link.ask(shard, copies::Request::Positions(sources.clone()).command()).await;
             let copies::Answer::Positions(found) = answer(reply).map_err(|why| why.unwrap_or_else(unavailable))? else {
                 return Err(unavailable());
             };
@@ -144,9 +144,9 @@ impl Receiver {
 
     /// Finds the offer's target, after creating it or adding partitions if need be.
     async fn target(&self, offer: &Offer) -> Result<Arc<Topic>, String> {
-        let line = &self.line;
+        let link = &self.link;
         let Offer { target: name, partition_count, .. } = offer;
-        let find = || line.catalog().by_name(&line.ctx(), name).cloned();
+        let find = || link.catalog().by_name(&link.ctx(), name).cloned();
         let is_wide = |topic: &Arc<Topic>| topic.partitions.len() >= *partition_count as usize;
         let command = match find() {
             Some(topic) if is_wide(&topic) => return Ok(topic),
@@ -159,14 +159,14 @@ impl Receiver {
                 validate_only: false,
             }),
             None => Command::DeclareTopic(DeclareTopic {
-                topic: TopicId::from_random(line.task.random()),
+                topic: TopicId::from_random(link.task.random()),
                 name: name.clone(),
                 partition_count: *partition_count,
                 settings: settings(offer),
                 validate_only: false,
             }),
         };
-        let refusal = match line.ask(line.cell(), command).await {
+        let refusal = match link.ask(link.home_shard(), command).await {
             Reply::Declared(Ok(_) | Err(DeclareError::Exists)) | Reply::Altered(Ok(_) | Err(AlterError::Changed)) => {
                 None
             }
@@ -183,7 +183,7 @@ impl Receiver {
         for _ in 0..if refusal.is_none() { LOOKS_MAX } else { 0 } {
             match find().filter(is_wide) {
                 Some(topic) => return Ok(topic),
-                None => line.pause(LOOK_PAUSE_MS).await,
+                None => link.pause(LOOK_PAUSE_MS).await,
             }
         }
         let why = refusal.unwrap_or_else(|| "another topic or a queue has taken the name".to_owned());
@@ -195,26 +195,26 @@ impl Receiver {
         let mut wave = Wave::default();
         let call_count = calls.len();
         for call in calls {
-            let Call::Copy(stretches) = call else { return Err(Halt::unfitting()) };
-            for stretch in stretches {
-                self.append(stretch, &mut wave).await?;
+            let Call::Copy(ranges) = call else { return Err(Halt::unfitting()) };
+            for range in ranges {
+                self.append(range, &mut wave).await?;
             }
         }
-        while wave.settle_oldest(&self.line).await {}
+        while wave.settle_oldest(&self.link).await {}
         // The first answer has all refusals, so that no answer before it confirms a refused record.
         let mut stalls: Vec<Stall> = wave.stalls.into_iter().map(|(address, why)| Stall { address, why }).collect();
-        let mut common = self.line.common.lock();
+        let mut common = self.link.common.lock();
         (0..call_count).for_each(|_| common.exchange.answer(Response::Copied(std::mem::take(&mut stalls))));
         Ok(())
     }
 
     async fn append(
         &self,
-        Stretch { address, mut from, next, start, pieces }: Stretch,
+        BatchRange { address, mut from, next, start, chunks }: BatchRange,
         wave: &mut Wave,
     ) -> Result<(), Halt> {
         let name = self.targets.get(&address.topic).ok_or_else(Halt::unfitting)?;
-        let topic = self.line.catalog().by_name(&self.line.ctx(), name).cloned();
+        let topic = self.link.catalog().by_name(&self.link.ctx(), name).cloned();
         let placement = topic.as_ref().and_then(|it| it.partitions.get(address.index as usize)).copied();
         let (Some(topic), Some(Placement { partition, shard, .. })) = (topic, placement) else {
             // The sender offers the topic again, and learns the reason then.
@@ -222,7 +222,7 @@ impl Receiver {
             return Ok(());
         };
         let source = Source { topic: address.topic, index: address.index };
-        let mut batches = bundle::batches(&pieces).peekable();
+        let mut batches = bundle::batches(&chunks).peekable();
         let mut singles = Vec::new().into_iter();
         while from < next && !wave.stalls.contains_key(&address) {
             let (batch, to) = if let Some((single, to)) = singles.next() {
@@ -259,10 +259,10 @@ impl Receiver {
                 bytes: batch.bytes().len() as u64,
             });
             let append = Append { partition, source, from: std::mem::replace(&mut from, to), to, batch };
-            wave.open.push_back((address, load, self.line.ask(shard, copies::Request::Append(append).command())));
+            wave.open.push_back((address, load, self.link.ask(shard, copies::Request::Append(append).command())));
             wave.open_bytes += load.bytes;
             while wave.open.len() >= OPEN_APPENDS_MAX || wave.open_bytes >= OPEN_BYTES_MAX {
-                wave.settle_oldest(&self.line).await;
+                wave.settle_oldest(&self.link).await;
             }
         }
         Ok(())
@@ -284,9 +284,9 @@ impl Receiver {
             is_rebuilt || (may_be_packed && stored.len() > bytes_max) || target.settings.compaction.is_some();
         if is_inflated && header.compression() != Some(Compression::None) {
             // Only a decompression tells the size: 60 bytes can stand for 1 MiB.
-            self.line.memory.spend(batch::inflate(stored, header).map_or(INFLATED_BYTES_MAX, |inner| inner.len()));
-            if self.line.memory.is_spent() {
-                self.line.pause(1).await;
+            self.link.memory.spend(batch::inflate(stored, header).map_or(INFLATED_BYTES_MAX, |inner| inner.len()));
+            if self.link.memory.is_spent() {
+                self.link.pause(1).await;
             }
         }
         let whole = copies::prepare(stored, first, self.sender)?;
@@ -318,11 +318,11 @@ fn unpacked((header, stored): (&Header, &Bytes), first: Offset, whole: &Header) 
 
 impl Wave {
     /// Waits for the oldest open append. Returns false if none is open.
-    async fn settle_oldest(&mut self, line: &Line) -> bool {
+    async fn settle_oldest(&mut self, link: &LinkTask) -> bool {
         let Some((address, load, asked)) = self.open.pop_front() else { return false };
         self.open_bytes -= load.bytes;
         match answer(asked.await) {
-            Ok(_) => line.common.lock().exchange.count_in(load),
+            Ok(_) => link.common.lock().exchange.count_in(load),
             Err(why) => {
                 let known = self.stalls.entry(address).or_default();
                 *known = known.take().or(why);

@@ -11,8 +11,8 @@ use super::CARRIED_SETTINGS;
 use crate::definitions::Copying;
 use crate::end::bundle::{self, Bundle, READS_MAX};
 use crate::end::harmless;
-use crate::end::link_task::{Backlog, Halt, Line, Sites};
-use crate::wire::{Address, Call, Offer, Prepared, Response, Stretch};
+use crate::end::link_task::{Backlog, Halt, LinkTask, Sites};
+use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response};
 use bytes::Bytes;
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
@@ -27,7 +27,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 /// The time between two looks at the catalog, at the stalled partitions and at the lag.
-const UPKEEP_MS: u64 = 250;
+const MAINTENANCE_MS: u64 = 250;
 /// The pause of a partition whose cause needs an operator.
 const RETRY_MS: u64 = 3_000;
 /// A lane in its map, with its turn.
@@ -36,19 +36,19 @@ const LANE_BYTES: usize = 256;
 const OFFERED_MAX: usize = 4096;
 
 struct Sender {
-    line: Line,
+    link: LinkTask,
     copying: Copying,
     receiver: SiteTag,
     /// The catalog and the rights under which the topics were chosen.
     chosen_under: Option<(Edition, Arc<Ctx>)>,
     topics: BTreeMap<TopicId, (Arc<Topic>, Arc<str>)>,
-    lanes: BTreeMap<PartitionId, Lane>,
+    lanes: BTreeMap<PartitionId, CopiedPartition>,
     /// The lanes in the state `Due`. An entry whose lane has another state is skipped.
     turns: VecDeque<PartitionId>,
 }
 
 /// One source partition.
-struct Lane {
+struct CopiedPartition {
     address: Address,
     shard: ShardId,
     /// The target's position once every call has arrived.
@@ -63,7 +63,7 @@ struct Lane {
     /// The monotonic time at which the lane last had nothing to send. `None` before that has happened.
     level_us: Option<u64>,
     /// The reason for a stall, with the target's position once known. The reason ends when the position moves.
-    trouble: Option<(String, Option<Offset>)>,
+    problem: Option<(String, Option<Offset>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,27 +76,27 @@ enum LaneState {
 }
 
 /// Sends for as long as the connection lasts.
-pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
-    line.until_open().await;
+pub(crate) async fn send(link: LinkTask, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    link.until_open().await;
     let (topics, lanes, turns) = Default::default();
     let receiver = SiteTag::of(&sites.other.id.0);
-    let mut sender = Sender { line: line.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
+    let mut sender = Sender { link: link.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
     let mut bundle = Bundle::new(Call::Copy);
-    let mut upkeep_us = 0;
-    let mut charge = line.memory.charge();
+    let mut maintenance_us = 0;
+    let mut charge = link.memory.charge();
     loop {
-        sender.note_events();
-        if line.now().mono_us >= upkeep_us {
-            bundle.flush(&line).await?;
+        sender.track_events();
+        if link.now().mono_us >= maintenance_us {
+            bundle.flush(&link).await?;
             sender.choose_topics();
             charge.try_resize(sender.lanes.len() * LANE_BYTES).map_err(|_| Halt::no_memory())?;
             sender.prepare().await?;
             sender.measure();
-            upkeep_us = line.now().mono_us_after_ms(UPKEEP_MS);
+            maintenance_us = link.now().mono_us_after_ms(MAINTENANCE_MS);
         }
         if sender.turns.is_empty() {
-            bundle.flush(&line).await?;
-            line.until_or(upkeep_us, |common| !common.woken.is_empty()).await;
+            bundle.flush(&link).await?;
+            link.until_or(maintenance_us, |common| !common.woken.is_empty()).await;
         } else {
             sender.send_wave(&mut bundle).await?;
         }
@@ -105,9 +105,9 @@ pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<I
 
 impl Sender {
     /// Takes the wakes of this site's shards, and the refusals of the other site.
-    fn note_events(&mut self) {
-        let now = self.line.now();
-        let mut common = self.line.common.lock();
+    fn track_events(&mut self) {
+        let now = self.link.now();
+        let mut common = self.link.common.lock();
         let woken = std::mem::take(&mut common.woken);
         let stalls = std::mem::take(&mut common.exchange.stalls);
         drop(common);
@@ -117,7 +117,7 @@ impl Sender {
                 self.turns.push_back(id);
             }
         }
-        let confirmed_us = self.line.common.lock().exchange.level_us;
+        let confirmed_us = self.link.common.lock().exchange.level_us;
         for (Address { topic, index }, why) in stalls {
             let id = self.topics.get(&topic).and_then(|(topic, _)| topic.partitions.get(index as usize));
             if let Some(lane) = id.and_then(|placement| self.lanes.get_mut(&placement.partition)) {
@@ -129,8 +129,8 @@ impl Sender {
     }
 
     fn choose_topics(&mut self) {
-        let catalog = self.line.catalog();
-        let ctx = self.line.ctx();
+        let catalog = self.link.catalog();
+        let ctx = self.link.ctx();
         let is_same =
             |(edition, before): &(Edition, Arc<Ctx>)| edition == catalog.edition() && Arc::ptr_eq(before, &ctx);
         if self.chosen_under.as_ref().is_some_and(is_same) {
@@ -141,10 +141,10 @@ impl Sender {
             |topic: &Arc<Topic>| Some((topic.id, (topic.clone(), self.copying.remote_name(&topic.name)?.into())));
         self.topics = catalog.topics(&ctx).filter_map(chosen).collect();
         let mut before = std::mem::take(&mut self.lanes);
-        let now_us = self.line.now().mono_us;
+        let now_us = self.link.now().mono_us;
         for (topic, _) in self.topics.values() {
             for (index, placement) in (0..).zip(topic.partitions.iter()) {
-                let lane = before.remove(&placement.partition).unwrap_or(Lane {
+                let lane = before.remove(&placement.partition).unwrap_or(CopiedPartition {
                     address: Address { topic: topic.id, index },
                     shard: placement.shard,
                     next: Offset(0),
@@ -153,22 +153,22 @@ impl Sender {
                     missed_to: None,
                     state: LaneState::Stalled(0),
                     level_us: (!is_first).then_some(now_us),
-                    trouble: None,
+                    problem: None,
                 });
                 self.lanes.insert(placement.partition, lane);
             }
         }
         // Refusals may still arrive for the lanes that have just gone.
-        let mut common = self.line.common.lock();
+        let mut common = self.link.common.lock();
         common.lane_count_max = common.lane_count_max.max(self.lanes.len() + before.len());
         drop(common);
         let advice = "no topic here matches the link; check its patterns, and its user's right to read";
-        self.line.warn("no topic", self.topics.is_empty().then(|| advice.to_owned()));
+        self.link.warn("no topic", self.topics.is_empty().then(|| advice.to_owned()));
     }
 
     /// Asks for the positions of the stalled lanes whose time has come.
     async fn prepare(&mut self) -> Result<(), Halt> {
-        let now_us = self.line.now().mono_us;
+        let now_us = self.link.now().mono_us;
         let mut due: Vec<TopicId> =
             self.lanes.values().filter(|lane| lane.may_retry(now_us)).map(|lane| lane.address.topic).collect();
         due.sort_unstable();
@@ -183,12 +183,12 @@ impl Sender {
                 offers.push(offer(topic, target));
             }
             let ids: Vec<TopicId> = offers.iter().map(|offer| offer.source).collect();
-            let rows = match self.line.call(Call::Prepare(offers)).await? {
+            let rows = match self.link.call(Call::Prepare(offers)).await? {
                 Response::Prepared(rows) if rows.len() == ids.len() => rows,
                 _ => return Err(Halt::unfitting()),
             };
             // Every earlier call has its answer now, so no refusal of the old positions can follow.
-            self.note_events();
+            self.track_events();
             for (id, row) in ids.into_iter().zip(rows) {
                 self.place(id, row, now_us)?;
             }
@@ -203,10 +203,10 @@ impl Sender {
                 continue;
             };
             match &row {
-                Prepared::Refused(why) => lane.stall(self.line.now().mono_us, Some(harmless(why.clone()))),
+                Prepared::Refused(why) => lane.stall(self.link.now().mono_us, Some(harmless(why.clone()))),
                 Prepared::Positions(positions) => {
                     (lane.next, lane.state) = (*positions.get(index).ok_or_else(Halt::unfitting)?, LaneState::Due);
-                    lane.note_position();
+                    lane.track_position();
                     self.turns.push_back(placement.partition);
                 }
             }
@@ -219,32 +219,32 @@ impl Sender {
         let mut wave: Vec<PartitionId> = self.turns.drain(..READS_MAX.min(self.turns.len())).collect();
         wave.sort_unstable();
         wave.dedup();
-        let began_us = self.line.now().mono_us;
+        let began_us = self.link.now().mono_us;
         let mut reads = Vec::new();
         for &partition in &wave {
             if let Some(lane) = self.lanes.get(&partition).filter(|lane| lane.state == LaneState::Due) {
-                let bytes_max = if lane.trouble.is_some() { 1 } else { bundle::read_bytes_max(wave.len()) };
+                let bytes_max = if lane.problem.is_some() { 1 } else { bundle::read_bytes_max(wave.len()) };
                 let from = lane.next.max(lane.start);
                 let isolation = Isolation::Committed;
                 let watch = Some(partition.0);
                 let read = Read { partition, from, bytes_max, isolation, leader_epoch: None, watch };
-                reads.push((partition, self.line.ask(lane.shard, Command::Read(read))));
+                reads.push((partition, self.link.ask(lane.shard, Command::Read(read))));
             }
         }
         for (id, read) in reads {
             let Reply::Read(read) = read.await else { return Err(Halt::unfitting()) };
-            if let Some(stretch) = self.take_read(id, read, began_us) {
-                bundle.add(&self.line, stretch).await?;
+            if let Some(range) = self.take_read(id, read, began_us) {
+                bundle.add(&self.link, range).await?;
             }
         }
         Ok(())
     }
 
-    fn take_read(&mut self, id: PartitionId, read: Result<ReadReply, ReadError>, began_us: u64) -> Option<Stretch> {
+    fn take_read(&mut self, id: PartitionId, read: Result<ReadReply, ReadError>, began_us: u64) -> Option<BatchRange> {
         let lane = self.lanes.get_mut(&id)?;
-        let now_us = self.line.now().mono_us;
+        let now_us = self.link.now().mono_us;
         let name = &self.topics.get(&lane.address.topic)?.0.name;
-        let ReadReply { pieces, next, start, stable, .. } = match read {
+        let ReadReply { chunks, next, start, stable, .. } = match read {
             Ok(read) => read,
             Err(ReadError::OutOfRange { start, .. }) if start > lane.next.max(lane.start) => {
                 lane.start = start;
@@ -254,7 +254,7 @@ impl Sender {
             Err(error) => {
                 let why = bundle::unreadable(name, lane.address, &error);
                 if let ReadError::OutOfRange { .. } = error {
-                    self.line.warn("a shortened source", Some(why.clone()));
+                    self.link.warn("a shortened source", Some(why.clone()));
                 }
                 lane.stall(now_us, Some(why));
                 return None;
@@ -265,50 +265,50 @@ impl Sender {
         let counted_to = lane.missed_to.unwrap_or(if from == Offset(0) { lane.start } else { from }).max(from);
         if counted_to < lane.start {
             let missed_count =
-                self.line.catalog().offsets_between(self.line.ctx().namespace, id, counted_to, lane.start);
-            self.line.miss(name, lane.address.index, missed_count);
+                self.link.catalog().offsets_between(self.link.ctx().namespace, id, counted_to, lane.start);
+            self.link.miss(name, lane.address.index, missed_count);
         }
         lane.missed_to = Some(lane.start);
         lane.end = stable;
-        if lane.trouble.is_some() && next > from {
+        if lane.problem.is_some() && next > from {
             // The next position tells whether the target has taken this one batch. Until then the batch counts as lag.
             (lane.state, lane.next) = (LaneState::Stalled(0), from);
         } else if next >= stable {
-            (lane.state, lane.level_us, lane.trouble) = (LaneState::Level, Some(began_us), None);
+            (lane.state, lane.level_us, lane.problem) = (LaneState::Level, Some(began_us), None);
         } else {
             self.turns.push_back(id);
         }
-        let pieces = forwarded(pieces, self.receiver, self.copying.hops_max);
-        (next > from).then_some(Stretch { address: lane.address, from, next, start, pieces })
+        let chunks = forwarded(chunks, self.receiver, self.copying.hops_max);
+        (next > from).then_some(BatchRange { address: lane.address, from, next, start, chunks })
     }
 
     /// Publishes the backlog and the troubles, and notes the time for which everything has left.
     fn measure(&self) {
-        let catalog = self.line.catalog();
-        let namespace = self.line.ctx().namespace;
-        let now_us = self.line.now().mono_us;
-        let name = |lane: &Lane| self.topics.get(&lane.address.topic).map_or("", |(topic, _)| &*topic.name);
+        let catalog = self.link.catalog();
+        let namespace = self.link.ctx().namespace;
+        let now_us = self.link.now().mono_us;
+        let name = |lane: &CopiedPartition| self.topics.get(&lane.address.topic).map_or("", |(topic, _)| &*topic.name);
         let behind = || self.lanes.iter().filter(|(_, lane)| lane.state != LaneState::Level);
         let lags = behind().map(|(id, lane)| {
             (name(lane), catalog.offsets_between(namespace, *id, lane.next.max(lane.start), lane.end))
         });
         let backlog = Backlog { part_count: self.topics.len() as u64, ..Backlog::of(lags) };
         let level_us = behind().map(|(_, lane)| lane.level_us).fold(Some(now_us), Option::min);
-        let mut troubled = behind().filter_map(|(_, lane)| Some((lane, &lane.trouble.as_ref()?.0)));
+        let mut troubled = behind().filter_map(|(_, lane)| Some((lane, &lane.problem.as_ref()?.0)));
         let warning = troubled.next().map(|(lane, why)| match troubled.count() {
             0 => format!("the copy of {}/{} waits: {why}", name(lane), lane.address.index),
             more => {
                 format!("the copies of {}/{} and {more} more partitions wait: {why}", name(lane), lane.address.index)
             }
         });
-        self.line.warn("stalled partitions", warning);
-        let mut common = self.line.common.lock();
+        self.link.warn("stalled partitions", warning);
+        let mut common = self.link.common.lock();
         common.backlog = Some(backlog);
         common.exchange.end_round(level_us);
     }
 }
 
-impl Lane {
+impl CopiedPartition {
     fn may_retry(&self, now_us: u64) -> bool {
         matches!(self.state, LaneState::Stalled(due_us) if due_us <= now_us)
     }
@@ -318,7 +318,7 @@ impl Lane {
         match why {
             Some(why) => {
                 self.state = LaneState::Stalled(now_us + RETRY_MS * 1000);
-                self.trouble = Some((why, None));
+                self.problem = Some((why, None));
             }
             None if matches!(self.state, LaneState::Stalled(_)) => {}
             None => self.state = LaneState::Stalled(0),
@@ -326,8 +326,8 @@ impl Lane {
     }
 
     /// Ends the trouble if the position has moved since the stall.
-    fn note_position(&mut self) {
-        self.trouble = self.trouble.take().and_then(|(why, stuck_at)| {
+    fn track_position(&mut self) {
+        self.problem = self.problem.take().and_then(|(why, stuck_at)| {
             stuck_at.is_none_or(|stuck_at| stuck_at == self.next).then_some((why, Some(self.next)))
         });
     }
@@ -349,10 +349,10 @@ fn offer(topic: &Topic, target: &Arc<str>) -> Offer {
 }
 
 /// Leaves out the batches that began at the receiver, or that have crossed enough links.
-fn forwarded(pieces: Vec<Bytes>, receiver: SiteTag, hops_max: u8) -> Vec<Bytes> {
+fn forwarded(chunks: Vec<Bytes>, receiver: SiteTag, hops_max: u8) -> Vec<Bytes> {
     let crosses = |header: &Header| provenance::may_forward(header, receiver, hops_max);
-    if bundle::batches(&pieces).flatten().all(|(header, _)| crosses(&header)) {
-        return pieces;
+    if bundle::batches(&chunks).flatten().all(|(header, _)| crosses(&header)) {
+        return chunks;
     }
-    bundle::batches(&pieces).flatten().filter(|(header, _)| crosses(header)).map(|(_, batch)| batch).collect()
+    bundle::batches(&chunks).flatten().filter(|(header, _)| crosses(header)).map(|(_, batch)| batch).collect()
 }

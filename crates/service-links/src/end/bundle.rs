@@ -4,8 +4,8 @@
 //! Owns: the size of such a call, and of the reads that fill it. Must not know: which partition is read next.
 
 use super::exchange::Load;
-use super::link_task::{Halt, Line};
-use crate::wire::{Address, Call, Stretch};
+use super::link_task::{Halt, LinkTask};
+use crate::wire::{Address, BatchRange, Call};
 use bytes::Bytes;
 use kernel::api::error::ReadError;
 use kernel::log::read::Walk;
@@ -13,41 +13,41 @@ use model::batch::Header;
 
 /// A sender reads this many partitions at once, which is one wave of [`contract::tasks`].
 pub(crate) const READS_MAX: usize = 16;
-/// A call ends before it exceeds this size. One larger stretch travels alone, and still fits a frame of the log.
+/// A call ends before it exceeds this size. One larger range travels alone, and still fits a frame of the log.
 const CALL_BYTES_MAX: usize = 1024 * 1024;
-/// The price of a stretch without records.
-const STRETCH_BYTES: usize = 256;
+/// The memory charge of a range without records.
+const RANGE_BYTES: usize = 256;
 /// The reads of one wave together.
 const WAVE_BYTES: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Bundle {
-    make_call: fn(Vec<Stretch>) -> Call,
-    stretches: Vec<Stretch>,
+    make_call: fn(Vec<BatchRange>) -> Call,
+    ranges: Vec<BatchRange>,
     load: Load,
 }
 
 impl Bundle {
-    pub fn new(make_call: fn(Vec<Stretch>) -> Call) -> Bundle {
-        Bundle { make_call, stretches: Vec::new(), load: Load::default() }
+    pub fn new(make_call: fn(Vec<BatchRange>) -> Call) -> Bundle {
+        Bundle { make_call, ranges: Vec::new(), load: Load::default() }
     }
 
-    pub async fn add(&mut self, line: &Line, stretch: Stretch) -> Result<(), Halt> {
-        let bytes = stretch.bytes();
-        if self.load.bytes as usize + self.stretches.len() * STRETCH_BYTES + bytes > CALL_BYTES_MAX {
-            self.flush(line).await?;
+    pub async fn add(&mut self, link: &LinkTask, range: BatchRange) -> Result<(), Halt> {
+        let bytes = range.bytes();
+        if self.load.bytes as usize + self.ranges.len() * RANGE_BYTES + bytes > CALL_BYTES_MAX {
+            self.flush(link).await?;
         }
-        let headers = batches(&stretch.pieces).flatten().map(|(header, _)| header).filter(|header| !header.control());
+        let headers = batches(&range.chunks).flatten().map(|(header, _)| header).filter(|header| !header.control());
         self.load.records += headers.map(|header| u64::from(header.record_count.unsigned_abs())).sum::<u64>();
         self.load.bytes += bytes as u64;
-        self.stretches.push(stretch);
+        self.ranges.push(range);
         Ok(())
     }
 
-    pub async fn flush(&mut self, line: &Line) -> Result<(), Halt> {
-        if self.stretches.is_empty() {
+    pub async fn flush(&mut self, link: &LinkTask) -> Result<(), Halt> {
+        if self.ranges.is_empty() {
             return Ok(());
         }
-        line.post((self.make_call)(std::mem::take(&mut self.stretches)), std::mem::take(&mut self.load)).await
+        link.post((self.make_call)(std::mem::take(&mut self.ranges)), std::mem::take(&mut self.load)).await
     }
 }
 
@@ -56,10 +56,10 @@ pub(crate) fn read_bytes_max(read_count: usize) -> u32 {
     (WAVE_BYTES / read_count.max(1)).min(CALL_BYTES_MAX) as u32
 }
 
-/// Each batch of these pieces, with its bytes. `None` stands for malformed bytes.
-pub(crate) fn batches(pieces: &[Bytes]) -> impl Iterator<Item = Option<(Header, Bytes)>> {
-    pieces.iter().flat_map(|piece| {
-        Walk::of(piece).map(|walked| walked.ok().map(|(at, header)| (header, piece.slice(at..at + header.bytes))))
+/// Each batch of these chunks, with its bytes. `None` stands for malformed bytes.
+pub(crate) fn batches(chunks: &[Bytes]) -> impl Iterator<Item = Option<(Header, Bytes)>> {
+    chunks.iter().flat_map(|chunk| {
+        Walk::of(chunk).map(|walked| walked.ok().map(|(at, header)| (header, chunk.slice(at..at + header.bytes))))
     })
 }
 

@@ -24,14 +24,14 @@ pub(crate) struct Load {
 
 /// Frames on their way to the socket.
 #[derive(Default)]
-struct Lane {
+struct OutputLane {
     frames: VecDeque<Vec<Bytes>>,
     bytes: usize,
 }
 
 /// A call that waits for its answer.
 struct Receipt {
-    price: usize,
+    memory_bytes: usize,
     load: Load,
     /// A task waits for the response.
     is_awaited: bool,
@@ -42,14 +42,14 @@ struct Receipt {
 }
 
 #[derive(Default)]
-pub(crate) struct Exchange {
+pub(crate) struct Multiplexer {
     /// The rest of the frame that is leaving.
     leaving: VecDeque<Bytes>,
     /// Only the latest pulse leaves.
     pulse: Option<Pulse>,
     /// Everything but calls. These frames overtake calls, so that neither direction's credit waits for the other.
-    urgent: Lane,
-    calls: Lane,
+    urgent: OutputLane,
+    calls: OutputLane,
 
     receipts: VecDeque<Receipt>,
     credit_used_bytes: usize,
@@ -62,25 +62,25 @@ pub(crate) struct Exchange {
     pub level_us: Option<u64>,
 
     inbox: VecDeque<Call>,
-    /// The price of each of the other site's calls that has no answer yet.
-    open_prices: VecDeque<usize>,
+    /// The memory charge of each of the other site's calls that has no answer yet.
+    open_charges: VecDeque<usize>,
     pub open_bytes: usize,
 
     pub counts: Counts,
 }
 
-impl Lane {
-    fn push(&mut self, pieces: Vec<Bytes>) {
-        self.bytes += pieces.iter().map(Bytes::len).sum::<usize>();
-        self.frames.push_back(pieces);
+impl OutputLane {
+    fn push(&mut self, chunks: Vec<Bytes>) {
+        self.bytes += chunks.iter().map(Bytes::len).sum::<usize>();
+        self.frames.push_back(chunks);
     }
 
     fn pop(&mut self) -> Option<Vec<Bytes>> {
-        self.frames.pop_front().inspect(|pieces| self.bytes -= pieces.iter().map(Bytes::len).sum::<usize>())
+        self.frames.pop_front().inspect(|chunks| self.bytes -= chunks.iter().map(Bytes::len).sum::<usize>())
     }
 }
 
-impl Exchange {
+impl Multiplexer {
     pub fn send(&mut self, frame: &Frame) {
         self.urgent.push(frame.encode().0);
     }
@@ -113,14 +113,14 @@ impl Exchange {
         self.urgent.bytes + self.calls.bytes
     }
 
-    pub fn has_credit(&self, price: usize) -> bool {
-        fits(self.credit_used_bytes, price) && self.calls.bytes < UNSENT_BYTES_MAX
+    pub fn has_credit(&self, memory_bytes: usize) -> bool {
+        fits(self.credit_used_bytes, memory_bytes) && self.calls.bytes < UNSENT_BYTES_MAX
     }
 
-    pub fn send_call(&mut self, (pieces, price): (Vec<Bytes>, usize), load: Load, is_awaited: bool) {
-        self.calls.push(pieces);
-        self.credit_used_bytes += price;
-        self.receipts.push_back(Receipt { price, load, is_awaited, ends_round: false, level_us: None });
+    pub fn send_call(&mut self, (chunks, memory_bytes): (Vec<Bytes>, usize), load: Load, is_awaited: bool) {
+        self.calls.push(chunks);
+        self.credit_used_bytes += memory_bytes;
+        self.receipts.push_back(Receipt { memory_bytes, load, is_awaited, ends_round: false, level_us: None });
     }
 
     /// Ends a round. `level_us` holds once the other site has answered every call so far.
@@ -152,7 +152,7 @@ impl Exchange {
     /// Takes the answer to the oldest call. `stalls_max` is the number of partitions that the sender has.
     pub fn handle_answer(&mut self, response: Response, stalls_max: usize) -> Result<(), &'static str> {
         let receipt = self.receipts.pop_front().ok_or("an answer without a call")?;
-        self.credit_used_bytes -= receipt.price;
+        self.credit_used_bytes -= receipt.memory_bytes;
         match response {
             Response::Outdated => self.is_outdated = true,
             response if receipt.is_awaited => self.response = Some(response),
@@ -175,12 +175,12 @@ impl Exchange {
         Ok(())
     }
 
-    pub fn handle_call(&mut self, call: Call, price: usize) -> Result<(), &'static str> {
-        if !fits(self.open_bytes, price) {
+    pub fn handle_call(&mut self, call: Call, memory_bytes: usize) -> Result<(), &'static str> {
+        if !fits(self.open_bytes, memory_bytes) {
             return Err("calls beyond its credit");
         }
-        self.open_bytes += price;
-        self.open_prices.push_back(price);
+        self.open_bytes += memory_bytes;
+        self.open_charges.push_back(memory_bytes);
         self.inbox.push_back(call);
         Ok(())
     }
@@ -196,7 +196,7 @@ impl Exchange {
     }
 
     pub fn answer(&mut self, response: Response) {
-        self.open_bytes -= self.open_prices.pop_front().unwrap_or(0);
+        self.open_bytes -= self.open_charges.pop_front().unwrap_or(0);
         self.send(&Frame::Answer(response));
     }
 
@@ -206,6 +206,6 @@ impl Exchange {
     }
 }
 
-fn fits(used_bytes: usize, price: usize) -> bool {
-    used_bytes == 0 || used_bytes + price <= CREDIT_BYTES
+fn fits(used_bytes: usize, memory_bytes: usize) -> bool {
+    used_bytes == 0 || used_bytes + memory_bytes <= CREDIT_BYTES
 }

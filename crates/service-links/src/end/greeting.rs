@@ -5,11 +5,11 @@
 //!
 //! The accepting site tells nothing about itself before the login, except its versions of the protocol.
 
-use super::link_task::{Line, Sites};
+use super::link_task::{LinkTask, Sites};
 use crate::definitions::{Definition, Kind, Link, Mirroring};
 use crate::requests::{Answer, Request};
 use crate::wire::{Frame, Hello, MAGIC, Open, Purpose, Site, VERSIONS};
-use contract::login::{Proof, Question, Refusal, Secret, Verdict};
+use contract::login::{DriverReply, DriverRequest, Proof, Refusal, Secret};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::NamespaceId;
 use model::format::Format;
@@ -17,7 +17,7 @@ use model::partitioner::stable_hash;
 use std::sync::Arc;
 
 /// The advice for a peer that sends no frames of this protocol.
-pub(super) const STRANGER: &str =
+pub(super) const UNAUTHENTICATED: &str =
     "the other side does not speak the protocol of links; check the port, and that both sides agree on TLS";
 
 /// An open link.
@@ -27,7 +27,12 @@ pub(super) struct Opened {
     pub purpose: Purpose,
 }
 
-pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<String>) -> Result<Opened, String> {
+pub(super) async fn dial(
+    link_task: LinkTask,
+    own: Site,
+    link: Link,
+    password: Option<String>,
+) -> Result<Opened, String> {
     let Definition { name, kind, remote, .. } = link.definition;
     let (purpose, reversed) = match kind {
         Kind::Mirror(mirroring) => {
@@ -38,31 +43,33 @@ pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<Str
         other => return Err(format!("a link of the kind {} does not lead to a Polylog site", other.name())),
     };
     let remote = remote.ok_or("the other site dials this link")?;
-    let own_namespace = line.catalog().access.namespace_name(line.ctx().namespace).cloned();
+    let own_namespace = link_task.catalog().access.namespace_name(link_task.ctx().namespace).cloned();
     // A catalog can lack the name just after a start. Another name would make another twin, or reach another vhost.
-    let default = (line.ctx().namespace == NamespaceId::DEFAULT).then(|| DEFAULT_NAMESPACE.into());
+    let default = (link_task.ctx().namespace == NamespaceId::DEFAULT).then(|| DEFAULT_NAMESPACE.into());
     let own_namespace = own_namespace.or(default).ok_or("this node does not know the link's vhost yet")?;
     let namespace = remote.namespace.map_or_else(|| own_namespace.clone(), Arc::from);
     let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
     let (version_min, version_max) = VERSIONS.into_inner();
-    send(&line, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
-    let other = match next(&line).await {
+    send(&link_task, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
+    let other = match next(&link_task).await {
         Frame::Welcome { version, site } if VERSIONS.contains(&version) => site,
-        _ => return Err(STRANGER.to_owned()),
+        _ => return Err(UNAUTHENTICATED.to_owned()),
     };
     let sites = pair(own, other)?;
-    send(&line, &Frame::Open(Open { site: sites.own.clone(), namespace: own_namespace, name, purpose: reversed }));
+    send(&link_task, &Frame::Open(Open { site: sites.own.clone(), namespace: own_namespace, name, purpose: reversed }));
     Ok(Opened { sites, purpose })
 }
 
-pub(super) async fn accept(line: Line, own: Site) -> Result<Opened, String> {
-    let Frame::Hello(hello @ Hello { magic: MAGIC, .. }) = next(&line).await else { return Err(STRANGER.to_owned()) };
+pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, String> {
+    let Frame::Hello(hello @ Hello { magic: MAGIC, .. }) = next(&link_task).await else {
+        return Err(UNAUTHENTICATED.to_owned());
+    };
     let version = common_version(&hello)?;
-    log_in(&line, hello).await?;
-    line.catalog().format().require(Format::V4, "a link between sites")?;
-    send(&line, &Frame::Welcome { version, site: own.clone() });
-    let Frame::Open(Open { site, namespace, name, purpose }) = next(&line).await else {
-        return Err(STRANGER.to_owned());
+    log_in(&link_task, hello).await?;
+    link_task.catalog().format().require(Format::V4, "a link between sites")?;
+    send(&link_task, &Frame::Welcome { version, site: own.clone() });
+    let Frame::Open(Open { site, namespace, name, purpose }) = next(&link_task).await else {
+        return Err(UNAUTHENTICATED.to_owned());
     };
     let sites = pair(own, site)?;
     let kind = match purpose.clone() {
@@ -72,7 +79,7 @@ pub(super) async fn accept(line: Line, own: Site) -> Result<Opened, String> {
     // A link that an operator deletes and creates again finds its old twin.
     let id = stable_hash(&[&sites.other.id.0[..], name.as_bytes(), b"/", namespace.as_bytes()].concat());
     let definition = Box::new(Definition { name, kind, remote: None, local_user: None });
-    let reply = line.ask(line.cell(), Request::Accept { id, definition }.command()).await;
+    let reply = link_task.ask(link_task.home_shard(), Request::Accept { id, definition }.command()).await;
     let link = match Answer::link(reply) {
         Ok(shown) => shown.link,
         Err(crate::requests::Refusal::Denied) => {
@@ -83,7 +90,7 @@ pub(super) async fn accept(line: Line, own: Site) -> Result<Opened, String> {
     if link.is_paused {
         return Err(format!("the link is paused here; run `polylog link resume {}` here", link.definition.name));
     }
-    line.change(|common| common.link = Some(link));
+    link_task.change(|common| common.link = Some(link));
     Ok(Opened { sites, purpose })
 }
 
@@ -101,25 +108,27 @@ fn common_version(&Hello { version_min, version_max, .. }: &Hello) -> Result<u16
     ))
 }
 
-async fn log_in(line: &Line, Hello { namespace, login, .. }: Hello) -> Result<(), String> {
+async fn log_in(link: &LinkTask, Hello { namespace, login, .. }: Hello) -> Result<(), String> {
     let proof = login.map_or(Proof::Absent, |(user, password)| Proof::Password { user, password });
-    let mut verdict = line.task.question(Question::Login(proof)).await;
+    let mut verdict = link.task.ask_driver(DriverRequest::Login(proof)).await;
     // A link has no way to log in again, so a token that expires would outlive its end.
-    if let Verdict::LoggedIn { expires_at_ms: None, .. } = verdict {
-        verdict = line.task.question(Question::Enter { namespace: Some(namespace) }).await;
+    if let DriverReply::LoggedIn { expires_at_ms: None, .. } = verdict {
+        verdict = link.task.ask_driver(DriverRequest::Enter { namespace: Some(namespace) }).await;
     }
     Err(match verdict {
-        Verdict::Granted(ctx) => {
-            line.change(|common| common.ctx = ctx);
+        DriverReply::Granted(ctx) => {
+            link.change(|common| common.ctx = ctx);
             return Ok(());
         }
-        Verdict::Refused(Refusal::NoSuchNamespace | Refusal::NoAccess) => {
+        DriverReply::Refused(Refusal::NoSuchNamespace | Refusal::NoAccess) => {
             "the vhost does not exist here, or the link's user has no permission in it"
         }
-        Verdict::Refused(Refusal::NamespaceFull { .. } | Refusal::UserFull { .. } | Refusal::NodeFull) => {
+        DriverReply::Refused(Refusal::NamespaceFull { .. } | Refusal::UserFull { .. } | Refusal::NodeFull) => {
             "a limit on connections is reached here"
         }
-        Verdict::LoggedIn { .. } => "a link logs in with a password, an access key or a certificate, not with a token",
+        DriverReply::LoggedIn { .. } => {
+            "a link logs in with a password, an access key or a certificate, not with a token"
+        }
         _ => "the link's user or password is wrong",
     }
     .to_owned())
@@ -135,10 +144,10 @@ fn pair(own: Site, mut other: Site) -> Result<Sites, String> {
     Ok(Sites { own, other })
 }
 
-fn send(line: &Line, frame: &Frame) {
-    line.common.lock().exchange.send(frame);
+fn send(link: &LinkTask, frame: &Frame) {
+    link.common.lock().exchange.send(frame);
 }
 
-async fn next(line: &Line) -> Frame {
-    line.until(|common| common.greeting.take()).await
+async fn next(link: &LinkTask) -> Frame {
+    link.until(|common| common.greeting.take()).await
 }

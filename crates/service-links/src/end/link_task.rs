@@ -5,14 +5,14 @@
 //!
 //! Every change of the shared state fires one watch. An end has three tasks, so a needless wake costs little.
 
-use super::exchange::{Exchange, Load};
+use super::exchange::{Load, Multiplexer};
 use crate::definitions::Link;
 use crate::report::Part;
 use crate::requests::{Answer, Change, Refusal, Request};
 use crate::wire::{Call, Frame, Pulse, Response, Site, Stance};
 use contract::memory::ClientMemory;
 use contract::tasks::{Asked, OWN_WATCH_MIN, Shared, Task};
-use kernel::mirror::Standing;
+use kernel::mirror::SiteStatus;
 use kernel::{Catalog, Command, Ctx};
 use model::{Now, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(crate) const CHANGED: u64 = OWN_WATCH_MIN;
 pub(crate) struct Common {
     /// The local user with its present rights.
     pub ctx: Arc<Ctx>,
-    pub exchange: Exchange,
+    pub exchange: Multiplexer,
     /// A frame of the greeting that waits for its task.
     pub greeting: Option<Frame>,
     /// The link, as its coordinator has shown it last.
@@ -36,8 +36,8 @@ pub(crate) struct Common {
     /// For a mirror: this site's stance, once known.
     pub stance: Option<Stance>,
     pub phase: Phase,
-    /// While this site leads: the other site's standing. Any other standing halts the sender.
-    pub follower: Option<Standing>,
+    /// While this site leads: the other site's site status. Any other site status halts the sender.
+    pub follower: Option<SiteStatus>,
     /// Set while this end sends records.
     pub backlog: Option<Backlog>,
     /// Faults that stop only a part of the link, by their subject.
@@ -63,7 +63,7 @@ pub(crate) enum Phase {
 /// The reason why a task gives its present work up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
-    /// A standing has changed, so the sites must decide again which site leads.
+    /// A site status has changed, so the sites must decide again which site leads.
     Outdated,
     /// The connection must end. A sentence for the operator, without its full stop.
     Fault(String),
@@ -78,7 +78,7 @@ pub(crate) struct Backlog {
 }
 
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct LinkTask {
     pub task: Task,
     pub common: Shared<Common>,
     /// Pays for the state that the other site can make this end grow.
@@ -121,7 +121,8 @@ impl Common {
 
     /// The reason why the sender must not go on.
     pub fn check(&self) -> Result<(), Halt> {
-        let has_moved = self.follower.is_some() && self.follower != self.their_stance().map(|stance| stance.standing);
+        let has_moved =
+            self.follower.is_some() && self.follower != self.their_stance().map(|stance| stance.site_status);
         if has_moved || self.exchange.is_outdated { Err(Halt::Outdated) } else { Ok(()) }
     }
 }
@@ -139,7 +140,7 @@ impl Backlog {
     }
 }
 
-impl Line {
+impl LinkTask {
     pub fn now(&self) -> Now {
         self.task.now()
     }
@@ -152,8 +153,8 @@ impl Line {
         self.common.lock().ctx.clone()
     }
 
-    pub fn cell(&self) -> ShardId {
-        self.catalog().cell(self.ctx().namespace)
+    pub fn home_shard(&self) -> ShardId {
+        self.catalog().home_shard(self.ctx().namespace)
     }
 
     /// Submits a command at once, with the user's present rights.
@@ -165,7 +166,7 @@ impl Line {
     pub async fn run(&self, change: Change) -> Result<Answer, Refusal> {
         let link = self.common.lock().link.as_ref().map(|link| (link.definition.name.clone(), link.id));
         let (name, id) = link.ok_or(Refusal::Missing)?;
-        Answer::of(self.ask(self.cell(), Request::Run { name, id, change }.command()).await)
+        Answer::of(self.ask(self.home_shard(), Request::Run { name, id, change }.command()).await)
     }
 
     pub async fn pause(&self, ms: u64) {
@@ -200,8 +201,8 @@ impl Line {
         self.task.until(due_us, self.until(|common| holds(common).then_some(()))).await;
     }
 
-    /// Like [`Line::until`] for the sender, which must not wait behind a refused call.
-    pub async fn wait<T>(&self, mut look: impl FnMut(&mut Exchange) -> Option<T>) -> Result<T, Halt> {
+    /// Like [`LinkTask::until`] for the sender, which must not wait behind a refused call.
+    pub async fn wait<T>(&self, mut look: impl FnMut(&mut Multiplexer) -> Option<T>) -> Result<T, Halt> {
         self.until(|common| common.check().map(|()| look(&mut common.exchange)).transpose()).await
     }
 

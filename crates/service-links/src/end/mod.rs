@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! greeting -> reporter   reports to the coordinator, and learns of orders
-//!             sender     makes calls; for a mirror, only at the home site
+//!             sender     makes calls; for a mirror, only at the primary site
 //!             receiver   answers the other end's calls
 //! ```
 //! The two ends differ only in the greeting. Any fault ends the connection, and the dialling site's runner dials again.
@@ -23,14 +23,14 @@ use crate::requests::{Change, Request};
 use crate::wire::{FRAME_BYTES_MAX, Frame, GREETING_BYTES_MAX, Purpose, Site};
 use crate::{copy, mirror};
 use bytes::{Bytes, BytesMut};
-use contract::login::{self, Question, Revocation};
+use contract::login::{self, DriverRequest, Revocation};
 use contract::memory::ClientMemory;
 use contract::tasks::{Shared, TaskId, Tasks};
 use contract::view::{self, ClientView};
-use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
+use contract::{Close, Event, Peer, RequestIds, Served, Session, Stream, Submission};
 use greeting::Opened;
 use kernel::{Catalog, Ctx};
-use link_task::{CHANGED, Common, Halt, Line};
+use link_task::{CHANGED, Common, Halt, LinkTask};
 use model::Now;
 use reporter::Pulses;
 use std::convert::Infallible;
@@ -51,7 +51,7 @@ pub struct End {
     /// The task that waits for the driver's verdict.
     asking: Option<TaskId>,
     /// The monotonic time of the last input, or the end of a pause that the driver has caused.
-    heard_us: u64,
+    last_seen_us: u64,
     /// False until the driver has shown a catalog. The greeting needs one, so an end first asks for a timeout.
     has_catalog: bool,
     view: ClientView,
@@ -81,14 +81,14 @@ impl End {
     pub fn dial(peer: &Peer, site: Site, ctx: Arc<Ctx>, link: Link, password: Option<String>) -> End {
         let mut end = End::new(peer, ctx);
         end.common.lock().link = Some(link.clone());
-        end.spawn(|line| async move { Done::of_greeting(greeting::dial(line, site, link, password).await) });
+        end.spawn(|link_task| async move { Done::of_greeting(greeting::dial(link_task, site, link, password).await) });
         end
     }
 
     /// The end of a connection that another site has dialled. The end asks the driver for the login.
     pub fn accept(peer: &Peer, site: Site) -> End {
         let mut end = End::new(peer, Arc::new(peer.anonymous()));
-        end.spawn(|line| async move { Done::of_greeting(greeting::accept(line, site).await) });
+        end.spawn(|link| async move { Done::of_greeting(greeting::accept(link, site).await) });
         end
     }
 
@@ -100,17 +100,17 @@ impl End {
             memory: peer.memory.clone(),
             stage: Stage::Greeting,
             asking: None,
-            heard_us: peer.now.mono_us,
+            last_seen_us: peer.now.mono_us,
             has_catalog: false,
             view: ClientView::default(),
             close: None,
         }
     }
 
-    fn spawn<F: Future<Output = Done> + Send + 'static>(&mut self, start: impl FnOnce(Line) -> F) {
+    fn spawn<F: Future<Output = Done> + Send + 'static>(&mut self, start: impl FnOnce(LinkTask) -> F) {
         let common = self.common.clone();
         let memory = self.memory.clone();
-        self.tasks.spawn(self.ctx.clone(), |task| start(Line { task, common, memory }));
+        self.tasks.spawn(self.ctx.clone(), |task| start(LinkTask { task, common, memory }));
     }
 
     fn open(&mut self, Opened { sites, purpose }: Opened) {
@@ -119,20 +119,24 @@ impl End {
         self.view.name = self.common.lock().link.as_ref().map(|link| link.definition.name.clone()).unwrap_or_default();
         let reported_sites = sites.clone();
         let reported = purpose.clone();
-        self.spawn(|line| async move { Done::Ended(reporter::run(line, reported_sites, reported).await) });
+        self.spawn(|link_task| async move { Done::Ended(reporter::run(link_task, reported_sites, reported).await) });
         let senders_sites = sites.clone();
         match purpose {
             Purpose::Mirror(mirroring) => {
-                self.spawn(|line| async move { Done::of(mirror::conduct(line, senders_sites, mirroring).await) });
-                self.spawn(|line| async move { Done::of(mirror::receive(line, sites).await) });
+                self.spawn(
+                    |link_task| async move { Done::of(mirror::conduct(link_task, senders_sites, mirroring).await) },
+                );
+                self.spawn(|link_task| async move { Done::of(mirror::receive(link_task, sites).await) });
             }
             Purpose::Copy(copying) => {
                 self.common.lock().phase = link_task::Phase::Working;
                 if copying.direction.sends() {
                     let copying = copying.clone();
-                    self.spawn(|line| async move { Done::of(copy::send(line, senders_sites, copying).await) });
+                    self.spawn(
+                        |link_task| async move { Done::of(copy::send(link_task, senders_sites, copying).await) },
+                    );
                 }
-                self.spawn(|line| async move { Done::of(copy::receive(line, sites, copying).await) });
+                self.spawn(|link_task| async move { Done::of(copy::receive(link_task, sites, copying).await) });
             }
         }
     }
@@ -173,7 +177,7 @@ impl End {
         }
     }
 
-    fn handle_frame(&mut self, frame: Frame, price: usize) -> Result<(), &'static str> {
+    fn handle_frame(&mut self, frame: Frame, memory_bytes: usize) -> Result<(), &'static str> {
         let common = &mut *self.common.lock();
         match (frame, &self.stage) {
             (Frame::Bye(why), _) => self.close = Some(Close::Fault(quoted(why))),
@@ -192,7 +196,7 @@ impl End {
                 }
                 (common.theirs, common.theirs_us) = (Some(pulse), self.tasks.now().mono_us);
             }
-            (Frame::Call(call), Stage::Open(_)) => common.exchange.handle_call(call, price)?,
+            (Frame::Call(call), Stage::Open(_)) => common.exchange.handle_call(call, memory_bytes)?,
             (Frame::Answer(response), Stage::Open(_)) => {
                 common.exchange.handle_answer(response, common.lane_count_max)?
             }
@@ -202,7 +206,7 @@ impl End {
     }
 
     fn silence_end_us(&self) -> u64 {
-        self.heard_us.saturating_add(SILENCE_MS_MAX * 1000)
+        self.last_seen_us.saturating_add(SILENCE_MS_MAX * 1000)
     }
 }
 
@@ -222,7 +226,7 @@ impl Done {
 impl Stream for End {
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         self.observe(now, catalog);
-        self.heard_us = self.heard_us.max(now.mono_us);
+        self.last_seen_us = self.last_seen_us.max(now.mono_us);
         while self.close.is_none() && !self.memory.is_spent() {
             let is_greeting = matches!(self.stage, Stage::Greeting);
             let bytes_max = match self.stage {
@@ -231,17 +235,19 @@ impl Stream for End {
                 Stage::Greeting => 4 * crate::definitions::DEFINITION_BYTES_MAX,
                 Stage::Open(_) => FRAME_BYTES_MAX,
             };
-            let flaw = match Frame::decode(input, bytes_max) {
+            let violation = match Frame::decode(input, bytes_max) {
                 Ok(None) => break,
-                Ok(Some((frame, price))) => {
-                    self.memory.spend(FRAME_WORK_BYTES + price);
-                    self.handle_frame(frame, price).err().map(|flaw| format!("the other site has sent {flaw}"))
+                Ok(Some((frame, memory_bytes))) => {
+                    self.memory.spend(FRAME_WORK_BYTES + memory_bytes);
+                    self.handle_frame(frame, memory_bytes)
+                        .err()
+                        .map(|violation| format!("the other site has sent {violation}"))
                 }
-                Err(flaw) => Some(flaw.to_string()),
+                Err(violation) => Some(violation.to_string()),
             };
-            match flaw {
-                Some(_) if is_greeting => self.end(Ending::Fault(greeting::STRANGER.to_owned())),
-                Some(flaw) => self.end(Ending::Fault(format!("{flaw}; look for a proxy that changes bytes"))),
+            match violation {
+                Some(_) if is_greeting => self.end(Ending::Fault(greeting::UNAUTHENTICATED.to_owned())),
+                Some(violation) => self.end(Ending::Fault(format!("{violation}; look for a proxy that changes bytes"))),
                 None => self.tasks.handle_wake(CHANGED),
             }
             // The stage decides about the next frame. Later, the calls of one read share a sync.
@@ -254,14 +260,14 @@ impl Stream for End {
 
     fn poll_output(&mut self, _now: Now) -> Option<Bytes> {
         let mut common = self.common.lock();
-        let piece = common.exchange.poll_output()?;
-        let has_freed_room = common.exchange.is_between_frames();
+        let chunk = common.exchange.poll_output()?;
+        let has_freed_capacity = common.exchange.is_between_frames();
         drop(common);
-        if has_freed_room {
+        if has_freed_capacity {
             self.tasks.handle_wake(CHANGED);
             self.run();
         }
-        Some(piece)
+        Some(chunk)
     }
 }
 
@@ -273,7 +279,7 @@ impl Session for End {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.observe(now, catalog);
         match event {
-            Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
+            Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
             Event::Wake(partition) => {
                 self.common.lock().woken.insert(partition);
                 self.tasks.handle_wake(CHANGED);
@@ -302,7 +308,7 @@ impl Session for End {
         self.observe(now, catalog);
         // The driver may stop reading while this end holds the other end's calls.
         if self.common.lock().exchange.open_bytes > 0 {
-            self.heard_us = self.heard_us.max(now.mono_us);
+            self.last_seen_us = self.last_seen_us.max(now.mono_us);
         }
         if now.mono_us >= self.silence_end_us() {
             let seconds = SILENCE_MS_MAX / 1000;
@@ -317,7 +323,7 @@ impl Session for End {
     }
 
     fn handle_throttle(&mut self, until_us: u64) {
-        self.heard_us = self.heard_us.max(until_us);
+        self.last_seen_us = self.last_seen_us.max(until_us);
     }
 
     fn handle_end(&mut self) -> Vec<Submission> {
@@ -326,19 +332,19 @@ impl Session for End {
         let report = match &self.close {
             Some(Close::Done) => Report::default(),
             Some(Close::Fault(why)) => Report::broken(why),
-            None if matches!(self.stage, Stage::Greeting) => Report::broken(greeting::STRANGER),
+            None if matches!(self.stage, Stage::Greeting) => Report::broken(greeting::UNAUTHENTICATED),
             None => Report::broken("the connection to the other site broke"),
         };
         let change = Change::Report(Box::new(Report { counts: reporter::counts(&common), ..report }));
         let command = Request::Run { name: link.definition.name.clone(), id: link.id, change }.command();
-        let shard = self.tasks.catalog().cell(self.ctx.namespace);
-        vec![Submission { shard, ctx: self.ctx.clone(), ticket: Tickets::<()>::NONE, command }]
+        let shard = self.tasks.catalog().home_shard(self.ctx.namespace);
+        vec![Submission { shard, ctx: self.ctx.clone(), request_id: RequestIds::<()>::NONE, command }]
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        let (task, question) = self.tasks.poll_question()?;
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        let (task, request) = self.tasks.poll_driver_request()?;
         self.asking = Some(task);
-        Some(question)
+        Some(request)
     }
 
     fn poll_command(&mut self) -> Option<Submission> {

@@ -3,7 +3,7 @@
 //!
 //! Owns: the report and the pulse, and the life of an order to switch. Must not know: how a switch proceeds.
 
-use super::link_task::{Common, Line, Phase, Sites};
+use super::link_task::{Common, LinkTask, Phase, Sites};
 use super::{Ending, quoted};
 use crate::definitions::Order;
 use crate::report::{Counts, OtherSite, Report, State};
@@ -16,24 +16,24 @@ use model::Now;
 const PERIOD_MS: u64 = 500;
 /// The time between two pulses while nothing changes.
 const PULSE_MS: u64 = 1_000;
-/// An order stays this long after its last wish, so that a home site which has just obeyed does not stay stopped.
+/// An order stays this long after its last wish, so that a primary site which has just obeyed does not stay stopped.
 const LAPSE_MS: u64 = 5_000;
 
 /// Reports until the link changes or goes.
-pub(super) async fn run(line: Line, sites: Sites, purpose: Purpose) -> Ending {
-    let revision = line.common.lock().link.as_ref().map(|link| link.revision);
-    line.until_open().await;
+pub(super) async fn run(link_task: LinkTask, sites: Sites, purpose: Purpose) -> Ending {
+    let revision = link_task.common.lock().link.as_ref().map(|link| link.revision);
+    link_task.until_open().await;
     loop {
         let (report, phase) = {
-            let common = line.common.lock();
-            (report(line.now(), &common, &sites, &purpose), common.phase.clone())
+            let common = link_task.common.lock();
+            (report(link_task.now(), &common, &sites, &purpose), common.phase.clone())
         };
-        let ended = ended_order(line.now(), &line.common.lock());
+        let ended = ended_order(link_task.now(), &link_task.common.lock());
         for change in [Change::Report(Box::new(report))].into_iter().chain(ended.map(Change::EndOrder)) {
-            match line.run(change).await {
+            match link_task.run(change).await {
                 Ok(Answer::Link(shown)) if Some(shown.link.revision) == revision => {
-                    let now = line.now();
-                    line.change(|common| {
+                    let now = link_task.now();
+                    link_task.change(|common| {
                         common.link = Some(shown.link);
                         renew_wish(now, common);
                     });
@@ -44,7 +44,7 @@ pub(super) async fn run(line: Line, sites: Sites, purpose: Purpose) -> Ending {
                 Err(_) => {}
             }
         }
-        line.until_or(line.now().mono_us_after_ms(PERIOD_MS), |common| common.phase != phase).await;
+        link_task.until_or(link_task.now().mono_us_after_ms(PERIOD_MS), |common| common.phase != phase).await;
     }
 }
 
@@ -126,7 +126,7 @@ fn report(now: Now, common: &Common, sites: &Sites, purpose: &Purpose) -> Report
     let warnings = own_warning(common).into_iter().chain(their_warning).chain(key_warning);
     let mut parts: Vec<_> = senders.iter().flat_map(|sending| sending.parts.iter().cloned()).collect();
     parts.sort_by_key(|part| std::cmp::Reverse(part.lag_records));
-    let standing = common.their_stance().map(|stance| stance.standing);
+    let site_status = common.their_stance().map(|stance| stance.site_status);
     let lag_records = senders.iter().fold(0u64, |sum, it| sum.saturating_add(it.lag_records));
     let is_idle = state == State::Idle;
     Report {
@@ -141,16 +141,16 @@ fn report(now: Now, common: &Common, sites: &Sites, purpose: &Purpose) -> Report
         other_site: Some(OtherSite {
             id: sites.other.id.to_string(),
             version: sites.other.version.to_string(),
-            role: standing.map(|standing| standing.role.word().to_owned()),
-            term: standing.map(|standing| standing.term),
+            role: site_status.map(|site_status| site_status.role.as_str().to_owned()),
+            term: site_status.map(|site_status| site_status.term),
         }),
     }
 }
 
-/// The open order to switch, and whether the home site has stopped.
+/// The open order to switch, and whether the primary site has stopped.
 fn switch_order(common: &Common) -> Option<(u64, u64, bool)> {
     let Order::Switch { term, until_ms } = common.link.as_ref()?.order? else { return None };
-    let has_begun = [common.stance?, common.their_stance()?].iter().any(|it| it.standing.role == SiteRole::Stopped);
+    let has_begun = [common.stance?, common.their_stance()?].iter().any(|it| it.site_status.role == SiteRole::Stopped);
     Some((term, until_ms, has_begun))
 }
 
@@ -164,7 +164,7 @@ fn renew_wish(now: Now, common: &mut Common) {
 /// The open order, if it is done or has lapsed.
 fn ended_order(now: Now, common: &Common) -> Option<Order> {
     let (term, until_ms, has_begun) = switch_order(common)?;
-    let is_done = common.stance?.standing.term > term;
+    let is_done = common.stance?.site_status.term > term;
     let has_lapsed = !has_begun && now.wall_ms > until_ms.saturating_add(LAPSE_MS);
     let is_calm = !matches!(common.phase, Phase::Meeting | Phase::Switching);
     (is_calm && (is_done || has_lapsed)).then_some(Order::Switch { term, until_ms })

@@ -3,12 +3,12 @@
 //!
 //! Owns: which refusals are worth a repeat, and for how long. Must not know: the order of requests.
 
-use crate::end::link_task::{Halt, Line};
+use crate::end::link_task::{Halt, LinkTask};
 use crate::wire::Address;
 use bytes::Bytes;
 use contract::tasks::Asked;
 use kernel::catalog::Placement;
-use kernel::mirror::{self, MirrorError, Standing, logs, state};
+use kernel::mirror::{self, MirrorError, SiteStatus, logs, state};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::ShardId;
 use std::collections::BTreeMap;
@@ -25,40 +25,40 @@ pub(super) struct Pending {
 }
 
 /// Repeats something while a shard is busy, or while the catalog is behind.
-pub(super) struct Patience {
+pub(super) struct Retry {
     end_us: u64,
 }
 
-impl Patience {
-    pub fn new(line: &Line) -> Patience {
-        Patience { end_us: line.now().mono_us_after_ms(BUSY_MS_MAX) }
+impl Retry {
+    pub fn new(link: &LinkTask) -> Retry {
+        Retry { end_us: link.now().mono_us_after_ms(BUSY_MS_MAX) }
     }
 
-    pub async fn pause(&self, line: &Line, obstacle: &str) -> Result<(), Halt> {
-        if line.now().mono_us >= self.end_us {
+    pub async fn pause(&self, link: &LinkTask, obstacle: &str) -> Result<(), Halt> {
+        if link.now().mono_us >= self.end_us {
             return Err(Halt::Fault(format!("{obstacle} after {} s; run `polylog doctor`", BUSY_MS_MAX / 1000)));
         }
-        line.pause(BUSY_PAUSE_MS).await;
+        link.pause(BUSY_PAUSE_MS).await;
         Ok(())
     }
 }
 
 impl Pending {
-    pub fn logs(line: &Line, shard: ShardId, request: logs::Request) -> Pending {
-        Pending::new(line, shard, mirror::Request::Logs(request))
+    pub fn logs(link: &LinkTask, shard: ShardId, request: logs::Request) -> Pending {
+        Pending::new(link, shard, mirror::Request::Logs(request))
     }
 
-    pub fn state(line: &Line, shard: ShardId, request: state::Request) -> Pending {
-        Pending::new(line, shard, mirror::Request::State(request))
+    pub fn state(link: &LinkTask, shard: ShardId, request: state::Request) -> Pending {
+        Pending::new(link, shard, mirror::Request::State(request))
     }
 
-    fn new(line: &Line, shard: ShardId, request: mirror::Request) -> Pending {
-        Pending { shard, asked: line.ask(shard, Command::Mirror(Box::new(request.clone()))), request }
+    fn new(link: &LinkTask, shard: ShardId, request: mirror::Request) -> Pending {
+        Pending { shard, asked: link.ask(shard, Command::Mirror(Box::new(request.clone()))), request }
     }
 
     /// Waits for the answer, and repeats the request while the shard is busy.
-    async fn answer(mut self, line: &Line) -> Result<mirror::Answer, Halt> {
-        let patience = Patience::new(line);
+    async fn answer(mut self, link: &LinkTask) -> Result<mirror::Answer, Halt> {
+        let retry = Retry::new(link);
         loop {
             let Reply::Mirror(reply) = self.asked.await else { return Err(Halt::unfitting()) };
             match reply.map(|answer| *answer) {
@@ -67,20 +67,20 @@ impl Pending {
                 | Ok(mirror::Answer::Logs(Err(logs::Error::Unconfirmed))) => {}
                 answer => return answer.map_err(Halt::fault),
             }
-            patience.pause(line, &format!("shard {} is still busy", self.shard.0)).await?;
-            self = Pending::new(line, self.shard, self.request);
+            retry.pause(link, &format!("shard {} is still busy", self.shard.0)).await?;
+            self = Pending::new(link, self.shard, self.request);
         }
     }
 
-    pub async fn logs_answer(self, line: &Line) -> Result<logs::Answer, Halt> {
-        match self.answer(line).await? {
+    pub async fn logs_answer(self, link: &LinkTask) -> Result<logs::Answer, Halt> {
+        match self.answer(link).await? {
             mirror::Answer::Logs(answer) => answer.map_err(halt_of),
             _ => Err(Halt::unfitting()),
         }
     }
 
-    pub async fn state_answer(self, line: &Line) -> Result<state::Answer, Halt> {
-        match self.answer(line).await? {
+    pub async fn state_answer(self, link: &LinkTask) -> Result<state::Answer, Halt> {
+        match self.answer(link).await? {
             mirror::Answer::State(answer) => answer.map_err(Halt::fault),
             _ => Err(Halt::unfitting()),
         }
@@ -89,37 +89,37 @@ impl Pending {
 
 pub(super) fn halt_of(error: logs::Error) -> Halt {
     match error {
-        logs::Error::Standing(_) | logs::Error::Unsettled => Halt::Outdated,
+        logs::Error::SiteStatus(_) | logs::Error::Unsettled => Halt::Outdated,
         other => Halt::fault(other),
     }
 }
 
-pub(super) async fn ask_logs(line: &Line, shard: ShardId, request: logs::Request) -> Result<logs::Answer, Halt> {
-    Pending::logs(line, shard, request).logs_answer(line).await
+pub(super) async fn ask_logs(link: &LinkTask, shard: ShardId, request: logs::Request) -> Result<logs::Answer, Halt> {
+    Pending::logs(link, shard, request).logs_answer(link).await
 }
 
-pub(super) async fn ask_state(line: &Line, shard: ShardId, request: state::Request) -> Result<state::Answer, Halt> {
-    Pending::state(line, shard, request).state_answer(line).await
+pub(super) async fn ask_state(link: &LinkTask, shard: ShardId, request: state::Request) -> Result<state::Answer, Halt> {
+    Pending::state(link, shard, request).state_answer(link).await
 }
 
-/// The namespace's durable standing, and this site's producer prefix. Waits for a change that is under way.
-pub(super) async fn standing(line: &Line) -> Result<(Standing, u16), Halt> {
-    let patience = Patience::new(line);
+/// The namespace's durable site status, and this site's producer prefix. Waits for a change that is under way.
+pub(super) async fn site_status(link: &LinkTask) -> Result<(SiteStatus, u16), Halt> {
+    let retry = Retry::new(link);
     loop {
-        match ask_logs(line, line.cell(), logs::Request::Standing).await? {
-            logs::Answer::Standing { standing, is_settled: true, producer_prefix } => {
-                return Ok((standing, producer_prefix));
+        match ask_logs(link, link.home_shard(), logs::Request::SiteStatus).await? {
+            logs::Answer::SiteStatus { site_status, is_settled: true, producer_prefix } => {
+                return Ok((site_status, producer_prefix));
             }
-            logs::Answer::Standing { .. } => patience.pause(line, "a change of the role has not ended").await?,
+            logs::Answer::SiteStatus { .. } => retry.pause(link, "a change of the role has not ended").await?,
             _ => return Err(Halt::unfitting()),
         }
     }
 }
 
-/// Changes the standing without a gap, and returns once every shard obeys.
-pub(super) async fn change_standing(line: &Line, seen: Standing, to: Standing) -> Result<(), Halt> {
-    ask_logs(line, line.cell(), logs::Request::SetStanding { seen, to, gap_offsets: None }).await?;
-    line.change(|common| common.stance.iter_mut().for_each(|stance| stance.standing = to));
+/// Changes the site status without a gap, and returns once every shard obeys.
+pub(super) async fn change_site_status(link: &LinkTask, seen: SiteStatus, to: SiteStatus) -> Result<(), Halt> {
+    ask_logs(link, link.home_shard(), logs::Request::SetSiteStatus { seen, to, gap_offsets: None }).await?;
+    link.change(|common| common.stance.iter_mut().for_each(|stance| stance.site_status = to));
     Ok(())
 }
 
@@ -127,26 +127,26 @@ pub(super) fn placement(catalog: &Catalog, ctx: &Ctx, Address { topic, index }: 
     catalog.by_id(ctx, topic)?.partitions.get(index as usize).copied()
 }
 
-/// The shard that takes a piece. `None` if this site lacks the piece's partition.
-fn shard_of(catalog: &Catalog, ctx: &Ctx, place: state::Place) -> Option<ShardId> {
+/// The shard that takes a chunk. `None` if this site lacks the chunk's partition.
+fn shard_of(catalog: &Catalog, ctx: &Ctx, place: state::TargetShard) -> Option<ShardId> {
     match place {
-        state::Place::Cell => Some(catalog.cell(ctx.namespace)),
-        state::Place::Partition(topic, index) => Some(placement(catalog, ctx, Address { topic, index })?.shard),
+        state::TargetShard::Cell => Some(catalog.home_shard(ctx.namespace)),
+        state::TargetShard::Partition(topic, index) => Some(placement(catalog, ctx, Address { topic, index })?.shard),
     }
 }
 
-/// Sorts pieces by their shards, the cell first, and keeps their order within a shard.
+/// Sorts chunks by their shards, the home shard first, and keeps their order within a shard.
 ///
-/// Drops a piece whose partition this site lacks: the topic is deleted, or will arrive with all its pieces.
-pub(super) fn by_shard(line: &Line, pieces: Vec<state::Piece>) -> Vec<(ShardId, Vec<Bytes>)> {
-    let catalog = line.catalog();
-    let ctx = line.ctx();
-    let cell = line.cell();
+/// Drops a chunk whose partition this site lacks: the topic is deleted, or will arrive with all its chunks.
+pub(super) fn by_shard(link: &LinkTask, chunks: Vec<state::ChangeChunk>) -> Vec<(ShardId, Vec<Bytes>)> {
+    let catalog = link.catalog();
+    let ctx = link.ctx();
+    let home_shard = link.home_shard();
     let mut sorted = BTreeMap::<_, Vec<_>>::new();
-    for state::Piece { place, bytes } in pieces {
+    for state::ChangeChunk { place, bytes } in chunks {
         if let Some(shard) = shard_of(&catalog, &ctx, place) {
-            sorted.entry((shard != cell, shard)).or_default().push(bytes);
+            sorted.entry((shard != home_shard, shard)).or_default().push(bytes);
         }
     }
-    sorted.into_iter().map(|((_, shard), pieces)| (shard, pieces)).collect()
+    sorted.into_iter().map(|((_, shard), chunks)| (shard, chunks)).collect()
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A mirror's two ends. Each end keeps deciding its site's role, and the home site's end sends.
+//! A mirror's two ends. Each end keeps deciding its site's role, and the primary site's end sends.
 //!
 //! Owns: the loop around the decision, and the memory of the first contact. Must not know: the content of a round.
 
@@ -12,91 +12,93 @@ mod rounds;
 pub(crate) use receiver::receive;
 
 use crate::definitions::Mirroring;
-use crate::end::link_task::{Halt, Line, Phase, Sites};
+use crate::end::link_task::{Halt, LinkTask, Phase, Sites};
 use crate::requests::{Answer, Change, MET};
 use crate::wire::Stance;
-use kernel::api::query::Survey;
-use kernel::mirror::{SiteRole, Standing};
+use kernel::api::query::QueueQuery;
+use kernel::mirror::{SiteRole, SiteStatus};
 use kernel::{Command, Reply};
 use roles::{Meeting, Step};
 use std::convert::Infallible;
 
-/// A site that does not lead looks at its own standing this often, to notice a forced promotion.
+/// A site that does not lead looks at its own site status this often, to notice a forced promotion.
 const LOOK_MS: u64 = 250;
 const ROLES: &str = "roles";
 
 /// Takes this site's steps for as long as the connection lasts.
-pub(crate) async fn conduct(line: Line, sites: Sites, mirroring: Mirroring) -> Result<Infallible, Halt> {
+pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) -> Result<Infallible, Halt> {
     let other_id = sites.other.id.to_string();
-    let Answer::Progress(progress) = line.run(Change::Progress).await.map_err(Halt::fault)? else {
+    let Answer::Progress(progress) = link.run(Change::Progress).await.map_err(Halt::fault)? else {
         return Err(Halt::unfitting());
     };
     let mut has_met = progress.get(MET) == Some(&other_id);
     loop {
-        let (own, theirs) = exchange_stances(&line, has_met).await?;
+        let (own, theirs) = exchange_stances(&link, has_met).await?;
         let meeting = Meeting {
             own_id: sites.own.id,
             other_id: sites.other.id,
             own,
-            other: theirs.standing,
+            other: theirs.site_status,
             direction: mirroring.direction,
             has_met: has_met || theirs.has_met,
         };
         let step = meeting.step();
         if matches!(step, Step::Join(_)) {
-            require_empty(&line).await?;
+            require_empty(&link).await?;
         }
         if !has_met && !matches!(step, Step::Wait | Step::Split | Step::Refuse(_)) {
-            line.run(Change::Meet(other_id.clone())).await.map_err(Halt::fault)?;
+            link.run(Change::Meet(other_id.clone())).await.map_err(Halt::fault)?;
             has_met = true;
         }
-        show(&line, &meeting, &step);
+        show(&link, &meeting, &step);
         let outcome = match step {
             Step::Refuse(why) => Err(Halt::Fault(why)),
-            Step::Join(to) | Step::Become(to) => asking::change_standing(&line, own, to).await,
-            Step::Lead => rounds::lead(&line, &sites, own, theirs.standing).await,
+            Step::Join(to) | Step::Become(to) => asking::change_site_status(&link, own, to).await,
+            Step::Lead => rounds::lead(&link, &sites, own, theirs.site_status).await,
             Step::Wait | Step::Follow | Step::Idle | Step::Split => Err(Halt::Outdated),
         };
         match outcome {
             Ok(()) => {}
-            // A request fails in many ways while the standing changes under it.
-            Err(Halt::Fault(why)) if asking::standing(&line).await?.0 == stance(&line).standing => {
+            // A request fails in many ways while the site status changes under it.
+            Err(Halt::Fault(why)) if asking::site_status(&link).await?.0 == stance(&link).site_status => {
                 return Err(Halt::Fault(why));
             }
             Err(_) => {
-                let due_us = line.now().mono_us_after_ms(LOOK_MS);
-                line.until_or(due_us, |common| common.their_stance() != Some(theirs)).await;
+                let due_us = link.now().mono_us_after_ms(LOOK_MS);
+                link.until_or(due_us, |common| common.their_stance() != Some(theirs)).await;
             }
         }
     }
 }
 
-/// Tells the other end this site's standing, and returns that standing with the other site's stance.
-async fn exchange_stances(line: &Line, has_met: bool) -> Result<(Standing, Stance), Halt> {
-    let (standing, producer_prefix) = asking::standing(line).await?;
-    let own = Stance { standing, producer_prefix, has_met, ..stance(line) };
-    line.change(|common| common.stance = Some(own));
-    let theirs = line.until(|common| common.their_stance()).await;
+/// Tells the other end this site's site status, and returns that standing with the other site's stance.
+async fn exchange_stances(link: &LinkTask, has_met: bool) -> Result<(SiteStatus, Stance), Halt> {
+    let (site_status, producer_prefix) = asking::site_status(link).await?;
+    let own = Stance { site_status, producer_prefix, has_met, ..stance(link) };
+    link.change(|common| common.stance = Some(own));
+    let theirs = link.until(|common| common.their_stance()).await;
     if theirs.producer_prefix == producer_prefix {
         return Err(Halt::fault(
             "both sites issue the same producer ids, so new records could pass for duplicates; \
              begin the mirror's site again with an empty data directory or bucket",
         ));
     }
-    Ok((standing, theirs))
+    Ok((site_status, theirs))
 }
 
-fn stance(line: &Line) -> Stance {
-    line.common.lock().stance.unwrap_or_default()
+fn stance(link: &LinkTask) -> Stance {
+    link.common.lock().stance.unwrap_or_default()
 }
 
-/// A mirror drops everything that its home site lacks, so a namespace with its own data must not become a mirror.
-async fn require_empty(line: &Line) -> Result<(), Halt> {
-    let Reply::Surveyed(Ok(surveyed)) = line.ask(line.cell(), Command::Survey(Survey::Usage)).await else {
+/// A mirror drops everything that its primary site lacks, so a namespace with its own data must not become a mirror.
+async fn require_empty(link: &LinkTask) -> Result<(), Halt> {
+    let Reply::QueuesDescribed(Ok(report)) =
+        link.ask(link.home_shard(), Command::DescribeQueues(QueueQuery::Usage)).await
+    else {
         return Err(Halt::fault("the vhost's shard is not available"));
     };
-    let usage = surveyed.usage.ok_or_else(|| Halt::fault(kernel::mirror::MirrorError::Denied))?;
-    let topic_count = line.catalog().topics(&line.ctx()).count();
+    let usage = report.usage.ok_or_else(|| Halt::fault(kernel::mirror::MirrorError::Denied))?;
+    let topic_count = link.catalog().topics(&link.ctx()).count();
     if topic_count == 0 && usage.queue_count == 0 {
         return Ok(());
     }
@@ -107,10 +109,10 @@ async fn require_empty(line: &Line) -> Result<(), Halt> {
     )))
 }
 
-fn show(line: &Line, meeting: &Meeting, step: &Step) {
+fn show(link: &LinkTask, meeting: &Meeting, step: &Step) {
     let Meeting { own, other, other_id, own_id, .. } = *meeting;
-    let has_given_term = own.role == SiteRole::Mirror && own.home == other_id && own.term > other.term;
-    let takes_term = other.term > own.term && other.home == own_id;
+    let has_given_term = own.role == SiteRole::Mirror && own.primary == other_id && own.term > other.term;
+    let takes_term = other.term > own.term && other.primary == own_id;
     let phase = match step {
         Step::Follow if other.role == SiteRole::Stopped => Phase::Switching,
         Step::Lead | Step::Follow => Phase::Working,
@@ -119,7 +121,7 @@ fn show(line: &Line, meeting: &Meeting, step: &Step) {
         _ if has_given_term || takes_term => Phase::Switching,
         _ => Phase::Meeting,
     };
-    let advice = || format!("neither site is home; each mirror needs a link to the home site, {}", own.home);
-    line.warn(ROLES, (phase == Phase::Idle).then(advice));
-    line.change(|common| common.phase = phase);
+    let advice = || format!("neither site is home; each mirror needs a link to the home site, {}", own.primary);
+    link.warn(ROLES, (phase == Phase::Idle).then(advice));
+    link.change(|common| common.phase = phase);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The home site's partitions on their way to the mirror.
+//! The primary site's partitions on their way to the mirror.
 //!
 //! Owns: how far the mirror has each partition, and the reads that close the difference.
 //! Must not know: the other objects of a round.
@@ -7,10 +7,10 @@
 //! A round looks only at the partitions that have changed. The partitions take turns, so a long backlog starves none.
 //! Bound: one row for each partition of the namespace.
 
-use super::asking::{Patience, Pending, placement};
+use super::asking::{Pending, Retry, placement};
 use crate::end::bundle::{self, Bundle, READS_MAX};
-use crate::end::link_task::{Backlog, Halt, Line};
-use crate::wire::{Address, Call, Response, Stretch};
+use crate::end::link_task::{Backlog, Halt, LinkTask};
+use crate::wire::{Address, BatchRange, Call, Response};
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
 use kernel::catalog::Edition;
@@ -53,67 +53,68 @@ impl Partitions {
         Partitions { term, rows, due, cursors, edition, topic_count: 0, count_due_us: 0 }
     }
 
-    /// Learns how far the mirror has each partition that it knows. A former home site finds its orphans in this step.
-    pub async fn align_all(&mut self, line: &Line) -> Result<(), Halt> {
-        self.note_ends(line).await?;
-        self.align(line).await?;
-        self.count_backlog(line);
+    /// Learns how far the mirror has each partition that it knows.
+    /// A former primary site finds its orphans in this step.
+    pub async fn align_all(&mut self, link: &LinkTask) -> Result<(), Halt> {
+        self.track_ends(link).await?;
+        self.align(link).await?;
+        self.count_backlog(link);
         Ok(())
     }
 
     /// Sends every record that this site has now. Returns false if the mirror lacks a partition so far.
     ///
     /// The mirror has got every topic of `known`, a catalog from before the round, so those partitions must not wait.
-    pub async fn send_records(&mut self, line: &Line, known: Option<&Catalog>) -> Result<bool, Halt> {
-        self.note_ends(line).await?;
-        let patience = Patience::new(line);
+    pub async fn send_records(&mut self, link: &LinkTask, known: Option<&Catalog>) -> Result<bool, Halt> {
+        self.track_ends(link).await?;
+        let retry = Retry::new(link);
         let has_all = loop {
-            for id in self.align(line).await? {
+            for id in self.align(link).await? {
                 // The records that a new partition's source has lost earlier were never the link's to carry.
                 if let Some(row) = self.rows.get_mut(&id) {
                     row.next = row.next.max(Some(row.lineage.start));
                 }
             }
             let has_all = self.due.iter().all(|id| self.rows[id].next.is_some());
-            self.forget_deleted(line);
-            let ctx = line.ctx();
+            self.forget_deleted(link);
+            let ctx = link.ctx();
             let mut missing = self.due.iter().map(|id| &self.rows[id]).filter(|row| row.next.is_none());
             if !missing.any(|row| known.is_some_and(|known| placement(known, &ctx, row.address).is_some())) {
                 break has_all;
             }
-            patience.pause(line, "the mirror still lacks a topic").await?;
+            retry.pause(link, "the mirror still lacks a topic").await?;
         };
         let mut turns: VecDeque<PartitionId> =
             self.due.iter().copied().filter(|id| self.rows[id].next.is_some()).collect();
         let mut bundle = Bundle::new(Call::Append);
         while !turns.is_empty() {
             let wave: Vec<PartitionId> = turns.drain(..READS_MAX.min(turns.len())).collect();
-            self.send_wave(line, &wave, &mut bundle).await?;
+            self.send_wave(link, &wave, &mut bundle).await?;
             turns.extend(wave.into_iter().filter(|id| self.due.contains(id)));
-            if line.now().mono_us >= self.count_due_us {
-                self.count_backlog(line);
+            if link.now().mono_us >= self.count_due_us {
+                self.count_backlog(link);
             }
         }
-        bundle.flush(line).await?;
-        self.count_backlog(line);
+        bundle.flush(link).await?;
+        self.count_backlog(link);
         Ok(has_all)
     }
 
-    async fn note_ends(&mut self, line: &Line) -> Result<(), Halt> {
-        let ask = |shard, since, after| Pending::logs(line, shard, logs::Request::Ends { since, after });
-        let shards: Vec<ShardId> = line.catalog().shards_of(line.ctx().namespace).collect();
+    async fn track_ends(&mut self, link: &LinkTask) -> Result<(), Halt> {
+        let ask = |shard, since, after| Pending::logs(link, shard, logs::Request::Ends { since, after });
+        let shards: Vec<ShardId> = link.catalog().shards_of(link.ctx().namespace).collect();
         let first = |shard| (shard, ask(shard, self.cursors.get(&shard).copied(), None));
         let asked: Vec<_> = shards.into_iter().map(first).collect();
         for (shard, mut pending) in asked {
             let since = self.cursors.get(&shard).copied();
             let mut first_cursor = None;
             loop {
-                let logs::Answer::Ends { ends, cursor } = pending.logs_answer(line).await? else {
+                let logs::Answer::Ends { ends, cursor } = pending.logs_answer(link).await? else {
                     return Err(Halt::unfitting());
                 };
                 self.cursors.insert(shard, *first_cursor.get_or_insert(cursor));
                 let after = ends.get(ROWS_MAX - 1).map(|last| last.partition);
-                ends.into_iter().for_each(|end| self.note_end(shard, end));
+                ends.into_iter().for_each(|end| self.track_end(shard, end));
                 match after {
                     Some(_) => pending = ask(shard, since, after),
                     None => break,
@@ -123,7 +124,7 @@ impl Partitions {
         Ok(())
     }
 
-    fn note_end(&mut self, shard: ShardId, logs::End { topic, index, partition, lineage }: logs::End) {
+    fn track_end(&mut self, shard: ShardId, logs::End { topic, index, partition, lineage }: logs::End) {
         let (next, told_start) = self.rows.get(&partition).map(|row| (row.next, row.told_start)).unwrap_or_default();
         let row = Row { address: Address { topic, index }, shard, lineage, next, told_start };
         if !row.is_level() {
@@ -133,12 +134,12 @@ impl Partitions {
     }
 
     /// Asks the mirror about the partitions without a position. Returns the partitions that have got one.
-    async fn align(&mut self, line: &Line) -> Result<Vec<PartitionId>, Halt> {
+    async fn align(&mut self, link: &LinkTask) -> Result<Vec<PartitionId>, Halt> {
         let unplaced: Vec<PartitionId> = self.due.iter().copied().filter(|id| self.rows[id].next.is_none()).collect();
         let mut placed = Vec::new();
         for ids in unplaced.chunks(ALIGNED_MAX) {
             let asked = ids.iter().map(|id| (self.rows[id].address, self.rows[id].lineage.encode())).collect();
-            let offsets = match line.call(Call::Align(asked)).await? {
+            let offsets = match link.call(Call::Align(asked)).await? {
                 Response::Aligned(offsets) if offsets.len() == ids.len() => offsets,
                 _ => return Err(Halt::unfitting()),
             };
@@ -151,9 +152,9 @@ impl Partitions {
     }
 
     /// Drops the rows that the catalog lacks, unless their records are due. A read tells about those rows.
-    fn forget_deleted(&mut self, line: &Line) {
-        let catalog = line.catalog();
-        let ctx = line.ctx();
+    fn forget_deleted(&mut self, link: &LinkTask) {
+        let catalog = link.catalog();
+        let ctx = link.ctx();
         let is_unknown = |row: &Row| placement(&catalog, &ctx, row.address).is_none();
         if self.edition != *catalog.edition() {
             (self.edition, self.topic_count) = (catalog.edition().clone(), catalog.topics(&ctx).count());
@@ -169,29 +170,29 @@ impl Partitions {
     }
 
     /// Reads each of these partitions once.
-    async fn send_wave(&mut self, line: &Line, wave: &[PartitionId], bundle: &mut Bundle) -> Result<(), Halt> {
+    async fn send_wave(&mut self, link: &LinkTask, wave: &[PartitionId], bundle: &mut Bundle) -> Result<(), Halt> {
         let bytes_max = bundle::read_bytes_max(wave.len());
         let mut reads = Vec::new();
         for (&partition, row) in wave.iter().map(|id| (id, &self.rows[id])) {
             let from = row.next.unwrap_or_default().max(row.lineage.start);
             let read = Read { partition, from, bytes_max, isolation: Isolation::High, leader_epoch: None, watch: None };
-            reads.push((partition, from, (from < row.lineage.end).then(|| line.ask(row.shard, Command::Read(read)))));
+            reads.push((partition, from, (from < row.lineage.end).then(|| link.ask(row.shard, Command::Read(read)))));
         }
         for (id, from, read) in reads {
             let reply = match read {
                 Some(read) => Some(read.await),
                 None => None,
             };
-            let catalog = line.catalog();
-            let ctx = line.ctx();
+            let catalog = link.catalog();
+            let ctx = link.ctx();
             // A promotion at this site adds gaps, of which the mirror must first learn in the new term.
-            if catalog.standing(ctx.namespace).term > self.term {
+            if catalog.site_status(ctx.namespace).term > self.term {
                 return Err(Halt::Outdated);
             }
             let Some(row) = self.rows.get_mut(&id) else { continue };
-            let (next, pieces) = match reply {
+            let (next, chunks) = match reply {
                 None => (from, Vec::new()),
-                Some(Reply::Read(Ok(read))) if read.next > from => (read.next, read.pieces),
+                Some(Reply::Read(Ok(read))) if read.next > from => (read.next, read.chunks),
                 Some(Reply::Read(Err(ReadError::OutOfRange { start, .. }))) if start > from => {
                     row.lineage.start = start;
                     continue;
@@ -210,24 +211,24 @@ impl Partitions {
             let start = row.lineage.start;
             if before < from {
                 let missed_count = catalog.offsets_between(ctx.namespace, id, before, from);
-                line.miss(&row.name(&catalog, &ctx), row.address.index, missed_count);
+                link.miss(&row.name(&catalog, &ctx), row.address.index, missed_count);
             }
             let has_news = before < next || row.told_start < start;
             (row.next, row.told_start) = (Some(next), start);
-            let stretch = Stretch { address: row.address, from, next, start, pieces };
+            let range = BatchRange { address: row.address, from, next, start, chunks };
             if row.is_level() {
                 self.due.remove(&id);
             }
             if has_news {
-                bundle.add(line, stretch).await?;
+                bundle.add(link, range).await?;
             }
         }
         Ok(())
     }
 
-    fn count_backlog(&mut self, line: &Line) {
-        let catalog = line.catalog();
-        let ctx = line.ctx();
+    fn count_backlog(&mut self, link: &LinkTask) {
+        let catalog = link.catalog();
+        let ctx = link.ctx();
         let lags = self.due.iter().filter_map(|id| {
             let Row { address, lineage, next, .. } = &self.rows[id];
             let from = next.unwrap_or_default().max(lineage.start);
@@ -236,8 +237,8 @@ impl Partitions {
                 catalog.offsets_between(ctx.namespace, *id, from, lineage.end),
             ))
         });
-        line.common.lock().backlog = Some(Backlog { part_count: self.topic_count as u64, ..Backlog::of(lags) });
-        self.count_due_us = line.now().mono_us_after_ms(COUNT_MS);
+        link.common.lock().backlog = Some(Backlog { part_count: self.topic_count as u64, ..Backlog::of(lags) });
+        self.count_due_us = link.now().mono_us_after_ms(COUNT_MS);
     }
 }
 

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The mirror's end: carries out the home site's calls.
+//! The mirror's end: carries out the primary site's calls.
 //!
-//! Owns: the way from a call to this site's shards. Must not know: the order of a round, which the home site keeps.
+//! Owns: the way from a call to this site's shards. Must not know: the order of a round, which the primary site keeps.
 //!
 //! Invariants:
 //! 1. A call begins only when every earlier call is durable. Only the records of consecutive calls share a sync.
 //! 2. After a refused call, no later call of the same lead takes effect.
 
-use super::asking::{self, Patience, Pending, ask_logs, ask_state, by_shard, halt_of, placement};
+use super::asking::{self, Pending, Retry, ask_logs, ask_state, by_shard, halt_of, placement};
 use crate::end::exchange::Load;
-use crate::end::link_task::{Halt, Line, Sites};
-use crate::wire::{Address, Call, Response, Stretch};
+use crate::end::link_task::{Halt, LinkTask, Sites};
+use crate::wire::{Address, BatchRange, Call, Response};
 use bytes::Bytes;
 use kernel::api::error::CoordinatorError;
 use kernel::auth::access::is_administrator;
@@ -18,14 +18,14 @@ use kernel::auth::{ACCESS, mirrored, registry};
 use kernel::catalog::Placement;
 use kernel::mirror::SiteRole;
 use kernel::mirror::logs::{self, Aligned, Append, Batches, Divergence, Lineage};
-use kernel::mirror::state::{self, PAGE_BYTES, Piece};
+use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES};
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// The attempts to store one piece of users. An attempt fails while the catalog is behind the registry.
+/// The attempts to store one chunk of users. An attempt fails while the catalog is behind the registry.
 const USER_ATTEMPTS_MAX: usize = 100;
 const USER_PAUSE_MS: u64 = 50;
 /// A warning names this many local users.
@@ -39,26 +39,26 @@ pub(super) const WARNINGS: [&str; 3] = [FRESH_COPY, IMPORTED_USERS, LOCAL_USERS]
 
 /// The state of one lead.
 struct Follower<'a> {
-    line: &'a Line,
+    link: &'a LinkTask,
     sites: &'a Sites,
     term: u64,
-    /// The shards whose inventory has begun. Such a shard takes pieces from no other connection.
+    /// The shards whose inventory has begun. Such a shard takes chunks from no other connection.
     fenced: BTreeSet<ShardId>,
     listed: BTreeSet<ShardId>,
     kept_names: BTreeSet<Arc<str>>,
 }
 
 /// Answers calls for as long as the connection lasts.
-pub(crate) async fn receive(line: Line, sites: Sites) -> Result<Infallible, Halt> {
+pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, Halt> {
     let mut follower = None;
     loop {
-        let mut calls = vec![line.until(|common| common.exchange.take_call()).await];
+        let mut calls = vec![link.until(|common| common.exchange.take_call()).await];
         match calls[0] {
             Call::Lead { term } => {
                 let (fenced, listed, kept_names) = Default::default();
-                follower = Some(Follower { line: &line, sites: &sites, term, fenced, listed, kept_names });
+                follower = Some(Follower { link: &link, sites: &sites, term, fenced, listed, kept_names });
             }
-            Call::Append(_) => calls.extend(std::iter::from_fn(|| line.common.lock().exchange.take_records())),
+            Call::Append(_) => calls.extend(std::iter::from_fn(|| link.common.lock().exchange.take_records())),
             _ => {}
         }
         let call_count = calls.len();
@@ -69,7 +69,7 @@ pub(crate) async fn receive(line: Line, sites: Sites) -> Result<Infallible, Halt
         if response == Response::Outdated {
             follower = None;
         }
-        let mut common = line.common.lock();
+        let mut common = link.common.lock();
         std::iter::repeat_n(response, call_count).for_each(|response| common.exchange.answer(response));
     }
 }
@@ -85,8 +85,8 @@ impl Follower<'_> {
     }
 
     async fn is_mirror(&self) -> Result<bool, Halt> {
-        let (standing, _) = asking::standing(self.line).await?;
-        Ok((standing.role, standing.term) == (SiteRole::Mirror, self.term))
+        let (site_status, _) = asking::site_status(self.link).await?;
+        Ok((site_status.role, site_status.term) == (SiteRole::Mirror, self.term))
     }
 
     async fn carry_out(&mut self, mut calls: Vec<Call>) -> Result<Response, Halt> {
@@ -102,15 +102,15 @@ impl Follower<'_> {
             Call::Lead { .. } => {}
             Call::Align(partitions) => return self.align(partitions).await.map(Response::Aligned),
             Call::Inventory => return self.inventory().await,
-            Call::Apply { pieces, record_count } => self.apply(pieces, record_count).await?,
-            Call::Users(piece) => self.import_users(&piece).await,
+            Call::Apply { chunks, record_count } => self.apply(chunks, record_count).await?,
+            Call::Users(chunk) => self.import_users(&chunk).await,
             Call::Append(_) | Call::Prepare(_) | Call::Copy(_) => return Err(Halt::unfitting()),
         }
         Ok(Response::Done)
     }
 
     fn placement(&self, address: Address) -> Option<Placement> {
-        placement(&self.line.catalog(), &self.line.ctx(), address)
+        placement(&self.link.catalog(), &self.link.ctx(), address)
     }
 
     async fn align(&self, partitions: Vec<(Address, Bytes)>) -> Result<Vec<Option<Offset>>, Halt> {
@@ -124,11 +124,11 @@ impl Follower<'_> {
         }
         let ask = |(shard, (places, partitions)): (ShardId, (Vec<usize>, Vec<_>))| {
             let request = logs::Request::Align { term: self.term, partitions: partitions.clone() };
-            (places, partitions, Pending::logs(self.line, shard, request))
+            (places, partitions, Pending::logs(self.link, shard, request))
         };
         let mut offsets = vec![None; partitions.len()];
         for (places, asked, pending) in by_shard.into_iter().map(ask).collect::<Vec<_>>() {
-            let logs::Answer::Aligned(results) = pending.logs_answer(self.line).await? else {
+            let logs::Answer::Aligned(results) = pending.logs_answer(self.link).await? else {
                 return Err(Halt::unfitting());
             };
             for ((at, (partition, lineage)), result) in places.into_iter().zip(asked).zip(results) {
@@ -147,12 +147,12 @@ impl Follower<'_> {
     }
 
     fn warn_of_recopy(&self, Address { topic, index }: Address, why: Divergence) {
-        if let Some(topic) = self.line.catalog().by_id(&self.line.ctx(), topic) {
+        if let Some(topic) = self.link.catalog().by_id(&self.link.ctx(), topic) {
             let warning = format!(
                 "the mirror has set {}/{index} aside and copies it afresh, because {why}; see `polylog link orphans`",
                 topic.name
             );
-            self.line.warn(FRESH_COPY, Some(warning));
+            self.link.warn(FRESH_COPY, Some(warning));
         }
     }
 
@@ -164,19 +164,19 @@ impl Follower<'_> {
         lineage: Lineage,
         has_orphans: bool,
     ) -> Result<Offset, Halt> {
-        let line = self.line;
-        let patience = Patience::new(self.line);
+        let link = self.link;
+        let retry = Retry::new(self.link);
         let start = lineage.start;
-        ask_logs(line, line.cell(), logs::Request::Recopy { topic: address.topic, partition: old, has_orphans })
+        ask_logs(link, link.home_shard(), logs::Request::Recopy { topic: address.topic, partition: old, has_orphans })
             .await?;
         let Placement { partition, shard, .. } = loop {
             match self.placement(address).filter(|new| new.partition != old) {
                 Some(new) => break new,
-                None => patience.pause(line, "a new partition is still unknown").await?,
+                None => retry.pause(link, "a new partition is still unknown").await?,
             }
         };
         let request = logs::Request::Align { term: self.term, partitions: vec![(partition, lineage)] };
-        let logs::Answer::Aligned(mut results) = ask_logs(line, shard, request).await? else {
+        let logs::Answer::Aligned(mut results) = ask_logs(link, shard, request).await? else {
             return Err(Halt::unfitting());
         };
         match results.pop().transpose().map_err(halt_of)? {
@@ -187,66 +187,66 @@ impl Follower<'_> {
 
     /// Lists shard after shard, until a page is full.
     async fn inventory(&mut self) -> Result<Response, Halt> {
-        let mut pieces = Vec::<Piece>::new();
-        let shards: Vec<ShardId> = self.line.catalog().shards_of(self.line.ctx().namespace).collect();
+        let mut chunks = Vec::<ChangeChunk>::new();
+        let shards: Vec<ShardId> = self.link.catalog().shards_of(self.link.ctx().namespace).collect();
         for shard in shards {
             while !self.listed.contains(&shard) {
-                if pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>() >= PAGE_BYTES / 4 {
-                    return Ok(Response::Inventory { pieces, is_last: false });
+                if chunks.iter().map(|chunk| chunk.bytes.len()).sum::<usize>() >= PAGE_BYTES / 4 {
+                    return Ok(Response::Inventory { chunks, is_last: false });
                 }
-                pieces.append(&mut self.list(shard).await?);
+                chunks.append(&mut self.list(shard).await?);
             }
         }
-        Ok(Response::Inventory { pieces, is_last: true })
+        Ok(Response::Inventory { chunks, is_last: true })
     }
 
-    async fn list(&mut self, shard: ShardId) -> Result<Vec<Piece>, Halt> {
+    async fn list(&mut self, shard: ShardId) -> Result<Vec<ChangeChunk>, Halt> {
         let request = state::Request::Inventory { is_first: self.fenced.insert(shard) };
-        let state::Answer::Inventory { pieces, is_last } = ask_state(self.line, shard, request).await? else {
+        let state::Answer::Inventory { chunks, is_last } = ask_state(self.link, shard, request).await? else {
             return Err(Halt::unfitting());
         };
         if is_last {
             self.listed.insert(shard);
         }
-        Ok(pieces)
+        Ok(chunks)
     }
 
-    async fn apply(&mut self, pieces: Vec<Piece>, records: u64) -> Result<(), Halt> {
-        let line = self.line;
-        let bytes = pieces.iter().map(|piece| piece.bytes.len() as u64).sum();
+    async fn apply(&mut self, chunks: Vec<ChangeChunk>, records: u64) -> Result<(), Halt> {
+        let link = self.link;
+        let bytes = chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
         let mut pending = Vec::new();
-        for (shard, pieces) in by_shard(line, pieces) {
+        for (shard, chunks) in by_shard(link, chunks) {
             // A shard that has got its first partition since the comparison has nothing to compare.
             while !self.listed.contains(&shard) {
                 self.list(shard).await?;
             }
-            if shard == line.cell() {
-                ask_state(line, shard, state::Request::Apply(pieces)).await?;
+            if shard == link.home_shard() {
+                ask_state(link, shard, state::Request::Apply(chunks)).await?;
             } else {
-                pending.push(Pending::state(line, shard, state::Request::Apply(pieces)));
+                pending.push(Pending::state(link, shard, state::Request::Apply(chunks)));
             }
         }
         for pending in pending {
-            pending.state_answer(line).await?;
+            pending.state_answer(link).await?;
         }
-        line.common.lock().exchange.count_in(Load { records, bytes });
+        link.common.lock().exchange.count_in(Load { records, bytes });
         Ok(())
     }
 
     /// Stores the records of several calls at once.
     async fn append(&self, calls: Vec<Call>) -> Result<(), Halt> {
-        let line = self.line;
+        let link = self.link;
         let mut requests = Vec::new();
         let mut load = Load::default();
         for call in calls {
-            let Call::Append(stretches) = call else { return Err(Halt::unfitting()) };
+            let Call::Append(ranges) = call else { return Err(Halt::unfitting()) };
             let mut by_shard = BTreeMap::<ShardId, Vec<Append>>::new();
-            for Stretch { address, from, next, start, pieces } in stretches {
+            for BatchRange { address, from, next, start, chunks } in ranges {
                 let Placement { partition, shard, .. } =
                     self.placement(address).ok_or(halt_of(logs::Error::NotFound))?;
                 let damaged =
                     |error| Halt::Fault(format!("a batch has arrived damaged ({error}); use TLS for the link"));
-                let batches = Batches::check(pieces).map_err(damaged)?;
+                let batches = Batches::check(chunks).map_err(damaged)?;
                 load.records += batches.record_count();
                 load.bytes += batches.bytes() as u64;
                 by_shard.entry(shard).or_default().push(Append {
@@ -261,45 +261,45 @@ impl Follower<'_> {
             let request = |(shard, appends)| (shard, logs::Request::Append { term: self.term, appends });
             requests.extend(by_shard.into_iter().map(request));
         }
-        let ask = |(shard, request): &(ShardId, logs::Request)| Pending::logs(line, *shard, request.clone());
+        let ask = |(shard, request): &(ShardId, logs::Request)| Pending::logs(link, *shard, request.clone());
         for (request, pending) in requests.iter().zip(requests.iter().map(ask).collect::<Vec<_>>()) {
-            let mut failure = first_failure(pending.logs_answer(line).await?);
+            let mut failure = first_failure(pending.logs_answer(link).await?);
             // A busy shard has put an earlier request off, and that request has succeeded since.
             if let Some(logs::Error::Behind { .. }) = failure {
-                failure = first_failure(ask(request).logs_answer(line).await?);
+                failure = first_failure(ask(request).logs_answer(link).await?);
             }
             failure.map_or(Ok(()), |error| Err(halt_of(error)))?;
         }
-        line.common.lock().exchange.count_in(load);
+        link.common.lock().exchange.count_in(load);
         Ok(())
     }
 
     /// Records must flow even if the users cannot, so a failure is only a warning.
-    async fn import_users(&mut self, piece: &[u8]) {
-        if let Err(why) = self.store_users(piece).await {
+    async fn import_users(&mut self, chunk: &[u8]) {
+        if let Err(why) = self.store_users(chunk).await {
             let warning = format!("the mirror lacks some users or rules: {why}. Then pause and resume the link");
-            self.line.warn(IMPORTED_USERS, Some(warning));
+            self.link.warn(IMPORTED_USERS, Some(warning));
         }
         if !self.kept_names.is_empty() {
             let names = self.kept_names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
             let warning = format!("the mirror keeps its own users of the same name, such as {names}");
-            self.line.warn(LOCAL_USERS, Some(warning));
+            self.link.warn(LOCAL_USERS, Some(warning));
         }
     }
 
-    /// Ends only when the catalog shows the piece, because the next piece is compared with the catalog.
-    async fn store_users(&mut self, piece: &[u8]) -> Result<(), String> {
-        let line = self.line;
+    /// Ends only when the catalog shows the chunk, because the next chunk is compared with the catalog.
+    async fn store_users(&mut self, chunk: &[u8]) -> Result<(), String> {
+        let link = self.link;
         let mut refusal = "the users' shard is not available".to_owned();
         for _ in 0..USER_ATTEMPTS_MAX {
-            let access = line.catalog().access.clone();
-            let imported = mirrored::import(&line.ctx(), &access, &self.sites.own.id.0, piece);
+            let access = link.catalog().access.clone();
+            let imported = mirrored::import(&link.ctx(), &access, &self.sites.own.id.0, chunk);
             let mirrored::Imported { input, kept } = imported.map_err(|error| error.to_string())?;
             // Each site has its own administrators, such as `guest` and the link's user, so those are no surprise.
             let kept = kept.into_iter().filter(|name| access.user(name).is_none_or(|user| !is_administrator(user)));
             self.kept_names.extend(kept.take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
             let Some(input) = input else { return Ok(()) };
-            match line.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
+            match link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
                 Reply::Coordinated(Ok(answer)) => match registry::read_answer(&answer) {
                     Ok(_) => continue,
                     Err(why) => refusal = why,
@@ -307,7 +307,7 @@ impl Follower<'_> {
                 Reply::Coordinated(Err(CoordinatorError::Full(full))) => return Err(full.to_string()),
                 _ => {}
             }
-            line.pause(USER_PAUSE_MS).await;
+            link.pause(USER_PAUSE_MS).await;
         }
         Err(refusal)
     }

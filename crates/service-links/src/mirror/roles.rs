@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decides a site's next step from the standings of both sites.
 //!
-//! Owns: the first contact, the second half of a switch, the failback, and the verdict on two home sites.
-//! Must not know: records, or how a standing changes.
+//! Owns: the first contact, the second half of a switch, the failback, and the verdict on two primary sites.
+//! Must not know: records, or how a site status changes.
 //!
-//! Each site changes only its own standing. The other site's standing may be old: terms never fall, so an old standing
-//! delays a step or causes one that the next pulse overrules. `specs/src/sites.rs` explores these rules.
+//! Each site changes only its own site status. The other site's site status may be old: terms never fall, so an old
+//! standing delays a step or causes one that the next pulse overrules. `specs/src/sites.rs` explores these rules.
 //!
 //! ```text
-//! first contact   mirror: Mirror 0      home: Home 1       mirror: Mirror 1
-//! switch          home: Stopped, drain, Mirror T+1 with the other site as home       mirror: Home T+1
+//! first contact   mirror: Mirror 0      primary: Primary 1       mirror: Mirror 1
+//! switch          primary: Stopped, drain, Mirror T+1 with the other site as primary       mirror: Primary T+1
 //! failback        any site that sees a higher term: Mirror in that term
 //! ```
 
 use crate::definitions::Direction;
-use kernel::mirror::SiteRole::{Home, Mirror};
-use kernel::mirror::{SiteId, Standing};
+use kernel::mirror::SiteRole::{Mirror, Primary};
+use kernel::mirror::{SiteId, SiteStatus};
 
-const NO_HOME: &str = "the link's source is an empty mirror; promote that site, or reverse the link";
+const NO_PRIMARY: &str = "the link's source is an empty mirror; promote that site, or reverse the link";
 /// A link refuses a higher term. A term never falls, so the last number would prevent every later promotion.
 const TERM_MAX: u64 = 1 << 32;
 
@@ -25,8 +25,8 @@ const TERM_MAX: u64 = 1 << 32;
 pub(super) struct Meeting {
     pub own_id: SiteId,
     pub other_id: SiteId,
-    pub own: Standing,
-    pub other: Standing,
+    pub own: SiteStatus,
+    pub other: SiteStatus,
     /// The link's direction as defined, seen from this site.
     pub direction: Direction,
     /// The link has joined these two sites before, so both hold the same namespace.
@@ -36,8 +36,8 @@ pub(super) struct Meeting {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// The namespace has never been linked, and must be empty to become a mirror.
-    Join(Standing),
-    Become(Standing),
+    Join(SiteStatus),
+    Become(SiteStatus),
     /// The other site must change first.
     Wait,
     Lead,
@@ -56,26 +56,26 @@ impl Meeting {
             return Step::Refuse(format!("the other site names the impossible term {}; check that site", other.term));
         }
         let is_made_mirror = direction == Direction::In;
-        let mirror = Standing { role: Mirror, ..other };
+        let mirror = SiteStatus { role: Mirror, ..other };
         if own.term == 0 && own.role != Mirror {
             return match other {
-                _ if is_made_mirror && other.term > 0 && other.home != own_id => Step::Join(mirror),
-                Standing { term: 0, role: Home, .. } if is_made_mirror => {
-                    Step::Join(Standing { home: other_id, ..mirror })
+                _ if is_made_mirror && other.term > 0 && other.primary != own_id => Step::Join(mirror),
+                SiteStatus { term: 0, role: Primary, .. } if is_made_mirror => {
+                    Step::Join(SiteStatus { primary: other_id, ..mirror })
                 }
-                Standing { term: 0, role: Mirror, home } if home == own_id && !is_made_mirror => {
-                    Step::Become(Standing { role: Home, term: 1, home })
+                SiteStatus { term: 0, role: Mirror, primary } if primary == own_id && !is_made_mirror => {
+                    Step::Become(SiteStatus { role: Primary, term: 1, primary })
                 }
-                Standing { term: 0, .. } if is_made_mirror => Step::Refuse(NO_HOME.to_owned()),
-                Standing { term: 0, .. } => Step::Wait,
+                SiteStatus { term: 0, .. } if is_made_mirror => Step::Refuse(NO_PRIMARY.to_owned()),
+                SiteStatus { term: 0, .. } => Step::Wait,
                 _ => Step::Refuse(self.lost()),
             };
         }
-        // A mirror in term 0 is still empty, and may wait for another home site.
+        // A mirror in term 0 is still empty, and may wait for another primary site.
         if own.term == 0 && other.term == 0 {
             return match other.role {
-                Mirror => Step::Refuse(NO_HOME.to_owned()),
-                _ if own.home != other_id => Step::Become(Standing { home: other_id, ..own }),
+                Mirror => Step::Refuse(NO_PRIMARY.to_owned()),
+                _ if own.primary != other_id => Step::Become(SiteStatus { primary: other_id, ..own }),
                 _ => Step::Wait,
             };
         }
@@ -84,18 +84,18 @@ impl Meeting {
         }
         if other.term == own.term {
             return match (own.role, other.role) {
-                _ if own.home != other.home => Step::Split,
+                _ if own.primary != other.primary => Step::Split,
                 (Mirror, Mirror) => Step::Idle,
                 (Mirror, _) => Step::Follow,
                 (_, Mirror) => Step::Lead,
                 _ => Step::Split,
             };
         }
-        if other.home == own_id {
-            // Only a home site that has drained into this mirror gives the next term away.
+        if other.primary == own_id {
+            // Only a primary site that has drained into this mirror gives the next term away.
             let is_handed_over = own.role == Mirror && own.term + 1 == other.term;
             return if is_handed_over {
-                Step::Become(Standing { role: Home, ..other })
+                Step::Become(SiteStatus { role: Primary, ..other })
             } else {
                 Step::Refuse(self.lost())
             };
@@ -137,22 +137,22 @@ mod tests {
     const B: SiteId = SiteId([2; 16]);
     const C: SiteId = SiteId([3; 16]);
 
-    fn at(role: SiteRole, term: u64, home: SiteId) -> Standing {
-        Standing { role, term, home }
+    fn at(role: SiteRole, term: u64, primary: SiteId) -> SiteStatus {
+        SiteStatus { role, term, primary }
     }
 
     /// Lets A, the defined source, and B take their steps until neither site changes.
-    fn settle(mut a: Standing, mut b: Standing, has_met: bool) -> ([Standing; 2], [Step; 2]) {
+    fn settle(mut a: SiteStatus, mut b: SiteStatus, has_met: bool) -> ([SiteStatus; 2], [Step; 2]) {
         for _ in 0..10 {
             let steps = [
                 Meeting { own_id: A, other_id: B, own: a, other: b, direction: Direction::Out, has_met }.step(),
                 Meeting { own_id: B, other_id: A, own: b, other: a, direction: Direction::In, has_met }.step(),
             ];
             let before = [a, b];
-            for (standing, step) in [&mut a, &mut b].into_iter().zip(&steps) {
+            for (site_status, step) in [&mut a, &mut b].into_iter().zip(&steps) {
                 if let Step::Join(next) | Step::Become(next) = step {
-                    assert!(standing.may_become(*next), "{standing:?} {next:?}");
-                    *standing = *next;
+                    assert!(site_status.may_become(*next), "{site_status:?} {next:?}");
+                    *site_status = *next;
                 }
             }
             if before == [a, b] {
@@ -164,34 +164,34 @@ mod tests {
 
     #[test]
     fn the_first_contact_follows_the_definition() {
-        let linked = ([at(Home, 1, A), at(Mirror, 1, A)], [Step::Lead, Step::Follow]);
-        assert_eq!(settle(Standing::default(), Standing::default(), false), linked);
-        assert_eq!(settle(at(Home, 1, A), Standing::default(), false), linked);
-        assert_eq!(settle(Standing::default(), at(Mirror, 0, C), false), linked);
+        let linked = ([at(Primary, 1, A), at(Mirror, 1, A)], [Step::Lead, Step::Follow]);
+        assert_eq!(settle(SiteStatus::default(), SiteStatus::default(), false), linked);
+        assert_eq!(settle(at(Primary, 1, A), SiteStatus::default(), false), linked);
+        assert_eq!(settle(SiteStatus::default(), at(Mirror, 0, C), false), linked);
     }
 
     #[test]
-    fn a_handed_over_term_and_a_forced_promotion_both_move_the_home() {
-        let moved = ([at(Mirror, 2, B), at(Home, 2, B)], [Step::Follow, Step::Lead]);
+    fn a_handed_over_term_and_a_forced_promotion_both_move_the_primary() {
+        let moved = ([at(Mirror, 2, B), at(Primary, 2, B)], [Step::Follow, Step::Lead]);
         assert_eq!(settle(at(Mirror, 2, B), at(Mirror, 1, A), true), moved);
-        assert_eq!(settle(at(Home, 1, A), at(Home, 2, B), true), moved);
-        assert_eq!(settle(at(Stopped, 1, A), at(Home, 2, B), true), moved);
+        assert_eq!(settle(at(Primary, 1, A), at(Primary, 2, B), true), moved);
+        assert_eq!(settle(at(Stopped, 1, A), at(Primary, 2, B), true), moved);
     }
 
     #[test]
     fn two_promotions_to_one_term_wait_for_an_operator() {
-        assert_eq!(settle(at(Home, 2, A), at(Home, 2, B), true).1, [Step::Split, Step::Split]);
-        assert_eq!(settle(at(Home, 3, A), at(Home, 2, B), true).1, [Step::Lead, Step::Follow]);
+        assert_eq!(settle(at(Primary, 2, A), at(Primary, 2, B), true).1, [Step::Split, Step::Split]);
+        assert_eq!(settle(at(Primary, 3, A), at(Primary, 2, B), true).1, [Step::Lead, Step::Follow]);
     }
 
     #[test]
-    fn a_site_that_has_lost_its_data_never_leads_and_a_stranger_never_displaces_a_home() {
+    fn a_site_that_has_lost_its_data_never_leads_and_a_stranger_never_displaces_a_primary() {
         for (a, b) in [
-            (Standing::default(), at(Mirror, 1, A)),
-            (Standing::default(), at(Mirror, 1, C)),
-            (at(Home, 1, A), at(Mirror, 3, A)),
-            (at(Home, 1, A), at(Home, 5, B)),
-            (at(Mirror, 1, B), at(Home, u64::MAX, B)),
+            (SiteStatus::default(), at(Mirror, 1, A)),
+            (SiteStatus::default(), at(Mirror, 1, C)),
+            (at(Primary, 1, A), at(Mirror, 3, A)),
+            (at(Primary, 1, A), at(Primary, 5, B)),
+            (at(Mirror, 1, B), at(Primary, u64::MAX, B)),
         ] {
             let (standings, steps) = settle(a, b, false);
             assert!(standings == [a, b] && matches!(steps, [Step::Refuse(_), Step::Wait]), "{a:?} {b:?} {steps:?}");

@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The home site's end: compares both sites, sends round after round, and gives the home away in a switch.
+//! The primary site's end: compares both sites, sends round after round, and gives the primary away in a switch.
 //!
 //! Owns: the order and the pace of rounds. Must not know: the kinds of objects, or how a partition is read.
 //!
 //! Invariants:
-//! 1. Removals follow records: a round's closing pieces leave behind all of its records.
-//! 2. The home site gives the next term away only after the mirror has confirmed two complete rounds, both of which
+//! 1. Removals follow records: a round's closing chunks leave behind all of its records.
+//! 2. The primary site gives the next term away only after the mirror has confirmed two complete rounds, both of which
 //!    began after every shard had stopped.
 //!
 //! Source: `kernel::mirror::state`.
 
-use super::asking::{self, Pending, ask_state, by_shard, change_standing};
+use super::asking::{self, Pending, ask_state, by_shard, change_site_status};
 use super::partitions::Partitions;
 use crate::end::exchange::Load;
-use crate::end::link_task::{Halt, Line, Phase, Sites};
+use crate::end::link_task::{Halt, LinkTask, Phase, Sites};
 use crate::wire::{Call, Response};
 use kernel::Command;
 use kernel::auth::{ACCESS, mirrored};
-use kernel::mirror::state::{self, PAGE_BYTES, Piece, RoundEnd};
-use kernel::mirror::{SiteRole, Standing};
+use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES, RoundEnd};
+use kernel::mirror::{SiteRole, SiteStatus};
 use model::ShardId;
 use model::planted::{Bug, planted};
 use std::collections::BTreeSet;
@@ -28,19 +28,19 @@ const BUSY_ROUND_MS: u64 = 20;
 const IDLE_ROUND_MS: u64 = 100;
 /// Unconfirmed rounds. Three rounds keep a long line full, and a slow mirror gets fewer and larger rounds.
 const OPEN_ROUNDS_MAX: usize = 3;
-/// The home site stops for a switch only when the lag is below this time, which bounds the pause of its clients.
+/// The primary site stops for a switch only when the lag is below this time, which bounds the pause of its clients.
 const SWITCH_LAG_US_MAX: u64 = 5_000_000;
 const DRAINING_ROUNDS: usize = 2;
-/// The price of a piece beside its bytes.
-const PIECE_BYTES: usize = 96;
+/// The memory charge of a chunk beside its bytes.
+const CHUNK_BYTES: usize = 96;
 const EXPORTED_USERS: &str = "exported users";
 const OBJECTS: &str = "objects";
 const SWITCH: &str = "a switch";
 
 struct Leader<'a> {
-    line: &'a Line,
+    link: &'a LinkTask,
     sites: &'a Sites,
-    standing: Standing,
+    site_status: SiteStatus,
     /// The shards that track changes for this end.
     begun: BTreeSet<ShardId>,
     partitions: Partitions,
@@ -49,7 +49,7 @@ struct Leader<'a> {
 
 /// The outcome of a round.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
+enum RoundOutcome {
     Complete,
     /// The next round goes on at once.
     Partial,
@@ -57,69 +57,74 @@ enum Round {
     Blocked,
 }
 
-/// Leads until a standing changes. `Ok` means that this site has given the next term to the other site.
-pub(super) async fn lead(line: &Line, sites: &Sites, standing: Standing, follower: Standing) -> Result<(), Halt> {
+/// Leads until a site status changes. `Ok` means that this site has given the next term to the other site.
+pub(super) async fn lead(
+    link: &LinkTask,
+    sites: &Sites,
+    site_status: SiteStatus,
+    follower: SiteStatus,
+) -> Result<(), Halt> {
     // The answers to an earlier term's calls must not count for this term.
-    line.until(|common| common.exchange.is_answered().then_some(())).await;
-    line.change(|common| {
+    link.until(|common| common.exchange.is_answered().then_some(())).await;
+    link.change(|common| {
         (common.exchange.is_outdated, common.exchange.response) = (false, None);
         common.follower = Some(follower);
     });
-    super::receiver::WARNINGS.into_iter().for_each(|subject| line.warn(subject, None));
-    let partitions = Partitions::new(standing.term);
+    super::receiver::WARNINGS.into_iter().for_each(|subject| link.warn(subject, None));
+    let partitions = Partitions::new(site_status.term);
     let users = mirrored::Export::default();
-    let outcome = Leader { line, sites, standing, begun: BTreeSet::new(), partitions, users }.run().await;
-    line.change(|common| (common.follower, common.backlog, common.exchange.level_us) = (None, None, None));
-    [EXPORTED_USERS, OBJECTS, SWITCH].into_iter().for_each(|subject| line.warn(subject, None));
+    let outcome = Leader { link, sites, site_status, begun: BTreeSet::new(), partitions, users }.run().await;
+    link.change(|common| (common.follower, common.backlog, common.exchange.level_us) = (None, None, None));
+    [EXPORTED_USERS, OBJECTS, SWITCH].into_iter().for_each(|subject| link.warn(subject, None));
     outcome
 }
 
 impl Leader<'_> {
     async fn run(&mut self) -> Result<(), Halt> {
-        let line = self.line;
-        line.call(Call::Lead { term: self.standing.term }).await?;
-        self.partitions.align_all(line).await?;
+        let link = self.link;
+        link.call(Call::Lead { term: self.site_status.term }).await?;
+        self.partitions.align_all(link).await?;
         self.compare().await?;
         // The complete rounds in a row since this end has stopped the site.
         let mut drained_count = None;
         loop {
-            if asking::standing(line).await?.0 != self.standing {
+            if asking::site_status(link).await?.0 != self.site_status {
                 return Err(Halt::Outdated);
             }
             if drained_count.is_none() && self.is_time_to_stop() {
                 // A site that is stopped already may not have heard from all its shards, so the request is repeated.
-                let stopped = Standing { role: SiteRole::Stopped, ..self.standing };
-                line.change(|common| common.phase = Phase::Switching);
-                change_standing(line, self.standing, stopped).await?;
-                (self.standing, drained_count) = (stopped, Some(0));
+                let stopped = SiteStatus { role: SiteRole::Stopped, ..self.site_status };
+                link.change(|common| common.phase = Phase::Switching);
+                change_site_status(link, self.site_status, stopped).await?;
+                (self.site_status, drained_count) = (stopped, Some(0));
             }
             if drained_count == Some(DRAINING_ROUNDS)
                 || (drained_count.is_some() && planted(Bug::SwitchedBeforeDrained))
             {
                 return self.hand_over().await;
             }
-            let began = line.now();
+            let began = link.now();
             let round = self.round().await?;
-            let is_busy = !line.common.lock().exchange.is_answered();
-            line.common.lock().exchange.end_round((round == Round::Complete).then_some(began.mono_us));
-            drained_count = drained_count.map(|count| if round == Round::Complete { count + 1 } else { 0 });
-            line.wait(|exchange| (exchange.open_round_count() < OPEN_ROUNDS_MAX).then_some(())).await?;
+            let is_busy = !link.common.lock().exchange.is_answered();
+            link.common.lock().exchange.end_round((round == RoundOutcome::Complete).then_some(began.mono_us));
+            drained_count = drained_count.map(|count| if round == RoundOutcome::Complete { count + 1 } else { 0 });
+            link.wait(|exchange| (exchange.open_round_count() < OPEN_ROUNDS_MAX).then_some(())).await?;
             let pause_ms = match round {
-                Round::Complete if drained_count.is_some() => 0,
-                Round::Partial if is_busy => 0,
-                Round::Complete | Round::Blocked if !is_busy => IDLE_ROUND_MS,
+                RoundOutcome::Complete if drained_count.is_some() => 0,
+                RoundOutcome::Partial if is_busy => 0,
+                RoundOutcome::Complete | RoundOutcome::Blocked if !is_busy => IDLE_ROUND_MS,
                 _ => BUSY_ROUND_MS,
             };
-            line.task.sleep_until(began.mono_us_after_ms(pause_ms)).await;
+            link.task.sleep_until(began.mono_us_after_ms(pause_ms)).await;
         }
     }
 
     fn is_time_to_stop(&self) -> bool {
-        let now_us = self.line.now().mono_us;
-        let is_stopped = self.standing.role == SiteRole::Stopped;
-        let common = self.line.common.lock();
+        let now_us = self.link.now().mono_us;
+        let is_stopped = self.site_status.role == SiteRole::Stopped;
+        let common = self.link.common.lock();
         let mut stances = common.stance.into_iter().chain(common.their_stance());
-        let is_wished = stances.any(|stance| stance.switch_term == Some(self.standing.term));
+        let is_wished = stances.any(|stance| stance.switch_term == Some(self.site_status.term));
         let is_close = common.exchange.level_us.is_some_and(|level_us| now_us - level_us < SWITCH_LAG_US_MAX);
         drop(common);
         let warning = match (is_wished, is_stopped) {
@@ -127,27 +132,30 @@ impl Leader<'_> {
             (true, false) if !is_close => Some("the switch waits until the mirror is at most 5 s behind"),
             _ => None,
         };
-        self.line.warn(SWITCH, warning.map(str::to_owned));
+        self.link.warn(SWITCH, warning.map(str::to_owned));
         is_wished && (is_close || is_stopped)
     }
 
     async fn hand_over(&mut self) -> Result<(), Halt> {
-        self.line.wait(|exchange| exchange.is_answered().then_some(())).await?;
-        let next =
-            Standing { role: SiteRole::Mirror, term: self.standing.term.saturating_add(1), home: self.sites.other.id };
-        change_standing(self.line, self.standing, next).await
+        self.link.wait(|exchange| exchange.is_answered().then_some(())).await?;
+        let next = SiteStatus {
+            role: SiteRole::Mirror,
+            term: self.site_status.term.saturating_add(1),
+            primary: self.sites.other.id,
+        };
+        change_site_status(self.link, self.site_status, next).await
     }
 
     /// Tells this site's shards what the mirror has.
     async fn compare(&mut self) -> Result<(), Halt> {
         self.begin_shards().await?;
         loop {
-            let Response::Inventory { pieces, is_last } = self.line.call(Call::Inventory).await? else {
+            let Response::Inventory { chunks, is_last } = self.link.call(Call::Inventory).await? else {
                 return Err(Halt::unfitting());
             };
-            for (shard, pieces) in by_shard(self.line, pieces) {
+            for (shard, chunks) in by_shard(self.link, chunks) {
                 if self.begun.contains(&shard) {
-                    ask_state(self.line, shard, state::Request::Compare(pieces)).await?;
+                    ask_state(self.link, shard, state::Request::Compare(chunks)).await?;
                 }
             }
             if is_last {
@@ -157,55 +165,55 @@ impl Leader<'_> {
     }
 
     async fn begin_shards(&mut self) -> Result<(), Halt> {
-        let shards: Vec<ShardId> = self.line.catalog().shards_of(self.line.ctx().namespace).collect();
+        let shards: Vec<ShardId> = self.link.catalog().shards_of(self.link.ctx().namespace).collect();
         for shard in shards {
             if self.begun.insert(shard) {
-                ask_state(self.line, shard, state::Request::Begin).await?;
+                ask_state(self.link, shard, state::Request::Begin).await?;
             }
         }
         Ok(())
     }
 
-    async fn round(&mut self) -> Result<Round, Halt> {
-        let line = self.line;
-        let cell = self.line.cell();
-        let known = self.line.catalog();
+    async fn round(&mut self) -> Result<RoundOutcome, Halt> {
+        let link = self.link;
+        let home_shard = self.link.home_shard();
+        let known = self.link.catalog();
         self.send_users().await?;
         self.begin_shards().await?;
-        let follow = |shard: &ShardId| (*shard, Pending::state(line, *shard, state::Request::Follow));
-        let others: Vec<_> = self.begun.iter().filter(|shard| **shard != cell).map(follow).collect();
+        let follow = |shard: &ShardId| (*shard, Pending::state(link, *shard, state::Request::Follow));
+        let others: Vec<_> = self.begun.iter().filter(|shard| **shard != home_shard).map(follow).collect();
         let mut ends = Vec::new();
         for (shard, first) in others {
             ends.push(self.send_pages(shard, first).await?);
         }
-        ends.insert(0, self.send_pages(cell, follow(&cell).1).await?);
+        ends.insert(0, self.send_pages(home_shard, follow(&home_shard).1).await?);
 
         let is_complete = ends.iter().all(|end| end.is_complete);
         let obstacle = ends.iter_mut().find_map(|end| end.obstacle.take());
-        let mut closing: Vec<Piece> = ends.into_iter().flat_map(|end| end.closing).collect();
+        let mut closing: Vec<ChangeChunk> = ends.into_iter().flat_map(|end| end.closing).collect();
         if planted(Bug::RemovalsBeforeRecords) {
-            send_pieces(line, std::mem::take(&mut closing), 0).await?;
+            send_chunks(link, std::mem::take(&mut closing), 0).await?;
         }
-        let has_all = self.partitions.send_records(line, is_complete.then_some(&*known)).await?;
-        send_pieces(line, closing, 0).await?;
+        let has_all = self.partitions.send_records(link, is_complete.then_some(&*known)).await?;
+        send_chunks(link, closing, 0).await?;
         let round = match (is_complete, &obstacle) {
-            (true, _) if has_all => Round::Complete,
-            (false, None) => Round::Partial,
-            _ => Round::Blocked,
+            (true, _) if has_all => RoundOutcome::Complete,
+            (false, None) => RoundOutcome::Partial,
+            _ => RoundOutcome::Blocked,
         };
-        line.warn(OBJECTS, obstacle);
+        link.warn(OBJECTS, obstacle);
         Ok(round)
     }
 
     async fn send_pages(&self, shard: ShardId, mut pending: Pending) -> Result<RoundEnd, Halt> {
         loop {
-            let state::Answer::Page(page) = pending.state_answer(self.line).await? else {
+            let state::Answer::Page(page) = pending.state_answer(self.link).await? else {
                 return Err(Halt::unfitting());
             };
-            send_pieces(self.line, page.pieces, page.record_count).await?;
+            send_chunks(self.link, page.chunks, page.record_count).await?;
             match page.end {
                 Some(end) => return Ok(end),
-                None => pending = Pending::state(self.line, shard, state::Request::Follow),
+                None => pending = Pending::state(self.link, shard, state::Request::Follow),
             }
         }
     }
@@ -213,31 +221,31 @@ impl Leader<'_> {
     /// Records must flow even if the users cannot, so an error is only a warning.
     async fn send_users(&mut self) -> Result<(), Halt> {
         loop {
-            let exported = self.users.next(&self.line.ctx(), &self.line.catalog().access, &self.sites.own.id.0);
-            self.line.warn(EXPORTED_USERS, exported.as_ref().err().map(ToString::to_string));
-            let Ok(Some(mirrored::Exported { piece, marking })) = exported else { return Ok(()) };
+            let exported = self.users.next(&self.link.ctx(), &self.link.catalog().access, &self.sites.own.id.0);
+            self.link.warn(EXPORTED_USERS, exported.as_ref().err().map(ToString::to_string));
+            let Ok(Some(mirrored::Exported { chunk, marking })) = exported else { return Ok(()) };
             if let Some(input) = marking {
-                drop(self.line.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }));
+                drop(self.link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }));
             }
-            self.line.post(Call::Users(piece), Load::default()).await?;
+            self.link.post(Call::Users(chunk), Load::default()).await?;
         }
     }
 }
 
-/// Sends pieces in their order, in calls of about a page. The last call counts the records.
-async fn send_pieces(line: &Line, pieces: Vec<Piece>, record_count: u64) -> Result<(), Halt> {
-    let mut pieces = pieces.into_iter().peekable();
-    while pieces.peek().is_some() {
+/// Sends chunks in their order, in calls of about a page. The last call counts the records.
+async fn send_chunks(link: &LinkTask, chunks: Vec<ChangeChunk>, record_count: u64) -> Result<(), Halt> {
+    let mut chunks = chunks.into_iter().peekable();
+    while chunks.peek().is_some() {
         let mut page = Vec::new();
         let mut bytes = 0;
-        while let Some(piece) =
-            pieces.next_if(|next| page.is_empty() || bytes + page.len() * PIECE_BYTES + next.bytes.len() <= PAGE_BYTES)
+        while let Some(chunk) =
+            chunks.next_if(|next| page.is_empty() || bytes + page.len() * CHUNK_BYTES + next.bytes.len() <= PAGE_BYTES)
         {
-            bytes += piece.bytes.len();
-            page.push(piece);
+            bytes += chunk.bytes.len();
+            page.push(chunk);
         }
-        let records = if pieces.peek().is_none() { record_count } else { 0 };
-        line.post(Call::Apply { pieces: page, record_count: records }, Load { records, bytes: bytes as u64 }).await?;
+        let records = if chunks.peek().is_none() { record_count } else { 0 };
+        link.post(Call::Apply { chunks: page, record_count: records }, Load { records, bytes: bytes as u64 }).await?;
     }
     Ok(())
 }

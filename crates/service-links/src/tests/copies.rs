@@ -158,10 +158,10 @@ fn the_accepting_site_can_pause_a_link_and_the_dialling_site_learns_why() {
     let mut world = World::new();
     world.link(copy(Direction::Out, "*", "*"));
     world.pass(2_000);
-    world.steer(B, Verb::Pause);
+    world.control(B, Verb::Pause);
     world.pass(3_000);
     assert!(world.report(A).error.unwrap().contains("the other site says: the link is paused here"));
-    world.steer(B, Verb::Resume);
+    world.control(B, Verb::Resume);
     world.pass(3_000);
     assert_eq!(world.report(A).state, State::Running);
 }

@@ -6,15 +6,15 @@ use crate::definitions::{Copying, Definition, Direction, Kind, Link, NamePair, R
 use crate::wire::{Call, Frame, Hello, MAGIC, Offer, Prepared, Response};
 use crate::{End, Site};
 use bytes::{Bytes, BytesMut};
-use contract::login::{Refusal, Verdict};
+use contract::login::{DriverReply, Refusal};
 use contract::{Close, Event, Peer, Session, Stream};
 use kernel::mirror::SiteId;
 use kernel::{Catalog, Command};
-use model::{HolderId, Now, TopicId};
+use model::{ConnectionId, Now, TopicId};
 use std::sync::Arc;
 
 fn peer() -> Peer {
-    Peer::local(HolderId(1), 1, Now::default())
+    Peer::local(ConnectionId(1), 1, Now::default())
 }
 
 fn hello(version: u16) -> Frame {
@@ -27,8 +27,8 @@ fn feed(end: &mut End, frames: &[Frame]) {
 }
 
 fn output(end: &mut End) -> Vec<Frame> {
-    let pieces: Vec<Bytes> = std::iter::from_fn(|| end.poll_output(Now::default())).collect();
-    let mut bytes = BytesMut::from(&pieces.concat()[..]);
+    let chunks: Vec<Bytes> = std::iter::from_fn(|| end.poll_output(Now::default())).collect();
+    let mut bytes = BytesMut::from(&chunks.concat()[..]);
     std::iter::from_fn(|| Frame::decode(&mut bytes, usize::MAX).unwrap()).map(|(frame, _)| frame).collect()
 }
 
@@ -70,7 +70,7 @@ fn another_version_learns_which_site_to_upgrade() {
     for (version, advice) in [(0, "upgrade the dialling site"), (9, "upgrade the accepting site")] {
         let mut end = End::accept(&peer(), Site::default());
         feed(&mut end, &[hello(version)]);
-        assert!(fault(&mut end).ends_with(advice) && end.poll_question().is_none());
+        assert!(fault(&mut end).ends_with(advice) && end.poll_driver_request().is_none());
     }
 }
 
@@ -89,8 +89,8 @@ fn another_protocol_a_silent_peer_and_an_early_call_are_turned_away() {
 fn a_wrong_password_learns_nothing_about_the_site() {
     let mut end = End::accept(&peer(), Site::default());
     feed(&mut end, &[hello(1)]);
-    end.poll_question().unwrap();
-    end.handle_event(Now::default(), &Catalog::default(), Event::Verdict(Verdict::Refused(Refusal::Credentials)));
+    end.poll_driver_request().unwrap();
+    end.handle_event(Now::default(), &Catalog::default(), Event::Verdict(DriverReply::Refused(Refusal::Credentials)));
     assert_eq!(output(&mut end), [Frame::Bye("the link's user or password is wrong".into())]);
 }
 

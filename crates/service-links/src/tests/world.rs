@@ -16,20 +16,20 @@ use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, NamespaceId, Now, Offset, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, NamespaceId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The site that dials, with two shards, and the site that accepts, with three.
 pub const A: usize = 0;
 pub const B: usize = 1;
-const CLIENT: HolderId = HolderId(1);
+const CLIENT: ConnectionId = ConnectionId(1);
 const LATENCY_US: u64 = 40_000;
 const REDIAL_US: u64 = 1_000_000;
 
 pub struct World {
     pub now: Now,
-    pub sites: [Place; 2],
+    pub sites: [TestSite; 2],
     /// True keeps the sites apart.
     pub is_cut: bool,
     /// The bytes that have crossed in both directions.
@@ -38,7 +38,7 @@ pub struct World {
     number: u64,
 }
 
-pub struct Place {
+pub struct TestSite {
     pub id: SiteId,
     pub catalog: Catalog,
     members: Vec<Member>,
@@ -46,7 +46,7 @@ pub struct Place {
     /// The bytes on their way to this site, each with its time of arrival. `None` closes the connection.
     arriving: VecDeque<(u64, Option<Bytes>)>,
     input: BytesMut,
-    mail: VecDeque<(HolderId, Event)>,
+    mail: VecDeque<(ConnectionId, Event)>,
     messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
 }
 
@@ -75,11 +75,11 @@ impl Blobs for NoBlobs {
 }
 
 pub fn client() -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: CLIENT }
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: CLIENT }
 }
 
-impl Place {
-    fn open(id: SiteId, epoch: u32, logs: Vec<Vec<(Lsn, Bytes)>>, now: Now) -> Place {
+impl TestSite {
+    fn open(id: SiteId, epoch: u32, logs: Vec<Vec<(Lsn, Bytes)>>, now: Now) -> TestSite {
         let shard_count = logs.len() as u32;
         let epoch = ShardEpoch(epoch);
         let member = |(index, frames): (u32, Vec<(Lsn, Bytes)>)| {
@@ -94,7 +94,7 @@ impl Place {
         };
         let (catalog, end, arriving, input, mail, messages) = Default::default();
         let members = (0..).zip(logs).map(member).collect();
-        let mut place = Place { id, catalog, members, end, arriving, input, mail, messages };
+        let mut place = TestSite { id, catalog, members, end, arriving, input, mail, messages };
         for index in 0..place.members.len() {
             place.members[index].shard.hello(now, vec![epoch; shard_count as usize].into());
             place.members[index].shard.set_access(Arc::new(Access::default()));
@@ -112,8 +112,10 @@ impl Place {
         member.shard.finish(now);
         while let Some(effect) = member.shard.poll_effect() {
             match effect {
-                Effect::Reply { holder, ticket, reply } => self.mail.push_back((holder, Event::Reply(ticket, reply))),
-                Effect::Wake { holder, watch } => self.mail.push_back((holder, Event::Wake(watch))),
+                Effect::Reply { connection, request_id, reply } => {
+                    self.mail.push_back((connection, Event::Reply(request_id, reply)))
+                }
+                Effect::Wake { connection, watch } => self.mail.push_back((connection, Event::Wake(watch))),
                 Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(WalOp::Append { lsn, body }) => member.frames.push((lsn, body)),
                 Effect::Send { shard, message } => self.messages.push_back((ShardId(index as u32), shard, message)),
@@ -124,8 +126,8 @@ impl Place {
         }
     }
 
-    fn submit(&mut self, now: Now, Submission { shard, ctx, ticket, command }: Submission) {
-        self.members[shard.0 as usize].shard.submit(now, &ctx, ticket, command);
+    fn submit(&mut self, now: Now, Submission { shard, ctx, request_id, command }: Submission) {
+        self.members[shard.0 as usize].shard.submit(now, &ctx, request_id, command);
         self.drain(now, shard.0 as usize);
     }
 
@@ -133,7 +135,10 @@ impl Place {
         let Some(mut end) = self.end.take() else { return };
         end.handle_end().into_iter().for_each(|submission| self.submit(now, submission));
         for shard in (0..self.members.len() as u32).map(ShardId) {
-            self.submit(now, Submission { shard, ctx: end.ctx().clone(), ticket: Ticket(0), command: Command::Gone });
+            self.submit(
+                now,
+                Submission { shard, ctx: end.ctx().clone(), request_id: RequestId(0), command: Command::Gone },
+            );
         }
     }
 
@@ -161,9 +166,9 @@ impl Place {
     /// Gives the end one event, and adds its output to `leaving`.
     fn step_end(&mut self, now: Now, leaving: &mut Vec<Option<Bytes>>) -> bool {
         let Some(end) = &mut self.end else { return false };
-        let holder = end.ctx().holder;
-        self.mail.retain(|(other, _)| [holder, CLIENT].contains(other));
-        if let Some(at) = self.mail.iter().position(|(other, _)| *other == holder) {
+        let connection = end.ctx().connection;
+        self.mail.retain(|(other, _)| [connection, CLIENT].contains(other));
+        if let Some(at) = self.mail.iter().position(|(other, _)| *other == connection) {
             end.handle_event(now, &self.catalog, self.mail.remove(at).unwrap().1);
         } else if end.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
             end.handle_timeout(now, &self.catalog);
@@ -182,8 +187,8 @@ impl Place {
         } else {
             return false;
         }
-        while let Some(question) = end.poll_question() {
-            end.handle_event(now, &self.catalog, Event::Verdict(login::trust(&question, end.ctx(), &self.catalog)));
+        while let Some(request) = end.poll_driver_request() {
+            end.handle_event(now, &self.catalog, Event::Verdict(login::trust(&request, end.ctx(), &self.catalog)));
         }
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));
         let commands: Vec<_> = std::iter::from_fn(|| end.poll_command()).collect();
@@ -206,7 +211,7 @@ impl Place {
 impl World {
     pub fn new() -> World {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        let sites = [1, 2].map(|id| Place::open(SiteId([id; 16]), 1, vec![Vec::new(); usize::from(id) + 1], now));
+        let sites = [1, 2].map(|id| TestSite::open(SiteId([id; 16]), 1, vec![Vec::new(); usize::from(id) + 1], now));
         let mut world = World { now, sites, is_cut: false, crossed_bytes: 0, dial_us: u64::MAX, number: 100 };
         world.pass(10);
         world
@@ -228,15 +233,15 @@ impl World {
         self.shown(site).status.report
     }
 
-    pub fn steer(&mut self, site: usize, verb: Verb) {
-        Answer::of(self.ask(site, ShardId::META, Request::Steer { name: "dr".into(), verb }.command())).unwrap();
+    pub fn control(&mut self, site: usize, verb: Verb) {
+        Answer::of(self.ask(site, ShardId::META, Request::Control { name: "dr".into(), verb }.command())).unwrap();
     }
 
     /// Loses the site's end, and every frame that is not durable.
     pub fn crash(&mut self, site: usize) {
-        let Place { id, members, .. } = &self.sites[site];
+        let TestSite { id, members, .. } = &self.sites[site];
         let logs = members.iter().map(|member| member.frames[..member.durable_count].to_vec()).collect();
-        self.sites[site] = Place::open(*id, members[0].shard.epoch().0 + 1, logs, self.now);
+        self.sites[site] = TestSite::open(*id, members[0].shard.epoch().0 + 1, logs, self.now);
         self.sites[1 - site].arriving.push_back((self.now.mono_us + LATENCY_US, None));
     }
 
@@ -248,9 +253,9 @@ impl World {
         let link = self.shown(A).link;
         for (site, place) in self.sites.iter_mut().enumerate().filter(|_| link.needs_runner()) {
             self.number += 1;
-            let peer = Peer::local(HolderId(self.number), self.number, self.now);
+            let peer = Peer::local(ConnectionId(self.number), self.number, self.now);
             let own = Site { id: place.id, ..Site::default() };
-            let ctx = Ctx { holder: peer.holder, ..client() };
+            let ctx = Ctx { connection: peer.connection, ..client() };
             (place.arriving, place.input) = Default::default();
             place.end = Some(match site {
                 A => End::dial(&peer, own, Arc::new(ctx), link.clone(), None),
@@ -277,7 +282,7 @@ impl World {
         if self.dial_us <= now.mono_us {
             return self.dial();
         }
-        let mono_us = self.sites.iter().filter_map(Place::due_us).fold(end_us.min(self.dial_us), u64::min);
+        let mono_us = self.sites.iter().filter_map(TestSite::due_us).fold(end_us.min(self.dial_us), u64::min);
         self.now = Now { mono_us, wall_ms: 1_700_000_000_000 + mono_us / 1_000 };
     }
 
@@ -293,11 +298,11 @@ impl World {
     /// Returns with the reply, whatever else is under way.
     pub fn ask(&mut self, site: usize, shard: ShardId, command: Command) -> Reply {
         self.number += 1;
-        let ticket = Ticket(self.number);
-        self.sites[site].submit(self.now, Submission { shard, ctx: Arc::new(client()), ticket, command });
+        let request_id = RequestId(self.number);
+        self.sites[site].submit(self.now, Submission { shard, ctx: Arc::new(client()), request_id, command });
         for _ in 0..100_000 {
             let mail = &mut self.sites[site].mail;
-            let at = mail.iter().position(|it| matches!(it, (CLIENT, Event::Reply(other, _)) if *other == ticket));
+            let at = mail.iter().position(|it| matches!(it, (CLIENT, Event::Reply(other, _)) if *other == request_id));
             if let Some((_, Event::Reply(_, reply))) = at.and_then(|at| mail.remove(at)) {
                 return reply;
             }
@@ -338,7 +343,7 @@ impl World {
             origin,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         match self.ask(site, at.shard, Command::Publish(publish)) {
             Reply::Published(published) => published.ok().map(|published| published.base_offset.0),
@@ -355,7 +360,7 @@ impl World {
         let read = Read { partition, from, bytes_max: 64 << 20, isolation, leader_epoch: None, watch: None };
         let Reply::Read(read) = self.ask(site, at.shard, Command::Read(read)) else { panic!("no read") };
         let mut found = Vec::new();
-        for (header, bytes) in crate::end::bundle::batches(&read.unwrap().pieces).flatten() {
+        for (header, bytes) in crate::end::bundle::batches(&read.unwrap().chunks).flatten() {
             for record in Records::of(&bytes[HEADER_BYTES..], &header).flatten() {
                 let body = String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned();
                 found.push((header.base_offset.0 + record.offset_delta as u64, body));

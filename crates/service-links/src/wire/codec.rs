@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Writes and reads the values inside a frame.
 //!
-//! Owns: the encoding of each kind of value, and the price of a frame. Must not know: the meaning of any frame.
+//! Owns: the encoding of each kind of value, and the memory charge of a frame. Must not know: the meaning of any frame.
 //!
 //! ```text
 //! number   unsigned varint             bytes, text   number of bytes | bytes       id       16 bytes
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The memory of a decoded item of a list, beside its bytes.
 const ITEM_BYTES: usize = 64;
-/// Longer bytes leave as a piece of their own, without a copy.
+/// Longer bytes leave as a chunk of their own, without a copy.
 const COPIED_BYTES_MAX: usize = 2048;
 
 /// A value with a place in the wire format.
@@ -27,7 +27,7 @@ pub(crate) trait Field: Sized {
 
 #[derive(Default)]
 pub(crate) struct Writer {
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     open: Vec<u8>,
     item_count: usize,
 }
@@ -37,25 +37,25 @@ pub(crate) struct Reader {
     /// The position of the next byte in the frame's body.
     pub at: usize,
     /// The frame's bytes, and the memory of the items so far.
-    pub price: usize,
-    price_max: usize,
+    pub memory_bytes: usize,
+    memory_bytes_max: usize,
 }
 
 impl Writer {
-    /// The pieces of the frame, which begin with its length, and the price that its reader will find.
+    /// The chunks of the frame, which begin with its length, and the memory charge that its reader will find.
     pub fn frame(value: &impl Field) -> (Vec<Bytes>, usize) {
         let mut out = Writer::default();
         value.put(&mut out);
-        let body_bytes = out.pieces.iter().map(Bytes::len).sum::<usize>() + out.open.len();
-        out.close_piece();
-        // The first piece begins with the tag, so it is never a slice of a stored batch.
-        out.pieces[0] = [&(body_bytes as u32).to_be_bytes()[..], &out.pieces[0]].concat().into();
-        (out.pieces, body_bytes + out.item_count * ITEM_BYTES)
+        let body_bytes = out.chunks.iter().map(Bytes::len).sum::<usize>() + out.open.len();
+        out.close_chunk();
+        // The first chunk begins with the tag, so it is never a slice of a stored batch.
+        out.chunks[0] = [&(body_bytes as u32).to_be_bytes()[..], &out.chunks[0]].concat().into();
+        (out.chunks, body_bytes + out.item_count * ITEM_BYTES)
     }
 
-    fn close_piece(&mut self) {
+    fn close_chunk(&mut self) {
         if !self.open.is_empty() {
-            self.pieces.push(std::mem::take(&mut self.open).into());
+            self.chunks.push(std::mem::take(&mut self.open).into());
         }
     }
 
@@ -66,8 +66,8 @@ impl Writer {
 }
 
 impl Reader {
-    pub fn new(body: Bytes, price_max: usize) -> Reader {
-        Reader { price: body.len(), body, at: 0, price_max }
+    pub fn new(body: Bytes, memory_bytes_max: usize) -> Reader {
+        Reader { memory_bytes: body.len(), body, at: 0, memory_bytes_max }
     }
 
     pub fn is_done(&self) -> bool {
@@ -144,8 +144,8 @@ impl Field for Bytes {
             return out.put_slice(self);
         }
         (self.len() as u64).put(out);
-        out.close_piece();
-        out.pieces.push(self.clone());
+        out.close_chunk();
+        out.chunks.push(self.clone());
     }
 
     fn take(input: &mut Reader) -> Option<Bytes> {
@@ -206,7 +206,8 @@ impl<T: Field> Field for Vec<T> {
     fn take(input: &mut Reader) -> Option<Vec<T>> {
         let mut items = Vec::new();
         for _ in 0..u64::take(input)? {
-            input.price = Some(input.price + ITEM_BYTES).filter(|price| *price <= input.price_max)?;
+            input.memory_bytes =
+                Some(input.memory_bytes + ITEM_BYTES).filter(|memory_bytes| *memory_bytes <= input.memory_bytes_max)?;
             items.push(T::take(input)?);
         }
         Some(items)

@@ -27,8 +27,8 @@ use bytes::{Bytes, BytesMut};
 use codec::{Field, Reader, Writer, choice, record};
 use contract::login::Secret;
 use kernel::api::command::Compaction;
-use kernel::mirror::state::{Piece, Place};
-use kernel::mirror::{SiteId, SiteRole, Standing};
+use kernel::mirror::state::{ChangeChunk, TargetShard};
+use kernel::mirror::{SiteId, SiteRole, SiteStatus};
 use model::{Offset, TopicId};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -40,7 +40,7 @@ pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=1;
 pub(crate) const MAGIC: [u8; 16] = *b"polylog sitelink";
 /// The bound of a frame before the login: a password, or a token in its place.
 pub(crate) const GREETING_BYTES_MAX: usize = 64 * 1024;
-/// The bound of a frame's bytes and items: the largest batch, behind a page of small pieces.
+/// The bound of a frame's bytes and items: the largest batch, behind a page of small chunks.
 pub(crate) const FRAME_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// An end makes no further call while its unanswered calls cost this much. One larger call may travel alone.
 pub(crate) const CREDIT_BYTES: usize = 16 * 1024 * 1024;
@@ -111,10 +111,10 @@ pub(crate) struct Pulse {
     pub missed_records: u64,
 }
 
-/// A site's part in the decision about the home site.
+/// A site's part in the decision about the primary site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stance {
-    pub standing: Standing,
+    pub site_status: SiteStatus,
     pub producer_prefix: u16,
     /// This link has joined the same two sites before.
     pub has_met: bool,
@@ -141,7 +141,7 @@ pub(crate) struct Address {
 /// A mirror may answer any call with [`Response::Outdated`]. Any other failure ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// The home site begins to lead this term. After `Outdated`, the mirror refuses every call but this one.
+    /// The primary site begins to lead this term. After `Outdated`, the mirror refuses every call but this one.
     Lead {
         term: u64,
     },
@@ -149,29 +149,29 @@ pub(crate) enum Call {
     Align(Vec<(Address, Bytes)>),
     /// Asks for the next page of the mirror's objects. Answered with `Inventory`.
     Inventory,
-    /// `record_count` is the number of queue records in the pieces.
+    /// `record_count` is the number of queue records in the chunks.
     Apply {
-        pieces: Vec<Piece>,
+        chunks: Vec<ChangeChunk>,
         record_count: u64,
     },
-    Append(Vec<Stretch>),
-    /// One piece of the namespace's users.
+    Append(Vec<BatchRange>),
+    /// One chunk of the namespace's users.
     Users(Bytes),
     /// A copy names its source topics. Answered with `Prepared`.
     Prepare(Vec<Offer>),
     /// Answered with `Copied`.
-    Copy(Vec<Stretch>),
+    Copy(Vec<BatchRange>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Response {
     Done,
-    /// The site is no mirror in the caller's term. Its next pulse tells its standing.
+    /// The site is no mirror in the caller's term. Its next pulse tells its site status.
     Outdated,
     /// The first offset that each partition needs. `None` if the mirror lacks the partition.
     Aligned(Vec<Option<Offset>>),
     Inventory {
-        pieces: Vec<Piece>,
+        chunks: Vec<ChangeChunk>,
         is_last: bool,
     },
     /// One row for each offer.
@@ -182,14 +182,14 @@ pub(crate) enum Response {
 
 /// The offsets `from..next` of one partition, with their stored batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stretch {
+pub(crate) struct BatchRange {
     pub address: Address,
     pub from: Offset,
     pub next: Offset,
     /// The first offset that the source still has.
     pub start: Offset,
-    /// Each piece holds whole batches.
-    pub pieces: Vec<Bytes>,
+    /// Each chunk holds whole batches.
+    pub chunks: Vec<Bytes>,
 }
 
 /// A source topic of a copy, with the settings for a target that does not exist yet.
@@ -234,25 +234,25 @@ choice!(Call {
     0 => Lead { term },
     1 => Align(partitions),
     2 => Inventory,
-    3 => Apply { pieces, record_count },
-    4 => Append(stretches),
-    5 => Users(piece),
+    3 => Apply { chunks, record_count },
+    4 => Append(ranges),
+    5 => Users(chunk),
     6 => Prepare(offers),
-    7 => Copy(stretches),
+    7 => Copy(ranges),
 });
 choice!(Response {
     0 => Done,
     1 => Outdated,
     2 => Aligned(offsets),
-    3 => Inventory { pieces, is_last },
+    3 => Inventory { chunks, is_last },
     4 => Prepared(rows),
     5 => Copied(stalls),
 });
 choice!(Purpose { 0 => Mirror(mirroring), 1 => Copy(copying) });
 choice!(Prepared { 0 => Positions(offsets), 1 => Refused(why) });
 choice!(Direction { 0 => Out, 1 => In, 2 => Both });
-choice!(SiteRole { 0 => Home, 1 => Stopped, 2 => Mirror });
-choice!(Place { 0 => Cell, 1 => Partition(topic, index) });
+choice!(SiteRole { 0 => Primary, 1 => Stopped, 2 => Mirror });
+choice!(TargetShard { 0 => Cell, 1 => Partition(topic, index) });
 record!(Hello { magic, version_min, version_max, namespace, login });
 record!(Site { id, key_fingerprint, version });
 record!(Open { site, namespace, name, purpose });
@@ -260,13 +260,13 @@ record!(Mirroring { direction });
 record!(Copying { direction, topics, hops_max });
 record!(NamePair { local, remote });
 record!(Pulse { stance, sending, warning, missed_records });
-record!(Stance { standing, producer_prefix, has_met, switch_term });
-record!(Standing { role, term, home });
+record!(Stance { site_status, producer_prefix, has_met, switch_term });
+record!(SiteStatus { role, term, primary });
 record!(Sending { lag_ms, lag_records, part_count, parts });
 record!(Part { name, lag_records });
 record!(Address { topic, index });
-record!(Piece { place, bytes });
-record!(Stretch { address, from, next, start, pieces });
+record!(ChangeChunk { place, bytes });
+record!(BatchRange { address, from, next, start, chunks });
 record!(Offer {
     source,
     target,
@@ -287,7 +287,7 @@ record!(Offset { 0 });
 
 /// The reason why bytes are no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum FrameError {
     TooLarge {
         bytes: usize,
     },
@@ -297,43 +297,44 @@ pub(crate) enum Flaw {
     },
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for FrameError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Flaw::TooLarge { bytes } => write!(out, "a frame announces {bytes} bytes"),
-            Flaw::Malformed { at } => write!(out, "a frame is malformed at byte {at}"),
+            FrameError::TooLarge { bytes } => write!(out, "a frame announces {bytes} bytes"),
+            FrameError::Malformed { at } => write!(out, "a frame is malformed at byte {at}"),
         }
     }
 }
 
 impl Frame {
-    /// The frame's pieces, and its price in credit.
+    /// The frame's chunks, and its memory charge in credit.
     pub fn encode(&self) -> (Vec<Bytes>, usize) {
-        let (pieces, price) = Writer::frame(self);
-        (pieces, price.max(FRAME_BYTES_MIN))
+        let (chunks, memory_bytes) = Writer::frame(self);
+        (chunks, memory_bytes.max(FRAME_BYTES_MIN))
     }
 
-    /// Takes one whole frame from the front of `input`, with its price. `None` if the frame has not arrived yet.
-    pub fn decode(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Frame, usize)>, Flaw> {
+    /// Takes one whole frame from the front of `input`, with its memory charge.
+    /// `None` if the frame has not arrived yet.
+    pub fn decode(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Frame, usize)>, FrameError> {
         let Some((length, rest)) = input.split_first_chunk() else { return Ok(None) };
         let bytes = u32::from_be_bytes(*length) as usize;
         if bytes > bytes_max {
-            return Err(Flaw::TooLarge { bytes });
+            return Err(FrameError::TooLarge { bytes });
         }
         if rest.len() < bytes {
             return Ok(None);
         }
         let mut reader = Reader::new(input.split_to(4 + bytes).freeze().slice(4..), bytes_max);
         match Frame::take(&mut reader).filter(|_| reader.is_done()) {
-            Some(frame) => Ok(Some((frame, reader.price.max(FRAME_BYTES_MIN)))),
-            None => Err(Flaw::Malformed { at: reader.at }),
+            Some(frame) => Ok(Some((frame, reader.memory_bytes.max(FRAME_BYTES_MIN)))),
+            None => Err(FrameError::Malformed { at: reader.at }),
         }
     }
 }
 
-impl Stretch {
+impl BatchRange {
     pub fn bytes(&self) -> usize {
-        self.pieces.iter().map(Bytes::len).sum()
+        self.chunks.iter().map(Bytes::len).sum()
     }
 }
 
@@ -344,7 +345,7 @@ impl Stretch {
 pub fn check_frames(bytes: &[u8]) {
     let mut input = BytesMut::from(bytes);
     while let Ok(Some((frame, _))) = Frame::decode(&mut input, FRAME_BYTES_MAX) {
-        let (pieces, price) = frame.encode();
-        assert_eq!(Frame::decode(&mut pieces.concat()[..].into(), FRAME_BYTES_MAX), Ok(Some((frame, price))));
+        let (chunks, memory_bytes) = frame.encode();
+        assert_eq!(Frame::decode(&mut chunks.concat()[..].into(), FRAME_BYTES_MAX), Ok(Some((frame, memory_bytes))));
     }
 }

@@ -9,15 +9,15 @@ fn samples() -> Vec<Frame> {
     let text = || "t".to_owned();
     let site = Site { id: SiteId(id), key_fingerprint: [8; 16], version: "1.2".into() };
     let address = Address { topic: TopicId(id), index: 300 };
-    let piece = |place| Piece { place, bytes: Bytes::from_static(b"piece") };
-    let pieces = vec![piece(Place::Cell), piece(Place::Partition(TopicId(id), 2))];
+    let chunk = |place| ChangeChunk { place, bytes: Bytes::from_static(b"piece") };
+    let chunks = vec![chunk(TargetShard::Cell), chunk(TargetShard::Partition(TopicId(id), 2))];
     let from = Offset(5);
     let next = Offset(9);
     let start = Offset(1);
-    let stretch = Stretch { address, from, next, start, pieces: vec![vec![1; 3].into(), vec![2; 3000].into()] };
+    let range = BatchRange { address, from, next, start, chunks: vec![vec![1; 3].into(), vec![2; 3000].into()] };
     let topics = vec![NamePair { local: "a*".into(), remote: "b*".into() }];
     let open = |purpose| Frame::Open(Open { site: site.clone(), namespace: "/".into(), name: text(), purpose });
-    let standing = Standing { role: SiteRole::Stopped, term: 3, home: SiteId(id) };
+    let site_status = SiteStatus { role: SiteRole::Stopped, term: 3, primary: SiteId(id) };
     let parts = vec![Part { name: text(), lag_records: 6 }];
     let offer = Offer {
         source: TopicId(id),
@@ -44,7 +44,7 @@ fn samples() -> Vec<Frame> {
         open(Purpose::Mirror(Mirroring { direction: Direction::In })),
         open(Purpose::Copy(Copying { direction: Direction::Both, topics, hops_max: 1 })),
         Frame::Pulse(Pulse {
-            stance: Some(Stance { standing, producer_prefix: 999, has_met: true, switch_term: Some(3) }),
+            stance: Some(Stance { site_status, producer_prefix: 999, has_met: true, switch_term: Some(3) }),
             sending: Some(Sending { lag_ms: Some(80), lag_records: 6, part_count: 1, parts }),
             warning: Some(text()),
             missed_records: 2,
@@ -54,17 +54,17 @@ fn samples() -> Vec<Frame> {
         Call::Lead { term: 3 },
         Call::Align(vec![(address, Bytes::from_static(b"lineage"))]),
         Call::Inventory,
-        Call::Apply { pieces: pieces.clone(), record_count: 2 },
-        Call::Append(vec![stretch.clone()]),
+        Call::Apply { chunks: chunks.clone(), record_count: 2 },
+        Call::Append(vec![range.clone()]),
         Call::Users(Bytes::from_static(b"users")),
         Call::Prepare(vec![offer]),
-        Call::Copy(vec![stretch]),
+        Call::Copy(vec![range]),
     ];
     let responses = [
         Response::Done,
         Response::Outdated,
         Response::Aligned(vec![None, Some(next)]),
-        Response::Inventory { pieces, is_last: true },
+        Response::Inventory { chunks, is_last: true },
         Response::Prepared(vec![Prepared::Positions(vec![from]), Prepared::Refused(text())]),
         Response::Copied(vec![Stall { address, why: Some(text()) }]),
     ];
@@ -96,15 +96,15 @@ fn the_layout_changes_only_with_the_version() {
 #[test]
 fn neither_a_length_nor_a_count_buys_memory() {
     let decode = |bytes: &[u8]| Frame::decode(&mut bytes.into(), GREETING_BYTES_MAX);
-    assert_eq!(decode(b"GET / HTTP/1.1"), Err(Flaw::TooLarge { bytes: 0x4745_5420 }));
+    assert_eq!(decode(b"GET / HTTP/1.1"), Err(FrameError::TooLarge { bytes: 0x4745_5420 }));
     let many = Frame::Answer(Response::Aligned(vec![None; 2000])).encode().0.concat();
-    assert!(matches!(decode(&many), Err(Flaw::Malformed { .. })));
+    assert!(matches!(decode(&many), Err(FrameError::Malformed { .. })));
     assert!(!format!("{:?}", samples()[0]).contains("hush"));
 }
 
 proptest! {
     #[test]
-    fn a_changed_byte_yields_a_frame_or_a_flaw(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn a_changed_byte_yields_a_frame_or_a_violation(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut bytes = stream();
         *at.get_mut(&mut bytes) = byte;
         check_frames(&bytes);

@@ -99,9 +99,9 @@ pub fn publish(out: &mut BytesMut, method: BasicPublish, headers: Option<Table>,
     let properties = Properties { delivery_mode: Some(2), headers, ..Properties::default() };
     let properties = frame::properties_bytes(&properties);
     frame::put_header(out, CHANNEL, &ContentHeader { class_id: 60, body_bytes: body.len() as u64, properties });
-    for piece in body.chunks(4096 - frame::OVERHEAD_BYTES) {
-        frame::put_body_head(out, CHANNEL, piece.len() as u32);
-        out.extend_from_slice(piece);
+    for chunk in body.chunks(4096 - frame::OVERHEAD_BYTES) {
+        frame::put_body_head(out, CHANNEL, chunk.len() as u32);
+        out.extend_from_slice(chunk);
         out.extend_from_slice(&[frame::END]);
     }
 }

@@ -72,7 +72,7 @@ struct PendingRequest<T> {
     key: i16,
     version: i16,
     asked_us: u64,
-    note: T,
+    context: T,
 }
 
 /// The requests in flight and the input buffer of one connection.
@@ -106,11 +106,11 @@ pub fn current_marks(answer: &fetch_response::PartitionData, is_cluster: bool) -
 }
 
 impl<T> RequestPipeline<T> {
-    /// Encodes a request. Its response comes back with `note`.
+    /// Encodes a request. Its response comes back with `context`.
     ///
     /// # Panics
     /// The version cannot express the request.
-    pub fn ask<R: Request>(&mut self, now_us: u64, version: i16, request: &R, note: T) -> Bytes {
+    pub fn ask<R: Request>(&mut self, now_us: u64, version: i16, request: &R, context: T) -> Bytes {
         let correlation = self.next_correlation;
         self.next_correlation = self.next_correlation.wrapping_add(1);
         let header = RequestHeader::default()
@@ -124,13 +124,13 @@ impl<T> RequestPipeline<T> {
         request.encode(&mut out, version).expect("the version supports all fields of the request");
         let length = (out.len() - 4) as u32;
         out[..4].copy_from_slice(&length.to_be_bytes());
-        self.open.push_back(PendingRequest { correlation, key: R::KEY, version, asked_us: now_us, note });
+        self.open.push_back(PendingRequest { correlation, key: R::KEY, version, asked_us: now_us, context });
         out.freeze()
     }
 
     /// Stops tracking the last request, which gets no response (Produce with `acks=0`).
     pub fn forget_last(&mut self) -> Option<T> {
-        self.open.pop_back().map(|open| open.note)
+        self.open.pop_back().map(|open| open.context)
     }
 
     /// Number of requests in flight.
@@ -139,8 +139,8 @@ impl<T> RequestPipeline<T> {
     }
 
     /// The note of the oldest unanswered request.
-    pub fn first_note(&self) -> Option<&T> {
-        self.open.front().map(|open| &open.note)
+    pub fn first_pair(&self) -> Option<&T> {
+        self.open.front().map(|open| &open.context)
     }
 
     /// When the oldest unanswered request was sent.
@@ -168,7 +168,7 @@ impl<T> RequestPipeline<T> {
         let mut body = self.input.split_to(length).freeze();
         let Some(open) = self.open.pop_front() else { return Err("a response without a request".into()) };
         let answer = Answer::read(&mut body, &open)?;
-        Ok(Some((open.note, answer)))
+        Ok(Some((open.context, answer)))
     }
 }
 

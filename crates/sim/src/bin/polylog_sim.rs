@@ -149,10 +149,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 /// `1,4-7` is 1, 4, 5, 6, 7.
 fn parse_list(text: &str) -> Option<Vec<usize>> {
     let mut out = Vec::new();
-    for piece in text.split(',').filter(|piece| !piece.is_empty()) {
-        match piece.split_once('-') {
+    for part in text.split(',').filter(|part| !part.is_empty()) {
+        match part.split_once('-') {
             Some((from, to)) => out.extend(from.parse::<usize>().ok()?..=to.parse().ok()?),
-            None => out.push(piece.parse().ok()?),
+            None => out.push(part.parse().ok()?),
         }
     }
     Some(out)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A simulated object store that all processes of a run share.
 //!
-//! Owns: the objects, the requests in flight, and the fate of each request.
+//! Owns: the objects, the requests in flight, and the outcome of each request.
 //! Must not know: the contents of objects, or the machines that send requests.
 //! Invariants: a request lands at one instant and is answered at another. A definite answer is true of the instant of
 //! landing. A request that got an error may have landed, may land much later, or may never land.
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::{Rc, Weak};
 use storage::bucket::memory::MemoryStore;
-use storage::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
+use storage::bucket::store::{Answer, Outcome, Request, StoreClient, StoreError, StoreRequestId};
 
 /// The speed and the faults of the store. A frequency of 0 disables its fault, so the default is a perfect store.
 #[derive(Clone, Debug, Default)]
@@ -63,7 +63,7 @@ pub struct SimBucket {
 pub struct Port {
     bucket: SimBucket,
     node: usize,
-    answers: BTreeMap<Instant, (RequestId, Rc<Slot>)>,
+    answers: BTreeMap<Instant, (StoreRequestId, Rc<Slot>)>,
 }
 
 /// A time, and a serial number that breaks ties.
@@ -84,7 +84,7 @@ struct Store {
 }
 
 /// The delays until a request lands and until its answer arrives. An error replaces the true answer.
-struct Fate {
+struct RequestOutcome {
     lands_us: Option<u64>,
     answered_us: u64,
     error: Option<StoreError>,
@@ -111,7 +111,7 @@ impl SimBucket {
         self.store().cut_until_us.insert(node, until_us);
     }
 
-    /// Ends all cuts and faults. Requests in flight keep their fate.
+    /// Ends all cuts and faults. Requests in flight keep their outcome.
     pub fn heal(&self) {
         let mut store = self.store();
         let Knobs { latency_us, ignores_conditions, .. } = store.knobs;
@@ -153,7 +153,7 @@ impl SimBucket {
         let mut store = self.store.borrow_mut();
         while let Some(due) = store.landings.first_entry().filter(|first| first.key().0 <= self.clock.us()) {
             let ((at_us, serial), (request, slot)) = due.remove_entry();
-            self.clock.note(61, [at_us, serial, 0], format_args!("r{serial} landed at {at_us}: {}", Brief(&request)));
+            self.clock.record(61, [at_us, serial, 0], format_args!("r{serial} landed at {at_us}: {}", Brief(&request)));
             let answer = store.apply(request);
             if let Some(slot) = slot.upgrade() {
                 slot.set(Some(Ok(answer)));
@@ -179,16 +179,16 @@ impl Port {
     }
 
     /// Sends a request, which gets exactly one outcome.
-    pub fn send(&mut self, id: RequestId, request: Request) {
+    pub fn send(&mut self, id: StoreRequestId, request: Request) {
         let clock = &self.bucket.clock;
         let node = self.node;
         let mut store = self.bucket.store();
         let now_us = clock.us();
         let serial = store.serial;
         store.serial += 1;
-        clock.note(60, [node as u64, serial, 0], format_args!("r{serial} from node {node}: {}", Brief(&request)));
+        clock.record(60, [node as u64, serial, 0], format_args!("r{serial} from node {node}: {}", Brief(&request)));
         let is_cut = store.cut_until_us.get(&node).is_some_and(|until_us| now_us < *until_us);
-        let Fate { lands_us, answered_us, error } = store.draw_fate(&request, is_cut);
+        let RequestOutcome { lands_us, answered_us, error } = store.draw_outcome(&request, is_cut);
         let is_definite = error.is_none();
         let slot = Rc::new(Cell::new(error.map(Err)));
         if let Some(lands_us) = lands_us {
@@ -200,13 +200,13 @@ impl Port {
     }
 
     /// Takes the next outcome that has arrived.
-    pub fn poll_outcome(&mut self) -> Option<(RequestId, Outcome)> {
+    pub fn poll_outcome(&mut self) -> Option<(StoreRequestId, Outcome)> {
         let clock = &self.bucket.clock;
         let due = self.answers.first_entry().filter(|first| first.key().0 <= clock.us())?;
         let ((_, serial), (id, slot)) = due.remove_entry();
         drop(self.bucket.store());
         let outcome = slot.take().expect("a request lands before its answer arrives");
-        clock.note(62, [serial, 0, 0], format_args!("r{serial} answered: {}", Brief(&outcome)));
+        clock.record(62, [serial, 0, 0], format_args!("r{serial} answered: {}", Brief(&outcome)));
         Some((id, outcome))
     }
 
@@ -217,7 +217,7 @@ impl Port {
 }
 
 impl Store {
-    fn draw_fate(&mut self, request: &Request, is_cut: bool) -> Fate {
+    fn draw_outcome(&mut self, request: &Request, is_cut: bool) -> RequestOutcome {
         let there_us = self.travel_us();
         let back_us = self.travel_us();
         if is_cut || self.rng.once_in(self.knobs.timeout_one_in) {
@@ -225,18 +225,18 @@ impl Store {
             let late_us = self.late_us();
             let lands_us = self.rng.pick(&[None, Some(there_us), Some(answered_us + late_us)]).filter(|_| !is_cut);
             self.sightings.saw_if(lands_us > Some(answered_us), "request landed after its timeout");
-            return Fate { lands_us, answered_us, error: Some(StoreError::Unavailable("timeout".into())) };
+            return RequestOutcome { lands_us, answered_us, error: Some(StoreError::Unavailable("timeout".into())) };
         }
-        let mut fate = Fate { lands_us: Some(there_us), answered_us: there_us + back_us, error: None };
+        let mut outcome = RequestOutcome { lands_us: Some(there_us), answered_us: there_us + back_us, error: None };
         if self.rng.once_in(self.knobs.error_one_in) {
-            fate.lands_us = fate.lands_us.filter(|_| self.rng.percent(50));
-            self.sightings.saw_if(fate.lands_us.is_some(), "request landed despite an error");
-            fate.error = Some(match request {
+            outcome.lands_us = outcome.lands_us.filter(|_| self.rng.percent(50));
+            self.sightings.saw_if(outcome.lands_us.is_some(), "request landed despite an error");
+            outcome.error = Some(match request {
                 Request::Create { .. } if self.rng.percent(50) => StoreError::Conflict,
                 _ => StoreError::Unavailable(self.rng.pick(&["status 500", "status 503"]).into()),
             });
         }
-        fate
+        outcome
     }
 
     fn travel_us(&mut self) -> u64 {

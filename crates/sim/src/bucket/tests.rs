@@ -16,7 +16,7 @@ fn create() -> Request {
 
 fn ask(bucket: &SimBucket, node: usize, request: Request) -> Outcome {
     let mut port = bucket.port(node);
-    port.send(RequestId(1), request);
+    port.send(StoreRequestId(1), request);
     bucket.clock.advance_to(port.next_due_us().expect("every request gets an outcome"));
     port.poll_outcome().expect("the outcome is due").1
 }
@@ -31,19 +31,19 @@ fn counts(bucket: &SimBucket) -> (usize, usize) {
 #[test]
 fn a_request_lands_after_its_sender_died() {
     let bucket = bucket(1, Knobs::default());
-    bucket.port(0).send(RequestId(1), create());
+    bucket.port(0).send(StoreRequestId(1), create());
     assert_eq!(counts(&bucket), (0, 1));
     assert_eq!(ask(&bucket, 0, create()), Ok(Answer::Taken));
 }
 
 #[test]
 fn a_put_that_timed_out_has_landed_or_lands_later_or_never_lands() {
-    let fate = |seed| {
+    let outcome = |seed| {
         let bucket = bucket(seed, Knobs { timeout_one_in: 1, ..Knobs::default() });
         assert!(ask(&bucket, 0, create()).is_err());
         counts(&bucket)
     };
-    assert_eq!((0..30).map(fate).collect::<BTreeSet<_>>(), [(1, 1), (0, 1), (0, 0)].into());
+    assert_eq!((0..30).map(outcome).collect::<BTreeSet<_>>(), [(1, 1), (0, 1), (0, 0)].into());
 }
 
 #[test]

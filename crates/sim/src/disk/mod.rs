@@ -77,7 +77,7 @@ impl Knobs {
 
 /// Counters of operations and injected faults.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DiskFigures {
+pub struct DiskStats {
     pub operations: u64,
     pub syncs: u64,
     pub failed_syncs: u64,
@@ -151,11 +151,11 @@ struct State {
     /// Some process holds the directory's lock.
     locked: bool,
     /// Space freed since the disk filled up and not yet reused. Stays 0 if other programs take the space.
-    full_room: usize,
+    full_capacity: usize,
     full_for_others: bool,
     /// For stale reads: the bytes of each file at the last restart.
     earlier: BTreeMap<FileName, Vec<u8>>,
-    figures: DiskFigures,
+    stats: DiskStats,
 }
 
 /// The world's handle for injecting faults. Clones share the same disk.
@@ -192,10 +192,10 @@ impl SimDisk {
             dead: false,
             full_until_us: 0,
             locked: false,
-            full_room: 0,
+            full_capacity: 0,
             full_for_others: false,
             earlier: BTreeMap::new(),
-            figures: DiskFigures::default(),
+            stats: DiskStats::default(),
         };
         SimDisk { state: Rc::new(RefCell::new(state)) }
     }
@@ -231,7 +231,7 @@ impl SimDisk {
     pub fn fill_until(&self, mono_us: u64) {
         let mut state = self.state.borrow_mut();
         if !state.full() {
-            state.full_room = 0;
+            state.full_capacity = 0;
             state.full_for_others = state.rng.percent(50);
         }
         state.full_until_us = state.full_until_us.max(mono_us);
@@ -256,8 +256,8 @@ impl SimDisk {
     }
 
     /// Returns the counters.
-    pub fn figures(&self) -> DiskFigures {
-        self.state.borrow().figures
+    pub fn stats(&self) -> DiskStats {
+        self.state.borrow().stats
     }
 
     /// Kills the process. The page cache survives.
@@ -339,7 +339,7 @@ impl State {
     }
 
     fn submit(&mut self, user: u32, tag: u64, op: DiskOp) {
-        self.figures.operations += 1;
+        self.stats.operations += 1;
         self.sequence += 1;
         let knobs = &self.knobs;
         let base = if matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. }) {
@@ -351,14 +351,14 @@ impl State {
         if self.rng.once_in(knobs.stall_one_in) {
             due_us += 1_000_000;
         }
-        self.note(&op, user);
+        self.record(&op, user);
         self.in_flight.push(InFlight { user, due_us, sequence: self.sequence, tag, op });
         if !self.dead {
             self.burn();
         }
     }
 
-    fn note(&self, op: &DiskOp, user: u32) {
+    fn record(&self, op: &DiskOp, user: u32) {
         let (what, file, at, bytes) = match op {
             DiskOp::Create { file } => ("create", *file, 0, 0),
             DiskOp::WriteAt { file, at, parts } => ("write", *file, *at, parts.iter().map(Bytes::len).sum()),
@@ -368,14 +368,14 @@ impl State {
             DiskOp::Rename { from, .. } => ("rename", *from, 0, 0),
             DiskOp::Remove { file } => ("remove", *file, 0, 0),
             DiskOp::SyncDir { dir } => {
-                return self.clock.note(1, [u64::from(user), 1, 0], format_args!("disk {user} sync-dir {dir:?}"));
+                return self.clock.record(1, [u64::from(user), 1, 0], format_args!("disk {user} sync-dir {dir:?}"));
             }
             DiskOp::List { dir } => {
-                return self.clock.note(1, [u64::from(user), 2, 0], format_args!("disk {user} list {dir:?}"));
+                return self.clock.record(1, [u64::from(user), 2, 0], format_args!("disk {user} list {dir:?}"));
             }
         };
         let numbers = [u64::from(user) << 32 | u64::from(what.as_bytes()[0]), at, bytes as u64];
-        self.clock.note(2, numbers, format_args!("disk {user} {what} {file} at {at} +{bytes}"));
+        self.clock.record(2, numbers, format_args!("disk {user} {what} {file} at {at} +{bytes}"));
     }
 
     fn next_of(&self, user: u32) -> Option<usize> {
@@ -390,7 +390,7 @@ impl State {
         }
         let outcome = self.execute(in_flight.op, in_flight.sequence);
         if let Err(error) = &outcome {
-            self.clock.note(3, [in_flight.tag, 0, 0], format_args!("disk {} answers {error:?}", in_flight.user));
+            self.clock.record(3, [in_flight.tag, 0, 0], format_args!("disk {} answers {error:?}", in_flight.user));
         }
         self.burn();
         if self.dead {
@@ -414,8 +414,8 @@ impl State {
                 if self.names.contains_key(&file) {
                     return Err(DiskError::Exists);
                 }
-                if self.full() && self.full_room == 0 {
-                    self.figures.no_space += 1;
+                if self.full() && self.full_capacity == 0 {
+                    self.stats.no_space += 1;
                     return Err(DiskError::NoSpace);
                 }
                 self.files.push(File::default());
@@ -428,23 +428,23 @@ impl State {
                 let index = self.file(file)?;
                 let at = usize::try_from(at).map_err(|_| DiskError::Io("too far".into()))?;
                 let bytes: usize = parts.iter().map(Bytes::len).sum();
-                let room = self.files[index].current.len().saturating_sub(at);
-                let grown = bytes.saturating_sub(room);
+                let capacity = self.files[index].current.len().saturating_sub(at);
+                let grown = bytes.saturating_sub(capacity);
                 let mut outcome = Ok(DiskDone::Done);
-                if self.full() && grown > self.full_room {
-                    self.figures.no_space += 1;
+                if self.full() && grown > self.full_capacity {
+                    self.stats.no_space += 1;
                     // The part within the current file length may have been written.
-                    let keep = if self.rng.percent(50) { room } else { 0 };
+                    let keep = if self.rng.percent(50) { capacity } else { 0 };
                     shorten(&mut parts, keep);
                     outcome = Err(DiskError::NoSpace);
                 } else if self.rng.once_in(self.knobs.write_error_one_in) {
-                    self.figures.failed_writes += 1;
+                    self.stats.failed_writes += 1;
                     let keep = self.rng.below(bytes as u64 + 1) as usize;
                     shorten(&mut parts, keep);
                     outcome = Err(DiskError::Io("input/output error on write".into()));
                 }
                 if outcome.is_ok() {
-                    self.full_room = self.full_room.saturating_sub(grown);
+                    self.full_capacity = self.full_capacity.saturating_sub(grown);
                 }
                 self.write(index, at, parts);
                 outcome
@@ -456,14 +456,14 @@ impl State {
             }
             DiskOp::Sync { file } => {
                 let index = self.file(file)?;
-                self.figures.syncs += 1;
+                self.stats.syncs += 1;
                 if self.rng.once_in(self.knobs.sync_error_one_in) {
-                    self.figures.failed_syncs += 1;
+                    self.stats.failed_syncs += 1;
                     let tear = self.knobs.tear;
                     let mut rng = self.rng.clone();
                     let file = &mut self.files[index];
                     for pending in extract(&mut file.pending, |pending| pending.sequence <= submitted) {
-                        survive(&mut file.durable, &pending, tear, &mut rng, &mut self.figures);
+                        survive(&mut file.durable, &pending, tear, &mut rng, &mut self.stats);
                     }
                     self.rng = rng;
                     return Err(DiskError::Io("input/output error on sync".into()));
@@ -477,7 +477,7 @@ impl State {
             DiskOp::ReadAt { file, at, len } => {
                 let index = self.file(file)?;
                 if self.rng.once_in(self.knobs.read_error_one_in) {
-                    self.figures.failed_reads += 1;
+                    self.stats.failed_reads += 1;
                     return Err(DiskError::Io("input/output error on read".into()));
                 }
                 let current = &self.files[index].current;
@@ -485,8 +485,8 @@ impl State {
                 let end = start.saturating_add(len as usize).min(current.len());
                 let mut bytes = current[start..end].to_vec();
                 let read_bytes = match file {
-                    FileName::Blob(name) if name.kind == BlobKind::Segment => &mut self.figures.segment_read_bytes,
-                    _ => &mut self.figures.other_read_bytes,
+                    FileName::Blob(name) if name.kind == BlobKind::Segment => &mut self.stats.segment_read_bytes,
+                    _ => &mut self.stats.other_read_bytes,
                 };
                 *read_bytes += bytes.len() as u64;
                 if self.rng.once_in(self.knobs.stale_read_one_in)
@@ -497,7 +497,7 @@ impl State {
                     let to = (page + PAGE).min(end).min(earlier.len());
                     if from < to && bytes[from - start..to - start] != earlier[from..to] {
                         bytes[from - start..to - start].copy_from_slice(&earlier[from..to]);
-                        self.figures.stale_reads += 1;
+                        self.stats.stale_reads += 1;
                     }
                 }
                 Ok(DiskDone::Read(bytes.into()))
@@ -511,7 +511,7 @@ impl State {
             DiskOp::SyncDir { dir } => {
                 if self.rng.once_in(self.knobs.sync_error_one_in) {
                     // Unlike data, names stay dirty in the system's memory: a later sync may still succeed.
-                    self.figures.failed_syncs += 1;
+                    self.stats.failed_syncs += 1;
                     return Err(DiskError::Io("input/output error on directory sync".into()));
                 }
                 let due =
@@ -534,10 +534,10 @@ impl State {
             DiskOp::Remove { file } => {
                 let index = self.names.remove(&file).ok_or(DiskError::Missing)?;
                 if self.full() && !self.full_for_others {
-                    self.full_room += self.files[index].current.len();
+                    self.full_capacity += self.files[index].current.len();
                 }
                 let segment = matches!(file, FileName::Blob(name) if name.kind == BlobKind::Segment);
-                self.figures.removed_when_full += u64::from(segment && self.full());
+                self.stats.removed_when_full += u64::from(segment && self.full());
                 self.change_name(file.dir(), NameChange::Removed { name: file });
                 Ok(DiskDone::Done)
             }
@@ -585,16 +585,16 @@ impl State {
             };
             let _ = self.execute(op, sequence);
         }
-        self.clock.note(4, [self.sequence, 0, 0], format_args!("disk: the process is gone"));
+        self.clock.record(4, [self.sequence, 0, 0], format_args!("disk: the process is gone"));
     }
 
     fn lose_power(&mut self) {
-        self.figures.power_cuts += 1;
+        self.stats.power_cuts += 1;
         let tear = self.knobs.tear;
         for file in self.files.iter_mut().filter(|file| file.differs) {
             let longest = file.pending.iter().map(|pending| pending.at + pending.bytes).max().unwrap_or(0);
             for pending in std::mem::take(&mut file.pending) {
-                survive(&mut file.durable, &pending, tear, &mut self.rng, &mut self.figures);
+                survive(&mut file.durable, &pending, tear, &mut self.rng, &mut self.stats);
             }
             if longest > file.durable.len() && self.rng.once_in(8) {
                 // The length reached the disk, the bytes did not.
@@ -607,14 +607,14 @@ impl State {
         let keep = self.rng.below(3);
         for pending in std::mem::take(&mut self.pending_names) {
             match keep {
-                0 => self.figures.lost_names += 1,
+                0 => self.stats.lost_names += 1,
                 1 => apply_name(&mut self.durable_names, pending.change),
                 _ if self.rng.percent(50) => apply_name(&mut self.durable_names, pending.change),
-                _ => self.figures.lost_names += 1,
+                _ => self.stats.lost_names += 1,
             }
         }
         self.names = self.durable_names.clone();
-        self.clock.note(5, [self.figures.torn_writes, 0, 0], format_args!("disk: the power is gone"));
+        self.clock.record(5, [self.stats.torn_writes, 0, 0], format_args!("disk: the power is gone"));
     }
 
     fn remember_earlier(&mut self) {
@@ -696,7 +696,7 @@ fn slice(parts: &[Bytes], from: usize, to: usize) -> Vec<Bytes> {
 }
 
 /// Persists a random part of an unsynced write: nothing, everything, a prefix, a suffix or scattered units.
-fn survive(durable: &mut Vec<u8>, pending: &Pending, tear: Tear, rng: &mut Rng, figures: &mut DiskFigures) {
+fn survive(durable: &mut Vec<u8>, pending: &Pending, tear: Tear, rng: &mut Rng, stats: &mut DiskStats) {
     let unit = match tear {
         Tear::Sector => SECTOR,
         Tear::Page => PAGE,
@@ -707,20 +707,20 @@ fn survive(durable: &mut Vec<u8>, pending: &Pending, tear: Tear, rng: &mut Rng, 
         (cut / unit * unit).clamp(pending.at, pending.at + pending.bytes) - pending.at
     };
     match rng.below(100) {
-        0..25 => figures.lost_writes += 1,
+        0..25 => stats.lost_writes += 1,
         25..45 => put(durable, pending.at, &pending.parts),
         45..70 => {
             let cut = cut(rng);
-            figures.torn_writes += 1;
+            stats.torn_writes += 1;
             put(durable, pending.at, &slice(&pending.parts, 0, cut));
         }
         70..80 => {
             let cut = cut(rng);
-            figures.torn_writes += 1;
+            stats.torn_writes += 1;
             put(durable, pending.at + cut, &slice(&pending.parts, cut, pending.bytes));
         }
         _ => {
-            figures.torn_writes += 1;
+            stats.torn_writes += 1;
             let unit = unit.max(SECTOR);
             let mut from = 0;
             while from < pending.bytes {

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 /// The owners of one shard.
 pub struct Audit {
     shard: ShardId,
-    tenures: BTreeMap<ShardEpoch, Tenure>,
+    ownerships: BTreeMap<ShardEpoch, OwnedEpoch>,
     /// The latest epoch that has run the shard.
     running: ShardEpoch,
 }
 
-struct Tenure {
+struct OwnedEpoch {
     recovered: Lsn,
     durable: Lsn,
     hashes: BTreeMap<Lsn, u64>,
@@ -27,25 +27,33 @@ struct Tenure {
 
 impl Audit {
     pub fn new(shard: ShardId) -> Audit {
-        Audit { shard, tenures: BTreeMap::new(), running: ShardEpoch(0) }
+        Audit { shard, ownerships: BTreeMap::new(), running: ShardEpoch(0) }
     }
 
     /// The latest epoch that has opened the shard.
     pub fn epoch(&self) -> ShardEpoch {
-        self.tenures.keys().next_back().copied().unwrap_or_default()
+        self.ownerships.keys().next_back().copied().unwrap_or_default()
     }
 
-    pub fn tenure_count(&self) -> u64 {
-        self.tenures.len() as u64
+    pub fn ownership_count(&self) -> u64 {
+        self.ownerships.len() as u64
     }
 
     pub fn opened(&mut self, epoch: ShardEpoch, recovered: Lsn, hash: u64) -> Result<(), Violation> {
         let shard = self.shard;
-        if self.tenures.insert(epoch, Tenure { recovered, durable: recovered, hashes: BTreeMap::new() }).is_some() {
+        if self
+            .ownerships
+            .insert(epoch, OwnedEpoch { recovered, durable: recovered, hashes: BTreeMap::new() })
+            .is_some()
+        {
             return Err(format!("shard {shard}: two owners have opened epoch {epoch}"));
         }
         self.check_inheritance()?;
-        let writer = self.tenures.range(..epoch).map(|(_, tenure)| tenure).rfind(|tenure| tenure.recovered < recovered);
+        let writer = self
+            .ownerships
+            .range(..epoch)
+            .map(|(_, ownership)| ownership)
+            .rfind(|ownership| ownership.recovered < recovered);
         if writer.and_then(|writer| writer.hashes.get(&recovered)).is_some_and(|live| *live != hash) {
             return Err(format!(
                 "shard {shard}: epoch {epoch} replayed frame {recovered} to another state than its writer"
@@ -55,18 +63,18 @@ impl Audit {
     }
 
     pub fn durable(&mut self, epoch: ShardEpoch, through: Lsn) -> Result<(), Violation> {
-        self.tenure(epoch).durable = through;
+        self.ownership(epoch).durable = through;
         self.check_inheritance()
     }
 
     /// Records the state at a closed frame. `hash` runs once for each frame.
     pub fn applied(&mut self, epoch: ShardEpoch, lsn: Lsn, hash: impl FnOnce() -> u64) {
-        self.tenure(epoch).hashes.entry(lsn).or_insert_with(hash);
+        self.ownership(epoch).hashes.entry(lsn).or_insert_with(hash);
     }
 
     /// The state that an owner had at one of its own frames.
     pub fn hash_at(&self, epoch: ShardEpoch, lsn: Lsn) -> Option<u64> {
-        self.tenures.get(&epoch)?.hashes.get(&lsn).copied()
+        self.ownerships.get(&epoch)?.hashes.get(&lsn).copied()
     }
 
     pub fn ran(&mut self, epoch: ShardEpoch) -> Result<(), Violation> {
@@ -77,14 +85,14 @@ impl Audit {
         Ok(())
     }
 
-    fn tenure(&mut self, epoch: ShardEpoch) -> &mut Tenure {
-        self.tenures.get_mut(&epoch).expect("the epoch has opened")
+    fn ownership(&mut self, epoch: ShardEpoch) -> &mut OwnedEpoch {
+        self.ownerships.get_mut(&epoch).expect("the epoch has opened")
     }
 
     fn check_inheritance(&self) -> Result<(), Violation> {
-        let mut pairs = self.tenures.iter().zip(self.tenures.iter().skip(1));
+        let mut pairs = self.ownerships.iter().zip(self.ownerships.iter().skip(1));
         match pairs.find(|((_, earlier), (_, later))| later.recovered < earlier.durable) {
-            Some(((earlier, Tenure { durable, .. }), (later, Tenure { recovered, .. }))) => Err(format!(
+            Some(((earlier, OwnedEpoch { durable, .. }), (later, OwnedEpoch { recovered, .. }))) => Err(format!(
                 "shard {}: epoch {earlier} reported frame {durable} durable; epoch {later} recovered only {recovered}",
                 self.shard
             )),

@@ -38,7 +38,7 @@ const ANSWER_US_MAX: u64 = 2_000_000;
 const ORDERS_MAX: u64 = 12;
 const RESTORES_MAX: u64 = 1;
 
-/// The part that the cells see.
+/// The part that the hosted shards see.
 #[derive(Default)]
 pub struct Records {
     pub restraints: BTreeMap<usize, Restraint>,
@@ -53,8 +53,8 @@ pub struct Records {
 pub struct Backups {
     rng: Rng,
     agents: BTreeMap<usize, Hosted>,
-    /// Questions on their way, by arrival and serial number: the asker, its round, the asked process, the bytes.
-    questions: BTreeMap<(u64, u64), (usize, u64, Seat, Bytes)>,
+    /// Questions on their way, by arrival and serial number: the requester, its round, the asked process, the bytes.
+    requests: BTreeMap<(u64, u64), (usize, u64, Seat, Bytes)>,
     serial: u64,
     /// `None` once the operator has stopped.
     tick_us: Option<u64>,
@@ -67,11 +67,11 @@ struct Hosted {
     seat: Seat,
     agent: Agent,
     port: Port,
-    round: Option<Round>,
+    round: Option<BackupRound>,
 }
 
 /// One question to all owners.
-struct Round {
+struct BackupRound {
     number: u64,
     deadline_us: u64,
     /// Each answer with its arrival.
@@ -122,7 +122,7 @@ impl Records {
     }
 }
 
-impl Round {
+impl BackupRound {
     fn end_us(&self) -> u64 {
         let arrivals = self.answers.values().map(|answer| answer.as_ref().map_or(u64::MAX, |(at_us, _)| *at_us));
         arrivals.max().unwrap_or(0).min(self.deadline_us)
@@ -133,12 +133,12 @@ impl Backups {
     /// Every second cluster gets backups.
     pub fn draw(seed: u64, layout: Layout) -> Option<Backups> {
         let mut rng = Rng::of(seed, 131);
-        let (agents, questions, serial, order, order_count, restore_count) = Default::default();
+        let (agents, requests, serial, order, order_count, restore_count) = Default::default();
         let tick_us = Some(TICK_US);
         (layout == Layout::Cluster && rng.percent(50)).then_some(Backups {
             rng,
             agents,
-            questions,
+            requests,
             serial,
             tick_us,
             order,
@@ -151,10 +151,10 @@ impl Backups {
         let of_agent = |(index, hosted): (&usize, &Hosted)| {
             let node = slots[*index].node.as_ref().filter(|node| node.seat == hosted.seat)?;
             let timer = node.time.earliest([hosted.agent.poll_timeout()]);
-            let dues = [timer, hosted.port.next_due_us(), hosted.round.as_ref().map(Round::end_us)];
+            let dues = [timer, hosted.port.next_due_us(), hosted.round.as_ref().map(BackupRound::end_us)];
             Some(dues.into_iter().flatten().min()?.max(node.paused_until_us))
         };
-        let arrival_us = self.questions.keys().next().map(|(at_us, _)| *at_us);
+        let arrival_us = self.requests.keys().next().map(|(at_us, _)| *at_us);
         self.agents.iter().filter_map(of_agent).chain(arrival_us).chain(self.tick_us).min().unwrap_or(u64::MAX)
     }
 
@@ -170,9 +170,9 @@ impl Backups {
                 self.agents.extend(seat.map(|seat| (index, Hosted { seat, agent, port, round: None })));
             }
         }
-        while let Some(first) = self.questions.first_entry().filter(|first| first.key().0 <= now_us) {
-            let ((_, serial), question) = first.remove_entry();
-            self.deliver(slots, around, serial, question);
+        while let Some(first) = self.requests.first_entry().filter(|first| first.key().0 <= now_us) {
+            let ((_, serial), request) = first.remove_entry();
+            self.deliver(slots, around, serial, request);
         }
         (0..slots.len()).for_each(|index| self.pump_agent(index, slots, around));
         if self.tick_us.is_some_and(|tick_us| tick_us <= now_us) {
@@ -181,17 +181,17 @@ impl Backups {
         }
     }
 
-    fn deliver(&mut self, slots: &[Slot], around: &Surroundings, serial: u64, question: (usize, u64, Seat, Bytes)) {
-        let (asker, number, seat, bytes) = &question;
+    fn deliver(&mut self, slots: &[Slot], around: &Surroundings, serial: u64, request: (usize, u64, Seat, Bytes)) {
+        let (requester, number, seat, bytes) = &request;
         let Some(node) = slots[seat.node].node.as_ref().filter(|node| node.seat == *seat) else { return };
         if around.clock.us() < node.paused_until_us {
-            self.questions.insert((node.paused_until_us, serial), question);
+            self.requests.insert((node.paused_until_us, serial), request);
             return;
         }
         let at_us = around.clock.us() + self.travel_us(around);
         let Some(hosted) = self.agents.get_mut(&seat.node) else { return };
         let answer = hosted.agent.answer(node.time.now().mono_us, bytes, node);
-        let round = self.agents.get_mut(asker).and_then(|asker| asker.round.as_mut());
+        let round = self.agents.get_mut(requester).and_then(|requester| requester.round.as_mut());
         if let Some(round) = round.filter(|round| round.number == *number) {
             round.answers.insert(seat.node, Some((at_us, answer)));
         }
@@ -207,25 +207,26 @@ impl Backups {
             let answers = round.answers.into_iter().map(|(node, answer)| (NodeId(node as u32), in_time(answer)));
             hosted.agent.handle_answers(node.time.now(), &answers.collect::<Vec<_>>());
         }
-        hosted.agent.is_leader = node.cells.get(&ShardId::META).is_some_and(|cell| cell.shard().is_some());
+        hosted.agent.is_leader =
+            node.hosted_shards.get(&ShardId::META).is_some_and(|hosted_shard| hosted_shard.shard().is_some());
         hosted.port.pump(node.time.now().mono_us, &mut hosted.agent);
         let restraint = hosted.agent.restraint();
         if around.backups.restraint(index) != restraint {
             around.backups.restraints.insert(index, restraint);
             node.wake();
         }
-        let Some(question) = hosted.agent.poll_question().map(Bytes::from) else { return };
+        let Some(request) = hosted.agent.poll_driver_request().map(Bytes::from) else { return };
         let number = self.rng.bits();
         let answers = seats.iter().map(|seat| (seat.node, None)).collect();
-        hosted.round = Some(Round { number, deadline_us: now_us + ANSWER_US_MAX, answers });
+        hosted.round = Some(BackupRound { number, deadline_us: now_us + ANSWER_US_MAX, answers });
         for seat in seats {
             self.serial += 1;
             let at_us = now_us + self.travel_us(around);
-            self.questions.insert((at_us, self.serial), (index, number, seat, question.clone()));
+            self.requests.insert((at_us, self.serial), (index, number, seat, request.clone()));
         }
     }
 
-    /// Several puts fit into most journeys, and some journeys outlast a hold or the asker's patience.
+    /// Several puts fit into most journeys, and some journeys outlast a hold or the requester's patience.
     fn travel_us(&mut self, around: &Surroundings) -> u64 {
         let is_late = self.rng.once_in(20);
         1 + self.rng.below(if is_late { 2_500_000 } else { 12 * around.options.store.latency_us })
@@ -276,11 +277,11 @@ impl Shards for Node {
     }
 
     fn epochs(&self) -> Vec<(ShardId, ShardEpoch)> {
-        self.cells.iter().filter_map(|(id, cell)| Some((*id, cell.shard()?.epoch()))).collect()
+        self.hosted_shards.iter().filter_map(|(id, hosted_shard)| Some((*id, hosted_shard.shard()?.epoch()))).collect()
     }
 
     fn image(&self, shard: ShardId, epoch: ShardEpoch) -> Option<ShardImage> {
-        Some(self.cells.get(&shard)?.shard().filter(|shard| shard.epoch() == epoch)?.image())
+        Some(self.hosted_shards.get(&shard)?.shard().filter(|shard| shard.epoch() == epoch)?.image())
     }
 }
 

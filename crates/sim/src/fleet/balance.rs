@@ -53,7 +53,7 @@ impl Fleet {
             self.carry(&layout, &steady, rng.below(3_000_000))?;
         }
         self.carry(&layout, &steady, 2 * CALM_US)?;
-        self.check_wishes(&layout)?;
+        self.check_constraints(&layout)?;
 
         (layout.number, layout.shards[1].pin) = (2, Some(NodeId(1)));
         self.check_weight_travels(&layout, &steady, ShardId(1))?;
@@ -73,10 +73,10 @@ impl Fleet {
         if self.lives() != lives {
             return Err(format!("oscillating traffic still moves shards: {} moves", self.lives() - lives));
         }
-        self.check_wishes(&layout)
+        self.check_constraints(&layout)
     }
 
-    fn check_wishes(&self, layout: &Layout) -> Result<(), Violation> {
+    fn check_constraints(&self, layout: &Layout) -> Result<(), Violation> {
         for (shard, row) in self.around.shards().zip(&layout.shards) {
             let node = self.owner(shard).ok_or(format!("stuck: shard {shard} has no owner"))?.seat.node;
             if row.pin.is_some_and(|pin| pin.0 as usize != node) {

@@ -38,12 +38,12 @@ pub enum Mail {
     Checkpoint,
     Quiesce,
     PrepareMove,
-    QuiesceForMove(kernel::api::live_state::Holders),
+    QuiesceForMove(kernel::api::live_state::ConnectionNodes),
     /// Only makes the shard emit its first effects.
     Start,
 }
 
-pub struct Cell {
+pub struct HostedShard {
     pub mailbox: VecDeque<Mail>,
     /// The shard has opened, and placement has not heard of that yet.
     pub has_opened: bool,
@@ -80,11 +80,11 @@ const CHECKPOINT_US_MAX: u64 = 2_000_000;
 const PAUSE_US_MAX: u64 = 500_000;
 pub const QUIESCE_US_MAX: u64 = 10_000_000;
 
-impl Cell {
-    pub fn claim(around: &mut Surroundings, node: usize, shard: ShardId, after: ShardEpoch) -> Cell {
+impl HostedShard {
+    pub fn claim(around: &mut Surroundings, node: usize, shard: ShardId, after: ShardEpoch) -> HostedShard {
         let nonce = around.rng.bits();
         let tuning = around.options.tuning;
-        Cell {
+        HostedShard {
             mailbox: VecDeque::new(),
             has_opened: false,
             config: ShardConfig { is_in_bucket: true, ..around.settings.shard_config(shard) },
@@ -124,7 +124,7 @@ impl Cell {
 
     /// Begins a hand-over. A shard whose lease has expired skips the checkpoint.
     pub fn release(&mut self, now: Now, router: &mut Router) {
-        match self.shard().map(|shard| shard.figures().checkpoints) {
+        match self.shard().map(|shard| shard.stats().checkpoints) {
             _ if self.hand_over.is_some() => {}
             Some(count_before) if now.mono_us < self.owner.answer_window().end => {
                 self.hand_over = Some((HandOver::Checkpoint { count_before }, now.mono_us + CHECKPOINT_US_MAX));
@@ -136,7 +136,7 @@ impl Cell {
         }
     }
 
-    /// Like [`Cell::release`], but the sessions go on at the successor.
+    /// Like [`HostedShard::release`], but the sessions go on at the successor.
     pub fn hand_over(&mut self, now: Now, router: &mut Router) {
         let has_begun = self.hand_over.is_some();
         self.release(now, router);
@@ -194,9 +194,9 @@ impl Cell {
                 self.open(now, around, log)?;
                 router.shard_opened(now, self.config.shard, self.epoch());
                 if let Stage::Open(shard) = &mut self.stage
-                    && let Some(Ok(holders)) = shard.take_inherited()
+                    && let Some(Ok(connections)) = shard.take_inherited()
                 {
-                    router.shard_inherited(self.config.shard, holders);
+                    router.shard_inherited(self.config.shard, connections);
                 }
             }
             (Event::Wal(done), _) => {
@@ -231,7 +231,7 @@ impl Cell {
         let recovered = Lsn(log.next.0 - 1);
         around.sightings.saw_if(loaded.wal_from() > Lsn(1), "take-over from a checkpoint");
         let text = format_args!("shard {id} opens epoch {epoch} at frame {recovered}");
-        around.clock.note(70, [id.0.into(), epoch.0.into(), recovered.0], text);
+        around.clock.record(70, [id.0.into(), epoch.0.into(), recovered.0], text);
         let mut shard = Shard::open(self.config.clone(), *loaded, log, around.settings.all_coordinators(), now)
             .map_err(|error| End::Damaged(format!("{error:?}")))?;
         if let Some(corrupt) = shard.damage().next() {
@@ -278,7 +278,7 @@ impl Cell {
         let is_done = match step {
             _ if !self.mailbox.is_empty() => false,
             HandOver::Checkpoint { count_before } => {
-                (shard.idle() || shard.figures().checkpoints > count_before)
+                (shard.idle() || shard.stats().checkpoints > count_before)
                     && !self.owner.is_trimming()
                     && shard.is_prepared()
             }
@@ -301,10 +301,10 @@ impl Cell {
     }
 
     fn quiesce(&mut self, now: Now, router: &mut Router) {
-        let holders = router.holders(self.config.shard);
+        let connections = router.connections(self.config.shard);
         router.shard_releasing(now, self.config.shard);
         self.hand_over = Some((HandOver::Quiesce, now.mono_us + QUIESCE_US_MAX));
-        self.mailbox.push_back(if self.keeps_state { Mail::QuiesceForMove(holders) } else { Mail::Quiesce });
+        self.mailbox.push_back(if self.keeps_state { Mail::QuiesceForMove(connections) } else { Mail::Quiesce });
     }
 
     fn vacate(&mut self, now: Now, router: &mut Router) {
@@ -319,14 +319,18 @@ impl Cell {
 
 fn trace(clock: &Clock, shard: ShardId, effect: &Effect) {
     match effect {
-        Effect::Reply { holder, ticket, reply } => {
+        Effect::Reply { connection, request_id, reply } => {
             let reply = fmt::from_fn(|f| f.write_str(&brief(reply)));
-            clock.note(71, [holder.0, ticket.0, 0], format_args!("shard {shard} replies to {holder}: {reply}"));
+            clock.record(
+                71,
+                [connection.0, request_id.0, 0],
+                format_args!("shard {shard} replies to {connection}: {reply}"),
+            );
         }
-        Effect::Deliver { holder, deliveries } => {
+        Effect::Deliver { connection, deliveries } => {
             for Delivery { lease, .. } in deliveries {
-                let text = format_args!("shard {shard} delivers to {holder}: {lease:?}");
-                clock.note(78, [holder.0, lease.queue.0, lease.handle.key], text);
+                let text = format_args!("shard {shard} delivers to {connection}: {lease:?}");
+                clock.record(78, [connection.0, lease.queue.0, lease.handle.key], text);
             }
         }
         _ => {}
@@ -336,7 +340,7 @@ fn trace(clock: &Clock, shard: ShardId, effect: &Effect) {
 impl Mail {
     fn hand_to(self, shard: &mut Shard, now: Now) {
         match self {
-            Mail::Routed(Input::Command { ctx, ticket, command }) => shard.submit(now, &ctx, ticket, command),
+            Mail::Routed(Input::Command { ctx, request_id, command }) => shard.submit(now, &ctx, request_id, command),
             Mail::Routed(Input::Message { from, message }) => shard.handle_message(now, from, message),
             Mail::Routed(Input::Access(access)) => shard.set_access(access),
             Mail::Wal(done) => shard.handle_wal(now, done),
@@ -347,7 +351,7 @@ impl Mail {
             Mail::Checkpoint => shard.request_checkpoint(now),
             Mail::Quiesce => shard.quiesce(),
             Mail::PrepareMove => shard.prepare_move(),
-            Mail::QuiesceForMove(holders) => shard.quiesce_for_move(now, holders),
+            Mail::QuiesceForMove(connections) => shard.quiesce_for_move(now, connections),
             Mail::Start => {}
         }
     }

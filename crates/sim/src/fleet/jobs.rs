@@ -27,7 +27,7 @@ pub struct Jobs {
     work: Vec<(u64, Work)>,
 }
 
-/// A piece then holds a whole segment. With many pieces a block, one of the pieces would nearly always be garbled.
+/// A chunk then holds a whole segment. With many chunks a block, one of the chunks would nearly always be garbled.
 const CACHE_BYTES: u64 = 256 << 20;
 
 impl Jobs {

@@ -101,7 +101,7 @@ impl Fleet {
         let peer = (victim + rng.within(1..count) as usize) % count as usize;
         let us = rng.pick(&[30_000, 500_000, 2_500_000, 4_000_000]) * rng.within(100..200) / 100;
         let text = format_args!("{kind:?} strikes node {victim} for {us} us, with peer {peer} and shard {shard}");
-        self.around.clock.note(75, [kind as u64, victim as u64, us], text);
+        self.around.clock.record(75, [kind as u64, victim as u64, us], text);
         self.strike(kind, (victim, peer), shard, us);
         if is_rivalry && !matches!(kind, Kind::Kill | Kind::HandOver) {
             self.send_rivals(rng, shard);

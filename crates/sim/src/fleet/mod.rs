@@ -196,8 +196,8 @@ impl Fleet {
     }
 
     /// The processes that believe that they own the shard.
-    pub fn holders(&self, shard: ShardId) -> Vec<Seat> {
-        let holds = |node: &&Node| node.cells.get(&shard).is_some_and(|cell| cell.shard().is_some());
+    pub fn owners(&self, shard: ShardId) -> Vec<Seat> {
+        let holds = |node: &&Node| node.hosted_shards.get(&shard).is_some_and(|hosted| hosted.shard().is_some());
         self.nodes().filter(holds).map(|node| node.seat).collect()
     }
 
@@ -220,12 +220,13 @@ impl Fleet {
 
     /// The shard in its latest epoch, while a process has the shard open.
     pub fn shard(&self, shard: ShardId) -> Option<&Shard> {
-        self.owner(shard)?.cells[&shard].shard()
+        self.owner(shard)?.hosted_shards[&shard].shard()
     }
 
     /// Whether every shard has an owner with nothing but timers ahead.
     pub fn idle(&self) -> bool {
-        let has_mail = self.nodes().flat_map(|node| node.cells.values()).any(|cell| !cell.mailbox.is_empty());
+        let has_mail =
+            self.nodes().flat_map(|node| node.hosted_shards.values()).any(|hosted| !hosted.mailbox.is_empty());
         !has_mail
             && self.find_unrest().is_none()
             && self.around.shards().all(|id| self.shard(id).is_some_and(Shard::idle))
@@ -233,7 +234,7 @@ impl Fleet {
 
     /// Starts at 1, and grows with every change of an owner.
     pub fn lives(&self) -> u64 {
-        1 + self.around.audits.iter().map(|audit| audit.tenure_count().saturating_sub(1)).sum::<u64>()
+        1 + self.around.audits.iter().map(|audit| audit.ownership_count().saturating_sub(1)).sum::<u64>()
     }
 
     /// Ends the run, and returns the counts of its rare paths.
@@ -249,7 +250,7 @@ impl Fleet {
             return self.find_outage();
         }
         let is_whole = |node: &&Node| node.is_ready() && !node.is_stopping && node.has_links_to_all(&self.around);
-        let counts = || self.nodes().map(|node| node.cells.len());
+        let counts = || self.nodes().map(|node| node.hosted_shards.len());
         if self.around.clock.us() < self.troubled_until_us || self.nodes().filter(is_whole).count() < self.slots.len() {
             Some("a node is missing, or lacks a link")
         } else if self.is_growing() {
@@ -271,7 +272,8 @@ impl Fleet {
     }
 
     fn find_outage(&self) -> Option<&'static str> {
-        let serves = |id| self.owner(id).is_some_and(|owner| owner.cells[&id].is_serving(owner.time.now().mono_us));
+        let serves =
+            |id| self.owner(id).is_some_and(|owner| owner.hosted_shards[&id].is_serving(owner.time.now().mono_us));
         (!self.around.shards().all(serves)).then_some("a shard has no owner that answers")
     }
 
@@ -281,8 +283,9 @@ impl Fleet {
 
     fn owner(&self, shard: ShardId) -> Option<&Node> {
         let epoch = self.around.epoch(shard);
-        self.nodes()
-            .find(|node| node.cells.get(&shard).is_some_and(|cell| cell.epoch() == epoch && cell.shard().is_some()))
+        self.nodes().find(|node| {
+            node.hosted_shards.get(&shard).is_some_and(|hosted| hosted.epoch() == epoch && hosted.shard().is_some())
+        })
     }
 
     fn run_alone(&mut self, within_us: u64, missing: impl Fn(&Fleet) -> Option<&'static str>) -> Result<(), Violation> {
@@ -303,12 +306,12 @@ impl Fleet {
         let around = &mut self.around;
         if slot.node.is_none() && slot.boot_at_us <= now_us {
             slot.life += 1;
-            around.clock.note(76, [index as u64, slot.life, 0], format_args!("node {index} starts"));
+            around.clock.record(76, [index as u64, slot.life, 0], format_args!("node {index} starts"));
             slot.node = Some(Node::boot(around, Seat { node: index, life: slot.life }));
         }
         let Some(node) = slot.node.as_mut().filter(|node| node.next_due_us(around) <= now_us) else { return };
         let Err(exit) = node.pump(around) else { return };
-        around.clock.note(77, [index as u64, exit as u64, 0], format_args!("node {index} exits: {exit:?}"));
+        around.clock.record(77, [index as u64, exit as u64, 0], format_args!("node {index} exits: {exit:?}"));
         around.sightings.saw_if(exit == Exit::StoreRefused, "store refused by the probe");
         around.sightings.saw_if(exit == Exit::Stopped, "node stopped in order");
         self.end(index, Listener::Refusing, if exit == Exit::StoreRefused { NEVER } else { now_us + REBOOT_US });
@@ -316,7 +319,7 @@ impl Fleet {
 
     fn end(&mut self, index: usize, listener: Listener, boot_at_us: u64) {
         if let Some(node) = self.slots[index].node.take() {
-            node.note_figures(&mut self.around);
+            node.track_stats(&mut self.around);
         }
         self.slots[index].boot_at_us = boot_at_us;
         self.around.links.set_listener(index, listener);
@@ -362,7 +365,7 @@ impl Surroundings {
     /// Checks a shard after each turn.
     fn inspect(&mut self, id: ShardId, shard: &Shard) {
         if self.options.layout == Layout::Cluster {
-            self.backups.shown(id, shard.figures().durable);
+            self.backups.shown(id, shard.stats().durable);
         }
         if self.clients_alone {
             return;
@@ -372,7 +375,7 @@ impl Surroundings {
             kernel::invariants::shard(shard).map_err(|why| format!("shard {id}: {why}"))?;
             // An open frame can still change.
             if !shard.has_open_frame() {
-                audit.applied(shard.epoch(), shard.figures().applied, || shard.state_hash());
+                audit.applied(shard.epoch(), shard.stats().applied, || shard.state_hash());
             }
             if has_leases { audit.ran(shard.epoch()) } else { Ok(()) }
         });

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One process on the bucket: the wiring between its role, its router, its cells and its links.
+//! One process on the bucket: the wiring between its role, its router, its hosted shards and its links.
 //!
 //! Must not know: clients, or the schedule of faults.
 
 use super::Surroundings;
-use super::hosted_shard::{Cell, Mail};
+use super::hosted_shard::{HostedShard, Mail};
 use super::links::{Listener, Packet};
 use super::role::{Exit, Role};
 use crate::broker::{Broker, Seat};
@@ -15,7 +15,7 @@ use cluster::forward::{self, Config, Event, Message, Router};
 use cluster::members::{Action, Closed, Members};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::format::{Format, FormatGate};
-use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NodeId, Now, RequestId, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::bucket::names;
@@ -24,7 +24,7 @@ use storage::bucket::owner::End;
 pub struct Node {
     pub seat: Seat,
     pub time: Timepiece,
-    pub cells: BTreeMap<ShardId, Cell>,
+    pub hosted_shards: BTreeMap<ShardId, HostedShard>,
     pub paused_until_us: u64,
     /// The process exits once its shards are gone.
     pub is_stopping: bool,
@@ -71,7 +71,7 @@ impl Node {
         let mut node = Node {
             seat,
             time: Timepiece { clock: around.clock.clone(), origin_us: around.rng.magnitude(32), percent },
-            cells: BTreeMap::new(),
+            hosted_shards: BTreeMap::new(),
             paused_until_us: 0,
             is_stopping: false,
             addition: None,
@@ -130,7 +130,9 @@ impl Node {
 
     /// Makes a rival claim a shard that the rival does not hold. Returns whether a claim is planned.
     pub fn seize(&mut self, shard: ShardId, after: ShardEpoch, delay_us: u64) -> bool {
-        let (Role::Rival(claims), false) = (&mut self.role, self.cells.contains_key(&shard)) else { return false };
+        let (Role::Rival(claims), false) = (&mut self.role, self.hosted_shards.contains_key(&shard)) else {
+            return false;
+        };
         claims.insert(shard, (self.time.now().mono_us + delay_us, after));
         self.due_us = 0;
         true
@@ -138,13 +140,13 @@ impl Node {
 
     /// Whether the process holds or seeks the shard in `epoch` or later.
     pub fn wants(&self, shard: ShardId, epoch: ShardEpoch) -> bool {
-        self.cells.get(&shard).is_some_and(|cell| cell.epoch() >= epoch)
+        self.hosted_shards.get(&shard).is_some_and(|hosted| hosted.epoch() >= epoch)
             || matches!(&self.role, Role::Rival(claims) if claims.contains_key(&shard))
     }
 
     pub fn release(&mut self, shard: ShardId) {
-        if let Some(cell) = self.cells.get_mut(&shard) {
-            cell.release(self.time.now(), &mut self.router);
+        if let Some(hosted) = self.hosted_shards.get_mut(&shard) {
+            hosted.release(self.time.now(), &mut self.router);
             self.due_us = 0;
         }
     }
@@ -169,7 +171,7 @@ impl Node {
             if self.router.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
                 self.router.handle_timeout(now);
             }
-            if !(self.pump_role(now, around)? | self.pump_cells(now, around)) {
+            if !(self.pump_role(now, around)? | self.pump_hosted_shards(now, around)) {
                 break;
             }
         }
@@ -183,9 +185,9 @@ impl Node {
             self.route(around);
         }
         let own = [self.time.earliest([self.role.poll_timeout(), self.router.poll_timeout()]), self.port.next_due_us()];
-        let cells = self.cells.values().map(|cell| cell.next_due_us(&self.time));
+        let hosted_shards = self.hosted_shards.values().map(|hosted| hosted.next_due_us(&self.time));
         let addition = self.addition.as_ref().and_then(|addition| addition.next_due_us(self));
-        self.due_us = cells.chain([addition]).chain(own).flatten().min().unwrap_or(u64::MAX);
+        self.due_us = hosted_shards.chain([addition]).chain(own).flatten().min().unwrap_or(u64::MAX);
         assert!(self.due_us > around.clock.us(), "livelock: a machine asks for a timeout in the past");
         Ok(())
     }
@@ -207,12 +209,12 @@ impl Node {
         let id = NodeId(peer as u32);
         match packet {
             Packet::Up(link) => {
-                around.clock.note(72, [node as u64, link, 0], format_args!("node {node} has a link to node {peer}"));
+                around.clock.record(72, [node as u64, link, 0], format_args!("node {node} has a link to node {peer}"));
                 self.links.insert(peer, link);
                 self.router.link_up(now, id);
             }
             Packet::Down => {
-                around.clock.note(73, [node as u64, 0, 0], format_args!("node {node} loses its link to node {peer}"));
+                around.clock.record(73, [node as u64, 0, 0], format_args!("node {node} loses its link to node {peer}"));
                 self.links.remove(&peer);
                 self.router.link_down(now, id);
             }
@@ -236,18 +238,18 @@ impl Node {
             match action {
                 Action::Send { to, message } => around.links.send_beat(self.seat.node, to.0 as usize, message),
                 Action::Take { shard, after } => {
-                    let mut cell = Cell::claim(around, self.seat.node, shard, after);
-                    cell.config.format = self.format.clone();
-                    let earlier = self.cells.insert(shard, cell);
-                    if let Some(cell) = self.cells.get_mut(&shard).filter(|_| self.layout.number > 0) {
-                        cell.config.shard_count = self.layout.shard_count();
-                        cell.mailbox.push_back(Mail::Layout(self.layout.clone()));
+                    let mut hosted = HostedShard::claim(around, self.seat.node, shard, after);
+                    hosted.config.format = self.format.clone();
+                    let earlier = self.hosted_shards.insert(shard, hosted);
+                    if let Some(hosted) = self.hosted_shards.get_mut(&shard).filter(|_| self.layout.number > 0) {
+                        hosted.config.shard_count = self.layout.shard_count();
+                        hosted.mailbox.push_back(Mail::Layout(self.layout.clone()));
                     }
                     assert!(earlier.is_none(), "a node takes a shard that the node holds");
                 }
                 Action::Release(shard) => {
-                    if let Some(cell) = self.cells.get_mut(&shard) {
-                        cell.hand_over(now, &mut self.router);
+                    if let Some(hosted) = self.hosted_shards.get_mut(&shard) {
+                        hosted.hand_over(now, &mut self.router);
                     }
                 }
                 Action::Abandon(shard) => self.close(now, around, shard, End::Lost),
@@ -270,7 +272,7 @@ impl Node {
         self.layout = members.layout().clone();
         around.grow(self.layout.shard_count());
         self.router.grow(self.layout.shard_count());
-        self.cells.values_mut().for_each(|cell| cell.mailbox.push_back(Mail::Layout(self.layout.clone())));
+        self.hosted_shards.values_mut().for_each(|hosted| hosted.mailbox.push_back(Mail::Layout(self.layout.clone())));
         true
     }
 
@@ -279,18 +281,18 @@ impl Node {
         if !self.is_stopping || self.tell(|members, _| members.is_drained()) != Some(true) {
             return false;
         }
-        self.cells.values_mut().for_each(|cell| cell.release(self.time.now(), &mut self.router));
-        self.is_stopping = !self.cells.is_empty();
-        self.cells.is_empty() && self.tell(Members::leave).is_some()
+        self.hosted_shards.values_mut().for_each(|hosted| hosted.release(self.time.now(), &mut self.router));
+        self.is_stopping = !self.hosted_shards.is_empty();
+        self.hosted_shards.is_empty() && self.tell(Members::leave).is_some()
     }
 
-    fn pump_cells(&mut self, now: Now, around: &mut Surroundings) -> bool {
+    fn pump_hosted_shards(&mut self, now: Now, around: &mut Surroundings) -> bool {
         let mut busy = self.route(around);
         for shard in around.shards() {
-            let Some(cell) = self.cells.get_mut(&shard) else { continue };
-            let outcome = cell.pump(now, around, &mut self.router);
-            let epoch = cell.epoch();
-            if std::mem::take(&mut cell.has_opened) {
+            let Some(hosted) = self.hosted_shards.get_mut(&shard) else { continue };
+            let outcome = hosted.pump(now, around, &mut self.router);
+            let epoch = hosted.epoch();
+            if std::mem::take(&mut hosted.has_opened) {
                 self.tell(|members, now_us| members.handle_serving(now_us, shard, epoch));
             }
             busy |= outcome != Ok(false);
@@ -303,18 +305,18 @@ impl Node {
     }
 
     fn close(&mut self, now: Now, around: &mut Surroundings, shard: ShardId, end: End) {
-        let Some(cell) = self.cells.remove(&shard) else { return };
+        let Some(hosted) = self.hosted_shards.remove(&shard) else { return };
         let node = self.seat.node;
-        let epoch = cell.epoch();
+        let epoch = hosted.epoch();
         let text = format_args!("node {node} ends epoch {epoch} of shard {shard}: {end:?}");
-        around.clock.note(74, [shard.0.into(), epoch.0.into(), 0], text);
+        around.clock.record(74, [shard.0.into(), epoch.0.into(), 0], text);
         if end == End::Lost && around.bucket.list(&names::claim(shard, ShardEpoch(epoch.0 + 1))).is_empty() {
             around
                 .audit(shard, |_| Err(format!("shard {shard}: epoch {epoch} gave up although no later claim exists")));
         }
         let (closed, sighting) = match end {
             End::Released => (Closed::Released, "shard released"),
-            End::Lost if cell.shard().is_some() => (Closed::Lost, "living owner deposed"),
+            End::Lost if hosted.shard().is_some() => (Closed::Lost, "living owner deposed"),
             End::Lost => (Closed::Lost, "claimant deposed"),
             End::Lapsed => (Closed::Lost, "lease lapsed"),
             End::Overtaken { epoch, node } => (Closed::Overtaken { epoch, node: NodeId(node) }, "claim came too late"),
@@ -334,12 +336,12 @@ impl Node {
         while let Some(output) = self.router.poll_output() {
             match output {
                 forward::Output::Shard(shard, input) => {
-                    if let Some(cell) = self.cells.get_mut(&shard) {
-                        cell.mailbox.push_back(Mail::Routed(input));
+                    if let Some(hosted) = self.hosted_shards.get_mut(&shard) {
+                        hosted.mailbox.push_back(Mail::Routed(input));
                         has_mail = true;
                     }
                 }
-                forward::Output::Session(holder, event) => around.outputs.push(addressed(holder, event)),
+                forward::Output::Session(connection, event) => around.outputs.push(addressed(connection, event)),
                 forward::Output::Catalog(part) => self.catalog = self.catalog.merged(&part),
                 forward::Output::Send(peer, _) | forward::Output::Disconnect(peer, _)
                     if !self.reaches(around, peer) => {}
@@ -359,12 +361,12 @@ impl Node {
     }
 
     /// Counts the rare paths that only the router's statistics reveal.
-    pub fn note_figures(&self, around: &mut Surroundings) {
-        let figures = self.router.figures();
-        around.sightings.saw_if(figures.sent > 0, "command forwarded");
-        around.sightings.saw_if(figures.returned > 0, "command passed to the next owner");
-        around.sightings.saw_if(figures.in_doubt > 0, "command in doubt");
-        around.sightings.saw_if(figures.saved_bytes > 0, "batch kept for a zone");
+    pub fn track_stats(&self, around: &mut Surroundings) {
+        let stats = self.router.stats();
+        around.sightings.saw_if(stats.sent > 0, "command forwarded");
+        around.sightings.saw_if(stats.returned > 0, "command passed to the next owner");
+        around.sightings.saw_if(stats.in_doubt > 0, "command in doubt");
+        around.sightings.saw_if(stats.saved_bytes > 0, "batch kept for a zone");
     }
 }
 
@@ -373,32 +375,32 @@ impl Broker for Node {
         &self.catalog
     }
 
-    fn submit(&mut self, shard: ShardId, ctx: &Ctx, ticket: Ticket, command: Command) {
-        self.router.submit(self.time.now(), shard, Arc::new(ctx.clone()), ticket, command);
+    fn submit(&mut self, shard: ShardId, ctx: &Ctx, request_id: RequestId, command: Command) {
+        self.router.submit(self.time.now(), shard, Arc::new(ctx.clone()), request_id, command);
         self.due_us = 0;
     }
 
     fn leave(&mut self, ctx: &Ctx) {
-        self.router.leave(self.time.now(), ctx.holder);
+        self.router.leave(self.time.now(), ctx.connection);
         self.due_us = 0;
     }
 
-    fn take_loss(&mut self, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
-        self.router.take_loss(self.time.now(), holder, shard)
+    fn take_loss(&mut self, connection: ConnectionId, shard: ShardId) -> Vec<(RequestId, Reply)> {
+        self.router.take_loss(self.time.now(), connection, shard)
     }
 
     fn request_checkpoint(&mut self) {
-        self.cells.values_mut().for_each(|cell| cell.mailbox.push_back(Mail::Checkpoint));
+        self.hosted_shards.values_mut().for_each(|hosted| hosted.mailbox.push_back(Mail::Checkpoint));
         self.due_us = 0;
     }
 }
 
-fn addressed(holder: HolderId, event: Event) -> Output {
+fn addressed(connection: ConnectionId, event: Event) -> Output {
     match event {
-        Event::Reply(ticket, reply) => Output::Reply { holder, ticket, reply },
-        Event::Wake(watch) => Output::Wake { holder, watch },
-        Event::Records(deliveries) => Output::Deliver { holder, deliveries },
-        Event::Notice(notice) => Output::Notice { holder, notice },
-        Event::Lost(shard) => Output::Lost { holder, shard },
+        Event::Reply(request_id, reply) => Output::Reply { connection, request_id, reply },
+        Event::Wake(watch) => Output::Wake { connection, watch },
+        Event::Records(deliveries) => Output::Deliver { connection, deliveries },
+        Event::Notice(notice) => Output::Notice { connection, notice },
+        Event::Lost(shard) => Output::Lost { connection, shard },
     }
 }

@@ -10,7 +10,7 @@ use kernel::api::queue::{DeclareQueue, Lease, Route, Settle, SettleAction};
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
-use model::{HolderId, NamespaceId, Offset, PartitionId, Ticket};
+use model::{ConnectionId, NamespaceId, Offset, PartitionId, RequestId};
 
 /// One process with two shards, on a store that answers at once.
 fn started() -> Fleet {
@@ -22,9 +22,10 @@ fn started() -> Fleet {
 }
 
 /// Returns the reply that arrives within a second.
-fn submit(fleet: &mut Fleet, holder: u64, shard: u32, command: Command) -> Option<Reply> {
-    let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) };
-    fleet.broker(fleet.first_seat()).unwrap().submit(ShardId(shard), &ctx, Ticket(1), command);
+fn submit(fleet: &mut Fleet, connection: u64, shard: u32, command: Command) -> Option<Reply> {
+    let ctx =
+        Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) };
+    fleet.broker(fleet.first_seat()).unwrap().submit(ShardId(shard), &ctx, RequestId(1), command);
     let end_us = fleet.around.clock.us() + 1_000_000;
     while fleet.next_due_us() < end_us {
         fleet.around.clock.advance_to(fleet.next_due_us());
@@ -36,15 +37,15 @@ fn submit(fleet: &mut Fleet, holder: u64, shard: u32, command: Command) -> Optio
     None
 }
 
-fn take(fleet: &mut Fleet, holder: u64) -> Option<Lease> {
-    match submit(fleet, holder, 0, Command::Take { queue: "queue".into(), no_ack: false }) {
+fn take(fleet: &mut Fleet, connection: u64) -> Option<Lease> {
+    match submit(fleet, connection, 0, Command::Take { queue: "queue".into(), no_ack: false }) {
         Some(Reply::Taken(Ok(taken))) => taken.map(|taken| taken.delivery.lease),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_lease_from_the_previous_owner_does_not_end_the_lease_of_another_holder() {
+fn a_lease_from_the_previous_owner_does_not_end_the_lease_of_another_connection() {
     let fleet = &mut started();
     let origin = Origin::of_head(255);
     let declare = DeclareQueue { name: "queue".into(), settings: Some(Default::default()), by_policy: false };

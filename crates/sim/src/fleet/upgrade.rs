@@ -19,7 +19,7 @@ impl Fleet {
         let around = &mut self.around;
         if around.upgraded_us.is_none() && around.options.upgrades_after.is_some_and(|due| due <= operation) {
             around.upgraded_us = Some(around.clock.us());
-            around.clock.note(89, [0; 3], format_args!("an operator allows the newest format"));
+            around.clock.record(89, [0; 3], format_args!("an operator allows the newest format"));
             around.sightings.saw("format allowed");
         }
     }

@@ -12,7 +12,7 @@
 
 use super::drive::{Checked, Planned};
 use super::run::{Outcome, Setup};
-use super::sites::{self, Fate, Mishap, ORIGIN, counted};
+use super::sites::{self, Mishap, ORIGIN, SendOutcome, counted};
 use crate::rng::Rng;
 use crate::sites::client::{Seen, Stage, record};
 use kernel::Command;
@@ -86,8 +86,8 @@ enum Step {
 
 #[derive(Default)]
 struct Book {
-    /// The first site and the fate of each record, by its number.
-    records: Vec<(usize, Fate)>,
+    /// The first site and the outcome of each record, by its number.
+    records: Vec<(usize, SendOutcome)>,
     /// The records of the compacted topic, which later records may supersede.
     supersedable: BTreeSet<u64>,
 }
@@ -174,14 +174,14 @@ impl Run {
     /// Numbers the next records of a site.
     fn take_numbers(&self, site: usize, count: u64) -> std::ops::Range<u64> {
         let records = &mut self.book.borrow_mut().records;
-        records.extend((0..count).map(|_| (site, Fate::Unknown)));
+        records.extend((0..count).map(|_| (site, SendOutcome::Unknown)));
         records.len() as u64 - count..records.len() as u64
     }
 
     async fn step(self, step: Step) -> Checked {
         let stage = &self.stage;
         let now_ms = self.stage.now_ms();
-        let (numbers, fate) = match step {
+        let (numbers, outcome) = match step {
             Step::Publish { site, index, count, bytes, writer } => {
                 let numbers = self.take_numbers(site, count);
                 let records: Vec<_> = numbers.clone().map(|number| record(number, "k", bytes, now_ms)).collect();
@@ -216,7 +216,7 @@ impl Run {
                 return Ok(());
             }
         };
-        numbers.for_each(|number| self.book.borrow_mut().records[number as usize].1 = fate);
+        numbers.for_each(|number| self.book.borrow_mut().records[number as usize].1 = outcome);
         Ok(())
     }
 
@@ -226,7 +226,7 @@ impl Run {
         (topic, index): (&str, usize),
         records: &[batch::NewRecord],
         writer: Writer,
-    ) -> Result<Fate, String> {
+    ) -> Result<SendOutcome, String> {
         let forged = Provenance { first_site: SiteTag::of(b"nowhere"), hops: 9 };
         let batch = match writer {
             Writer::Head => batch::build(records, ORIGIN.numbering()),
@@ -237,9 +237,9 @@ impl Run {
             }
         };
         let client = self.stage.connect(site);
-        let Some((_, place)) = client.placement(topic, index) else { return Ok(Fate::Void) };
+        let Some((_, place)) = client.placement(topic, index) else { return Ok(SendOutcome::Void) };
         let reply = client.ask(place.shard, Command::Publish(sites::publish(place.partition, batch))).await;
-        Ok(Fate::of_publish(reply.as_ref()))
+        Ok(SendOutcome::of_publish(reply.as_ref()))
     }
 
     /// Fails while the links have work left, and for ever after a violation.
@@ -296,14 +296,16 @@ impl Book {
             return Err(format!("a compacted copy differs: site {site} has {table:?}, and site 0 {first_table:?}"));
         }
         let put = counted(own.table.iter().map(|seen| seen.number));
-        for (number, (first, fate)) in (0..).zip(&self.records) {
+        for (number, (first, outcome)) in (0..).zip(&self.records) {
             let count = |counts: &BTreeMap<u64, usize>| counts.get(&number).copied().unwrap_or(0);
             // The first site's own echo crosses the link too, unless the link leaves that topic alone.
             let echo_count = count(&stored) * if *first == site || shape == Shape::Chain { 1 } else { 2 };
-            let wrong = match (fate, count(&stored) + count(&put)) {
+            let wrong = match (outcome, count(&stored) + count(&put)) {
                 (_, 2..) => "a record is stored twice",
-                (Fate::Void, 1) => "a refused or aborted record is visible",
-                (Fate::Acknowledged, 0) if !self.supersedable.contains(&number) => "an acknowledged record is lost",
+                (SendOutcome::Void, 1) => "a refused or aborted record is visible",
+                (SendOutcome::Acknowledged, 0) if !self.supersedable.contains(&number) => {
+                    "an acknowledged record is lost"
+                }
                 _ if count(&fed) != count(&stored) => "a bound queue does not have a record once",
                 _ if count(&echoed) != echo_count => "a record has taken a wrong way through a bound topic",
                 _ => continue,

@@ -5,7 +5,7 @@
 //! Must not know: any protocol.
 
 use super::drive::{Checked, Drive, Planned};
-use super::fault_steps::{Fault, Trouble, profiles};
+use super::fault_steps::{Fault, FaultStep, profiles};
 use super::kernel::plan as kernel_plan;
 use super::run::Setup;
 use crate::history::History;
@@ -57,7 +57,7 @@ pub struct Environment {
 #[derive(Clone, Copy, Debug)]
 pub enum Step<A> {
     Act { client: usize, action: A },
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 pub struct Crowd<C: Client> {
@@ -102,7 +102,7 @@ impl Environment {
         self.profiles = vec![LinkProfile {
             latency_us: 50,
             jitter_bits: 6,
-            piece_bytes_max: 100_000,
+            chunk_bytes_max: 100_000,
             bytes_per_ms: 0,
             stall_one_in: 0,
         }];
@@ -113,9 +113,9 @@ impl Environment {
     pub fn plan<A>(&self, rng: &mut Rng, clients: usize, action: impl Fn(&mut Rng) -> A) -> Vec<Planned<Step<A>>> {
         let operations = 0..rng.within(50..100);
         let draw = |_| {
-            let step = match self.storage.odds.trouble(rng) {
-                Some(trouble) => Step::Trouble(trouble),
-                None if rng.percent(8) => Step::Trouble(Trouble::Quiet { ms: rng.below(400) }),
+            let step = match self.storage.odds.fault(rng) {
+                Some(fault) => Step::Fault(fault),
+                None if rng.percent(8) => Step::Fault(FaultStep::Quiet { ms: rng.below(400) }),
                 None => Step::Act { client: rng.below(clients as u64) as usize, action: action(rng) },
             };
             Planned { gap_us: rng.magnitude(self.storage.gap_bits + 7), step }
@@ -164,7 +164,7 @@ impl<C: Client> Drive for Crowd<C> {
     fn step(&mut self, step: Self::Step) -> Checked {
         match step {
             Step::Act { client, action } => self.clients[client].perform(&mut self.scene, action),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }

@@ -10,7 +10,7 @@
 //!
 //! Scenarios with Kafka connections implement [`Wired`], which shares the connection handling.
 
-use super::fault_steps::Trouble;
+use super::fault_steps::FaultStep;
 use super::run::{Failure, Outcome, Setup};
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::checker;
@@ -129,7 +129,7 @@ pub trait Drive {
     fn carry_out(&mut self, plan: &[(usize, Planned<Self::Step>)]) -> Checked {
         for (index, planned) in plan {
             self.run_for(planned.gap_us)?;
-            self.world().clock.note(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
+            self.world().clock.record(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
             self.step(planned.step)?;
             keys::rotate_after(&self.world().settings().cipher, *index);
             if let gap_us @ 1.. = audit::after_step(self.world(), *index)? {
@@ -144,32 +144,34 @@ pub trait Drive {
     }
 
     /// Injects a fault.
-    fn inject(&mut self, trouble: Trouble) -> Checked {
+    fn inject(&mut self, fault: FaultStep) -> Checked {
         let now_us = self.world().clock.us();
         let layout = self.world().layout();
-        match trouble {
-            Trouble::Quiet { ms } => self.run_for(ms * 1000)?,
+        match fault {
+            FaultStep::Quiet { ms } => self.run_for(ms * 1000)?,
             // A cluster has mishaps of its own.
             _ if layout == Some(Layout::Cluster) => {}
-            Trouble::Full { ms } if layout.is_some() => self.world().fleet().bucket().cut_until(0, now_us + ms * 1000),
-            Trouble::FailSync | Trouble::Rival { .. } if layout.is_some() => self.die(Death::Kill)?,
-            Trouble::Die { death, after_operations: 0 } => self.die(death)?,
-            Trouble::Die { death, after_operations } => self.world().light_fuse(death, after_operations),
-            Trouble::Full { ms } => {
+            FaultStep::Full { ms } if layout.is_some() => {
+                self.world().fleet().bucket().cut_until(0, now_us + ms * 1000)
+            }
+            FaultStep::FailSync | FaultStep::Rival { .. } if layout.is_some() => self.die(Death::Kill)?,
+            FaultStep::Die { death, after_operations: 0 } => self.die(death)?,
+            FaultStep::Die { death, after_operations } => self.world().light_fuse(death, after_operations),
+            FaultStep::Full { ms } => {
                 self.world().sightings.saw("disk full");
                 self.world().disk.fill_until(now_us + ms * 1000);
             }
-            Trouble::FailSync => self.world().fail_next_sync(),
-            Trouble::WallJump { ms } => {
+            FaultStep::FailSync => self.world().fail_next_sync(),
+            FaultStep::WallJump { ms } => {
                 self.world().sightings.saw(if ms < 0 { "wall clock set back" } else { "wall clock set ahead" });
                 self.world().jump_wall_ms(ms);
             }
-            Trouble::Pause { ms } if Self::REMOTE_CLIENTS => self.world().pause_until(now_us + ms * 1000),
-            Trouble::Pause { ms } => {
+            FaultStep::Pause { ms } if Self::REMOTE_CLIENTS => self.world().pause_until(now_us + ms * 1000),
+            FaultStep::Pause { ms } => {
                 self.world().sightings.saw("process paused");
                 self.world().clock.advance_to(now_us + ms * 1000);
             }
-            Trouble::Rival { pause_ms } => {
+            FaultStep::Rival { pause_ms } => {
                 if pause_ms > 0 {
                     self.world().pause_until(now_us + pause_ms * 1000);
                 }
@@ -289,7 +291,7 @@ pub trait Drive {
 pub trait Wired {
     type Step: Copy + Debug;
     /// The context that a client attaches to a request.
-    type Note;
+    type RequestContext;
 
     fn world(&mut self) -> &mut World;
     fn take_history(&mut self) -> History;
@@ -301,13 +303,13 @@ pub trait Wired {
     fn client_count(&self) -> usize;
 
     /// A client's end of its connection, if it has one.
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Self::Note>);
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Self::RequestContext>);
 
     /// Runs one client. Returns whether the client made progress.
     fn act_as(&mut self, client: usize) -> Result<bool, String>;
 
     /// Handles a response to a client.
-    fn answered(&mut self, client: usize, note: Self::Note, answer: Answer) -> Checked;
+    fn answered(&mut self, client: usize, context: Self::RequestContext, answer: Answer) -> Checked;
 
     /// Handles the loss of a client's connection.
     fn lost(&mut self, client: usize);
@@ -351,8 +353,8 @@ pub trait Wired {
                     return Ok(true);
                 }
             }
-            while let Some((note, answer)) = self.end_of(client).1.next_answer()? {
-                self.answered(client, note, answer)?;
+            while let Some((context, answer)) = self.end_of(client).1.next_answer()? {
+                self.answered(client, context, answer)?;
             }
         }
     }

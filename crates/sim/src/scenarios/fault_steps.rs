@@ -37,7 +37,7 @@ pub enum Fault {
     /// Low bandwidth and occasional stalls.
     Slow,
     /// Fragmented delivery, down to single bytes.
-    Pieces,
+    Chunks,
     Cut,
     /// Bytes sent before a cut arrive after bytes on the next connection.
     Late,
@@ -60,7 +60,7 @@ impl Fault {
         Fault::Rival,
         Fault::Delay,
         Fault::Slow,
-        Fault::Pieces,
+        Fault::Chunks,
         Fault::Cut,
         Fault::Late,
         Fault::HalfOpen,
@@ -115,7 +115,7 @@ pub fn profiles(swarm: Swarm, rng: &mut Rng) -> Vec<LinkProfile> {
         .map(|_| LinkProfile {
             latency_us: some(Fault::Delay, 5, &[5, 50, 500, 5_000]),
             jitter_bits: some(Fault::Delay, 0, &[0, 6, 10, 13]),
-            piece_bytes_max: some(Fault::Pieces, 100_000, &[1, 7, 100, 100_000]),
+            chunk_bytes_max: some(Fault::Chunks, 100_000, &[1, 7, 100, 100_000]),
             bytes_per_ms: some(Fault::Slow, 0, &[0, 50, 500]),
             stall_one_in: some(Fault::Slow, 0, &[0, 0, 300]),
         })
@@ -124,7 +124,7 @@ pub fn profiles(swarm: Swarm, rng: &mut Rng) -> Vec<LinkProfile> {
 
 /// A fault step in a plan.
 #[derive(Clone, Copy, Debug)]
-pub enum Trouble {
+pub enum FaultStep {
     /// A crash after this many disk operations, or immediately for 0.
     Die {
         death: Death,
@@ -187,10 +187,10 @@ impl Odds {
     }
 
     /// Decides whether the plan's next step is a fault, and which fault.
-    pub fn trouble(&self, rng: &mut Rng) -> Option<Trouble> {
+    pub fn fault(&self, rng: &mut Rng) -> Option<FaultStep> {
         if rng.percent(self.death_percent) {
             let death = if rng.percent(self.power_percent) { Death::Power } else { Death::Kill };
-            return Some(Trouble::Die { death, after_operations: rng.magnitude(7) });
+            return Some(FaultStep::Die { death, after_operations: rng.magnitude(7) });
         }
         // Always draw all values, so disabling one fault leaves the other faults unchanged.
         let which = rng.below(100);
@@ -199,18 +199,18 @@ impl Odds {
         let full_ms = rng.magnitude(self.full_ms_bits);
         let (start, end) = self.jump_ms;
         match which {
-            0 if self.swarm.has(Fault::NoSpace) => Some(Trouble::Full { ms: full_ms }),
-            1 if self.swarm.has(Fault::FailedSync) => Some(Trouble::FailSync),
+            0 if self.swarm.has(Fault::NoSpace) => Some(FaultStep::Full { ms: full_ms }),
+            1 if self.swarm.has(Fault::FailedSync) => Some(FaultStep::FailSync),
             2 if self.swarm.has(Fault::ClockJump) => {
-                Some(Trouble::WallJump { ms: start + (end - start) * part / 1000 })
+                Some(FaultStep::WallJump { ms: start + (end - start) * part / 1000 })
             }
-            3 if self.swarm.has(Fault::Pause) => Some(Trouble::Pause { ms: pause_ms }),
+            3 if self.swarm.has(Fault::Pause) => Some(FaultStep::Pause { ms: pause_ms }),
             5 if self.swarm.has(Fault::Rival) => {
                 let paused = self.swarm.has(Fault::Pause) && part < 500;
-                Some(Trouble::Rival { pause_ms: u64::from(paused) * pause_ms })
+                Some(FaultStep::Rival { pause_ms: u64::from(paused) * pause_ms })
             }
             // Time passes on a full disk.
-            4 if self.swarm.has(Fault::NoSpace) => Some(Trouble::Quiet { ms: full_ms }),
+            4 if self.swarm.has(Fault::NoSpace) => Some(FaultStep::Quiet { ms: full_ms }),
             _ => None,
         }
     }

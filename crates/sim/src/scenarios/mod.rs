@@ -90,7 +90,9 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::SwitchedBeforeDrained
         | Bug::RemovalsBeforeRecords
         | Bug::OrphansDiscarded => "mirrors",
-        Bug::MoveForgetsLeases | Bug::MoveSealsAtOnce | Bug::MovedHolderNeverGone | Bug::LiveStateUsedTwice => "moves",
+        Bug::MoveForgetsLeases | Bug::MoveSealsAtOnce | Bug::MovedConnectionNeverGone | Bug::LiveStateUsedTwice => {
+            "moves"
+        }
         // A shard's own fences leave almost no gap, so the gap must come from a connection.
         Bug::SequenceGapAccepted => "kafka",
         Bug::LeasedBeforeDurable
@@ -117,7 +119,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::ForeignPartitionsDropped
         | Bug::OnlyMetaReconciles
         | Bug::BoundBeforeOwnersKnow
-        | Bug::ActedLater => "shards",
+        | Bug::InlineCommandLater => "shards",
         Bug::AnnouncedLengthReserved | Bug::LengthUnchecked => "kafka",
         Bug::LeaseGivenTwice
         | Bug::AckForgotten
@@ -128,7 +130,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::GrantForgotten
         | Bug::FedLater
         | Bug::SharedUnshifted => "queues",
-        Bug::LeaseOutlivesHolder | Bug::ShareReleaseAccepts => "share",
+        Bug::LeaseOutlivesConnection | Bug::ShareReleaseAccepts => "share",
         Bug::DeadLetterTwice | Bug::BindingsLeftOutOfCheckpoint => "amqp",
         Bug::InvisibleTimeHalved
         | Bug::ExtensionIgnored
@@ -157,11 +159,11 @@ pub fn suited(bug: Bug) -> &'static str {
         Bug::StableBeforeDurable
         | Bug::TimeoutLeavesNoMarker
         | Bug::TimeoutLostAtRestart
-        | Bug::StagedNotesOutliveAbort
+        | Bug::StagedPairsOutliveAbort
         | Bug::StagedOffsetIgnored
         | Bug::RepeatedCommitRefused
         | Bug::StrayEndAccepted
-        | Bug::StrayNotesAccepted
+        | Bug::StrayPairsAccepted
         | Bug::ColdReadPassesStable
         | Bug::MarkerClearsWindow
         | Bug::AbortedSupersedes
@@ -171,9 +173,9 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::AbortedFound
         | Bug::AbortedFed
         | Bug::FedAtAppend
-        | Bug::OwedOvertaken
-        | Bug::OwedFedTwice
-        | Bug::OwedExpired => "transactions",
+        | Bug::PendingFeedOvertaken
+        | Bug::PendingFedTwice
+        | Bug::PendingFeedExpired => "transactions",
         Bug::DeletedWithoutLook
         | Bug::LookedBeforeCheckpoint
         | Bug::FenceCollected

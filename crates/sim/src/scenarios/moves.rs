@@ -23,7 +23,7 @@ use kernel::auth::Principal;
 use kernel::ledger::queue::ConsumerId;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
-use model::{HolderId, NamespaceId, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -58,10 +58,10 @@ struct Client {
 struct Run {
     world: World,
     rng: Rng,
-    /// By holder. The clients after the first `CLIENT_COUNT` are visitors.
+    /// By connection. The clients after the first `CLIENT_COUNT` are visitors.
     clients: Vec<Client>,
-    ticket: u64,
-    /// The tickets of the open publishes, which also number the records.
+    request_id: u64,
+    /// The request ids of the open publishes, which also number the records.
     sends: BTreeSet<u64>,
     replies: BTreeMap<u64, Reply>,
     confirmed: BTreeSet<u64>,
@@ -84,7 +84,7 @@ pub fn run(setup: &Setup) -> Outcome {
     });
     let (clients, sends, replies, confirmed, delivered) = Default::default();
     let world = World::new(setup.seed, options.settings.clone(), options.knobs);
-    let run = Run { world, rng: Rng::of(setup.seed, 14), clients, ticket: 0, sends, replies, confirmed, delivered };
+    let run = Run { world, rng: Rng::of(setup.seed, 14), clients, request_id: 0, sends, replies, confirmed, delivered };
     drive::play(
         &Setup { layout: Some(Layout::Cluster), ..setup.clone() },
         &options.settings,
@@ -95,7 +95,7 @@ pub fn run(setup: &Setup) -> Outcome {
 }
 
 fn ctx(client: usize) -> Ctx {
-    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(client as u64 + 1) }
+    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(client as u64 + 1) }
 }
 
 fn own_queue(client: usize) -> String {
@@ -162,7 +162,7 @@ impl Run {
         let client = self.clients.len();
         let seat = self.rng.pick(&self.world.seats());
         self.clients.push(Client { seat, leases: VecDeque::new() });
-        self.submit(client, declare(&own_queue(client), Some(Lifetime::Holder(ctx(client).holder))));
+        self.submit(client, declare(&own_queue(client), Some(Lifetime::Connection(ctx(client).connection))));
     }
 
     fn consume(&mut self, client: usize, queue: &str, consumer: u64) -> Checked {
@@ -174,7 +174,7 @@ impl Run {
             exclusive: false,
             records_max: Some(3),
             pool: None,
-            room_bytes: u64::MAX,
+            available_bytes: u64::MAX,
         };
         match self.call(client, Command::Consume(consume))? {
             Reply::Done(Ok(_)) => Ok(()),
@@ -189,22 +189,22 @@ impl Run {
     }
 
     fn submit(&mut self, client: usize, command: Command) {
-        self.ticket += 1;
+        self.request_id += 1;
         if let Some(broker) = self.world.broker(self.clients[client].seat) {
-            broker.submit(ShardId::META, &ctx(client), Ticket(self.ticket), command);
+            broker.submit(ShardId::META, &ctx(client), RequestId(self.request_id), command);
         }
     }
 
     fn call(&mut self, client: usize, command: Command) -> Result<Reply, String> {
         self.submit(client, command);
-        let ticket = self.ticket;
-        self.await_answer("a command", |run| run.replies.remove(&ticket))
+        let request_id = self.request_id;
+        self.await_answer("a command", |run| run.replies.remove(&request_id))
     }
 
-    fn answered(&mut self, ticket: u64, reply: Reply) -> Checked {
+    fn answered(&mut self, request_id: u64, reply: Reply) -> Checked {
         match reply {
-            reply if !self.sends.remove(&ticket) => drop(self.replies.insert(ticket, reply)),
-            Reply::Routed(Ok(routed)) if routed.queues == 1 => _ = self.confirmed.insert(ticket),
+            reply if !self.sends.remove(&request_id) => drop(self.replies.insert(request_id, reply)),
+            Reply::Routed(Ok(routed)) if routed.queues == 1 => _ = self.confirmed.insert(request_id),
             // The memory of volatile queues is small.
             Reply::Routed(Ok(routed)) if routed.refused > 0 => {}
             Reply::Routed(Err(QueueError::Overloaded { .. })) => {}
@@ -233,7 +233,7 @@ impl Drive for Run {
                     ..CLIENT_COUNT => own_queue(queue),
                     _ => [WORK, BACKLOG][queue % 2].to_owned(),
                 };
-                let number = self.ticket + 1;
+                let number = self.request_id + 1;
                 let origin = Origin::of_head(255);
                 let value = Some(vec![0; bytes].into());
                 let record = NewRecord { timestamp_ms: number as i64, value, ..NewRecord::default() };
@@ -258,13 +258,13 @@ impl Drive for Run {
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
             match output {
-                Output::Reply { ticket, reply, .. } => self.answered(ticket.0, reply)?,
-                Output::Deliver { holder, deliveries } => {
+                Output::Reply { request_id, reply, .. } => self.answered(request_id.0, reply)?,
+                Output::Deliver { connection, deliveries } => {
                     for delivery in deliveries {
                         if delivery.redelivered || !self.delivered.insert(delivery.timestamp_ms as u64) {
                             return Err(format!("a planned move repeats record {}", delivery.timestamp_ms));
                         }
-                        self.clients[holder.0 as usize - 1].leases.push_back(delivery.lease);
+                        self.clients[connection.0 as usize - 1].leases.push_back(delivery.lease);
                     }
                 }
                 other => return Err(format!("a session notices a planned move: {other:?}")),

@@ -25,7 +25,7 @@ use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{Batch, Numbering};
-use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, RequestId, ShardId, TopicId};
 use std::collections::BTreeMap;
 
 const SETTLE_US_MAX: u64 = 120_000_000;
@@ -68,7 +68,7 @@ struct Partition {
     placement: Placement,
     outbox: Outbox,
     /// The idempotent producer's session.
-    session: Option<HolderId>,
+    session: Option<ConnectionId>,
     /// The end of the last read, and the high watermark in its reply.
     read_to: u64,
     high: u64,
@@ -79,10 +79,10 @@ struct Run {
     rng: Rng,
     history: History,
     shard_count: u32,
-    /// The process of each session, by holder.
+    /// The process of each session, by connection.
     sessions: Vec<Seat>,
-    open: BTreeMap<Ticket, (HolderId, Errand)>,
-    ticket: u64,
+    open: BTreeMap<RequestId, (ConnectionId, Errand)>,
+    request_id: u64,
     /// The errands for the meta shard that await their next attempt.
     chores: Vec<(u64, Errand)>,
     topic_count: u8,
@@ -114,7 +114,7 @@ pub fn run(setup: &Setup) -> Outcome {
         shard_count: setup.shard_count,
         sessions: Vec::new(),
         open: BTreeMap::new(),
-        ticket: 0,
+        request_id: 0,
         chores: vec![(0, Errand::Enrol)],
         topic_count: 0,
         numbering: None,
@@ -123,8 +123,8 @@ pub fn run(setup: &Setup) -> Outcome {
     drive::play(setup, &options.settings, plan.collect(), run, Run::play)
 }
 
-fn ctx(holder: HolderId) -> Ctx {
-    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder }
+fn ctx(connection: ConnectionId) -> Ctx {
+    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection }
 }
 
 // Commands.
@@ -149,7 +149,7 @@ impl Run {
         self.world.fleet().options().has_leases
     }
 
-    fn note(&mut self, event: Event) {
+    fn record(&mut self, event: Event) {
         self.history.push(self.world.clock.us(), event);
     }
 
@@ -164,7 +164,7 @@ impl Run {
     }
 
     fn drain(&mut self) -> Checked {
-        self.note(Event::Drain);
+        self.record(Event::Drain);
         self.partitions.iter_mut().for_each(|partition| (partition.read_to, partition.high) = (0, u64::MAX));
         self.wait(RETRY_US / 4, SETTLE_US_MAX, |run| {
             let is_behind = |at: &usize| run.partitions[*at].read_to < run.partitions[*at].high;
@@ -180,30 +180,30 @@ impl Run {
     fn seats_for(&mut self, shard: ShardId) -> Vec<Seat> {
         let fleet = self.world.fleet();
         let is_direct = fleet.options().layout == Layout::Rivals || self.rng.percent(30);
-        let mut seats = if is_direct { fleet.holders(shard) } else { fleet.seats() };
+        let mut seats = if is_direct { fleet.owners(shard) } else { fleet.seats() };
         self.rng.shuffle(&mut seats);
         seats.truncate(if is_direct { usize::MAX } else { 1 });
         seats
     }
 
-    fn connect(&mut self, seat: Seat) -> HolderId {
+    fn connect(&mut self, seat: Seat) -> ConnectionId {
         self.sessions.push(seat);
-        HolderId(self.sessions.len() as u64)
+        ConnectionId(self.sessions.len() as u64)
     }
 
-    fn seat_of(&self, holder: HolderId) -> Seat {
-        self.sessions[holder.0 as usize - 1]
+    fn seat_of(&self, connection: ConnectionId) -> Seat {
+        self.sessions[connection.0 as usize - 1]
     }
 
-    fn submit(&mut self, holder: HolderId, shard: ShardId, errand: Errand, command: Command) {
-        self.ticket += 1;
-        self.open.insert(Ticket(self.ticket), (holder, errand));
-        if let Some(broker) = self.world.broker(self.seat_of(holder)) {
-            broker.submit(shard, &ctx(holder), Ticket(self.ticket), command);
+    fn submit(&mut self, connection: ConnectionId, shard: ShardId, errand: Errand, command: Command) {
+        self.request_id += 1;
+        self.open.insert(RequestId(self.request_id), (connection, errand));
+        if let Some(broker) = self.world.broker(self.seat_of(connection)) {
+            broker.submit(shard, &ctx(connection), RequestId(self.request_id), command);
         }
     }
 
-    fn publish(&mut self, holder: HolderId, at: usize, errand: Errand, batch: Batch) {
+    fn publish(&mut self, connection: ConnectionId, at: usize, errand: Errand, batch: Batch) {
         let Placement { partition, shard, .. } = self.partitions[at].placement;
         let origin = Origin::VERBATIM;
         let publish = Publish {
@@ -214,9 +214,9 @@ impl Run {
             origin,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        self.submit(holder, shard, errand, Command::Publish(publish));
+        self.submit(connection, shard, errand, Command::Publish(publish));
     }
 
     /// A send without a number may land at any later time, so each such send counts as a client of its own.
@@ -230,7 +230,7 @@ impl Run {
             epoch: own.producer_epoch.0,
             sequence: own.base_sequence,
         });
-        self.note(Event::Send { op, client, partition, first, count: 1, producer });
+        self.record(Event::Send { op, client, partition, first, count: 1, producer });
         let wall_ms = self.world.clock.now().wall_ms as i64;
         let batch = records::batch(first, 1, bytes, wall_ms, 0, numbering.unwrap_or(Numbering::NONE));
         PendingBatch { op, first, count: 1, batch, tries: 0, in_flight: false, base: None }
@@ -242,10 +242,10 @@ impl Run {
         let isolation = Isolation::High;
         for seat in self.seats_for(shard) {
             let op = self.history.next_op();
-            let holder = self.connect(seat);
-            self.note(Event::Read { op, client: READER, partition: partition.0, from: from.0 });
+            let connection = self.connect(seat);
+            self.record(Event::Read { op, client: READER, partition: partition.0, from: from.0 });
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
-            self.submit(holder, shard, Errand::Read { at, op, from: from.0 }, Command::Read(read));
+            self.submit(connection, shard, Errand::Read { at, op, from: from.0 }, Command::Read(read));
         }
     }
 
@@ -261,8 +261,8 @@ impl Run {
             }),
             _ => Command::InitProducer,
         };
-        let holder = self.connect(seat);
-        self.submit(holder, ShardId::META, errand, command);
+        let connection = self.connect(seat);
+        self.submit(connection, ShardId::META, errand, command);
     }
 
     fn produce(&mut self, at: usize) {
@@ -273,7 +273,7 @@ impl Run {
             let session = session.or_else(|| self.seats_for(placement.shard).pop().map(|seat| self.connect(seat)));
             self.partitions[at].session = session;
             match session {
-                Some(holder) => self.publish(holder, at, Errand::Produce { at, op }, batch),
+                Some(connection) => self.publish(connection, at, Errand::Produce { at, op }, batch),
                 None => self.retry(Errand::Produce { at, op }),
             }
         }
@@ -295,15 +295,16 @@ impl Run {
 
 // Replies.
 impl Run {
-    fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
-        let (holder, errand) = self.open.remove(&ticket).ok_or_else(|| format!("a second reply came: {reply:?}"))?;
+    fn answered(&mut self, request_id: RequestId, reply: Reply) -> Checked {
+        let (connection, errand) =
+            self.open.remove(&request_id).ok_or_else(|| format!("a second reply came: {reply:?}"))?;
         match (errand, reply) {
             (Errand::Enrol, Reply::Producer(Ok(ready))) => {
                 self.numbering =
                     Some(Numbering { producer_id: ready.id, producer_epoch: ready.epoch, base_sequence: 0 });
             }
             (Errand::Declare { topic }, Reply::Declared(Ok(_) | Err(DeclareError::Exists))) => {
-                self.declared(holder, topic)?
+                self.declared(connection, topic)?
             }
             (_, Reply::Producer(_) | Reply::Declared(_)) => self.retry(errand),
             (_, Reply::Published(Err(PublishError::NotFound)) | Reply::Read(Err(ReadError::NotFound)))
@@ -315,7 +316,7 @@ impl Run {
             (Errand::Produce { at, op }, Reply::Published(Ok(Published { base_offset, duplicate, .. }))) => {
                 self.world.sightings.saw_if(duplicate, "dedupe hit at another owner");
                 self.partitions[at].outbox.acked(op, base_offset.0);
-                self.note(Event::SendOk { op, offset: base_offset.0 });
+                self.record(Event::SendOk { op, offset: base_offset.0 });
             }
             (Errand::Produce { .. }, Reply::Published(Err(_))) => self.retry(errand),
             (Errand::Read { at, op, from }, Reply::Read(outcome)) => self.was_read(at, op, from, outcome),
@@ -324,9 +325,9 @@ impl Run {
         Ok(())
     }
 
-    fn declared(&mut self, holder: HolderId, topic: u8) -> Checked {
-        let Some(broker) = self.world.broker(self.seat_of(holder)) else { return Ok(()) };
-        let found = broker.catalog().by_id(&ctx(holder), TopicId([topic; 16]));
+    fn declared(&mut self, connection: ConnectionId, topic: u8) -> Checked {
+        let Some(broker) = self.world.broker(self.seat_of(connection)) else { return Ok(()) };
+        let found = broker.catalog().by_id(&ctx(connection), TopicId([topic; 16]));
         for placement in found.ok_or("a node confirms a topic that its catalog lacks")?.partitions.iter().copied() {
             let mut outbox = Outbox::default();
             outbox.numbered = true;
@@ -339,12 +340,12 @@ impl Run {
         // Apart from a mishap, only an expired lease, a link or the deadline of a hand-over can cause doubt.
         let is_undisturbed = !self.world.fleet().has_suffered && !self.has_leases() && self.shard_count == 1;
         match outcome {
-            Ok(published) => self.note(Event::SendOk { op, offset: published.base_offset.0 }),
+            Ok(published) => self.record(Event::SendOk { op, offset: published.base_offset.0 }),
             Err(PublishError::LogFailed) if is_undisturbed && self.world.clock.us() < sent_us + HAND_OVER_US_MIN => {
                 return Err(format!("a send is in doubt although its owner met no fault and no rival: op {op}"));
             }
-            Err(PublishError::LogFailed) => self.note(Event::SendInfo { op }),
-            Err(_) => self.note(Event::SendFail { op }),
+            Err(PublishError::LogFailed) => self.record(Event::SendInfo { op }),
+            Err(_) => self.record(Event::SendFail { op }),
         }
         Ok(())
     }
@@ -354,7 +355,7 @@ impl Run {
         let mark = |offset: Offset| has_leases.then_some(offset.0);
         let event = match outcome {
             Ok(read) => {
-                let read_to = records::note_saw(&mut self.history, self.world.clock.us(), op, from, &read.pieces);
+                let read_to = records::track_saw(&mut self.history, self.world.clock.us(), op, from, &read.chunks);
                 (self.partitions[at].read_to, self.partitions[at].high) = (read_to, read.high.0);
                 Event::ReadOk { op, start: mark(read.start), high: mark(read.high) }
             }
@@ -365,7 +366,7 @@ impl Run {
             Err(ReadError::Corrupt(_)) if has_leases => Event::ReadCorrupt { op },
             Err(_) => Event::ReadFail { op },
         };
-        self.note(event);
+        self.record(event);
     }
 }
 
@@ -391,9 +392,9 @@ impl Drive for Run {
             }
             Step::Send { pick, bytes } => {
                 for seat in self.seats_for(self.partitions[pick % count].placement.shard) {
-                    let holder = self.connect(seat);
+                    let connection = self.connect(seat);
                     let send = self.invoke_send(pick % count, bytes, None);
-                    self.publish(holder, pick % count, Errand::Send { op: send.op, sent_us: now_us }, send.batch);
+                    self.publish(connection, pick % count, Errand::Send { op: send.op, sent_us: now_us }, send.batch);
                 }
             }
             Step::Produce { pick, bytes } => {
@@ -412,10 +413,14 @@ impl Drive for Run {
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
             match output {
-                Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
-                Output::Lost { holder, shard } => {
-                    let replies = self.world.broker(self.seat_of(holder)).map(|broker| broker.take_loss(holder, shard));
-                    replies.into_iter().flatten().try_for_each(|(ticket, reply)| self.answered(ticket, reply))?;
+                Output::Reply { request_id, reply, .. } => self.answered(request_id, reply)?,
+                Output::Lost { connection, shard } => {
+                    let replies =
+                        self.world.broker(self.seat_of(connection)).map(|broker| broker.take_loss(connection, shard));
+                    replies
+                        .into_iter()
+                        .flatten()
+                        .try_for_each(|(request_id, reply)| self.answered(request_id, reply))?;
                 }
                 other => return Err(format!("no client asked for {other:?}")),
             }
@@ -425,9 +430,9 @@ impl Drive for Run {
 
     fn act(&mut self) -> Result<bool, String> {
         let now_us = self.world.clock.us();
-        let ticket_before = self.ticket;
-        let is_orphan = |_: &Ticket, (holder, _): &mut (HolderId, Errand)| {
-            self.world.broker(self.sessions[holder.0 as usize - 1]).is_none()
+        let request_id_before = self.request_id;
+        let is_orphan = |_: &RequestId, (connection, _): &mut (ConnectionId, Errand)| {
+            self.world.broker(self.sessions[connection.0 as usize - 1]).is_none()
         };
         for (_, (_, errand)) in self.open.extract_if(.., is_orphan).collect::<Vec<_>>() {
             self.retry(errand);
@@ -437,7 +442,7 @@ impl Drive for Run {
             self.do_chore(errand);
         }
         (0..self.partitions.len()).for_each(|at| self.produce(at));
-        Ok(self.ticket > ticket_before)
+        Ok(self.request_id > request_id_before)
     }
 
     fn due_after(&self, now_us: u64) -> Option<u64> {

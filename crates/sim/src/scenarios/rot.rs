@@ -10,7 +10,7 @@
 //! The damage mimics real disks: a flipped bit, a zeroed page, a lost write, a misdirected write or a truncated file.
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
-use super::fault_steps::Trouble;
+use super::fault_steps::FaultStep;
 use super::kernel::Run;
 use super::kernel::plan::{self, Options, Planned, Step};
 use super::run::{Outcome, Setup};
@@ -41,7 +41,7 @@ fn calm(options: &mut Options) {
 }
 
 fn troubles(step: Step) -> bool {
-    matches!(step, Step::Trouble(Trouble::Full { .. } | Trouble::FailSync))
+    matches!(step, Step::Fault(FaultStep::Full { .. } | FaultStep::FailSync))
 }
 
 fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked {
@@ -72,7 +72,7 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
         run.history.push(run.world.clock.us(), Event::Restart { power_lost: false });
     }
     let Some((file, what)) = damage(run, rng, &earlier, running) else { return Ok(()) };
-    run.world.clock.note(50, [0, 0, 0], format_args!("{file}: {what}"));
+    run.world.clock.record(50, [0, 0, 0], format_args!("{file}: {what}"));
     run.world.damage_done = true;
     run.history.push(run.world.clock.us(), Event::Damage);
     if !running {

@@ -4,7 +4,7 @@
 //! Owns: everything that `mirrors` and `copies` share. Must not know: their workloads, or their guarantees.
 
 use super::drive::{Checked, Planned};
-use super::fault_steps::{self, Fault, Trouble};
+use super::fault_steps::{self, Fault, FaultStep};
 use super::kernel::plan::{self, Options as Around};
 use super::run::{Failure, Outcome, Setup};
 use crate::clock::Clock;
@@ -17,7 +17,7 @@ use crate::sites::{self, Site, Sites};
 use crate::world::{Death, World};
 use kernel::api::command::{DeclareTopic, Origin, Publish, TopicSettings};
 use kernel::api::error::{DeclareError, PublishError};
-use kernel::api::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSettings, QueueSettings};
 use kernel::api::transaction::{self, InTransaction};
 use kernel::catalog::Placement;
 use kernel::routing::{self, Arguments};
@@ -50,7 +50,7 @@ pub struct Options {
 /// A fault of one site or of one link. Indexes wrap around.
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
-    Trouble { site: usize, trouble: Trouble },
+    Fault { site: usize, fault: FaultStep },
     Isolate { site: usize, ms: u64 },
     Cut { link: usize, late_ms: u64 },
     Checkpoint { site: usize },
@@ -58,19 +58,19 @@ pub enum Mishap {
 
 /// The knowledge of a client about one of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum SendOutcome {
     Unknown,
     Acknowledged,
     /// Refused, or in a transaction that has never asked for its commit.
     Void,
 }
 
-impl Fate {
-    pub fn of_publish(reply: Option<&Reply>) -> Fate {
+impl SendOutcome {
+    pub fn of_publish(reply: Option<&Reply>) -> SendOutcome {
         match reply {
-            Some(Reply::Published(Ok(_))) => Fate::Acknowledged,
-            Some(Reply::Published(Err(error))) if *error != PublishError::LogFailed => Fate::Void,
-            _ => Fate::Unknown,
+            Some(Reply::Published(Ok(_))) => SendOutcome::Acknowledged,
+            Some(Reply::Published(Err(error))) if *error != PublishError::LogFailed => SendOutcome::Void,
+            _ => SendOutcome::Unknown,
         }
     }
 }
@@ -93,8 +93,8 @@ impl Options {
     /// Decides whether the plan's next step is a fault, and which fault.
     pub fn mishap(&self, rng: &mut Rng) -> Option<Mishap> {
         let site = rng.below(self.shard_counts.len() as u64) as usize;
-        if let Some(trouble) = self.around.odds.trouble(rng) {
-            return Some(Mishap::Trouble { site, trouble });
+        if let Some(fault) = self.around.odds.fault(rng) {
+            return Some(Mishap::Fault { site, fault });
         }
         match rng.below(100) {
             0..2 => Some(Mishap::Isolate { site, ms: rng.magnitude(11) }),
@@ -160,7 +160,7 @@ pub fn play<S: Copy + Debug + 'static>(
 pub async fn carry_out<S: Copy + Debug>(stage: &Stage, plan: &[(usize, Planned<S>)], start: impl Fn(S)) -> Checked {
     for (index, planned) in plan {
         stage.sleep(planned.gap_us).await;
-        stage.sites().clock.note(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
+        stage.sites().clock.record(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
         start(planned.step);
         let fleets = &mut stage.sites().all;
         fleets.iter_mut().filter_map(|site| site.world.fleet.as_mut()).for_each(|fleet| fleet.strike_after(*index));
@@ -178,17 +178,17 @@ pub fn strike(stage: &Stage, mishap: Mishap) {
         Mishap::Cut { link, late_ms } => sites.cut(link, late_ms * 1000),
         Mishap::Checkpoint { site } => sites.all[site].broker().into_iter().for_each(|it| it.request_checkpoint()),
         // A cluster has mishaps of its own.
-        Mishap::Trouble { site, .. } if sites.all[site].is_cluster() => {}
-        Mishap::Trouble { site, trouble } => match trouble {
-            Trouble::Die { death, after_operations } => sites.crash(site, death, after_operations, 0),
-            Trouble::Full { ms } => sites.all[site].world.disk.fill_until(now_us + ms * 1000),
+        Mishap::Fault { site, .. } if sites.all[site].is_cluster() => {}
+        Mishap::Fault { site, fault } => match fault {
+            FaultStep::Die { death, after_operations } => sites.crash(site, death, after_operations, 0),
+            FaultStep::Full { ms } => sites.all[site].world.disk.fill_until(now_us + ms * 1000),
             // Syncs fail until the process ends, and a process that only prepares a slot never ends by itself.
-            Trouble::FailSync => {
+            FaultStep::FailSync => {
                 sites.all[site].world.fail_next_sync();
                 sites.crash(site, Death::Kill, 12, 0);
             }
-            Trouble::Pause { ms } => sites.all[site].world.pause_until(now_us + ms * 1000),
-            Trouble::WallJump { .. } | Trouble::Rival { .. } | Trouble::Quiet { .. } => {}
+            FaultStep::Pause { ms } => sites.all[site].world.pause_until(now_us + ms * 1000),
+            FaultStep::WallJump { .. } | FaultStep::Rival { .. } | FaultStep::Quiet { .. } => {}
         },
     }
 }
@@ -227,22 +227,21 @@ pub fn queue(name: &str, settings: QueueSettings) -> Command {
 
 /// The commands that send every record of a topic to these queues and topics.
 pub fn fan_out(id: TopicId, source: &str, destinations: &[&str]) -> Vec<Command> {
-    let settings = Some(Arc::new(RoutedTopicSettings::plain(routing::Kind::Fanout)));
-    let declare = DeclareRoutedTopic { id, name: source.into(), settings, by_policy: false, is_given: false };
+    let settings = Some(Arc::new(ExchangeSettings::plain(routing::Kind::Fanout)));
+    let declare = DeclareExchange { id, name: source.into(), settings, by_policy: false, is_given: false };
     let bind = |name: &&str| {
         let source = source.into();
         let destination = BindTo::Queue((*name).into());
         Command::Bind(Bind { source, destination, key: Arc::from([]), arguments: Arguments::default() })
     };
-    [Command::DeclareRoutedTopic(declare)].into_iter().chain(destinations.iter().map(bind)).collect()
+    [Command::DeclareExchange(declare)].into_iter().chain(destinations.iter().map(bind)).collect()
 }
 
 /// Repeats each declaration until the site has the object.
 pub async fn declare(stage: &Stage, site: usize, commands: Vec<Command>) -> Checked {
     let is_made = |reply: &Reply| {
         let is_topic = matches!(reply, Reply::Declared(Ok(_) | Err(DeclareError::Exists)));
-        (is_topic || matches!(reply, Reply::Queue(Ok(_)) | Reply::RoutedTopic(Ok(_)) | Reply::Done(Ok(_))))
-            .then_some(())
+        (is_topic || matches!(reply, Reply::Queue(Ok(_)) | Reply::Exchange(Ok(_)) | Reply::Done(Ok(_)))).then_some(())
     };
     for command in &commands {
         stage.insist_on(site, command, is_made).await?;
@@ -260,7 +259,7 @@ pub fn publish(partition: PartitionId, batch: Batch) -> Publish {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     }
 }
 
@@ -271,28 +270,31 @@ pub async fn transact(
     records: Vec<(Placement, NewRecord)>,
     (stage, pause_us): (&Stage, u64),
     marker: Option<Marker>,
-) -> Fate {
-    let ask = async |request| client.ask_cell(Command::Transaction(Box::new(request))).await;
+) -> SendOutcome {
+    let ask = async |request| client.ask_home_shard(Command::Transaction(Box::new(request))).await;
     let begin = transaction::Request::Begin { name: name.into(), timeout_ms: TRANSACTION_MS, seen: None };
-    let Some(Reply::Transaction(Ok(transaction::Answer::Done(producer)))) = ask(begin).await else { return Fate::Void };
+    let Some(Reply::Transaction(Ok(transaction::Answer::Done(producer)))) = ask(begin).await else {
+        return SendOutcome::Void;
+    };
     let mut sequences = BTreeMap::new();
     for (place, record) in records {
         let base_sequence = *sequences.entry(place.partition).and_modify(|sequence| *sequence += 1).or_insert(0);
         let numbering = Numbering { producer_id: producer.id, producer_epoch: producer.epoch, base_sequence };
         let batch = batch::transactional(&batch::build(&[record], numbering));
         let writer = Some(Box::new(InTransaction { name: name.into(), joins: true }));
-        let reply =
-            client.ask(place.shard, Command::Publish(Publish { writer, ..publish(place.partition, batch) })).await;
-        if Fate::of_publish(reply.as_ref()) != Fate::Acknowledged {
-            return Fate::Void;
+        let reply = client
+            .ask(place.shard, Command::Publish(Publish { transaction: writer, ..publish(place.partition, batch) }))
+            .await;
+        if SendOutcome::of_publish(reply.as_ref()) != SendOutcome::Acknowledged {
+            return SendOutcome::Void;
         }
     }
     stage.sleep(pause_us).await;
-    let Some(marker) = marker else { return Fate::Void };
+    let Some(marker) = marker else { return SendOutcome::Void };
     match (marker, ask(transaction::Request::End { name: name.into(), producer, marker, bumps: true }).await) {
-        (Marker::Abort, _) => Fate::Void,
-        (Marker::Commit, Some(Reply::Transaction(Ok(_)))) => Fate::Acknowledged,
-        (Marker::Commit, _) => Fate::Unknown,
+        (Marker::Abort, _) => SendOutcome::Void,
+        (Marker::Commit, Some(Reply::Transaction(Ok(_)))) => SendOutcome::Acknowledged,
+        (Marker::Commit, _) => SendOutcome::Unknown,
     }
 }
 

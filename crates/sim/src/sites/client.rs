@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Clients and operators of several sites, as `async` code that sends the kernel's commands.
 //!
-//! Owns: holders, waiting, and whole reads of partitions and queues. Must not know: workloads, or guarantees.
+//! Owns: connections, waiting, and whole reads of partitions and queues. Must not know: workloads, or guarantees.
 
 use super::{Site, Sites};
 use crate::world::Violation;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use kernel::api::browse::{Browse, RECORDS_MAX};
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
-use kernel::auth::entries::{Fact, FactKey, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use kernel::auth::registry;
 use kernel::catalog::{Placement, Topic};
 use kernel::log::read::Walk;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{Header, NewRecord, Record, Records, inflate};
-use model::{HolderId, Offset, PartitionId, ShardId, Ticket};
+use model::{ConnectionId, Offset, PartitionId, RequestId, ShardId};
 use service_links::definitions::{Definition, Kind, Remote};
 use service_links::requests::{self, Answer, Refusal, Shown};
 use std::cell::{RefCell, RefMut};
@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::task::Poll;
 
 /// Several times the silence after which an end closes its connection.
-const PATIENCE_US: u64 = 90_000_000;
+const TIMEOUT_US: u64 = 90_000_000;
 
 /// A task's access to the sites. Clones share them.
 #[derive(Clone)]
 pub struct Stage(pub Rc<RefCell<Sites>>);
 
-/// One holder at one site. The holder ends with the site's process, or when it is dropped.
+/// One connection at one site. The connection ends with the site's process, or when it is dropped.
 pub struct Client {
     stage: Stage,
     pub site: usize,
@@ -62,12 +62,12 @@ pub fn number_in(fields: &[u8]) -> Result<u64, Violation> {
 }
 
 /// The records of whole batches, from offset `from` on.
-pub fn records_in(pieces: &[Bytes], from: Offset) -> Result<Vec<Seen>, Violation> {
+pub fn records_in(chunks: &[Bytes], from: Offset) -> Result<Vec<Seen>, Violation> {
     let mut seen = Vec::new();
-    for piece in pieces {
-        for walked in Walk::of(piece) {
+    for chunk in chunks {
+        for walked in Walk::of(chunk) {
             let (at, header) = walked.map_err(|_| "a batch is damaged")?;
-            let inner = inflate(&piece.slice(at..at + header.bytes), &header).map_err(|_| "a batch is damaged")?;
+            let inner = inflate(&chunk.slice(at..at + header.bytes), &header).map_err(|_| "a batch is damaged")?;
             for record in Records::of(&inner, &header).filter(|_| !header.control()) {
                 let record = record.map_err(|_| "a record is damaged")?;
                 let offset = header.base_offset.0 + record.offset_delta as u64;
@@ -122,7 +122,7 @@ impl Stage {
         let began_us = clock.us();
         loop {
             match attempt().await {
-                Err(_) if clock.us() < began_us + PATIENCE_US => self.sleep(20_000 + (clock.us() - began_us) / 4).await,
+                Err(_) if clock.us() < began_us + TIMEOUT_US => self.sleep(20_000 + (clock.us() - began_us) / 4).await,
                 outcome => return outcome,
             }
         }
@@ -135,12 +135,12 @@ impl Stage {
     }
 
     pub fn connect(&self, site: usize) -> Client {
-        let holder = HolderId(self.sites().next_number());
-        let (life, ctx) = self.with_site(site, |site| (site.life, site.ctx(holder)));
+        let connection = ConnectionId(self.sites().next_number());
+        let (life, ctx) = self.with_site(site, |site| (site.life, site.ctx(connection)));
         Client { stage: self.clone(), site, life, ctx }
     }
 
-    /// Repeats a command to the namespace's cell until `accept` takes the reply.
+    /// Repeats a command to the namespace's home shard until `accept` takes the reply.
     pub async fn insist_on<T>(
         &self,
         site: usize,
@@ -148,7 +148,7 @@ impl Stage {
         accept: impl Fn(&Reply) -> Option<T>,
     ) -> Result<T, Violation> {
         self.insist(async || {
-            let reply = self.connect(site).ask_cell(command.clone()).await;
+            let reply = self.connect(site).ask_home_shard(command.clone()).await;
             reply.as_ref().and_then(&accept).ok_or_else(|| format!("site {site} answers {reply:?} to {command:?}"))
         })
         .await
@@ -156,7 +156,7 @@ impl Stage {
 
     /// Moves a site's clients and links into a new namespace. Another namespace comes first, and takes an id.
     pub async fn make_namespace(&self, site: usize, name: &'static str) -> Result<(), Violation> {
-        let row = |name: &str| (FactKey::Namespace(name.into()), Some(Fact::Namespace(Namespace::default())));
+        let row = |name: &str| (AuthEntryKey::Namespace(name.into()), Some(AuthEntry::Namespace(Namespace::default())));
         let names = if site == 0 { vec![name] } else { vec!["other", name] };
         let input = registry::ask(&[], &names.into_iter().map(row).collect::<Vec<_>>());
         let command = Command::Coordinator { which: registry::ACCESS, input };
@@ -204,7 +204,7 @@ impl Stage {
             match got.await? {
                 Err(start) => from = start,
                 Ok(got) => {
-                    seen.extend(records_in(&got.pieces, from)?);
+                    seen.extend(records_in(&got.chunks, from)?);
                     if got.next >= got.high {
                         return Ok(seen);
                     }
@@ -244,7 +244,7 @@ impl Stage {
 }
 
 impl Client {
-    /// `None` once the holder's process has ended.
+    /// `None` once the connection's process has ended.
     pub fn catalog(&self) -> Option<Catalog> {
         let life = self.life;
         self.stage
@@ -263,29 +263,29 @@ impl Client {
 
     /// Returns `None` if the process ends before its reply. The outcome is then unknown.
     pub async fn ask(&self, shard: ShardId, command: Command) -> Option<Reply> {
-        let ticket = Ticket(self.stage.sites().next_number());
+        let request_id = RequestId(self.stage.sites().next_number());
         {
             let sites = &mut *self.stage.sites();
             let site = &mut sites.all[self.site];
-            (site.life == self.life).then(|| site.broker())??.submit(shard, &self.ctx, ticket, command);
-            sites.replies.insert(ticket, None);
+            (site.life == self.life).then(|| site.broker())??.submit(shard, &self.ctx, request_id, command);
+            sites.replies.insert(request_id, None);
         }
         poll_fn(|_| {
             let sites = &mut *self.stage.sites();
-            let is_over = sites.replies[&ticket].is_some() || sites.all[self.site].life != self.life;
-            if is_over { Poll::Ready(sites.replies.remove(&ticket).flatten()) } else { Poll::Pending }
+            let is_over = sites.replies[&request_id].is_some() || sites.all[self.site].life != self.life;
+            if is_over { Poll::Ready(sites.replies.remove(&request_id).flatten()) } else { Poll::Pending }
         })
         .await
     }
 
-    pub async fn ask_cell(&self, command: Command) -> Option<Reply> {
-        let cell = self.catalog()?.cell(self.ctx.namespace);
-        self.ask(cell, command).await
+    pub async fn ask_home_shard(&self, command: Command) -> Option<Reply> {
+        let home_shard = self.catalog()?.home_shard(self.ctx.namespace);
+        self.ask(home_shard, command).await
     }
 
     /// The site's links with their states, as an operator sees them.
     pub async fn links(&self) -> Option<Vec<Shown>> {
-        let answer = Answer::of(self.ask_cell(requests::Request::List.command()).await?);
+        let answer = Answer::of(self.ask_home_shard(requests::Request::List.command()).await?);
         if let Ok(Answer::Links(links)) = answer { Some(links) } else { None }
     }
 }

@@ -18,7 +18,7 @@ use crate::world::{Death, Refused, Violation, World};
 use kernel::auth::Principal;
 use kernel::mirror::SiteId;
 use kernel::{Ctx, Reply};
-use model::{HolderId, NamespaceId, Ticket};
+use model::{ConnectionId, NamespaceId, RequestId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -48,7 +48,7 @@ pub struct Sites {
     pub all: Vec<Site>,
     wires: Wires,
     /// `None` until the reply comes.
-    replies: BTreeMap<Ticket, Option<Reply>>,
+    replies: BTreeMap<RequestId, Option<Reply>>,
     alarms_us: BTreeSet<u64>,
     spawned: Vec<Task>,
     /// The tasks that have not ended, without the scenario's own.
@@ -61,8 +61,8 @@ impl Site {
         Site { world, id, namespace: ("/", NamespaceId::DEFAULT), life: 0, starts_at_us: Some(0), downtime_us: 0 }
     }
 
-    pub fn ctx(&self, holder: HolderId) -> Ctx {
-        Ctx { principal: Principal::Anonymous, namespace: self.namespace.1, holder }
+    pub fn ctx(&self, connection: ConnectionId) -> Ctx {
+        Ctx { principal: Principal::Anonymous, namespace: self.namespace.1, connection }
     }
 
     /// `None` while the site is down.
@@ -134,7 +134,7 @@ impl Sites {
 
     fn bury(&mut self, index: usize, death: Death) {
         let site = &mut self.all[index];
-        self.clock.note(50, [index as u64, 0, 0], format_args!("site {index} is down: {death:?}"));
+        self.clock.record(50, [index as u64, 0, 0], format_args!("site {index} is down: {death:?}"));
         site.life += 1;
         site.starts_at_us = Some(self.clock.us() + std::mem::take(&mut site.downtime_us));
         self.wires.lose_site(&self.clock, index, death);
@@ -179,14 +179,14 @@ impl Sites {
 
     fn deliver(&mut self, index: usize, output: Output) {
         let replies = match self.wires.deliver(&mut self.all[index], output) {
-            Some(Output::Reply { ticket, reply, .. }) => vec![(ticket, reply)],
-            Some(Output::Lost { holder, shard }) => {
-                self.all[index].broker().map(|broker| broker.take_loss(holder, shard)).unwrap_or_default()
+            Some(Output::Reply { request_id, reply, .. }) => vec![(request_id, reply)],
+            Some(Output::Lost { connection, shard }) => {
+                self.all[index].broker().map(|broker| broker.take_loss(connection, shard)).unwrap_or_default()
             }
             _ => return,
         };
-        for (ticket, reply) in replies {
-            self.replies.entry(ticket).and_modify(|slot| *slot = Some(reply));
+        for (request_id, reply) in replies {
+            self.replies.entry(request_id).and_modify(|slot| *slot = Some(reply));
         }
     }
 

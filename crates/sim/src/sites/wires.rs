@@ -13,14 +13,14 @@ use crate::service::{drive, event};
 use crate::world::Death;
 use bytes::BytesMut;
 use contract::{Event, Flow, Peer, Session, Stream, Submission};
-use model::HolderId;
+use model::ConnectionId;
 use service_links::End;
 use service_links::definitions::Link;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The holders of ends begin here, far from the holders of clients.
-const FIRST_HOLDER: u64 = 1 << 24;
+/// The connections of ends begin here, far from the connections of clients.
+const FIRST_CONNECTION: u64 = 1 << 24;
 /// The pause before a link dials again is 100 ms and up to 2^19 microseconds.
 const REDIAL_US_MIN: u64 = 100_000;
 const REDIAL_BITS: u64 = 19;
@@ -31,7 +31,7 @@ struct Runner {
     /// The dialling site, and the accepting site.
     sites: [usize; 2],
     /// The dialling end.
-    end: Option<HolderId>,
+    end: Option<ConnectionId>,
     dials_at_us: u64,
 }
 
@@ -44,7 +44,7 @@ struct Side {
     inbox: Pipe,
     /// Nothing arrives before this time.
     held_until_us: u64,
-    other: HolderId,
+    other: ConnectionId,
     profile: LinkProfile,
     /// The end may have commands or output.
     is_fresh: bool,
@@ -52,12 +52,12 @@ struct Side {
 
 pub(super) struct Wires {
     runners: Vec<Runner>,
-    sides: BTreeMap<HolderId, Side>,
+    sides: BTreeMap<ConnectionId, Side>,
     /// The end of each site's isolation.
     isolated_until_us: BTreeMap<usize, u64>,
     profiles: Vec<LinkProfile>,
     rng: Rng,
-    last_holder: u64,
+    last_connection: u64,
 }
 
 impl Side {
@@ -70,7 +70,14 @@ impl Side {
 impl Wires {
     pub(super) fn new(seed: u64, profiles: Vec<LinkProfile>) -> Wires {
         let (runners, sides, isolated_until_us) = Default::default();
-        Wires { runners, sides, isolated_until_us, profiles, rng: Rng::of(seed, 140), last_holder: FIRST_HOLDER }
+        Wires {
+            runners,
+            sides,
+            isolated_until_us,
+            profiles,
+            rng: Rng::of(seed, 140),
+            last_connection: FIRST_CONNECTION,
+        }
     }
 
     /// Runs a link that `sites[0]` has stored.
@@ -81,19 +88,19 @@ impl Wires {
     pub(super) fn isolate(&mut self, site: usize, until_us: u64) {
         self.isolated_until_us.insert(site, until_us);
         let of_site = self.sides.iter().filter(|(_, side)| side.site == site);
-        for holder in of_site.flat_map(|(holder, side)| [*holder, side.other]).collect::<Vec<_>>() {
-            self.hold(holder, until_us);
+        for connection in of_site.flat_map(|(connection, side)| [*connection, side.other]).collect::<Vec<_>>() {
+            self.hold(connection, until_us);
         }
     }
 
-    fn hold(&mut self, holder: HolderId, until_us: u64) {
-        self.sides.entry(holder).and_modify(|side| side.held_until_us = side.held_until_us.max(until_us));
+    fn hold(&mut self, connection: ConnectionId, until_us: u64) {
+        self.sides.entry(connection).and_modify(|side| side.held_until_us = side.held_until_us.max(until_us));
     }
 
     pub(super) fn cut(&mut self, sites: &mut [Site], link: usize, heard_at_us: u64) {
-        let Some(holder) = self.runners.get(link).and_then(|runner| runner.end) else { return };
-        self.hold(self.sides[&holder].other, heard_at_us);
-        self.close(sites, holder);
+        let Some(connection) = self.runners.get(link).and_then(|runner| runner.end) else { return };
+        self.hold(self.sides[&connection].other, heard_at_us);
+        self.close(sites, connection);
     }
 
     pub(super) fn heal(&mut self) {
@@ -105,15 +112,15 @@ impl Wires {
     /// After a kill, the operating system closes the sockets. After a power loss, the other site may hear nothing.
     pub(super) fn lose_site(&mut self, clock: &Clock, site: usize, death: Death) {
         let lost: Vec<_> = self.sides.extract_if(.., |_, side| side.site == site).collect();
-        for (holder, side) in lost {
+        for (connection, side) in lost {
             let is_heard = death == Death::Kill || self.rng.percent(80);
-            self.forget(clock.us(), holder, is_heard.then_some(side.other));
+            self.forget(clock.us(), connection, is_heard.then_some(side.other));
         }
     }
 
     /// Lets the runner dial again, and tells the other end that the connection has ended.
-    fn forget(&mut self, now_us: u64, holder: HolderId, other: Option<HolderId>) {
-        if let Some(runner) = self.runners.iter_mut().find(|runner| runner.end == Some(holder)) {
+    fn forget(&mut self, now_us: u64, connection: ConnectionId, other: Option<ConnectionId>) {
+        if let Some(runner) = self.runners.iter_mut().find(|runner| runner.end == Some(connection)) {
             (runner.end, runner.dials_at_us) = (None, now_us + REDIAL_US_MIN + self.rng.magnitude(REDIAL_BITS));
         }
         if let Some(other) = other.and_then(|other| self.sides.get_mut(&other)) {
@@ -121,32 +128,32 @@ impl Wires {
         }
     }
 
-    fn close(&mut self, sites: &mut [Site], holder: HolderId) {
-        let Some(mut side) = self.sides.remove(&holder) else { return };
+    fn close(&mut self, sites: &mut [Site], connection: ConnectionId) {
+        let Some(mut side) = self.sides.remove(&connection) else { return };
         let clock = sites[side.site].world.clock.clone();
-        clock.note(51, [holder.0, 0, 0], format_args!("end {holder} closes: {:?}", side.end.poll_close()));
+        clock.record(51, [connection.0, 0, 0], format_args!("end {connection} closes: {:?}", side.end.poll_close()));
         if let Some(broker) = sites[side.site].broker() {
-            for Submission { shard, ctx, ticket, command } in side.end.handle_end() {
-                broker.submit(shard, &ctx, ticket, command);
+            for Submission { shard, ctx, request_id, command } in side.end.handle_end() {
+                broker.submit(shard, &ctx, request_id, command);
             }
             broker.leave(side.end.ctx());
         }
-        self.forget(clock.us(), holder, Some(side.other));
+        self.forget(clock.us(), connection, Some(side.other));
     }
 
     /// Gives an output to its end. Returns an output that belongs to a client.
     pub(super) fn deliver(&mut self, site: &mut Site, output: Output) -> Option<Output> {
-        if output.holder().0 < FIRST_HOLDER {
+        if output.connection().0 < FIRST_CONNECTION {
             return Some(output);
         }
         let now = site.world.clock.now();
-        let (holder, event) = event(output);
-        let (side, broker) = self.sides.get_mut(&holder).zip(site.broker())?;
+        let (connection, event) = event(output);
+        let (side, broker) = self.sides.get_mut(&connection).zip(site.broker())?;
         if let Event::ShardLost(shard) = event {
             // The commands that the end has ready must not overtake the failed commands.
             drive(now, broker, &mut side.end, &mut side.flow);
-            for (ticket, reply) in broker.take_loss(holder, shard) {
-                side.end.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
+            for (request_id, reply) in broker.take_loss(connection, shard) {
+                side.end.handle_event(now, broker.catalog(), Event::Reply(request_id, reply));
             }
         }
         side.flow.excuse(now, &mut side.end, 0);
@@ -167,9 +174,9 @@ impl Wires {
         }
         let has_work = |side: &Side| side.is_fresh || side.next_due_us().is_some_and(|due_us| due_us <= clock.us());
         let due = self.sides.iter().filter(|(_, side)| has_work(side) && !sites[side.site].is_frozen());
-        for holder in due.map(|(holder, _)| *holder).collect::<Vec<_>>() {
-            if !self.serve_end(clock, sites, holder) {
-                self.close(sites, holder);
+        for connection in due.map(|(connection, _)| *connection).collect::<Vec<_>>() {
+            if !self.serve_end(clock, sites, connection) {
+                self.close(sites, connection);
             }
             is_busy = true;
         }
@@ -183,27 +190,27 @@ impl Wires {
             *dials_at_us = clock.us() + REDIAL_US_MIN + self.rng.magnitude(REDIAL_BITS);
             return;
         }
-        let holders = [1, 2].map(|more| HolderId(self.last_holder + more));
+        let connections = [1, 2].map(|more| ConnectionId(self.last_connection + more));
         let profile = self.rng.pick(&self.profiles);
-        (self.last_holder, *end) = (holders[1].0, Some(holders[0]));
-        clock.note(52, [holders[0].0, 0, 0], format_args!("sites {both:?} connect as {holders:?}"));
+        (self.last_connection, *end) = (connections[1].0, Some(connections[0]));
+        clock.record(52, [connections[0].0, 0, 0], format_args!("sites {both:?} connect as {connections:?}"));
         for (at, site) in both.iter().copied().enumerate() {
-            let peer = Peer::local(holders[at], self.rng.bits(), clock.now());
-            let facts = service_links::Site { id: sites[site].id, key_fingerprint: [0; 16], version: "sim".into() };
+            let peer = Peer::local(connections[at], self.rng.bits(), clock.now());
+            let entries = service_links::Site { id: sites[site].id, key_fingerprint: [0; 16], version: "sim".into() };
             let end = match at {
-                0 => End::dial(&peer, facts, Arc::new(sites[site].ctx(peer.holder)), link.clone(), None),
-                _ => End::accept(&peer, facts),
+                0 => End::dial(&peer, entries, Arc::new(sites[site].ctx(peer.connection)), link.clone(), None),
+                _ => End::accept(&peer, entries),
             };
             let (flow, input, inbox) = Default::default();
-            let other = holders[1 - at];
+            let other = connections[1 - at];
             let side = Side { site, end, flow, input, inbox, held_until_us: 0, other, profile, is_fresh: true };
-            self.sides.insert(peer.holder, side);
+            self.sides.insert(peer.connection, side);
         }
     }
 
     /// Returns false once the connection has ended for this end.
-    fn serve_end(&mut self, clock: &Clock, sites: &mut [Site], holder: HolderId) -> bool {
-        let Some(side) = self.sides.get_mut(&holder) else { return false };
+    fn serve_end(&mut self, clock: &Clock, sites: &mut [Site], connection: ConnectionId) -> bool {
+        let Some(side) = self.sides.get_mut(&connection) else { return false };
         let (now, Some(broker)) = (clock.now(), sites[side.site].broker()) else { return false };
         let mut is_open = true;
         while let Some(arrival) = (side.held_until_us <= now.mono_us).then(|| side.inbox.arrived(now.mono_us)).flatten()
@@ -235,7 +242,11 @@ impl Wires {
         let other = side.other;
         if let Some(other) = self.sides.get_mut(&other).filter(|_| !output.is_empty()) {
             let bytes = output.concat();
-            clock.note(53, [holder.0, bytes.len() as u64, 0], format_args!("end {holder} sends {} bytes", bytes.len()));
+            clock.record(
+                53,
+                [connection.0, bytes.len() as u64, 0],
+                format_args!("end {connection} sends {} bytes", bytes.len()),
+            );
             other.inbox.send(now.mono_us, other.profile, &mut self.rng, bytes.into());
         }
         is_open

@@ -28,7 +28,7 @@ use storage::tiered::stub::WithStubs;
 use storage::tiered::{Event, Tier};
 
 /// The deadline for each step after the last fault.
-const PATIENCE_US: u64 = 300_000_000;
+const TIMEOUT_US: u64 = 300_000_000;
 const OUTAGE_US_MAX: u64 = 4_000_000;
 
 type Files = BTreeMap<FileName, Vec<u8>>;
@@ -71,7 +71,7 @@ pub fn finish(world: &mut World) -> Result<(), Violation> {
     audit.tiering.options.local_lives = 0;
     let tiering = audit.tiering.clone();
     world.heal();
-    world.note_figures();
+    world.track_stats();
     world.start().map_err(|refused| format!("{refused:?}"))?;
     wait(world, "the disk stays above its budget", |world| {
         let images = world.local().images();
@@ -93,7 +93,7 @@ pub fn finish(world: &mut World) -> Result<(), Violation> {
 }
 
 fn wait(world: &mut World, failure: &str, is_done: impl Fn(&mut World) -> bool) -> Result<(), Violation> {
-    let end_us = world.clock.us() + PATIENCE_US;
+    let end_us = world.clock.us() + TIMEOUT_US;
     while world.pump().is_some() && world.clock.us() < end_us {
         if is_done(world) {
             return Ok(());

@@ -164,7 +164,7 @@ impl DrivenTier {
     pub fn handle_images(&mut self, wall_ms: u64, images: Vec<ShardImage>, durable: Vec<Lsn>) {
         let seen = &mut *self.seen.borrow_mut();
         seen.sightings.saw_if(images.iter().any(|image| !image.borrowers.is_empty()), "backup waited for lent slots");
-        seen.sightings.saw_if(self.tier.figures().waited_us > 0, "spill waited for an eviction");
+        seen.sightings.saw_if(self.tier.stats().waited_us > 0, "spill waited for an eviction");
         seen.backups.push((wall_ms, durable));
         self.tier.handle_images(wall_ms, images);
     }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Carries out blob operations in a bucket.
 //!
-//! Owns: the requests for each operation, and the buffer of a blob that arrives in pieces.
+//! Owns: the requests for each operation, and the buffer of a blob that arrives in chunks.
 //! Must not know: who owns the shard. The caller decides whether a delete is safe.
 //! Invariants:
 //! - Every operation gets exactly one result.
-//! - An unfinished blob holds at most one part and one piece in memory.
+//! - An unfinished blob holds at most one part and one chunk in memory.
 //! - A read is never short. The reader verifies the checksums.
 
 use super::names::{self, Name};
 use super::retry::{Retrier, Settled};
-use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, UploadStep};
+use super::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId, UploadStep};
 use bytes::Bytes;
 use model::Corrupt;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, StorageError};
@@ -49,23 +49,23 @@ struct Put {
     result: fn(Result<(), StorageError>) -> BlobDone,
 }
 
-/// A blob that arrives in pieces.
+/// A blob that arrives in chunks.
 #[derive(Default)]
 struct Unfinished {
-    /// The length of all pieces so far.
+    /// The length of all chunks so far.
     len: u64,
     unsent: Vec<Bytes>,
-    has_last_piece: bool,
-    /// The piece that waits for the store.
+    has_last_chunk: bool,
+    /// The chunk that waits for the store.
     waiting: Option<BlobTag>,
     upload: Option<String>,
     receipts: Vec<String>,
 }
 
 impl BucketBlobs {
-    /// An operation fails with [`StorageError::Io`] when a request exhausts `patience_us`, as in [`Retrier::new`].
-    pub fn new(seed: u64, patience_us: u64) -> BucketBlobs {
-        let requests = Retrier::new(seed, patience_us);
+    /// An operation fails with [`StorageError::Io`] when a request exhausts `timeout_us`, as in [`Retrier::new`].
+    pub fn new(seed: u64, timeout_us: u64) -> BucketBlobs {
+        let requests = Retrier::new(seed, timeout_us);
         BucketBlobs { requests, part_bytes: PART_BYTES, unfinished: BTreeMap::new(), done: VecDeque::new() }
     }
 
@@ -81,7 +81,7 @@ impl BucketBlobs {
         }
         match op {
             BlobOp::Put { name, parts } => self.put(Put { tag, name, parts, comparisons: 0, result: BlobDone::Put }),
-            BlobOp::PutPiece { name, at, parts, is_last } => self.add_piece(tag, name, at, parts, is_last),
+            BlobOp::PutChunk { name, at, parts, is_last } => self.add_chunk(tag, name, at, parts, is_last),
             BlobOp::Get { name, at, len } => {
                 let get = Request::Get { key: names::blob(name), span: Span::Range { at, len } };
                 self.requests.send(Job::Get { tag, name, at, len }, get);
@@ -130,32 +130,32 @@ impl BucketBlobs {
         self.done.push_back((put.tag, (put.result)(result)));
     }
 
-    fn add_piece(&mut self, tag: BlobTag, name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool) {
+    fn add_chunk(&mut self, tag: BlobTag, name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool) {
         if at == 0 {
             self.end_upload(name, Err(missing(name)));
             self.unfinished.insert(name, Unfinished::default());
         }
         let Some(blob) = self.unfinished.get_mut(&name).filter(|blob| blob.len == at && blob.waiting.is_none()) else {
-            return self.done.push_back((tag, BlobDone::PutPiece(Err(missing(name)))));
+            return self.done.push_back((tag, BlobDone::PutChunk(Err(missing(name)))));
         };
         blob.len += total(&parts) as u64;
         if is_last && blob.upload.is_none() {
             let parts = [std::mem::take(&mut blob.unsent), parts].concat();
             self.unfinished.remove(&name);
-            return self.put(Put { tag, name, parts, comparisons: 0, result: BlobDone::PutPiece });
+            return self.put(Put { tag, name, parts, comparisons: 0, result: BlobDone::PutChunk });
         }
         // A small slice may keep a large read buffer alive, so the buffer holds a copy.
         blob.unsent.push(parts.concat().into());
-        (blob.waiting, blob.has_last_piece) = (Some(tag), is_last);
+        (blob.waiting, blob.has_last_chunk) = (Some(tag), is_last);
         self.continue_upload(name);
     }
 
-    /// Sends the upload's next request, or asks for the next piece.
+    /// Sends the upload's next request, or asks for the next chunk.
     fn continue_upload(&mut self, name: BlobName) {
         let Some(blob) = self.unfinished.get_mut(&name) else { return };
         let unsent_bytes = total(&blob.unsent);
-        if unsent_bytes < self.part_bytes && !blob.has_last_piece {
-            return self.done.extend(blob.waiting.take().map(|tag| (tag, BlobDone::PutPiece(Ok(())))));
+        if unsent_bytes < self.part_bytes && !blob.has_last_chunk {
+            return self.done.extend(blob.waiting.take().map(|tag| (tag, BlobDone::PutChunk(Ok(())))));
         }
         let request = match blob.upload.clone() {
             // Finishing an upload would replace an existing blob, so a read checks the name first.
@@ -193,23 +193,23 @@ impl BucketBlobs {
         }
     }
 
-    /// Forgets an unfinished blob, and gives the waiting piece its result.
+    /// Forgets an unfinished blob, and gives the waiting chunk its result.
     fn end_upload(&mut self, name: BlobName, result: Result<(), StorageError>) {
         let Some(blob) = self.unfinished.remove(&name) else { return };
         self.requests.retain(|job| !matches!(job, Job::Upload(other) if *other == name));
         if let Some(upload) = blob.upload.filter(|_| result.is_err()) {
             self.requests.send(Job::Abort, step(name, UploadStep::Abort { upload }));
         }
-        self.done.extend(blob.waiting.map(|tag| (tag, BlobDone::PutPiece(result))));
+        self.done.extend(blob.waiting.map(|tag| (tag, BlobDone::PutChunk(result))));
     }
 }
 
 impl StoreClient for BucketBlobs {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(Settled { tag: job, request, outcome, .. }) = self.requests.handle_outcome(now_us, id, outcome) else {
             return;
         };
@@ -339,8 +339,8 @@ mod tests {
         }
     }
 
-    fn piece(at: u64, text: &'static str, is_last: bool) -> BlobOp {
-        BlobOp::PutPiece { name: segment(1), at, parts: vec![text.into()], is_last }
+    fn chunk(at: u64, text: &'static str, is_last: bool) -> BlobOp {
+        BlobOp::PutChunk { name: segment(1), at, parts: vec![text.into()], is_last }
     }
 
     #[test]
@@ -355,27 +355,27 @@ mod tests {
     fn an_upload_has_parts_of_one_size_and_never_replaces_a_blob() {
         for seed in 0..200 {
             let mut blobs = Driven::new(seed, 4);
-            for op in [piece(0, "abc", false), piece(3, "defghi", false), piece(9, "jklm", true)] {
-                assert_eq!(run(&mut blobs, op), BlobDone::PutPiece(Ok(())), "seed {seed}");
+            for op in [chunk(0, "abc", false), chunk(3, "defghi", false), chunk(9, "jklm", true)] {
+                assert_eq!(run(&mut blobs, op), BlobDone::PutChunk(Ok(())), "seed {seed}");
                 assert!(blobs.store.uploads.values().flatten().all(|(_, part)| part.len() == 4));
                 assert!(blobs.machine.unfinished.values().all(|blob| total(&blob.unsent) < 4));
             }
-            let again = run(&mut blobs, piece(0, "other", false));
-            assert!(matches!(again, BlobDone::PutPiece(Err(StorageError::Exists { .. }))));
+            let again = run(&mut blobs, chunk(0, "other", false));
+            assert!(matches!(again, BlobDone::PutChunk(Err(StorageError::Exists { .. }))));
             assert_eq!(blobs.store.objects[&names::blob(segment(1))], "abcdefghijklm");
         }
     }
 
     #[test]
-    fn a_delete_aborts_the_upload_and_answers_the_waiting_piece() {
+    fn a_delete_aborts_the_upload_and_answers_the_waiting_chunk() {
         let Driven { mut machine, mut store, .. } = Driven::new(1, 4);
-        machine.submit(BlobTag(1), piece(0, "abcd", false));
+        machine.submit(BlobTag(1), chunk(0, "abcd", false));
         store.serve(0, &mut machine);
-        assert_eq!((machine.poll_done(), store.uploads.len()), (Some((BlobTag(1), BlobDone::PutPiece(Ok(())))), 1));
-        machine.submit(BlobTag(2), piece(4, "efgh", true));
+        assert_eq!((machine.poll_done(), store.uploads.len()), (Some((BlobTag(1), BlobDone::PutChunk(Ok(())))), 1));
+        machine.submit(BlobTag(2), chunk(4, "efgh", true));
         machine.submit(BlobTag(3), BlobOp::Delete { name: segment(1) });
         store.serve(0, &mut machine);
-        assert_eq!(machine.poll_done(), Some((BlobTag(2), BlobDone::PutPiece(Err(missing(segment(1)))))));
+        assert_eq!(machine.poll_done(), Some((BlobTag(2), BlobDone::PutChunk(Err(missing(segment(1)))))));
         assert_eq!(machine.poll_done(), Some((BlobTag(3), BlobDone::Deleted(Ok(())))));
         assert!(machine.is_idle() && store.uploads.is_empty() && store.objects.is_empty());
     }

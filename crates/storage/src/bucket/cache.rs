@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads blobs from the bucket in large pieces, and keeps the most recently used pieces in memory.
+//! Reads blobs from the bucket in large chunks, and keeps the most recently used chunks in memory.
 //!
-//! Owns: the size of a piece, and the bound on held and arriving pieces together.
+//! Owns: the size of a chunk, and the bound on held and arriving chunks together.
 //! Must not know: the contents of blobs. The reader checks the bytes, and calls `forget` after damage.
 //!
 //! A request costs the same money and nearly the same time for 64 KiB as for 4 MiB. The cache avoids the disk, so that
-//! old records never compete with the WAL's syncs. An answer is a copy, because a slice would pin its whole piece.
+//! old records never compete with the WAL's syncs. An answer is a copy, because a slice would pin its whole chunk.
 
 use super::names;
 use super::retry::Retrier;
-use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use super::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId};
 use crate::encrypted::Cipher;
 use bytes::Bytes;
 use model::Corrupt;
@@ -17,44 +17,44 @@ use model::storage::{BlobDone, BlobName, BlobTag, StorageError};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-const PIECE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// A small cache gets smaller pieces, so that this many readers do not evict each other's pieces.
-const PIECE_COUNT_MIN: u64 = 64;
+const CHUNK_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A small cache gets smaller chunks, so that this many readers do not evict each other's chunks.
+const CHUNK_COUNT_MIN: u64 = 64;
 /// Further downloads wait. The shards bound the number of waiting reads.
 const DOWNLOADS_MAX: usize = 16;
 /// A read fails after this long an outage, well before a client's own timeout.
-const PATIENCE_US: u64 = 3_000_000;
+const TIMEOUT_US: u64 = 3_000_000;
 
 /// A node's reads from the bucket.
 #[derive(Debug)]
 pub struct ReadCache {
-    piece_bytes: u64,
+    chunk_bytes: u64,
     bytes_max: u64,
-    /// Each piece with the number of its last use.
-    held: BTreeMap<Piece, (u64, Bytes)>,
-    by_use: BTreeMap<u64, Piece>,
+    /// Each chunk with the number of its last use.
+    held: BTreeMap<ChunkKey, (u64, Bytes)>,
+    by_use: BTreeMap<u64, ChunkKey>,
     use_count: u64,
-    /// The reads that wait for each queued or arriving piece.
-    wanted: BTreeMap<Piece, Vec<u64>>,
-    queue: VecDeque<Piece>,
-    downloads: Retrier<Piece>,
+    /// The reads that wait for each queued or arriving chunk.
+    wanted: BTreeMap<ChunkKey, Vec<u64>>,
+    queue: VecDeque<ChunkKey>,
+    downloads: Retrier<ChunkKey>,
     reads: BTreeMap<u64, Read>,
     read_count: u64,
     done: VecDeque<(BlobTag, BlobDone)>,
-    figures: CacheFigures,
+    stats: CacheStats,
     cipher: Cipher,
 }
 
-/// Statistics for metrics. Hits and misses count pieces.
+/// Statistics for metrics. Hits and misses count chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CacheFigures {
+pub struct CacheStats {
     pub held_bytes: u64,
     pub hits: u64,
     pub misses: u64,
 }
 
-/// A blob, and the position at which the piece starts.
-type Piece = (BlobName, u64);
+/// A blob, and the position at which the chunk starts.
+type ChunkKey = (BlobName, u64);
 
 #[derive(Debug)]
 struct Read {
@@ -69,18 +69,18 @@ struct Read {
 impl ReadCache {
     pub fn new(seed: u64, bytes_max: u64) -> ReadCache {
         ReadCache {
-            piece_bytes: (bytes_max / PIECE_COUNT_MIN).clamp(1, PIECE_BYTES_MAX),
+            chunk_bytes: (bytes_max / CHUNK_COUNT_MIN).clamp(1, CHUNK_BYTES_MAX),
             bytes_max,
             held: BTreeMap::new(),
             by_use: BTreeMap::new(),
             use_count: 0,
             wanted: BTreeMap::new(),
             queue: VecDeque::new(),
-            downloads: Retrier::new(seed, PATIENCE_US),
+            downloads: Retrier::new(seed, TIMEOUT_US),
             reads: BTreeMap::new(),
             read_count: 0,
             done: VecDeque::new(),
-            figures: CacheFigures::default(),
+            stats: CacheStats::default(),
             cipher: Cipher::default(),
         }
     }
@@ -100,27 +100,27 @@ impl ReadCache {
         let wanted = (name, at, len);
         let (at, len) = self.cipher.stored_range(at, len);
         self.reads.insert(read, Read { tag, wanted, at, buffer: vec![0; len as usize], missing_bytes: len as usize });
-        for piece in self.pieces(name, at..at + u64::from(len)) {
-            if let Some(bytes) = self.remove(piece) {
-                self.figures.hits += 1;
-                self.fill(read, piece, &bytes);
-                self.hold(piece, bytes);
+        for chunk in self.chunks(name, at..at + u64::from(len)) {
+            if let Some(bytes) = self.remove(chunk) {
+                self.stats.hits += 1;
+                self.fill(read, chunk, &bytes);
+                self.hold(chunk, bytes);
             } else {
-                self.figures.misses += 1;
-                if !self.wanted.contains_key(&piece) {
-                    self.queue.push_back(piece);
+                self.stats.misses += 1;
+                if !self.wanted.contains_key(&chunk) {
+                    self.queue.push_back(chunk);
                 }
-                self.wanted.entry(piece).or_default().push(read);
+                self.wanted.entry(chunk).or_default().push(read);
             }
         }
     }
 
-    /// Drops the pieces that hold these positions.
+    /// Drops the chunks that hold these positions.
     pub fn forget(&mut self, name: BlobName, range: Range<u64>) {
         let (at, len) =
             self.cipher.stored_range(range.start, u32::try_from(range.end - range.start).unwrap_or(u32::MAX));
-        for piece in self.pieces(name, at..at + u64::from(len)) {
-            self.remove(piece);
+        for chunk in self.chunks(name, at..at + u64::from(len)) {
+            self.remove(chunk);
         }
     }
 
@@ -128,36 +128,36 @@ impl ReadCache {
         self.done.pop_front()
     }
 
-    pub fn figures(&self) -> CacheFigures {
-        self.figures
+    pub fn stats(&self) -> CacheStats {
+        self.stats
     }
 
-    fn pieces(&self, name: BlobName, range: Range<u64>) -> impl Iterator<Item = Piece> + use<> {
-        let first = range.start - range.start % self.piece_bytes;
-        (first..range.end).step_by(self.piece_bytes as usize).map(move |at| (name, at))
+    fn chunks(&self, name: BlobName, range: Range<u64>) -> impl Iterator<Item = ChunkKey> + use<> {
+        let first = range.start - range.start % self.chunk_bytes;
+        (first..range.end).step_by(self.chunk_bytes as usize).map(move |at| (name, at))
     }
 
-    fn hold(&mut self, piece: Piece, bytes: Bytes) {
+    fn hold(&mut self, chunk: ChunkKey, bytes: Bytes) {
         self.use_count += 1;
-        self.figures.held_bytes += bytes.len() as u64;
-        self.by_use.insert(self.use_count, piece);
-        self.held.insert(piece, (self.use_count, bytes));
+        self.stats.held_bytes += bytes.len() as u64;
+        self.by_use.insert(self.use_count, chunk);
+        self.held.insert(chunk, (self.use_count, bytes));
     }
 
-    fn remove(&mut self, piece: Piece) -> Option<Bytes> {
-        let (last_use, bytes) = self.held.remove(&piece)?;
+    fn remove(&mut self, chunk: ChunkKey) -> Option<Bytes> {
+        let (last_use, bytes) = self.held.remove(&chunk)?;
         self.by_use.remove(&last_use);
-        self.figures.held_bytes -= bytes.len() as u64;
+        self.stats.held_bytes -= bytes.len() as u64;
         Some(bytes)
     }
 
-    /// Copies a piece's share into a read, and answers the read once it is complete.
-    fn fill(&mut self, number: u64, (name, piece_at): Piece, bytes: &[u8]) {
+    /// Copies a chunk's share into a read, and answers the read once it is complete.
+    fn fill(&mut self, number: u64, (name, chunk_at): ChunkKey, bytes: &[u8]) {
         let Some(read) = self.reads.get_mut(&number) else { return };
-        let from = read.at.max(piece_at);
-        let to = (read.at + read.buffer.len() as u64).min(piece_at + self.piece_bytes);
-        let Some(share) = bytes.get((from - piece_at) as usize..(to - piece_at) as usize) else {
-            let at = piece_at + bytes.len() as u64;
+        let from = read.at.max(chunk_at);
+        let to = (read.at + read.buffer.len() as u64).min(chunk_at + self.chunk_bytes);
+        let Some(share) = bytes.get((from - chunk_at) as usize..(to - chunk_at) as usize) else {
+            let at = chunk_at + bytes.len() as u64;
             let why = "the object ends inside a read".to_owned();
             return self.answer(number, Err(StorageError::Corrupt(Corrupt { name: names::blob(name), at, why })));
         };
@@ -179,10 +179,10 @@ impl ReadCache {
         while self.downloads.len() < DOWNLOADS_MAX
             && let Some((name, at)) = self.queue.pop_front()
         {
-            let span = Span::Range { at, len: self.piece_bytes as u32 };
+            let span = Span::Range { at, len: self.chunk_bytes as u32 };
             self.downloads.send((name, at), Request::Get { key: names::blob(name), span });
         }
-        while self.figures.held_bytes + self.downloads.len() as u64 * self.piece_bytes > self.bytes_max
+        while self.stats.held_bytes + self.downloads.len() as u64 * self.chunk_bytes > self.bytes_max
             && let Some((_, oldest)) = self.by_use.first_key_value()
         {
             self.remove(*oldest);
@@ -191,20 +191,20 @@ impl ReadCache {
 }
 
 impl StoreClient for ReadCache {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.start_downloads();
         self.downloads.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(settled) = self.downloads.handle_outcome(now_us, id, outcome) else { return };
-        let piece = settled.tag;
+        let chunk = settled.tag;
         let name = settled.request.key().to_owned();
-        let reads = self.wanted.remove(&piece).unwrap_or_default();
+        let reads = self.wanted.remove(&chunk).unwrap_or_default();
         let error = match settled.outcome {
             Ok(Answer::Object { bytes, .. }) => {
-                reads.into_iter().for_each(|read| self.fill(read, piece, &bytes));
-                return self.hold(piece, bytes);
+                reads.into_iter().for_each(|read| self.fill(read, chunk, &bytes));
+                return self.hold(chunk, bytes);
             }
             Ok(_) => StorageError::Missing { name },
             Err(error) => StorageError::Io { name, why: error.to_string() },
@@ -225,7 +225,7 @@ mod tests {
     use crate::suite::blobs::segment;
     use proptest::prelude::*;
 
-    /// Gives pieces of 10 bytes.
+    /// Gives chunks of 10 bytes.
     const BYTES_MAX: u64 = 640;
 
     fn store_of(object: &[u8]) -> MemoryStore {
@@ -250,20 +250,20 @@ mod tests {
             for (at, len) in reads {
                 let BlobDone::Got(got) = read(&mut cache, &mut store, at as u64, len as u32) else { panic!() };
                 prop_assert_eq!(got.as_deref().ok(), object.get(at..at + len));
-                prop_assert!(cache.figures().held_bytes <= BYTES_MAX);
+                prop_assert!(cache.stats().held_bytes <= BYTES_MAX);
             }
         }
     }
 
     #[test]
-    fn readers_of_one_piece_share_one_request() {
+    fn readers_of_one_chunk_share_one_request() {
         let mut cache = ReadCache::new(1, BYTES_MAX);
         (0..5).for_each(|at| cache.get(BlobTag(at), segment(1), at, 2));
         assert_eq!(std::iter::from_fn(|| cache.poll_request(0)).count(), 1);
     }
 
     #[test]
-    fn a_damaged_piece_stays_only_until_the_reader_reports_the_damage() {
+    fn a_damaged_chunk_stays_only_until_the_reader_reports_the_damage() {
         let mut cache = ReadCache::new(1, BYTES_MAX);
         read(&mut cache, &mut store_of(b"evil"), 0, 4);
         assert_eq!(read(&mut cache, &mut store_of(b"good"), 0, 4), BlobDone::Got(Ok("evil".into())));

@@ -14,7 +14,7 @@
 
 use super::names;
 use super::retry::Retrier;
-use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use super::store::{Answer, Outcome, Request, Span, StoreClient, StoreError, StoreRequestId};
 use crate::identity::{self, Identity};
 use crate::tiered::formats;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub enum SetupError {
     Absent,
     /// The object existed once, and somebody deleted the object.
     Deleted,
-    /// The object is damaged, a stranger's, or from another version.
+    /// The object is damaged, an unauthenticated client's, or from another version.
     Invalid(String),
     Store(StoreError),
 }
@@ -143,7 +143,7 @@ pub fn is_intact(bytes: &[u8]) -> bool {
     unseal(bytes).is_ok()
 }
 
-/// The read of a shared value. A stranger's object may have any size.
+/// The read of a shared value. An unauthenticated client's object may have any size.
 pub fn read_request(key: &str) -> Request {
     Request::Get { key: key.to_owned(), span: Span::Range { at: 0, len: 4096 } }
 }
@@ -185,8 +185,8 @@ pub struct Agreement<T> {
 
 impl<T: Shared> Agreement<T> {
     /// Without a `proposal`, the machine writes nothing.
-    pub fn new(seed: u64, patience_us: u64, proposal: Option<T>) -> Agreement<T> {
-        let requests = Retrier::new(seed, patience_us);
+    pub fn new(seed: u64, timeout_us: u64, proposal: Option<T>) -> Agreement<T> {
+        let requests = Retrier::new(seed, timeout_us);
         // Heartbeats and tiered claims are always young, so they outlast a lifecycle rule.
         let prefixes = vec![names::NODES.to_owned(), formats::PREFIX.to_owned(), names::shard(ShardId::META)];
         let evidence = if T::PRECEDES_CLAIMS { prefixes } else { Vec::new() };
@@ -237,11 +237,11 @@ impl<T: Shared> Agreement<T> {
 }
 
 impl<T: Shared> StoreClient for Agreement<T> {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         if let Some(settled) = self.requests.handle_outcome(now_us, id, outcome) {
             self.done = self.advance(settled.outcome).transpose();
         }

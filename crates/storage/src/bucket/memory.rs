@@ -52,11 +52,11 @@ impl MemoryStore {
 
     /// Like [`MemoryStore::apply`], but loses some requests and answers, and cuts or damages some reads.
     pub fn apply_unreliably(&mut self, request: Request, random: &mut Random) -> Outcome {
-        let fate = random.u64() % 8;
-        if fate == 0 {
+        let outcome = random.u64() % 8;
+        if outcome == 0 {
             return Err(StoreError::Conflict);
         }
-        match (fate, self.apply(request)) {
+        match (outcome, self.apply(request)) {
             (1 | 2, _) => Err(StoreError::Unavailable("the answer was lost".to_owned())),
             (3, Answer::Object { bytes, object_len }) => {
                 Ok(Answer::Object { bytes: bytes.slice(..bytes.len() / 2), object_len })

@@ -109,7 +109,7 @@ pub fn blob(name: BlobName) -> String {
     format!("{}{:08x}-{:08x}", blobs(name.shard, name.kind), name.number >> 32, name.number as u32)
 }
 
-/// Reads a numbered key. Returns `None` for every other key, such as a stranger's object.
+/// Reads a numbered key. Returns `None` for every other key, such as an unauthenticated client's object.
 pub fn parse(key: &str) -> Option<Name> {
     let shard = |text| hex(text, 4).map(|number| ShardId(number as u32));
     let epoch = |text| hex(text, 8).map(|number| ShardEpoch(number as u32));

@@ -11,11 +11,11 @@
 
 use super::names;
 use super::retry::Retrier;
-use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use super::store::{Answer, Outcome, Request, Span, StoreClient, StoreError, StoreRequestId};
 use bytes::Bytes;
 
 const ROUNDS: u32 = 3;
-const WRITERS: u8 = 16;
+const TRANSACTIONS: u8 = 16;
 /// A writer repeats its number this often, so that a damaged read never looks like another writer's object.
 const BODY_BYTES: usize = 64;
 
@@ -51,11 +51,11 @@ enum Step {
 
 impl Probe {
     /// `seed` names the probe's keys, and must differ between runs.
-    pub fn new(seed: u64, patience_us: u64) -> Probe {
+    pub fn new(seed: u64, timeout_us: u64) -> Probe {
         let mut probe = Probe {
-            requests: Retrier::new(seed, patience_us),
+            requests: Retrier::new(seed, timeout_us),
             nonce: seed,
-            writers: WRITERS,
+            writers: TRANSACTIONS,
             round: 0,
             winners: Vec::new(),
             broken: None,
@@ -127,11 +127,11 @@ impl Probe {
 }
 
 impl StoreClient for Probe {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(settled) = self.requests.handle_outcome(now_us, id, outcome) else { return };
         match (settled.tag, settled.outcome) {
             (_, Err(error)) => self.finish(Some(error)),

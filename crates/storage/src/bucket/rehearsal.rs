@@ -5,7 +5,7 @@
 //! Invariant: only reads reach the store. The rehearsal itself answers every write with success.
 
 use super::owner::{End, Event, Owner, OwnerConfig};
-use super::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
+use super::store::{Answer, Outcome, Request, StoreClient, StoreError, StoreRequestId};
 use model::storage::WalOpened;
 use model::{Lsn, ShardEpoch};
 
@@ -30,9 +30,9 @@ impl Rehearsal {
         self.done.take()
     }
 
-    /// A rehearsal retries without end, so the caller watches the longest failure, as with [`Owner::trouble`].
-    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
-        self.owner.trouble()
+    /// A rehearsal retries without end, so the caller watches the longest failure, as with [`Owner::problem`].
+    pub fn problem(&self) -> Option<&(u64, StoreError)> {
+        self.owner.problem()
     }
 
     fn handle(&mut self, event: Event) {
@@ -46,7 +46,7 @@ impl Rehearsal {
 }
 
 impl StoreClient for Rehearsal {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         while self.done.is_none() {
             match self.owner.poll_request(now_us) {
                 Some(read @ (_, Request::Get { .. } | Request::List { .. })) => return Some(read),
@@ -60,7 +60,7 @@ impl StoreClient for Rehearsal {
         None
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         self.owner.handle_outcome(now_us, id, outcome);
     }
 
@@ -68,7 +68,7 @@ impl StoreClient for Rehearsal {
         self.owner.poll_timeout()
     }
 
-    fn log_store_of(&self, id: RequestId) -> Option<usize> {
+    fn log_store_of(&self, id: StoreRequestId) -> Option<usize> {
         self.owner.log_store_of(id)
     }
 }

@@ -5,7 +5,7 @@
 //! Must not know: the purpose of a request.
 //! Invariant: every attempt of a request has the same key and the same bytes.
 
-use super::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
+use super::store::{Answer, Outcome, Request, StoreClient, StoreError, StoreRequestId};
 use model::random::Random;
 use std::collections::BTreeMap;
 
@@ -36,11 +36,11 @@ pub fn backoff_us(failures: u32, error: &StoreError, random: &mut Random) -> u64
 #[derive(Debug)]
 pub struct Retrier<T> {
     random: Random,
-    patience_us: u64,
+    timeout_us: u64,
     id_next: u64,
     /// Sorted by the time at which the attempt is due.
-    waiting: BTreeMap<(u64, RequestId), Open<T>>,
-    sent: BTreeMap<RequestId, Open<T>>,
+    waiting: BTreeMap<(u64, StoreRequestId), Open<T>>,
+    sent: BTreeMap<StoreRequestId, Open<T>>,
 }
 
 /// A request that needs no further attempt.
@@ -64,10 +64,10 @@ struct Open<T> {
 }
 
 impl<T> Retrier<T> {
-    /// No retry starts later than `patience_us` after a request's first attempt. A refusal outlasts any patience except
+    /// No retry starts later than `timeout_us` after a request's first attempt. A refusal outlasts any patience except
     /// [`FOREVER`], and therefore settles such a request at once.
-    pub fn new(seed: u64, patience_us: u64) -> Retrier<T> {
-        Retrier { random: Random::new(seed), patience_us, id_next: 0, waiting: BTreeMap::new(), sent: BTreeMap::new() }
+    pub fn new(seed: u64, timeout_us: u64) -> Retrier<T> {
+        Retrier { random: Random::new(seed), timeout_us, id_next: 0, waiting: BTreeMap::new(), sent: BTreeMap::new() }
     }
 
     /// Queues a request that is due at once.
@@ -100,7 +100,7 @@ impl<T> Retrier<T> {
         self.len() == 0
     }
 
-    pub fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    pub fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         let ((_, id), mut open) = self.waiting.first_entry().filter(|first| first.key().0 <= now_us)?.remove_entry();
         open.first_sent_us.get_or_insert(now_us);
         open.sent_us = now_us;
@@ -110,14 +110,14 @@ impl<T> Retrier<T> {
     }
 
     /// Returns `None` if the request gets another attempt or was forgotten.
-    pub fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) -> Option<Settled<T>> {
+    pub fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) -> Option<Settled<T>> {
         let mut open = self.sent.remove(&id)?;
         let outcome = outcome.and_then(|answer| complete(&open.request, answer));
         if let Err(error) = &outcome {
             open.failures = open.failures.saturating_add(1);
             let due_us = now_us + backoff_us(open.failures, error, &mut self.random);
-            let is_hopeless = matches!(error, StoreError::Refused(_)) && self.patience_us != FOREVER;
-            if !is_hopeless && due_us <= open.first_sent_us.unwrap_or(now_us).saturating_add(self.patience_us) {
+            let is_hopeless = matches!(error, StoreError::Refused(_)) && self.timeout_us != FOREVER;
+            if !is_hopeless && due_us <= open.first_sent_us.unwrap_or(now_us).saturating_add(self.timeout_us) {
                 self.queue(due_us, open);
                 return None;
             }
@@ -131,7 +131,7 @@ impl<T> Retrier<T> {
 
     fn queue(&mut self, due_us: u64, open: Open<T>) {
         self.id_next += 1;
-        self.waiting.insert((due_us, RequestId(self.id_next)), open);
+        self.waiting.insert((due_us, StoreRequestId(self.id_next)), open);
     }
 }
 
@@ -142,8 +142,8 @@ pub struct Calls {
 }
 
 impl Calls {
-    pub fn new(seed: u64, patience_us: u64, all: Vec<Request>) -> Calls {
-        let mut requests = Retrier::new(seed, patience_us);
+    pub fn new(seed: u64, timeout_us: u64, all: Vec<Request>) -> Calls {
+        let mut requests = Retrier::new(seed, timeout_us);
         all.into_iter().enumerate().for_each(|(index, request)| requests.send(index, request));
         Calls { requests, outcomes: BTreeMap::new() }
     }
@@ -155,11 +155,11 @@ impl Calls {
 }
 
 impl StoreClient for Calls {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.requests.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let settled = self.requests.handle_outcome(now_us, id, outcome);
         self.outcomes.extend(settled.map(|settled| (settled.tag, settled.outcome)));
     }
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_error_settles_a_request_whose_patience_has_run_out() {
+    fn the_last_error_settles_a_request_whose_timeout_has_run_out() {
         let mut retrier = Retrier::new(1, 3_000_000);
         retrier.send_at(10_000_000, (), get());
         let settled = loop {

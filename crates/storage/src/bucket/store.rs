@@ -15,20 +15,20 @@ use std::ops::Range;
 /// After any input, the driver drains [`StoreClient::poll_request`] and rereads [`StoreClient::poll_timeout`].
 pub trait StoreClient {
     /// The next request that is due. The driver sends the request after `now_us`, never before.
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)>;
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)>;
     /// Takes the outcome of a request.
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome);
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome);
     /// The time at which the driver must poll for requests again, even without an outcome.
     fn poll_timeout(&self) -> Option<u64>;
     /// The index of the log store that a request goes to, or `None` for the bucket.
-    fn log_store_of(&self, _id: RequestId) -> Option<usize> {
+    fn log_store_of(&self, _id: StoreRequestId) -> Option<usize> {
         None
     }
 }
 
 /// One machine's number for one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
+pub struct StoreRequestId(pub u64);
 
 /// An operation on the store.
 #[derive(Clone, Debug, PartialEq, Eq)]

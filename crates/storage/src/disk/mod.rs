@@ -183,8 +183,8 @@ pub fn read_all(disk: &mut dyn Disk, file: FileName, at: u64, len: u64) -> Resul
         let at = at + bytes.len() as u64;
         let step = (len - bytes.len() as u64).min(STEP_BYTES);
         match run(disk, DiskOp::ReadAt { file, at, len: step as u32 })? {
-            DiskDone::Read(piece) if piece.is_empty() => break,
-            DiskDone::Read(piece) => bytes.extend_from_slice(&piece),
+            DiskDone::Read(chunk) if chunk.is_empty() => break,
+            DiskDone::Read(chunk) => bytes.extend_from_slice(&chunk),
             other => return Err(unexpected(&other)),
         }
     }

@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_thousands_of_pieces_is_one_write() {
+    fn a_write_of_thousands_of_chunks_is_one_write() {
         let dir = TempDir::new();
         let mut disk = RealDisk::open(dir.path()).unwrap();
         run(&mut disk, DiskOp::Create { file: SLOT }).unwrap();

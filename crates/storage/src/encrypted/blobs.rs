@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Translates blob operations on clear text into operations on encrypted blobs, and their results back.
 //!
-//! Owns: the open reads, and the last partial piece of each unfinished blob. Must not know: the back end.
+//! Owns: the open reads, and the last partial chunk of each unfinished blob. Must not know: the back end.
 //! Invariant: a put is sealed once, above all retries, so a repeated request carries the same bytes.
 //! Bound: a put holds an encrypted copy of its parts until its end. The caller bounds the open operations.
 
@@ -59,18 +59,18 @@ impl BlobSealer {
             BlobOp::Put { name, parts } => {
                 BlobOp::Put { name, parts: self.cipher.seal_parts(FileName::Blob(name), parts) }
             }
-            BlobOp::PutPiece { name, at, parts, is_last } => {
+            BlobOp::PutChunk { name, at, parts, is_last } => {
                 let begun = self.unfinished.remove(&name).filter(|row| at > 0 && row.plain_bytes() == at);
                 let Some(mut row) = begun.or((at == 0).then(Row::default)) else {
-                    return Next::Done(BlobDone::PutPiece(Err(StorageError::Missing { name: name.to_string() })));
+                    return Next::Done(BlobDone::PutChunk(Err(StorageError::Missing { name: name.to_string() })));
                 };
-                // After a step of less than one piece, the back end begins its empty blob once more.
+                // After a step of less than one chunk, the back end begins its empty blob once more.
                 let at = row.stored_bytes();
                 let parts = row.extend(keys, Subject::Blob(name), parts, is_last);
                 if !is_last {
                     self.unfinished.insert(name, row);
                 }
-                BlobOp::PutPiece { name, at, parts, is_last }
+                BlobOp::PutChunk { name, at, parts, is_last }
             }
             BlobOp::Get { name, at, len } => self.read(tag, Read { name, at, len, attempt_count: 1 }),
             BlobOp::Delete { name } => {

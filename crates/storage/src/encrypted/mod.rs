@@ -21,7 +21,7 @@ mod tests;
 mod wal;
 
 pub use blobs::{BlobSealer, EncryptedBlobs, Next};
-pub use chunks::PIECE_BYTES;
+pub use chunks::CHUNK_BYTES;
 pub use disk::Decrypted;
 pub use ring::{Fingerprint, KeyRing, OuterKey, RingError, RingHead, RingId};
 pub use seal::SEAL_BYTES;

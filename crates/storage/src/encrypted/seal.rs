@@ -7,7 +7,7 @@
 //! HKDF-SHA256 derives a key for each subject, and the tag covers a number within the subject. Bytes from any other
 //! place therefore fail. The complement tells a damaged version from the version of a newer ring.
 //!
-//! Must not know: how a blob is cut into pieces. Source: NIST SP 800-38D, and RFC 5869.
+//! Must not know: how a blob is cut into chunks. Source: NIST SP 800-38D, and RFC 5869.
 
 use super::{KeyRing, Keys};
 use bytes::{BufMut, Bytes};

@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 
 const SHARD: ShardId = ShardId(0);
-const STRIDE: usize = PIECE_BYTES as usize + 2 + SEAL_BYTES;
+const STRIDE: usize = CHUNK_BYTES as usize + 2 + SEAL_BYTES;
 
 struct Directory(TestDisk, Cipher);
 
@@ -93,8 +93,8 @@ proptest! {
         let (plain, mut at) = (text(steps.iter().sum()), 0);
         for (index, bytes) in steps.iter().enumerate() {
             let (parts, is_last) = (vec![plain.slice(at..at + bytes)], index + 1 == steps.len());
-            let done = run(&mut blobs, BlobOp::PutPiece { name, at: at as u64, parts, is_last });
-            prop_assert_eq!(done, BlobDone::PutPiece(Ok(())));
+            let done = run(&mut blobs, BlobOp::PutChunk { name, at: at as u64, parts, is_last });
+            prop_assert_eq!(done, BlobDone::PutChunk(Ok(())));
             at += bytes;
         }
         let (from, to) = (from.index(at + 1), to.index(at + 1));
@@ -110,7 +110,7 @@ proptest! {
 }
 
 #[test]
-fn a_changed_moved_or_truncated_piece_is_named_and_spares_the_other_pieces() {
+fn a_changed_moved_or_truncated_chunk_is_named_and_spares_the_other_chunks() {
     let cipher = seeded_cipher(4);
     let name = segment(1);
     let plain = text(3 * 4096 + 10);
@@ -145,7 +145,7 @@ fn a_frame_opens_only_at_its_own_place_and_no_nonce_repeats() {
         assert!(damage(cipher.open_frame(ShardId(shard), Lsn(lsn), sealed.slice(..bytes))).contains("encrypted frame"));
     }
     let row = stored(&cipher, segment(1), &text(4 * 4096));
-    assert_eq!(row.chunks_exact(STRIDE).map(|piece| &piece[6..18]).collect::<BTreeSet<_>>().len(), 4);
+    assert_eq!(row.chunks_exact(STRIDE).map(|chunk| &chunk[6..18]).collect::<BTreeSet<_>>().len(), 4);
 }
 
 #[test]

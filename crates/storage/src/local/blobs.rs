@@ -56,7 +56,7 @@ enum Step {
     Rename(Put),
     SyncDir(Put),
     /// Deletes a reserve part, then repeats the failed step. A failed sync cannot be repeated, so the put then fails.
-    MakeRoom(Put, Option<RetryStep>),
+    FreeCapacity(Put, Option<RetryStep>),
     /// Removes the file of a failed put, then reports the error.
     GiveUp(StorageError, Kind),
     Get {
@@ -116,23 +116,23 @@ impl Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Whole,
-    Piece { is_last: bool },
+    Chunk { is_last: bool },
 }
 
 impl Kind {
     fn done(self, outcome: Result<(), StorageError>) -> BlobDone {
         match self {
             Kind::Whole => BlobDone::Put(outcome),
-            Kind::Piece { .. } => BlobDone::PutPiece(outcome),
+            Kind::Chunk { .. } => BlobDone::PutChunk(outcome),
         }
     }
 }
 
 impl Put {
-    /// The next pieces to write.
+    /// The next chunks to write.
     fn take_step(&mut self) -> Vec<Bytes> {
         let mut left = STEP_BYTES;
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         while left > 0 {
             let Some(mut part) = self.parts.pop_front() else { break };
             if part.len() > left {
@@ -140,10 +140,10 @@ impl Put {
             }
             left -= part.len();
             if !part.is_empty() {
-                pieces.push(part);
+                chunks.push(part);
             }
         }
-        pieces
+        chunks
     }
 }
 
@@ -217,7 +217,7 @@ impl<D: Disk> LocalBlobs<D> {
             | Step::Sync(put)
             | Step::Rename(put)
             | Step::SyncDir(put)
-            | Step::MakeRoom(put, _) => put.name == wanted,
+            | Step::FreeCapacity(put, _) => put.name == wanted,
             _ => false,
         })
     }
@@ -225,7 +225,7 @@ impl<D: Disk> LocalBlobs<D> {
     fn write_or_sync(&mut self, tag: BlobTag, mut put: Put) {
         put.step = put.take_step();
         if put.step.is_empty() {
-            if put.kind == (Kind::Piece { is_last: false }) {
+            if put.kind == (Kind::Chunk { is_last: false }) {
                 return self.finish(tag, put.kind.done(Ok(())));
             }
             if put.name.kind == BlobKind::Scratch {
@@ -234,7 +234,7 @@ impl<D: Disk> LocalBlobs<D> {
             let file = FileName::BlobTmp(put.name);
             return self.start(tag, Step::Sync(put), DiskOp::Sync { file });
         }
-        put.written += put.step.iter().map(|piece| piece.len() as u64).sum::<u64>();
+        put.written += put.step.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
         self.put_again(tag, put, RetryStep::Write);
     }
 
@@ -245,7 +245,7 @@ impl<D: Disk> LocalBlobs<D> {
             RetryStep::Write => {
                 let at = put.written;
                 let parts = put.step.clone();
-                let at = at - parts.iter().map(|piece| piece.len() as u64).sum::<u64>();
+                let at = at - parts.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
                 self.start(tag, Step::Write(put), DiskOp::WriteAt { file, at, parts });
             }
             RetryStep::Rename => {
@@ -262,7 +262,7 @@ impl<D: Disk> LocalBlobs<D> {
             Some(parts) if error == DiskError::NoSpace && *parts > 0 => {
                 *parts -= 1;
                 let file = FileName::Reserve { shard, part: *parts };
-                self.start(tag, Step::MakeRoom(put, again), DiskOp::Remove { file });
+                self.start(tag, Step::FreeCapacity(put, again), DiskOp::Remove { file });
             }
             _ => {
                 let error = error.on(put.name);
@@ -317,14 +317,14 @@ impl<D: Disk> LocalBlobs<D> {
             (Step::Rename(put), Err(error)) => self.put_failed(tag, put, Some(RetryStep::Rename), error),
             // A second sync would prove nothing about the data that the failed sync covered.
             (Step::Sync(put), Err(error)) => self.put_failed(tag, put, None, error),
-            (Step::MakeRoom(put, Some(again)), Ok(_)) => self.put_again(tag, put, again),
+            (Step::FreeCapacity(put, Some(again)), Ok(_)) => self.put_again(tag, put, again),
             // The caller's retry will find the freed space.
-            (Step::MakeRoom(put, None), Ok(_)) => self.give_up(tag, &put, DiskError::NoSpace.on(put.name)),
+            (Step::FreeCapacity(put, None), Ok(_)) => self.give_up(tag, &put, DiskError::NoSpace.on(put.name)),
             // That part is already used up, so try the next one.
-            (Step::MakeRoom(put, again), Err(DiskError::Missing)) => {
+            (Step::FreeCapacity(put, again), Err(DiskError::Missing)) => {
                 self.put_failed(tag, put, again, DiskError::NoSpace);
             }
-            (Step::MakeRoom(put, _), Err(error)) => {
+            (Step::FreeCapacity(put, _), Err(error)) => {
                 let error = error.on(put.name);
                 self.give_up(tag, &put, error);
             }
@@ -432,8 +432,8 @@ impl<D: Disk> Blobs for LocalBlobs<D> {
                 let put = Put { name, parts: parts.into(), written: 0, step: Vec::new(), kind: Kind::Whole };
                 self.start(tag, Step::Look(put), DiskOp::ReadAt { file: FileName::Blob(name), at: 0, len: 0 });
             }
-            BlobOp::PutPiece { name, at, parts, is_last } => {
-                let kind = Kind::Piece { is_last };
+            BlobOp::PutChunk { name, at, parts, is_last } => {
+                let kind = Kind::Chunk { is_last };
                 let put = Put { name, parts: parts.into(), written: at, step: Vec::new(), kind };
                 if at > 0 {
                     return self.write_or_sync(tag, put);
@@ -584,11 +584,11 @@ mod tests {
     #[test]
     fn without_space_a_put_fails_and_leaves_nothing_behind() {
         let disk = TestDisk::new();
-        disk.room(Some(1_100_000));
+        disk.set_capacity(Some(1_100_000));
         let mut blobs = LocalBlobs::new(disk.clone());
         assert_eq!(put(&mut blobs), Err(StorageError::NoSpace { name: segment(1).to_string() }));
         assert_eq!(disk.names(), []);
-        disk.room(None);
+        disk.set_capacity(None);
         put(&mut blobs).unwrap();
     }
 
@@ -604,7 +604,7 @@ mod tests {
         disk.cut_power(|_| 0);
         assert_eq!(parts(&disk), RESERVE_PARTS as usize, "it outlives a loss of power");
 
-        disk.room(Some(RESERVE_BYTES + 100_000));
+        disk.set_capacity(Some(RESERVE_BYTES + 100_000));
         let mut blobs = LocalBlobs::new(disk.clone());
         assert_eq!(put(&mut blobs), Err(StorageError::NoSpace { name: segment(1).to_string() }));
         assert_eq!(parts(&disk), RESERVE_PARTS as usize, "it is not used unless that was said");
@@ -620,7 +620,7 @@ mod tests {
         assert_eq!(got, BlobDone::Got(Ok(whole())));
 
         // A reserve that cannot be fully restored is still usable, including its recreated parts.
-        disk.room(Some(RESERVE_BYTES + 1_000_000));
+        disk.set_capacity(Some(RESERVE_BYTES + 1_000_000));
         assert!(matches!(ask(&mut blobs, reserve.clone()), BlobDone::Reserved(Err(StorageError::NoSpace { .. }))));
         let again = parts(&disk);
         assert!(again > left, "{again} after {left}");
@@ -633,8 +633,8 @@ mod tests {
         assert!(matches!(ask(&mut blobs, reserve.clone()), BlobDone::Reserved(Err(StorageError::NoSpace { .. }))));
         ask(&mut blobs, use_it);
         for (at, part) in [(0, whole().slice(..700_000)), (700_000, whole().slice(700_000..))] {
-            let piece = BlobOp::PutPiece { name: segment(2), at, parts: vec![part], is_last: at > 0 };
-            assert_eq!(ask(&mut blobs, piece), BlobDone::PutPiece(Ok(())));
+            let chunk = BlobOp::PutChunk { name: segment(2), at, parts: vec![part], is_last: at > 0 };
+            assert_eq!(ask(&mut blobs, chunk), BlobDone::PutChunk(Ok(())));
         }
         ask(&mut blobs, BlobOp::Delete { name: segment(1) });
         ask(&mut blobs, BlobOp::Delete { name: segment(2) });
@@ -644,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_cannot_set_room_aside_says_so_and_keeps_nothing() {
+    fn a_disk_that_cannot_set_capacity_aside_says_so_and_keeps_nothing() {
         let disk = TestDisk::new();
         disk.fail(|op| matches!(op, DiskOp::Allocate { .. }).then(|| DiskError::Io("not supported".into())));
         let done = ask(&mut LocalBlobs::new(disk.clone()), BlobOp::Reserve { shard: ShardId(0), bytes: 1 });

@@ -16,8 +16,8 @@ pub fn blobs_suite<B: Blobs>(mut fresh: impl FnMut() -> B) {
     lists_are_sorted_and_keep_shards_and_kinds_apart(&mut fresh());
     many_operations_may_be_under_way(&mut fresh());
     blobs_of_every_shape_come_back(&mut fresh());
-    the_last_piece_completes_a_blob(&mut fresh());
-    a_blob_begun_in_pieces_can_be_given_up(&mut fresh());
+    the_last_chunk_completes_a_blob(&mut fresh());
+    a_blob_begun_in_chunks_can_be_given_up(&mut fresh());
     files_of_the_log_can_only_be_read(&mut fresh());
     scratch_is_there_until_it_is_deleted(&mut fresh());
 }
@@ -144,7 +144,7 @@ fn many_operations_may_be_under_way(blobs: &mut impl Blobs) {
     assert_eq!(blobs.poll_done(), None);
 }
 
-fn put_piece(
+fn put_chunk(
     blobs: &mut impl Blobs,
     name: BlobName,
     at: u64,
@@ -152,33 +152,33 @@ fn put_piece(
     is_last: bool,
 ) -> Result<(), StorageError> {
     let parts = parts.iter().map(|part| Bytes::copy_from_slice(part)).collect();
-    match run(blobs, BlobOp::PutPiece { name, at, parts, is_last }) {
-        BlobDone::PutPiece(outcome) => outcome,
+    match run(blobs, BlobOp::PutChunk { name, at, parts, is_last }) {
+        BlobDone::PutChunk(outcome) => outcome,
         other => panic!("{other:?}"),
     }
 }
 
-fn the_last_piece_completes_a_blob(blobs: &mut impl Blobs) {
+fn the_last_chunk_completes_a_blob(blobs: &mut impl Blobs) {
     let large: Vec<u8> = (0..2_500_000u32).map(|index| (index / 5) as u8).collect();
-    put_piece(blobs, segment(1), 0, &[&large[..7], &large[7..1_000_000]], false).unwrap();
-    put_piece(blobs, segment(1), 1_000_000, &[&large[1_000_000..2_400_000]], false).unwrap();
+    put_chunk(blobs, segment(1), 0, &[&large[..7], &large[7..1_000_000]], false).unwrap();
+    put_chunk(blobs, segment(1), 1_000_000, &[&large[1_000_000..2_400_000]], false).unwrap();
     assert!(matches!(get(blobs, segment(1), 0, 1), Err(StorageError::Missing { .. })), "it is not whole yet");
     assert!(list(blobs, ShardId(0), BlobKind::Segment).is_empty());
-    put_piece(blobs, segment(1), 2_400_000, &[&large[2_400_000..]], true).unwrap();
+    put_chunk(blobs, segment(1), 2_400_000, &[&large[2_400_000..]], true).unwrap();
     assert_eq!(get(blobs, segment(1), 0, large.len() as u32).unwrap(), large);
-    assert!(matches!(put_piece(blobs, segment(1), 0, &[b"x"], true), Err(StorageError::Exists { .. })));
-    put_piece(blobs, segment(2), 0, &[b"at once"], true).unwrap();
+    assert!(matches!(put_chunk(blobs, segment(1), 0, &[b"x"], true), Err(StorageError::Exists { .. })));
+    put_chunk(blobs, segment(2), 0, &[b"at once"], true).unwrap();
     assert_eq!(get(blobs, segment(2), 0, 7).unwrap(), "at once");
-    put_piece(blobs, segment(3), 0, &[b"the end is "], false).unwrap();
-    put_piece(blobs, segment(3), 11, &[], true).unwrap();
+    put_chunk(blobs, segment(3), 0, &[b"the end is "], false).unwrap();
+    put_chunk(blobs, segment(3), 11, &[], true).unwrap();
     assert_eq!(get(blobs, segment(3), 0, 11).unwrap(), "the end is ");
 }
 
-fn a_blob_begun_in_pieces_can_be_given_up(blobs: &mut impl Blobs) {
-    put_piece(blobs, segment(5), 0, &[b"begun"], false).unwrap();
+fn a_blob_begun_in_chunks_can_be_given_up(blobs: &mut impl Blobs) {
+    put_chunk(blobs, segment(5), 0, &[b"begun"], false).unwrap();
     assert_eq!(run(blobs, BlobOp::Delete { name: segment(5) }), BlobDone::Deleted(Ok(())));
-    assert!(put_piece(blobs, segment(5), 5, &[b"more"], true).is_err());
-    put_piece(blobs, segment(5), 0, &[b"anew"], true).unwrap();
+    assert!(put_chunk(blobs, segment(5), 5, &[b"more"], true).is_err());
+    put_chunk(blobs, segment(5), 0, &[b"anew"], true).unwrap();
     assert_eq!(get(blobs, segment(5), 0, 4).unwrap(), "anew");
 }
 
@@ -208,7 +208,7 @@ fn files_of_the_log_can_only_be_read(blobs: &mut impl Blobs) {
     for number in [0, 9, u64::MAX] {
         let name = BlobName { shard, kind: BlobKind::Slot, number };
         refused(put(blobs, name, &[b"x"]).unwrap_err());
-        refused(put_piece(blobs, name, 0, &[b"x"], true).unwrap_err());
+        refused(put_chunk(blobs, name, 0, &[b"x"], true).unwrap_err());
         match run(blobs, BlobOp::Delete { name }) {
             BlobDone::Deleted(outcome) => refused(outcome.unwrap_err()),
             other => panic!("{other:?}"),

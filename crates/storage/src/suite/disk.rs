@@ -44,7 +44,7 @@ struct Store {
     durable_names: BTreeMap<FileName, u64>,
     next_file: u64,
     fault: Option<Fault>,
-    room_bytes: Option<u64>,
+    available_bytes: Option<u64>,
     /// Number of crashes so far. Operations submitted before a crash have no effect after it.
     cuts: u64,
     write_count: u64,
@@ -96,8 +96,8 @@ impl TestDisk {
     }
 
     /// Limits the total size of all files. `None` is unlimited.
-    pub fn room(&self, bytes: Option<u64>) {
-        self.lock().room_bytes = bytes;
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.lock().available_bytes = bytes;
     }
 
     /// Cuts the power. `choose(n)` returns a value below `n` that decides what unsynced state survives. Per sector: 0 =
@@ -243,12 +243,12 @@ impl Store {
             DiskOp::WriteAt { file, at, parts } => {
                 let all: u64 =
                     self.names.values().filter_map(|file| self.files.get(file)).map(|f| f.bytes.len() as u64).sum();
-                let room = self.room_bytes.map(|room| room.saturating_sub(all));
+                let capacity = self.available_bytes.map(|capacity| capacity.saturating_sub(all));
                 self.write_count += 1;
                 let file = self.file(file)?;
                 let bytes = parts.concat();
                 let grown = (at + bytes.len() as u64).saturating_sub(file.bytes.len() as u64);
-                if room.is_some_and(|room| grown > room) {
+                if capacity.is_some_and(|capacity| grown > capacity) {
                     return Err(DiskError::NoSpace);
                 }
                 put(&mut file.bytes, at as usize, &bytes);

@@ -86,7 +86,7 @@ mod tests {
     /// A local WAL that gets a fresh disk handle at every open.
     struct Local<D> {
         disk: Box<dyn FnMut() -> D>,
-        room: Option<TestDisk>,
+        capacity: Option<TestDisk>,
     }
 
     impl<D: Disk> WalBackEnd for Local<D> {
@@ -104,8 +104,8 @@ mod tests {
             LocalBlobs::new((self.disk)())
         }
         fn space(&mut self, wal: &mut LocalWal<D>, is_there: bool) -> bool {
-            let Some(disk) = &self.room else { return false };
-            disk.room((!is_there).then_some(0));
+            let Some(disk) = &self.capacity else { return false };
+            disk.set_capacity((!is_there).then_some(0));
             wal.prepare_step();
             true
         }
@@ -120,7 +120,7 @@ mod tests {
     fn the_log_on_the_test_disk_keeps_the_contract() {
         wal_suite(|| {
             let disk = TestDisk::new();
-            Local { room: Some(disk.clone()), disk: Box::new(move || disk.clone().late(3)) }
+            Local { capacity: Some(disk.clone()), disk: Box::new(move || disk.clone().late(3)) }
         });
     }
 
@@ -128,7 +128,7 @@ mod tests {
     fn the_log_on_the_real_disk_keeps_the_contract() {
         wal_suite(|| {
             let dir = TempDir::new();
-            Local { room: None, disk: Box::new(move || RealDisk::open(dir.path()).unwrap()) }
+            Local { capacity: None, disk: Box::new(move || RealDisk::open(dir.path()).unwrap()) }
         });
     }
 

@@ -37,7 +37,7 @@ pub fn wal_suite<M: WalBackEnd>(mut fresh: impl FnMut() -> M) {
     the_durable_mark_never_goes_back(&mut fresh());
     each_open_has_a_higher_epoch_and_continues_the_log(&mut fresh());
     a_trimmed_log_opens_at_its_new_beginning(&mut fresh());
-    room_is_used_again_after_a_trim(&mut fresh());
+    capacity_is_used_again_after_a_trim(&mut fresh());
     settling_is_never_seen(&mut fresh());
     frames_of_every_size_come_back(&mut fresh());
     a_number_out_of_order_ends_the_log(&mut fresh());
@@ -166,7 +166,7 @@ fn a_trimmed_log_opens_at_its_new_beginning(back_end: &mut impl WalBackEnd) {
     check(&back_end.open(Lsn(32)).1, 32, 32, 3000);
 }
 
-fn room_is_used_again_after_a_trim(back_end: &mut impl WalBackEnd) {
+fn capacity_is_used_again_after_a_trim(back_end: &mut impl WalBackEnd) {
     let (mut wal, _) = back_end.open(Lsn(1));
     for lsn in 1..=400 {
         append(&mut wal, lsn, 4000);
@@ -316,13 +316,13 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalBackEnd>(back_end: &mut
         return;
     }
     // Drains all completions, tracking the durable mark and the space reports.
-    let all = |wal: &mut M::Wal, durable: &mut u64, room: &mut bool| {
+    let all = |wal: &mut M::Wal, durable: &mut u64, capacity: &mut bool| {
         for _ in 0..100 {
             match wal.poll_done() {
                 Some(WalDone::Durable { through }) => *durable = through.0,
-                Some(WalDone::Room { is_there, .. }) => {
-                    assert_ne!(is_there, *room, "told twice");
-                    *room = is_there;
+                Some(WalDone::Capacity { is_there, .. }) => {
+                    assert_ne!(is_there, *capacity, "told twice");
+                    *capacity = is_there;
                 }
                 Some(other) => panic!("{other:?}"),
                 None => {}
@@ -331,35 +331,35 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalBackEnd>(back_end: &mut
     };
     let mut last = 0;
     let mut durable = 0;
-    let mut room = true;
+    let mut capacity = true;
     for _ in 0..3 {
         for _ in 0..100 {
             // Let the WAL try to prepare slots, as its driver does between frames.
             back_end.space(&mut wal, false);
-            all(&mut wal, &mut durable, &mut room);
-            if !room {
+            all(&mut wal, &mut durable, &mut capacity);
+            if !capacity {
                 break;
             }
             last += 1;
             append(&mut wal, last, BYTES);
-            all(&mut wal, &mut durable, &mut room);
+            all(&mut wal, &mut durable, &mut capacity);
             assert_eq!(durable, last, "each awaited append completes");
         }
-        assert!(!room);
+        assert!(!capacity);
         // Appends that ignore the report wait, but are not lost.
         for _ in 0..20 {
             last += 1;
             append(&mut wal, last, BYTES);
         }
-        all(&mut wal, &mut durable, &mut room);
-        assert!(!room && durable < last);
-        while durable < last || !room {
+        all(&mut wal, &mut durable, &mut capacity);
+        assert!(!capacity && durable < last);
+        while durable < last || !capacity {
             back_end.space(&mut wal, true);
-            all(&mut wal, &mut durable, &mut room);
+            all(&mut wal, &mut durable, &mut capacity);
         }
         wal.submit(WalOp::Trim { below: Lsn(last) });
         back_end.space(&mut wal, false);
-        all(&mut wal, &mut durable, &mut room);
+        all(&mut wal, &mut durable, &mut capacity);
     }
     drop(wal);
     check(&back_end.open(Lsn(last)).1, last, last, BYTES);

@@ -5,7 +5,7 @@
 
 use super::Shared;
 use super::inventory::Stage;
-use super::io::pieces;
+use super::io::chunks;
 use crate::bucket::names;
 use crate::bucket::store::{Answer, Request, UploadStep};
 use crate::disk::FileName;
@@ -19,7 +19,7 @@ impl Shared {
         loop {
             let (name, local) = self.io.wait_for(|| self.owns_bucket().then(|| self.inventory().next_to_copy())?).await;
             let outcome = self.copy(name, local.bytes).await;
-            let is_live = self.inventory().advance(name, Stage::Moving, Stage::Resting);
+            let is_live = self.inventory().advance(name, Stage::Moving, Stage::Suspended);
             match outcome {
                 Ok(is_stored) => {
                     self.inventory().copied.extend(is_stored.then_some((name, local.bytes)));
@@ -44,7 +44,7 @@ impl Shared {
         let send = |step| self.io.store(Request::Upload { key: key.clone(), step });
         let Answer::Receipt(upload) = send(UploadStep::Begin).await else { return Ok(false) };
         let mut receipts = Vec::new();
-        for (index, (at, len)) in (0..).zip(pieces(length, part_bytes)) {
+        for (index, (at, len)) in (0..).zip(chunks(length, part_bytes)) {
             let read = self.io.read(file, at, len).await;
             if read.is_err() {
                 send(UploadStep::Abort { upload: upload.clone() }).await;

@@ -8,7 +8,7 @@
 //! Must not know: who reads a segment. A reader that misses the file turns to the bucket.
 
 use super::inventory::{Evicted, Local, Stage};
-use super::io::{DOWNLOADS_MAX, pieces};
+use super::io::{DOWNLOADS_MAX, chunks};
 use super::{Event, Shared, stub};
 use crate::bucket::names;
 use crate::bucket::store::Span;
@@ -29,7 +29,7 @@ impl Shared {
             self.budget().leaving_bytes += local.bytes;
             let outcome = self.evict(name, local).await;
             self.budget().leaving_bytes -= local.bytes;
-            let rests = |from| self.inventory().advance(name, from, Stage::Resting);
+            let rests = |from| self.inventory().advance(name, from, Stage::Suspended);
             if let Err(error) = outcome
                 && (rests(Stage::Moving) || rests(Stage::Swapping))
             {
@@ -44,8 +44,8 @@ impl Shared {
     async fn evict(&self, name: BlobName, local: Local) -> Result<(), StorageError> {
         self.cover_by_claim(local.arrival).await;
         if !planted(Bug::EvictedBeforeCopied) {
-            // The file's piece and the object's piece together take the memory of one part.
-            for (at, len) in pieces(local.bytes, self.config.part_bytes / 2) {
+            // The file's chunk and the object's chunk together take the memory of one part.
+            for (at, len) in chunks(local.bytes, self.config.part_bytes / 2) {
                 self.read_back(name, local.bytes, at, len).await?;
             }
         }

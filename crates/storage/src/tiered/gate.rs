@@ -25,7 +25,7 @@ impl Shared {
         let total = |parts: &[Bytes]| parts.iter().map(|part| part.len() as u64).sum();
         let done = match op {
             BlobOp::Put { name, ref parts } => self.put(tag, name, total(parts), true, op).await,
-            BlobOp::PutPiece { name, ref parts, is_last, .. } => self.put(tag, name, total(parts), is_last, op).await,
+            BlobOp::PutChunk { name, ref parts, is_last, .. } => self.put(tag, name, total(parts), is_last, op).await,
             BlobOp::Delete { name } => self.delete(tag, name).await,
             op => self.on_disk(shard, tag, op).await,
         };
@@ -44,12 +44,12 @@ impl Shared {
 
     async fn put(&self, tag: BlobTag, name: BlobName, bytes: u64, is_last: bool, op: BlobOp) -> BlobDone {
         if name.kind == BlobKind::Segment && !self.budget().fits(bytes) {
-            self.wait_for_room(bytes).await;
+            self.wait_for_capacity(bytes).await;
         }
         self.budget().take(bytes);
         let done = self.on_disk(name.shard, tag, op).await;
         let written_bytes = self.state().unfinished.remove(&name).unwrap_or(0) + bytes;
-        if !matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutPiece(Ok(()))) {
+        if !matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutChunk(Ok(()))) {
             self.budget().free(written_bytes);
         } else if !is_last {
             self.state().unfinished.insert(name, written_bytes);
@@ -65,7 +65,7 @@ impl Shared {
         done
     }
 
-    async fn wait_for_room(&self, bytes: u64) {
+    async fn wait_for_capacity(&self, bytes: u64) {
         let since_us = self.io.now_us();
         self.budget().waiting_bytes += bytes;
         self.io.until(|| self.budget().fits(bytes) || self.is_blocked() || !self.inventory().can_shrink()).await;

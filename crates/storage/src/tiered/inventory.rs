@@ -44,7 +44,7 @@ pub struct Evicted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The blob may be a leftover, or has failed to move. The next backup that names the blob schedules it.
-    Resting,
+    Suspended,
     /// The blob waits in a line, or is being copied or read back.
     Moving,
     /// A stub is replacing the file.
@@ -86,7 +86,7 @@ impl Inventory {
 
     pub fn add(&mut self, name: BlobName, bytes: u64) {
         self.arrival_count += 1;
-        self.local.insert(name, Local { bytes, arrival: self.arrival_count, stage: Stage::Resting });
+        self.local.insert(name, Local { bytes, arrival: self.arrival_count, stage: Stage::Suspended });
     }
 
     /// Forgets a blob's file or stub, and returns the size of that file.
@@ -129,7 +129,7 @@ impl Inventory {
         let is_segment = name.kind == BlobKind::Segment;
         let is_copied = self.is_copied(name);
         let Some(local) = self.local.get_mut(&name).filter(|local| local.stage != Stage::Deleting) else { return };
-        let is_idle = local.stage == Stage::Resting || self.to_evict.remove(&local.arrival).is_some();
+        let is_idle = local.stage == Stage::Suspended || self.to_evict.remove(&local.arrival).is_some();
         if is_idle && (is_segment || !is_copied) {
             local.stage = Stage::Moving;
             let line = if is_copied { &mut self.to_evict } else { &mut self.to_copy };

@@ -8,7 +8,7 @@
 //! only checks a condition. [`Tasks::run`] polls all procedures in a fixed order until no procedure moves.
 
 use crate::bucket::retry::{Retrier, backoff_us};
-use crate::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use crate::bucket::store::{Answer, Outcome, Request, Span, StoreClient, StoreError, StoreRequestId};
 use crate::disk::{Disk, DiskDone, DiskError, DiskOp, FileName, unexpected};
 use bytes::Bytes;
 use model::random::Random;
@@ -35,7 +35,7 @@ pub struct Io {
     /// The earliest time that a procedure waits for.
     wake_us: Cell<Option<u64>>,
     has_moved: Cell<bool>,
-    ticket_count: Cell<u64>,
+    sequence_count: Cell<u64>,
     random: RefCell<Random>,
     disk: RefCell<Box<dyn Disk>>,
     disk_outcomes: RefCell<BTreeMap<u64, Result<DiskDone, DiskError>>>,
@@ -58,7 +58,7 @@ impl Tasks {
             now_us: Cell::new(0),
             wake_us: Cell::new(None),
             has_moved: Cell::new(false),
-            ticket_count: Cell::new(0),
+            sequence_count: Cell::new(0),
             random: RefCell::new(Random::new(seed)),
             disk: RefCell::new(disk),
             disk_outcomes: RefCell::default(),
@@ -87,12 +87,12 @@ impl Tasks {
 }
 
 impl StoreClient for Tasks {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.run(now_us);
         self.io.attempts.borrow_mut().poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let settled = self.io.attempts.borrow_mut().handle_outcome(now_us, id, outcome);
         self.io.store_outcomes.borrow_mut().extend(settled.map(|settled| (settled.tag, settled.outcome)));
         self.run(now_us);
@@ -138,19 +138,19 @@ impl Io {
         self.until(|| self.has_passed(until_us)).await;
     }
 
-    fn ticket(&self) -> u64 {
-        self.ticket_count.replace(self.ticket_count.get() + 1)
+    fn sequence(&self) -> u64 {
+        self.sequence_count.replace(self.sequence_count.get() + 1)
     }
 
     /// Repeats a request until the store gives a definite answer.
     pub async fn store(&self, request: Request) -> Answer {
-        let ticket = self.ticket();
+        let sequence = self.sequence();
         let mut failures = 0u32;
         let mut since_us = None;
         loop {
-            self.attempts.borrow_mut().send(ticket, request.clone());
-            let outcome = self.wait_for(|| self.store_outcomes.borrow_mut().remove(&ticket)).await;
-            let entry = (*since_us.get_or_insert(self.now_us()), ticket);
+            self.attempts.borrow_mut().send(sequence, request.clone());
+            let outcome = self.wait_for(|| self.store_outcomes.borrow_mut().remove(&sequence)).await;
+            let entry = (*since_us.get_or_insert(self.now_us()), sequence);
             self.failing.borrow_mut().remove(&entry);
             let error = match outcome {
                 Ok(answer) => return answer,
@@ -199,9 +199,9 @@ impl Io {
     }
 
     pub async fn disk(&self, op: DiskOp) -> Result<DiskDone, DiskError> {
-        let ticket = self.ticket();
-        self.disk.borrow_mut().submit(ticket, op);
-        self.wait_for(|| self.disk_outcomes.borrow_mut().remove(&ticket)).await
+        let sequence = self.sequence();
+        self.disk.borrow_mut().submit(sequence, op);
+        self.wait_for(|| self.disk_outcomes.borrow_mut().remove(&sequence)).await
     }
 
     /// Lends the disk to blocking code. No procedure may have a disk operation in flight.
@@ -273,6 +273,6 @@ pub async fn together<E>(
 }
 
 /// Cuts `length` bytes into positions and lengths.
-pub fn pieces(length: u64, piece_bytes: u64) -> impl Iterator<Item = (u64, u64)> {
-    (0..length).step_by(piece_bytes as usize).map(move |at| (at, piece_bytes.min(length - at)))
+pub fn chunks(length: u64, chunk_bytes: u64) -> impl Iterator<Item = (u64, u64)> {
+    (0..length).step_by(chunk_bytes as usize).map(move |at| (at, chunk_bytes.min(length - at)))
 }

@@ -30,7 +30,7 @@ mod tests;
 pub use pulse::WATCH_US;
 
 use crate::bucket::identity::KeyPrint;
-use crate::bucket::store::{Outcome, Request, RequestId, StoreClient, StoreError};
+use crate::bucket::store::{Outcome, Request, StoreClient, StoreError, StoreRequestId};
 use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
 use crate::encrypted::Cipher;
 use budget::Budget;
@@ -120,7 +120,7 @@ pub enum Refusal {
 
 /// Statistics for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TierFigures {
+pub struct TierStats {
     pub local_bytes: u64,
     pub evicted_bytes: u64,
     /// Blobs that wait for their copy.
@@ -158,7 +158,7 @@ struct State {
     /// Answers of the driver that no procedure has taken yet.
     finished: BTreeMap<(ShardId, BlobTag), BlobDone>,
     images: Option<(u64, Vec<ShardImage>)>,
-    /// The bytes so far of each blob that is written in pieces.
+    /// The bytes so far of each blob that is written in chunks.
     unfinished: BTreeMap<BlobName, u64>,
     /// The blobs of the running backup. Their deletes wait for their copies.
     pinned: BTreeSet<BlobName>,
@@ -235,7 +235,7 @@ impl Tier {
     /// True if the driver must pass this operation of a shard to [`Tier::submit`].
     pub fn handles(op: &BlobOp) -> bool {
         match op {
-            BlobOp::Put { name, .. } | BlobOp::PutPiece { name, .. } | BlobOp::Delete { name } => {
+            BlobOp::Put { name, .. } | BlobOp::PutChunk { name, .. } | BlobOp::Delete { name } => {
                 matches!(name.kind, BlobKind::Segment | BlobKind::Checkpoint)
             }
             BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => true,
@@ -277,11 +277,11 @@ impl Tier {
     }
 
     /// Takes time in proportion to the number of blobs.
-    pub fn figures(&self) -> TierFigures {
+    pub fn stats(&self) -> TierStats {
         let inventory = self.shared.inventory();
         let state = self.shared.state();
         let backlog = inventory.local.iter().filter(|(name, _)| inventory.awaits_copy(**name));
-        TierFigures {
+        TierStats {
             local_bytes: self.shared.budget().used_bytes(),
             evicted_bytes: inventory.evicted.values().map(|evicted| evicted.bytes).sum(),
             backlog_bytes: backlog.map(|(_, local)| local.bytes).sum(),
@@ -294,11 +294,11 @@ impl Tier {
 }
 
 impl StoreClient for Tier {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.tasks.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         self.tasks.handle_outcome(now_us, id, outcome);
     }
 

@@ -9,11 +9,11 @@
 //! Must not know: the contents of frames and blobs. The caller checks the finished directory.
 
 use super::formats::{self, Claim};
-use super::io::{DOWNLOADS_MAX, Fetched, Io, Tasks, pieces, together};
+use super::io::{DOWNLOADS_MAX, Fetched, Io, Tasks, chunks, together};
 use super::stub::{self, FindIndex, WithStubs};
 use super::{Refusal, handover};
 use crate::bucket::names;
-use crate::bucket::store::{Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use crate::bucket::store::{Outcome, Request, Span, StoreClient, StoreError, StoreRequestId};
 use crate::disk::{DirName, Disk, DiskOp, FileName};
 use crate::encrypted::Cipher;
 use crate::identity;
@@ -28,9 +28,9 @@ use std::fmt;
 use std::rc::Rc;
 
 const BLOBS_AT_ONCE: usize = 32;
-const PIECE_BYTES: u64 = 4 * 1024 * 1024;
+const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// A restore gives up once a request has failed for this long.
-const PATIENCE_US: u64 = 30_000_000;
+const TIMEOUT_US: u64 = 30_000_000;
 
 #[derive(Clone)]
 pub struct RestoreOptions {
@@ -90,7 +90,7 @@ impl Restore {
     }
 
     pub fn poll_done(&mut self) -> Option<Result<Restored, RestoreError>> {
-        let outage = self.tasks.io.outage().filter(|(since_us, _)| since_us + PATIENCE_US <= self.tasks.io.now_us());
+        let outage = self.tasks.io.outage().filter(|(since_us, _)| since_us + TIMEOUT_US <= self.tasks.io.now_us());
         self.result.take().or(outage.map(|(_, error)| Err(RestoreError::Store(error))))
     }
 }
@@ -177,7 +177,7 @@ async fn restore_blob(io: &Io, options: &RestoreOptions, name: BlobName, length:
         return io.write(tmp, FileName::Stub(name), parts).await;
     }
     io.steps(tmp, [DiskOp::Create { file: tmp }]).await?;
-    for (at, len) in pieces(length, PIECE_BYTES) {
+    for (at, len) in chunks(length, CHUNK_BYTES) {
         io.steps(tmp, [DiskOp::WriteAt { file: tmp, at, parts: vec![read(at, len).await?] }]).await?;
     }
     io.commit(tmp, FileName::Blob(name)).await
@@ -192,7 +192,7 @@ fn write_wal(disk: &mut dyn Disk, options: WalOptions, image: &ShardImage) -> Re
     }
     wal.submit(WalOp::Settle);
     loop {
-        match (wal.poll_done(), wal.figures().preparing_failed) {
+        match (wal.poll_done(), wal.stats().preparing_failed) {
             (Some(WalDone::Failed(error)), _) | (_, Some(error)) => return Err(error.into()),
             (Some(_), None) => {}
             (None, None) if wal.idle() => return Ok(()),
@@ -202,11 +202,11 @@ fn write_wal(disk: &mut dyn Disk, options: WalOptions, image: &ShardImage) -> Re
 }
 
 impl StoreClient for Restore {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.tasks.poll_request(now_us)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         self.tasks.handle_outcome(now_us, id, outcome);
     }
 

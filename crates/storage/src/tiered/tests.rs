@@ -37,7 +37,7 @@ struct Rig {
     bucket: Bucket,
     network: Network,
     now_us: u64,
-    in_flight: VecDeque<(u64, RequestId, Request)>,
+    in_flight: VecDeque<(u64, StoreRequestId, Request)>,
     image: ShardImage,
     answer: Option<BlobDone>,
     reports: Vec<Event>,
@@ -199,7 +199,7 @@ fn the_budget_holds_while_spills_outrun_the_bucket() {
     let mut rig = Rig::new();
     for number in 1..40 {
         assert!(rig.try_spill(number) && rig.disk_bytes() <= BUDGET_BYTES, "segment {number}");
-        assert_eq!(rig.tier.figures().local_bytes, rig.disk_bytes());
+        assert_eq!(rig.tier.stats().local_bytes, rig.disk_bytes());
     }
     assert!((1..40).all(|number| rig.is_local(number) || rig.object(number) == Some(contents(number))));
 }
@@ -210,7 +210,7 @@ fn spills_pass_the_budget_during_an_outage_and_the_disk_shrinks_afterwards() {
         let mut rig = Rig::new();
         rig.network = network;
         rig.spill(1..30);
-        assert!(rig.tier.figures().waited_us <= 2 * SECOND);
+        assert!(rig.tier.stats().waited_us <= 2 * SECOND);
         rig.wait(600 * SECOND);
         assert_eq!(rig.disk_bytes(), 29 * SEGMENT_BYTES);
         rig.network = Network::Healthy;
@@ -224,7 +224,8 @@ fn spills_pass_the_budget_during_an_outage_and_the_disk_shrinks_afterwards() {
 fn a_volume_without_one_free_byte_recovers_even_within_the_budget() {
     let mut rig = Rig::new();
     rig.spill(1..4);
-    rig.disk.room(Some(rig.disk.names().into_iter().map(|file| rig.disk.bytes(file).unwrap().len() as u64).sum()));
+    rig.disk
+        .set_capacity(Some(rig.disk.names().into_iter().map(|file| rig.disk.bytes(file).unwrap().len() as u64).sum()));
     let attempts = (4..8).position(|number| {
         rig.wait(2 * SECOND);
         rig.try_spill(number)
@@ -254,7 +255,7 @@ fn the_listing_after_a_backup_reports_an_evicted_segment_that_somebody_deleted()
     let key = names::blob(segment(1));
     rig.bucket.borrow_mut().objects.remove(&key);
     rig.wait(AGE_US);
-    assert!(rig.has_warned(&key) && rig.tier.figures().lost_count == 1);
+    assert!(rig.has_warned(&key) && rig.tier.stats().lost_count == 1);
     assert_eq!(rig.restore(false).err(), Some(RestoreError::Missing(key)));
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Findings, Text};
 
-/// Written in two pieces, so that this file passes.
+/// Written in two chunks, so that this file passes.
 const EVERYWHERE: &[&str] = &[concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/ho", "me/")];
 /// Programs may use temporary files, but documentation must not name them.
 const IN_PAGES: &[&str] = &[concat!("/t", "mp/")];

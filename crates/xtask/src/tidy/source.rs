@@ -33,9 +33,9 @@ fn strip(text: &str, keeps_literals: bool) -> String {
             out.extend_from_slice(&bytes[at..at + skipped]);
             at += skipped;
         } else {
-            let piece = &bytes[at..at + skipped];
+            let chunk = &bytes[at..at + skipped];
             out.push(b' ');
-            out.extend(piece.iter().filter(|byte| **byte == b'\n'));
+            out.extend(chunk.iter().filter(|byte| **byte == b'\n'));
             at += skipped;
         }
     }

@@ -67,7 +67,7 @@ pub(crate) struct Over {
 }
 
 /// A row whose turn has come.
-struct Turn<'a> {
+struct DueRow<'a> {
     row: usize,
     time: i64,
     /// Equal among peers.
@@ -127,11 +127,11 @@ impl Over {
         let keys = self.keys.encode(keys, count)?;
         let inputs = self.inputs.encode(inputs, count)?;
         let peers = partition(&[&[rows.column(self.frame.time.index).clone()], order].concat())?.ranges();
-        let mut by_key: BTreeMap<&[u8], Vec<Turn>> = BTreeMap::new();
+        let mut by_key: BTreeMap<&[u8], Vec<DueRow>> = BTreeMap::new();
         let times = RowLog::times(rows);
         for (rank, row) in peers.into_iter().enumerate().flat_map(|(rank, rows)| rows.map(move |row| (rank, row))) {
             let rank = if self.frame.holds_peers { rank } else { row };
-            by_key.entry(keys.get(row)).or_default().push(Turn {
+            by_key.entry(keys.get(row)).or_default().push(DueRow {
                 row,
                 time: times[row],
                 rank,
@@ -150,7 +150,7 @@ impl Over {
         next.emit(Flow::new(&self.schema, columns, (0..count).map(|row| tag_of(tag, row)).collect())?)
     }
 
-    fn grow(&mut self, key: &[u8], turns: &[Turn], due: i64, results: &mut [ScalarValue]) -> Result<(), Stop> {
+    fn grow(&mut self, key: &[u8], turns: &[DueRow], due: i64, results: &mut [ScalarValue]) -> Result<(), Stop> {
         let inputs = self.inputs.decode(turns.iter().map(|turn| turn.inputs))?;
         let state = self.frames.get(key).map(|state| self.states.decode([state].into_iter())).transpose()?;
         let mut rolling = Rolling::growing(&self.call, &inputs, state.as_deref())?;
@@ -164,7 +164,7 @@ impl Over {
         Ok(())
     }
 
-    fn slide(&mut self, key: &[u8], turns: &[Turn], due: i64, results: &mut [ScalarValue]) -> Result<(), Stop> {
+    fn slide(&mut self, key: &[u8], turns: &[DueRow], due: i64, results: &mut [ScalarValue]) -> Result<(), Stop> {
         let mut counter: i64 = 0;
         let mut rows: Vec<(&[u8], i64)> = Vec::new();
         for (entry, value) in self.frames.with_prefix(key) {

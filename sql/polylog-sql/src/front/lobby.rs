@@ -31,8 +31,8 @@ impl Lobby {
                 self.waiting.remove(oldest);
             }
         }
-        let (evict, ticket) = oneshot::channel();
+        let (evict, entry) = oneshot::channel();
         self.waiting.push((address, evict));
-        ticket
+        entry
     }
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The PostgreSQL port up to the login: TLS, the startup packet, the password, and requests to cancel.
 //!
-//! Owns: the bounds on strangers, and the meaning of a database's name. Must not know: SQL, stored passwords.
+//! Owns: the bounds on unauthenticated clients, and the meaning of a database's name. Must not know:
+//! SQL, stored passwords.
 //! Source: PostgreSQL's manual, "Message Flow", the sections "Start-up" and "Canceling Requests in Progress".
 
 use super::lobby::Lobby;
@@ -32,7 +33,7 @@ const LOGIN_WAIT: Duration = Duration::from_secs(15);
 const PACKET_BYTES_MAX: u32 = 16 * 1024;
 
 /// Further logins wait, because each question to the broker occupies a thread.
-const QUESTIONS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 8;
 
 const BIND_RETRY: Duration = Duration::from_secs(2);
 
@@ -46,7 +47,7 @@ const GSS_REQUEST: i32 = 80_877_104;
 pub struct Listener {
     socket: TcpListener,
     postgres: Postgres,
-    questions: Arc<Semaphore>,
+    requests: Arc<Semaphore>,
 }
 
 /// A client that may start a session.
@@ -81,7 +82,7 @@ impl Listener {
         let (address, socket) =
             bound.map_err(|error| format!("cannot listen for PostgreSQL clients on {}: {error}", postgres.bind))?;
         tracing::info!("PostgreSQL clients connect to {address}");
-        Ok(Listener { socket, postgres: postgres.clone(), questions: Arc::new(Semaphore::new(QUESTIONS_MAX)) })
+        Ok(Listener { socket, postgres: postgres.clone(), requests: Arc::new(Semaphore::new(REQUESTS_MAX)) })
     }
 
     pub async fn accept_when_free(postgres: Postgres, worker: Arc<Worker>) {
@@ -104,12 +105,12 @@ impl Listener {
             let address = peer.ip().to_canonical();
             let listener = listener.clone();
             let worker = worker.clone();
-            let ticket = lobby.enter(address);
+            let entry = lobby.enter(address);
             tokio::spawn(async move {
                 let admitted = tokio::select! {
                     admitted = listener.greet(&worker, stream, address) => admitted,
                     () = tokio::time::sleep(LOGIN_WAIT) => None,
-                    _ = ticket => None,
+                    _ = entry => None,
                 };
                 if let Some(admitted) = admitted {
                     start_session(&worker, admitted).await;
@@ -173,9 +174,9 @@ impl Listener {
         let setting = |wanted| settings.iter().find(|(name, value)| name == wanted && !value.is_empty());
         let (_, user) = setting("user").ok_or_else(|| Failure::new("28000", "The client named no user."))?;
         // The broker checks the password itself, so the client must send the password as it is.
-        let mut question = Vec::new();
-        put_message(&mut question, b'R', |body| body.put_i32(3));
-        client.write_all(&question).await?;
+        let mut request = Vec::new();
+        put_message(&mut request, b'R', |body| body.put_i32(3));
+        client.write_all(&request).await?;
         client.flush().await?;
         if client.read_u8().await? != b'p' {
             return Err(violation("The client must answer with a password.").into());
@@ -184,7 +185,7 @@ impl Listener {
         let namespace = setting("database").map(|(_, name)| name.clone());
         let login = Login { user: user.clone(), password, namespace, address };
 
-        let permit = self.questions.clone().acquire_owned().await.map_err(io::Error::other)?;
+        let permit = self.requests.clone().acquire_owned().await.map_err(io::Error::other)?;
         let broker = worker.broker.clone();
         let answer = tokio::task::spawn_blocking(move || {
             let _permit = permit;

@@ -14,7 +14,7 @@ mod relay;
 mod sessions;
 
 use crate::arguments::SCRATCH_PREFIX;
-use places::Places;
+use places::ChildPermits;
 use sql_api::worker::Launch;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -33,7 +33,7 @@ struct Worker {
     broker: Broker,
     /// The broker started this worker.
     is_local: bool,
-    places: Arc<Places>,
+    places: Arc<ChildPermits>,
 }
 
 /// Runs the broker's own worker until the standard input ends.
@@ -69,7 +69,7 @@ fn run(launch: Launch, credentials: Credentials, input_ended: Option<oneshot::Re
     let scratch = launch.scratch.clone();
     make_empty(&scratch).map_err(|error| format!("cannot prepare the folder {}: {error}", scratch.display()))?;
     let broker = Broker::new(&launch.broker, credentials).map_err(|failure| failure.message)?;
-    let places = Arc::new(Places::new(launch.limits));
+    let places = Arc::new(ChildPermits::new(launch.limits));
     let worker = Arc::new(Worker { launch, broker, is_local: input_ended.is_some(), places });
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

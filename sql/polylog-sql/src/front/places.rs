@@ -2,7 +2,7 @@
 //! The places of a worker's children: admission, each user's share of the sessions, and the memory budget.
 //!
 //! Owns: the table of children. Must not know: protocols, SQL.
-//! Invariant: a child's process lives only while its [`Place`] lives.
+//! Invariant: a child's process lives only while its [`ChildPermit`] lives.
 
 use crate::link::size;
 use sql_api::query::Failure;
@@ -19,7 +19,7 @@ const MEASURE_EVERY: Duration = Duration::from_millis(100);
 /// A client that reconnects at once can overtake the end of its old session, so a full worker waits this long.
 const ADMISSION_WAIT: Duration = Duration::from_secs(1);
 
-pub struct Places {
+pub struct ChildPermits {
     limits: Limits,
     table: Mutex<Table>,
     freed: Notify,
@@ -49,21 +49,21 @@ pub enum Signal {
 }
 
 /// The right to run one child. Dropping the place frees it.
-pub struct Place {
+pub struct ChildPermit {
     /// With `secret`, the key of a `CancelRequest`.
     pub number: u32,
     pub secret: [u8; 4],
     pub signals: mpsc::Receiver<Signal>,
-    places: Arc<Places>,
+    places: Arc<ChildPermits>,
 }
 
-impl Places {
-    pub fn new(limits: Limits) -> Places {
-        Places { limits, table: Mutex::default(), freed: Notify::new() }
+impl ChildPermits {
+    pub fn new(limits: Limits) -> ChildPermits {
+        ChildPermits { limits, table: Mutex::default(), freed: Notify::new() }
     }
 
     /// Fails with SQLSTATE 53300 if the user gets no further session, and with 53200 if the worker has no memory.
-    pub async fn admit_session(self: &Arc<Self>, user: &str) -> Result<Place, Failure> {
+    pub async fn admit_session(self: &Arc<Self>, user: &str) -> Result<ChildPermit, Failure> {
         let deadline = tokio::time::Instant::now() + ADMISSION_WAIT;
         loop {
             let freed = self.freed.notified();
@@ -75,7 +75,7 @@ impl Places {
     }
 
     /// The heartbeat bounds the number of jobs.
-    pub fn admit_job(self: &Arc<Self>) -> Place {
+    pub fn admit_job(self: &Arc<Self>) -> ChildPermit {
         self.enter(None)
     }
 
@@ -131,7 +131,7 @@ impl Places {
         Err(Failure::new("53300", message))
     }
 
-    fn enter(self: &Arc<Self>, session_user: Option<String>) -> Place {
+    fn enter(self: &Arc<Self>, session_user: Option<String>) -> ChildPermit {
         let (sender, signals) = mpsc::channel(2);
         let secret = super::random();
         let mut table = self.table();
@@ -141,7 +141,7 @@ impl Places {
         table.last_number = number;
         let entry = Entry { session_user, secret, process_id: None, memory_bytes: 0, signals: sender };
         table.entries.insert(number, entry);
-        Place { number, secret, signals, places: self.clone() }
+        ChildPermit { number, secret, signals, places: self.clone() }
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -162,7 +162,7 @@ impl Entry {
     }
 }
 
-impl Place {
+impl ChildPermit {
     pub fn measure(&self, process_id: Option<u32>) {
         if let Some(entry) = self.places.table().entries.get_mut(&self.number) {
             entry.process_id = process_id;
@@ -170,7 +170,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ChildPermit {
     fn drop(&mut self) {
         self.places.table().entries.remove(&self.number);
         self.places.freed.notify_waiters();

@@ -5,7 +5,7 @@
 //! Invariant: dropping a [`Child`] kills the process.
 
 use super::Worker;
-use super::places::{Place, Signal};
+use super::places::{ChildPermit, Signal};
 use crate::link::{self, News, Order, Role, Start, size};
 use sql_api::job::Kind;
 use sql_api::worker::{Grant, Limits};
@@ -37,7 +37,7 @@ pub struct Child {
     partial_news: Vec<u8>,
     log: JoinHandle<Option<Death>>,
     scratch: PathBuf,
-    place: Place,
+    place: ChildPermit,
 }
 
 pub enum Event {
@@ -57,7 +57,12 @@ pub enum Death {
 
 impl Child {
     /// Also returns the socket for the client's bytes.
-    pub async fn start(worker: &Worker, place: Place, role: Role, grant: Grant) -> io::Result<(Child, UnixStream)> {
+    pub async fn start(
+        worker: &Worker,
+        place: ChildPermit,
+        role: Role,
+        grant: Grant,
+    ) -> io::Result<(Child, UnixStream)> {
         let (control, child_control) = socket_pair()?;
         let (data, child_data) = socket_pair()?;
         let (label, reads_tables) = match &role {

@@ -5,7 +5,7 @@
 //! Invariant: a cancellation first asks the child, and kills the child after [`GRACE`].
 
 use super::Worker;
-use super::places::{Place, Signal};
+use super::places::{ChildPermit, Signal};
 use super::process::{Child, Death, Event};
 use super::relay::{self, Framing};
 use crate::link::{News, Order, Role};
@@ -40,7 +40,7 @@ enum Ending {
 }
 
 /// Serves a client that has logged in, until either side ends.
-pub async fn run(worker: &Worker, place: Place, role: Role, grant: Grant, mut client: Client) {
+pub async fn run(worker: &Worker, place: ChildPermit, role: Role, grant: Grant, mut client: Client) {
     let framing = if matches!(role, Role::Query { .. }) { Framing::Lines } else { Framing::Postgres };
     let user = grant.user.clone();
     let limits = &worker.launch.limits;

@@ -152,7 +152,7 @@ impl Connection<'_> {
         let name = fields.text()?;
         let text = fields.text()?;
         let oids = fields.list(|fields| fields.array().map(u32::from_be_bytes))?;
-        check_room(&self.statements, name, STATEMENTS_MAX, "prepared statement", "42P05")?;
+        check_capacity(&self.statements, name, STATEMENTS_MAX, "prepared statement", "42P05")?;
         let mut texts = split::statements(text);
         let statement = texts.next().map_or(Ok(Statement::Empty), |text| self.session.parse(text))?;
         if texts.next().is_some() {
@@ -169,7 +169,7 @@ impl Connection<'_> {
         let formats = fields.list(rows::Format::read)?;
         let values = fields.list(Fields::value)?;
         let result_formats = fields.list(rows::Format::read)?;
-        check_room(&self.portals, name, PORTALS_MAX, "portal", "42P03")?;
+        check_capacity(&self.portals, name, PORTALS_MAX, "portal", "42P03")?;
         let prepared = self.statements.get_mut(statement).ok_or_else(|| no_statement(statement))?;
         let plan = self.session.plan(prepared.bind(self.session, &formats, &values)?)?;
         self.portals.insert(name.to_owned(), Portal::new(plan, prepared.promised_columns(), result_formats)?);
@@ -234,7 +234,7 @@ impl Connection<'_> {
 }
 
 /// The empty name is always free, because a new object replaces the unnamed object.
-fn check_room<T>(all: &HashMap<String, T>, name: &str, max: usize, noun: &str, code: &str) -> Result<(), Failure> {
+fn check_capacity<T>(all: &HashMap<String, T>, name: &str, max: usize, noun: &str, code: &str) -> Result<(), Failure> {
     if name.is_empty() {
         Ok(())
     } else if all.contains_key(name) {

@@ -187,8 +187,8 @@ impl Driver {
             }
             input.catch_up(client, job, output)?;
         }
-        for (input, pieces) in inputs.iter_mut().filter(|input| !input.is_lookup).zip(fetches) {
-            for fetched in &pieces {
+        for (input, chunks) in inputs.iter_mut().filter(|input| !input.is_lookup).zip(fetches) {
+            for fetched in &chunks {
                 input.feed(fetched, job, output)?;
             }
         }
@@ -226,7 +226,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The committed figures.
+    /// The committed stats.
     fn status(&self) -> Status {
         let counts = self.committed.as_ref().map(|progress| progress.counts).unwrap_or_default();
         let unread: u64 = self.inputs.iter().flat_map(Input::backlogs).map(|(_, left)| left).sum();

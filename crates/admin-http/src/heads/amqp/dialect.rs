@@ -17,8 +17,8 @@ use head_amqp::wire::{Method, Properties, ShortString, Table};
 use head_amqp::{Applied, Policies, json, stored_policies};
 use kernel::Command;
 use kernel::api::command::TopicSettings;
-use kernel::api::query::BindingFigures;
-use kernel::api::queue::{BindTo, Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
+use kernel::api::query::BindingStats;
+use kernel::api::queue::{BindTo, Delivery, Exchange, ExchangeSettings, Queue, QueueSettings, Route};
 use kernel::catalog::Topic;
 use ops::admin::dialect::{Declaration, Envelope, QueueChange, QueueDialect};
 use ops::admin::host::Pending;
@@ -63,7 +63,7 @@ impl QueueDialect for AmqpDialect {
         declaration("stream", &arguments, head_amqp::policies_of_stream(&self.policies, &stream.name))
     }
 
-    fn describe_exchange(&self, exchange: &RoutedTopic) -> Declaration {
+    fn describe_exchange(&self, exchange: &Exchange) -> Declaration {
         let (type_name, arguments) = head_amqp::exchange_arguments(&exchange.settings);
         declaration(&type_name.to_string(), &arguments, self.policies.of_exchange(exchange.name.as_bytes()))
     }
@@ -128,7 +128,7 @@ impl QueueDialect for AmqpDialect {
         self.policies.renewed_stream(&stream.name, &stream.settings)
     }
 
-    fn renewed_exchange(&self, exchange: &RoutedTopic) -> Option<RoutedTopicSettings> {
+    fn renewed_exchange(&self, exchange: &Exchange) -> Option<ExchangeSettings> {
         self.policies.renewed_exchange(&exchange.name, &exchange.settings)
     }
 }
@@ -173,7 +173,7 @@ fn method(change: QueueChange<'_>) -> Result<Method> {
     })
 }
 
-fn binding_method(binding: &BindingFigures, is_bind: bool) -> Result<Method> {
+fn binding_method(binding: &BindingStats, is_bind: bool) -> Result<Method> {
     let (BindTo::Queue(name) | BindTo::Topic(name)) = &binding.destination;
     let source = short(&*binding.source)?;
     let destination = short(&**name)?;

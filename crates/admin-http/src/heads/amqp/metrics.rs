@@ -7,7 +7,7 @@
 //! Source: the output of RabbitMQ 4's plugin, and the queries of its Grafana dashboards.
 
 use crate::exporter::{Exporter, Scrape};
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use ops::admin::host::Pending;
 use ops::metrics::{Levels, Metrics};
 use std::fmt::{self, Write};
@@ -15,7 +15,7 @@ use std::fmt::{self, Write};
 /// The RabbitMQ version that the AMQP head reports.
 const VERSION: &str = "4.0.5";
 
-type Figure = fn(&ShardFigures) -> u64;
+type Stat = fn(&ShardStats) -> u64;
 
 pub struct RabbitMqExporter;
 
@@ -27,7 +27,7 @@ impl Exporter for RabbitMqExporter {
 
 pub fn text(metrics: &Metrics, levels: &Levels) -> Result<String, fmt::Error> {
     let mut out = String::new();
-    let sum = |figure: Figure| levels.shards.values().map(figure).sum::<u64>();
+    let sum = |stat: Stat| levels.shards.values().map(stat).sum::<u64>();
     let amqp = metrics.protocol("amqp");
     let mut one = |name: &str, kind: &str, labels: &str, value: u64| {
         writeln!(out, "# HELP rabbitmq_{name} Same as in RabbitMQ")?;
@@ -44,20 +44,20 @@ pub fn text(metrics: &Metrics, levels: &Levels) -> Result<String, fmt::Error> {
     let gauges = [
         ("connections", amqp.connections()),
         ("channels", amqp.channels.get()),
-        ("queues", sum(|figures| figures.queues)),
-        ("consumers", sum(|figures| figures.queue_consumers)),
-        ("queue_messages_ready", sum(|figures| figures.queue_ready)),
-        ("queue_messages_unacked", sum(|figures| figures.queue_unsettled)),
-        ("queue_messages", sum(|figures| figures.queue_ready + figures.queue_unsettled)),
+        ("queues", sum(|stats| stats.queues)),
+        ("consumers", sum(|stats| stats.queue_consumers)),
+        ("queue_messages_ready", sum(|stats| stats.queue_ready)),
+        ("queue_messages_unacked", sum(|stats| stats.queue_unsettled)),
+        ("queue_messages", sum(|stats| stats.queue_ready + stats.queue_unsettled)),
         ("process_resident_memory_bytes", levels.resident_bytes.unwrap_or(0)),
         ("global_publishers", amqp.publishers.get()),
-        ("global_consumers", sum(|figures| figures.queue_consumers)),
+        ("global_consumers", sum(|stats| stats.queue_consumers)),
         ("resident_memory_limit_bytes", levels.machine.memory_bytes_max),
         ("process_open_fds", levels.machine.open_files),
         ("process_max_fds", levels.machine.open_files_max),
         ("process_open_tcp_sockets", metrics.connections()),
         ("process_max_tcp_sockets", levels.machine.open_files_max),
-        ("alarms_free_disk_space_watermark", sum(|figures| figures.storage_full.into()).min(1)),
+        ("alarms_free_disk_space_watermark", sum(|stats| stats.storage_full.into()).min(1)),
         // The node accepts publishes until the disk is full, because its reserve is already allocated.
         ("disk_space_available_limit_bytes", 0),
         ("disk_space_available_bytes", levels.disk.map_or(0, |disk| disk.free_bytes)),
@@ -70,24 +70,24 @@ pub fn text(metrics: &Metrics, levels: &Levels) -> Result<String, fmt::Error> {
         ("connections_closed", amqp.ended.get()),
         ("channels_opened", amqp.channels_opened.get()),
         ("channels_closed", amqp.channels_closed()),
-        ("queues_declared", sum(|figures| figures.queue_churn.declared)),
-        ("queues_created", sum(|figures| figures.queue_churn.created)),
-        ("queues_deleted", sum(|figures| figures.queue_churn.deleted)),
+        ("queues_declared", sum(|stats| stats.queue_churn.declared)),
+        ("queues_created", sum(|stats| stats.queue_churn.created)),
+        ("queues_deleted", sum(|stats| stats.queue_churn.deleted)),
     ];
     for (name, value) in churn {
         one(&format!("{name}_total"), "counter", "", value)?;
     }
 
-    let counts: [(&str, Figure); 9] = [
-        ("received", |figures| figures.queue_received),
-        ("routed", |figures| figures.queue_flow.published),
-        ("delivered", |figures| figures.queue_flow.delivered + figures.queue_flow.delivered_no_ack),
-        ("delivered_consume_manual_ack", |figures| figures.queue_flow.delivered),
-        ("delivered_consume_auto_ack", |figures| figures.queue_flow.delivered_no_ack),
-        ("delivered_get_manual_ack", |figures| figures.queue_flow.taken),
-        ("delivered_get_auto_ack", |figures| figures.queue_flow.taken_no_ack),
-        ("redelivered", |figures| figures.queue_flow.redelivered),
-        ("acknowledged", |figures| figures.queue_flow.acked),
+    let counts: [(&str, Stat); 9] = [
+        ("received", |stats| stats.queue_received),
+        ("routed", |stats| stats.queue_flow.published),
+        ("delivered", |stats| stats.queue_flow.delivered + stats.queue_flow.delivered_no_ack),
+        ("delivered_consume_manual_ack", |stats| stats.queue_flow.delivered),
+        ("delivered_consume_auto_ack", |stats| stats.queue_flow.delivered_no_ack),
+        ("delivered_get_manual_ack", |stats| stats.queue_flow.taken),
+        ("delivered_get_auto_ack", |stats| stats.queue_flow.taken_no_ack),
+        ("redelivered", |stats| stats.queue_flow.redelivered),
+        ("acknowledged", |stats| stats.queue_flow.acked),
     ];
     let of_sessions = [
         ("received_confirm", amqp.confirms_requested.get()),
@@ -96,7 +96,7 @@ pub fn text(metrics: &Metrics, levels: &Levels) -> Result<String, fmt::Error> {
         ("unroutable_returned", amqp.returned.get()),
         ("get_empty", amqp.empty_polls.get()),
     ];
-    for (name, value) in counts.map(|(name, figure)| (name, sum(figure))).into_iter().chain(of_sessions) {
+    for (name, value) in counts.map(|(name, stat)| (name, sum(stat))).into_iter().chain(of_sessions) {
         one(&format!("global_messages_{name}_total"), "counter", "{protocol=\"amqp091\"}", value)?;
     }
     Ok(out)

@@ -171,21 +171,21 @@ impl LetterDialect for KafkaLetters {
             let gone = offsets.iter().filter(|offset| **offset < next && seen.binary_search(offset).is_err());
             outcomes.extend(gone.map(|offset| (*offset, JobOutcome::Gone)));
             // One request for each shard, because a silent shard must not hide the replies of the other shards.
-            let mut trouble = None;
+            let mut problem = None;
             for (places, commands) in copies.into_values() {
                 match scope.ask_shards(commands).await {
                     Ok(replies) => {
                         for (offset, reply) in places.into_iter().zip(replies) {
                             match outcome_of(reply) {
                                 Ok(outcome) => outcomes.push((offset, outcome)),
-                                Err(error) => trouble = Some(error),
+                                Err(error) => problem = Some(error),
                             }
                         }
                     }
-                    Err(error) => trouble = Some(error),
+                    Err(error) => problem = Some(error),
                 }
             }
-            trouble.filter(|_| outcomes.is_empty()).map_or(Ok(outcomes), Err)
+            problem.filter(|_| outcomes.is_empty()).map_or(Ok(outcomes), Err)
         })
     }
 }
@@ -214,14 +214,14 @@ async fn scan(
     let malformed = || AdminError::conflict(format!("a batch from offset {from} on is malformed"));
     let mut count = 0;
     let mut inflated_bytes = 0;
-    for mut piece in read.pieces {
-        while !piece.is_empty() {
+    for mut chunk in read.chunks {
+        while !chunk.is_empty() {
             let header =
-                Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
+                Header::read(&chunk).filter(|it| (1..=chunk.len()).contains(&it.bytes)).ok_or_else(malformed)?;
             let mut end = header.base_offset.0.max(from);
             let next = header.next_offset().0.max(from);
             // The broker stores compressed batches unchecked.
-            let Ok(inflated) = batch::inflate(&piece.split_to(header.bytes), &header) else { return Ok(end..next) };
+            let Ok(inflated) = batch::inflate(&chunk.split_to(header.bytes), &header) else { return Ok(end..next) };
             for record in Records::of(&inflated, &header) {
                 let Ok(record) = record else { return Ok(end..next) };
                 let offset = header.base_offset.0.saturating_add_signed(record.offset_delta.into());
@@ -321,7 +321,7 @@ fn copy_of(scope: &Scope, record: &Record<'_>, origin: Origin) -> Copied {
         origin,
         feeds_queues: true,
         needs_sync: true,
-        writer: None,
+        transaction: None,
     };
     Copied::Goes(place.shard, publish)
 }
@@ -338,7 +338,7 @@ fn outcome_of(reply: Reply) -> Result<JobOutcome> {
             Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
         }
         Err(TooLarge { .. } | KeysUnknown | KeyMissing { .. } | Malformed | NotStored | OutOfSequence { .. })
-        | Err(Invalid(_) | DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownWriter) => {
+        | Err(Invalid(_) | DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownTransactionalId) => {
             Ok(JobOutcome::Refused)
         }
     }

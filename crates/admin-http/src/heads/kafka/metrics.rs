@@ -81,14 +81,14 @@ fn text(counted: Option<Counted<Groups>>) -> Result<String, fmt::Error> {
             page.levels(name, of, help, counted.as_ref().map(samples).unwrap_or_default())
         };
         let help = "Consumer groups, by state and type";
-        family("kafka_groups", Measure::Count, help, |counted| counted.figures.states.clone())?;
-        family("kafka_group_members", Measure::Count, "Members of a group", |counted| counted.figures.members.clone())?;
+        family("kafka_groups", Measure::Count, help, |counted| counted.stats.states.clone())?;
+        family("kafka_group_members", Measure::Count, "Members of a group", |counted| counted.stats.members.clone())?;
         let help = "Records that a group has not committed yet, by topic";
-        family("kafka_group_lag", Measure::Count, help, |counted| counted.figures.lags.clone())?;
+        family("kafka_group_lag", Measure::Count, help, |counted| counted.stats.lags.clone())?;
         let help = "The largest lag of any group on any topic, including omitted series";
-        family("kafka_group_lag_largest", Measure::Count, help, |counted| one(counted.figures.largest_lag))?;
+        family("kafka_group_lag_largest", Measure::Count, help, |counted| one(counted.stats.largest_lag))?;
         let help = "Lag series omitted because of metrics.group_lag_series_max or a long name";
-        family("kafka_group_lag_left_out", Measure::Count, help, |counted| one(counted.figures.left_out))?;
+        family("kafka_group_lag_left_out", Measure::Count, help, |counted| one(counted.stats.left_out))?;
         family("kafka_group_lag_age", Measure::Seconds, "Age of the group metrics", |counted| {
             one(counted.age.as_secs())
         })
@@ -116,7 +116,7 @@ pub mod tests {
             ..GroupSummary::default()
         };
         let lags = Lags { groups: vec![group], records, incomplete: 0 };
-        text(Some(Counted { figures: Groups::of(lags, 1).into(), age: Duration::ZERO }))
+        text(Some(Counted { stats: Groups::of(lags, 1).into(), age: Duration::ZERO }))
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use head_mqtt::conversion::{self, CONVERTER};
 use head_mqtt::topic;
-use kernel::api::query::{BindingFigures, Survey};
+use kernel::api::query::{BindingStats, QueueQuery};
 use kernel::api::queue::{Bind, QueueError};
 use kernel::auth::{Action, Resource};
 use kernel::routing::BindError;
@@ -175,9 +175,9 @@ pub async fn import(admin: &Admin, namespace: &str, part: &str, mut row: Value) 
     save_command_topic(admin, namespace, name, serde_json::from_value(row).map_err(invalid)?).await.map(drop)
 }
 
-async fn bindings(scope: &Scope) -> Result<Vec<BindingFigures>> {
-    match scope.ask(Command::Survey(Survey::Conversions { converter: CONVERTER })).await? {
-        Reply::Surveyed(surveyed) => Ok(surveyed?.bindings),
+async fn bindings(scope: &Scope) -> Result<Vec<BindingStats>> {
+    match scope.ask(Command::DescribeQueues(QueueQuery::Conversions { converter: CONVERTER })).await? {
+        Reply::QueuesDescribed(report) => Ok(report?.bindings),
         _ => Err(AdminError::wrong_reply()),
     }
 }
@@ -232,8 +232,8 @@ async fn prepare_topic(admin: &Admin, scope: &Scope, name: &str, action: Action,
 /// `exchange` is MQTT's end of the binding, which no client may have declared yet.
 async fn replace(scope: &Scope, exchange: &str, bind: Bind, mut older: Vec<Bind>) -> Result<Saved> {
     let declare = topic::declare(exchange, TopicId::from_random(scope.host.random_bytes()));
-    match scope.ask(Command::DeclareRoutedTopic(declare)).await? {
-        Reply::RoutedTopic(declared) => declared.map_err(in_own_words)?,
+    match scope.ask(Command::DeclareExchange(declare)).await? {
+        Reply::Exchange(declared) => declared.map_err(in_own_words)?,
         _ => return Err(AdminError::wrong_reply()),
     };
     let created = older.is_empty();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Asks the MQTT coordinator, and joins the pieces of a list into one page.
+//! Asks the MQTT coordinator, and joins the chunks of a list into one page.
 //!
 //! A page continues where the previous page has ended, and counts nothing. A walk over a whole list therefore reads
 //! each row once, however long the list is.
@@ -7,7 +7,7 @@
 //! Invariant: a cursor names only a row that the caller has seen.
 
 use crate::v1::call::{Call, LIMIT};
-use head_mqtt::inspect::{self, Answer, Inquiry, Piece, Position};
+use head_mqtt::inspect::{self, Answer, Inquiry, Position, RowPage};
 use kernel::{Command, Reply};
 use model::base64;
 use ops::admin::listing::Row;
@@ -17,7 +17,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::borrow::Cow;
 
-/// A page ends early once the pieces that gave it rows have this size.
+/// A page ends early once the chunks that gave it rows have this size.
 const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 pub const PAGE: &[Parameter] = &[LIMIT, Parameter::of::<String>("after", "The `next_after` of the previous page.")];
@@ -53,9 +53,9 @@ pub async fn page<T: Answer>(
     let mut bytes = 0;
     let mut next = Some(last.clone());
     while let Some(from) = next {
-        let (piece, piece_bytes): (Piece<T>, _) = ask_sized(scope, inquiry(from).into()).await?;
+        let (page, chunk_bytes): (RowPage<T>, _) = ask_sized(scope, inquiry(from).into()).await?;
         let count_before = rows.len();
-        for (position, row) in piece.rows.into_iter().filter(|(_, row)| wanted(row)) {
+        for (position, row) in page.rows.into_iter().filter(|(_, row)| wanted(row)) {
             if rows.len() == limit || bytes >= PAGE_BYTES_MAX {
                 return Ok(Rows { rows, next_after: Some(base64::write_id(&last)) });
             }
@@ -63,9 +63,9 @@ pub async fn page<T: Answer>(
             last = position;
         }
         if rows.len() > count_before {
-            bytes += piece_bytes;
+            bytes += chunk_bytes;
         }
-        next = piece.next;
+        next = page.next;
     }
     Ok(Rows { rows, next_after: None })
 }

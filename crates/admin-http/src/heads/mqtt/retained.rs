@@ -58,7 +58,7 @@ pub async fn list(call: &Call<'_>) -> Result<Rows<MqttRetainedMessage>> {
     }))
 }
 
-/// Deletes a piece at a time. After an error, the earlier pieces stay deleted.
+/// Deletes a chunk at a time. After an error, the earlier chunks stay deleted.
 pub async fn delete(call: &Call<'_>) -> Result<MqttRetainedDeleted> {
     let scope = call.admin()?.enter_audited(call.namespace())?;
     let filter = filter(call)?.ok_or_else(|| AdminError::invalid("filter is missing"))?;
@@ -68,10 +68,10 @@ pub async fn delete(call: &Call<'_>) -> Result<MqttRetainedDeleted> {
     let mut result = MqttRetainedDeleted { deleted: 0, kept: 0 };
     let mut next = Some(Position::new());
     while let Some(from) = next {
-        let piece: Deleted = ask(&scope, Removal::Retained { filter: filter.to_owned(), from }).await?;
-        result.deleted += piece.count;
-        result.kept += piece.kept_count;
-        next = piece.next;
+        let page: Deleted = ask(&scope, Removal::Retained { filter: filter.to_owned(), from }).await?;
+        result.deleted += page.count;
+        result.kept += page.kept_count;
+        next = page.next;
     }
     Ok(result)
 }

@@ -6,9 +6,9 @@
 
 use super::lists::{Rows, ask, page};
 use crate::v1::call::Call;
-use head_mqtt::inspect::{Ended, Inquiry, Link, Piece, Position, Removal, Session, Share, Subscription};
+use head_mqtt::inspect::{Ended, Inquiry, Link, Position, Removal, RowPage, Session, Share, Subscription};
 use head_mqtt::topic;
-use kernel::api::query::{QueueFigures, Survey};
+use kernel::api::query::{QueueQuery, QueueStats};
 use kernel::api::queue::QueueError;
 use kernel::telemetry::drops::Drops;
 use kernel::{Command, Reply};
@@ -148,8 +148,8 @@ pub async fn get(call: &Call<'_>) -> Result<MqttSession> {
     let client_id = call.name();
     let scope = admin.enter(call.namespace())?;
     let inquiry = Inquiry::Sessions { client_id: Some(client_id.to_owned()), from: Position::new() };
-    let piece: Piece<Session> = ask(&scope, inquiry).await?;
-    let sessions = piece.rows.into_iter().map(|(_, session)| session).collect();
+    let page: RowPage<Session> = ask(&scope, inquiry).await?;
+    let sessions = page.rows.into_iter().map(|(_, session)| session).collect();
     let found = with_queues(&scope, sessions, |session: &Session| &session.queue).await?.pop();
     let (session, queue) = found.ok_or_else(|| AdminError::not_found("session", client_id))?;
     Ok(session_row(admin, session, &queue))
@@ -195,14 +195,15 @@ pub async fn shares(call: &Call<'_>) -> Result<Rows<MqttShare>> {
 }
 
 /// Adds each row's queue. A row without a queue has ended, and is left out.
-async fn with_queues<T>(scope: &Scope, rows: Vec<T>, name: fn(&T) -> &String) -> Result<Vec<(T, QueueFigures)>> {
-    let surveys = rows.iter().map(|row| Command::Survey(Survey::Queue { name: name(row).as_str().into() })).collect();
-    let replies = scope.ask_all(surveys).await?;
+async fn with_queues<T>(scope: &Scope, rows: Vec<T>, name: fn(&T) -> &String) -> Result<Vec<(T, QueueStats)>> {
+    let queries =
+        rows.iter().map(|row| Command::DescribeQueues(QueueQuery::Queue { name: name(row).as_str().into() })).collect();
+    let replies = scope.ask_all(queries).await?;
     let mut joined = Vec::new();
     for (row, reply) in rows.into_iter().zip(replies) {
         match reply {
-            Reply::Surveyed(Err(QueueError::NoQueue)) => {}
-            Reply::Surveyed(surveyed) => joined.extend(surveyed?.queues.pop().map(|queue| (row, queue))),
+            Reply::QueuesDescribed(Err(QueueError::NoQueue)) => {}
+            Reply::QueuesDescribed(report) => joined.extend(report?.queues.pop().map(|queue| (row, queue))),
             _ => return Err(AdminError::wrong_reply()),
         }
     }
@@ -213,7 +214,7 @@ fn may_see_client(admin: &Admin, session: &Session) -> bool {
     **admin.caller() == *session.user || admin.has(Right::Monitor)
 }
 
-fn session_row(admin: &Admin, session: Session, queue: &QueueFigures) -> MqttSession {
+fn session_row(admin: &Admin, session: Session, queue: &QueueStats) -> MqttSession {
     let is_seen = may_see_client(admin, &session);
     MqttSession {
         client_id: session.client_id,
@@ -239,12 +240,12 @@ fn connection(link: Link) -> MqttConnection {
     MqttConnection { node: link.node_id, address: link.address.to_string(), version, keep_alive_s: link.keep_alive_s }
 }
 
-fn backlog(queue: &QueueFigures) -> MqttBacklog {
+fn backlog(queue: &QueueStats) -> MqttBacklog {
     let drops = queue.drops.as_deref().into_iter().flat_map(Drops::iter);
     MqttBacklog {
         queued: queue.depth.ready,
         inflight: queue.depth.leased + queue.depth.held,
         bytes: queue.depth.bytes,
-        dropped: drops.map(|(reason, count)| (reason.word(), count)).collect(),
+        dropped: drops.map(|(reason, count)| (reason.as_str(), count)).collect(),
     }
 }

@@ -64,7 +64,7 @@ impl Exporter for TotalsExporter {
             let Some(host) = scrape.host else { return text(Arc::default()) };
             let counting = timeout(COUNT_TIME_MAX, count(host, scrape.series_max));
             let counted = self.0.refresh(async { Some(counting.await.unwrap_or_default()) }).await;
-            text(counted.map(|counted| counted.figures).unwrap_or_default())
+            text(counted.map(|counted| counted.stats).unwrap_or_default())
         })
     }
 }

@@ -13,7 +13,7 @@ use head_rocketmq::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use head_rocketmq::{Broker, Error};
 use kernel::Ctx;
 use kernel::auth::Principal;
-use model::{HolderId, NamespaceId};
+use model::{ConnectionId, NamespaceId};
 use ops::admin::host::{Host, Pending};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,11 +36,11 @@ impl CensusExporter {
     /// Counts the default namespace, and derives the rates from the previous census.
     async fn census(&self, host: &dyn Host, series_max: usize) -> Option<Census> {
         // Unchecked: the metrics cover all groups, and `/metrics` has asked for its own right.
-        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
+        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(0) };
         let counting = self.runner.run(host, &ctx, move |broker| count(broker, series_max));
         let mut census = timeout(COUNT_TIME_MAX, counting).await.ok()?.ok()?;
-        if let Some(Counted { figures, age }) = self.cache.latest()
-            && let Some(earlier) = &*figures
+        if let Some(Counted { stats, age }) = self.cache.latest()
+            && let Some(earlier) = &*stats
         {
             census.compare(earlier, age);
         }
@@ -53,7 +53,7 @@ impl Exporter for CensusExporter {
         Box::pin(async {
             let Some(host) = scrape.host else { return census::text(None) };
             let counted = self.cache.refresh(async { Some(self.census(&**host, scrape.series_max).await) }).await;
-            census::text(counted.as_ref().and_then(|counted| Option::as_ref(&counted.figures)))
+            census::text(counted.as_ref().and_then(|counted| Option::as_ref(&counted.stats)))
         })
     }
 }

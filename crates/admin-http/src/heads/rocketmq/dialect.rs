@@ -9,7 +9,7 @@ use contract::Head;
 use head_rocketmq::clients::{Client, Consumer, Selection, Style};
 use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, WRITE_QUEUES};
 use head_rocketmq::{Broker, Error, RocketMq};
-use kernel::api::lease::LedgerFigures;
+use kernel::api::lease::LedgerStats;
 use kernel::auth::Action;
 use kernel::catalog::Topic;
 use ops::admin::dialect::{Commits, Committed, GroupDialect, LetterDialect};
@@ -182,7 +182,7 @@ async fn unfinished(broker: &Broker, id: &str) -> Outcome<Unfinished> {
     let dead = broker.waiting_dead_letters(id).await?;
     let ledgers = broker.ledgers(Some(id), LEASES_MAX).await?;
     let due_retries = due_retries(broker, id).await?;
-    let retrying = |one: &LedgerFigures| {
+    let retrying = |one: &LedgerStats| {
         if one.source.starts_with(RETRY_PREFIX) { one.backlog + one.leased } else { one.retried }
     };
     let leases = ledgers.iter().flat_map(LeaseShape::all_of);

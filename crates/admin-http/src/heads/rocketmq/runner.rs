@@ -44,7 +44,7 @@ impl Runner {
                 let mut link = host.connect(&Ctx { principal: run[0].ctx.principal.clone(), ..*ctx });
                 let commands: Vec<_> = run.iter().map(|one| (one.shard, one.command.clone())).collect();
                 let replies = link.ask(&commands).await?;
-                run.iter().zip(replies).for_each(|(one, reply)| tasks.handle_reply(one.ticket, reply));
+                run.iter().zip(replies).for_each(|(one, reply)| tasks.handle_reply(one.request_id, reply));
             }
         }
     }

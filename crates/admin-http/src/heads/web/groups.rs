@@ -6,7 +6,7 @@
 use crate::heads::ledgers;
 use head_http::NAME;
 use head_http::api::SCOPE;
-use kernel::api::lease::{self, LedgerAction, LedgerFigures, Manage};
+use kernel::api::lease::{self, LedgerAction, LedgerStats, Manage};
 use kernel::auth::{Action, Principal};
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
@@ -27,7 +27,7 @@ fn state(leased_count: u64) -> String {
 
 /// The ledgers of one group, or of all groups. Every list and every search for another protocol's group comes here,
 /// so a shard that cannot answer is left out and fails nothing.
-async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Vec<LedgerFigures> {
+async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Vec<LedgerStats> {
     let catalog = scope.catalog();
     let is_hidden = id.is_some_and(|id| !scope.ctx.allows_group(id, Action::Describe));
     if is_hidden || catalog.topics(&scope.ctx).next().is_none() {
@@ -40,7 +40,7 @@ async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Ve
     let shards = catalog.shards_of(scope.ctx.namespace).filter(has_owner);
     let commands = shards.map(|shard| (shard, describe.clone())).collect();
     let mut found = Vec::new();
-    let is_visible = |ledger: &LedgerFigures| {
+    let is_visible = |ledger: &LedgerStats| {
         let (name, owner) = lease::unscoped(&ledger.group);
         owner == Some(SCOPE)
             && scope.ctx.allows_group(name, Action::Describe)
@@ -48,8 +48,8 @@ async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Ve
     };
     // Unchecked: `is_visible` asks instead. The kernel would log a denial for each foreign topic with a ledger.
     for reply in scope.acting_as(Principal::System).ask_shards(commands).await.unwrap_or_default() {
-        if let Reply::Ledgers(Ok(figures)) = reply {
-            found.extend(figures.into_iter().filter(is_visible));
+        if let Reply::Ledgers(Ok(stats)) = reply {
+            found.extend(stats.into_iter().filter(is_visible));
         }
     }
     found

@@ -51,9 +51,9 @@ impl Reader {
         let mut waiting: Vec<(i64, i32)> = Vec::new();
         while !interrupt::happened() && member.beat(client)? == Membership::Member {
             if waiting.is_empty() && !partitions.is_empty() {
-                for piece in fetcher.poll(client, Duration::ZERO, &mut drop)? {
-                    fetcher.walk::<ClientError>(&piece, |offset, _| {
-                        waiting.push((offset, piece.partition));
+                for chunk in fetcher.poll(client, Duration::ZERO, &mut drop)? {
+                    fetcher.walk::<ClientError>(&chunk, |offset, _| {
+                        waiting.push((offset, chunk.partition));
                         Ok(Visit::Taken)
                     })?;
                 }

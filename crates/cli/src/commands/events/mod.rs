@@ -116,7 +116,7 @@ impl Redrive {
 }
 
 fn state_text(state: DeliveryState, reason: Option<&str>) -> String {
-    reason.map_or_else(|| state.word().to_owned(), |reason| format!("{}: {reason}", state.word()))
+    reason.map_or_else(|| state.as_str().to_owned(), |reason| format!("{}: {reason}", state.as_str()))
 }
 
 fn ago(at_ms: u64) -> String {

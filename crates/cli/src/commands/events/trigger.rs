@@ -6,7 +6,7 @@ use crate::commands::flags::InVhost;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
-use crate::terminal::output::{Column, Output, facts, plain};
+use crate::terminal::output::{Column, Output, details, plain};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::Fields;
@@ -250,7 +250,7 @@ fn show(api: &Api, trigger: &Trigger) -> Result<(), CommandError> {
         ("lost to retention", unless_zero(trigger.lost)),
         ("last error", error.map(|(error, at_ms)| format!("{error} ({})", ago(at_ms))).unwrap_or_default()),
     ]);
-    Output::new(api.json).document_or_texts(trigger, std::iter::once(facts(lines)))
+    Output::new(api.json).document_or_texts(trigger, std::iter::once(details(lines)))
 }
 
 fn print_tested(api: &Api, answer: Value) -> Result<(), CommandError> {

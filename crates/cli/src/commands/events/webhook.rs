@@ -7,7 +7,7 @@ use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zer
 use crate::commands::flags::InVhost;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
-use crate::terminal::output::{Column, Output, age, facts, plain};
+use crate::terminal::output::{Column, Output, age, details, plain};
 use crate::terminal::prompt::read_secret;
 use clap::{Args, Subcommand};
 use contract::settings::{self, Value as Setting};
@@ -283,5 +283,5 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("dead letters", webhook.dead_letters.to_string()),
         ("last attempt", last.map(|it| format!("{} ({})", answer_text(it), ago(it.at_ms))).unwrap_or_default()),
     ];
-    Output::new(api.json).document_or_texts(webhook, std::iter::once(facts(lines)))
+    Output::new(api.json).document_or_texts(webhook, std::iter::once(details(lines)))
 }

@@ -12,7 +12,7 @@ use super::flags::{InVhost, InVhosts};
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
 use crate::remote::api::{Shown, parse, table};
-use crate::terminal::output::{Column, Output, age, facts, plain};
+use crate::terminal::output::{Column, Output, age, details, plain};
 use crate::terminal::prompt::confirm;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -133,7 +133,7 @@ impl Delete {
         } else if matches!(link.kind, LinkKind::Mirror | LinkKind::Copy) {
             tell!("delete the link at the other site too, or that site reports a broken link");
         }
-        if link.role.is_some_and(|role| role != SiteRole::Home) {
+        if link.role.is_some_and(|role| role != SiteRole::Primary) {
             tell!("the vhost stays read-only here until `polylog link promote --force`");
         }
         Ok(())
@@ -219,7 +219,7 @@ fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
         ("last error", past_error.unwrap_or_default()),
     ];
     let parts: Vec<Value> = link.parts.iter().filter(|part| part.lag_records > 0).map(|part| json!(part)).collect();
-    let texts = std::iter::once(facts(lines)).chain((!parts.is_empty()).then(|| table(&parts, PART_COLUMNS)));
+    let texts = std::iter::once(details(lines)).chain((!parts.is_empty()).then(|| table(&parts, PART_COLUMNS)));
     Output::new(place.api.json).document_or_texts(link, texts)
 }
 
@@ -235,5 +235,5 @@ fn show_site(place: &InVhost, site: &Site) -> Result<(), CommandError> {
         ("orphans", hint(site.orphan_records, "orphans")),
         ("kept topics", hint(site.kept_topics.len() as u64, "kept")),
     ];
-    Output::new(place.api.json).document_or_texts(site, std::iter::once(facts(lines)))
+    Output::new(place.api.json).document_or_texts(site, std::iter::once(details(lines)))
 }

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REPORT_AGE: Duration = Duration::from_millis(1_200);
 
 #[derive(Args, Debug)]
-pub struct Patience {
+pub struct TimeoutOption {
     /// Fail after this time
     #[arg(long = "within", value_name = "TIME", default_value = "2m", value_parser = read_duration_ms)]
     within_ms: i64,
@@ -29,7 +29,7 @@ pub struct Patience {
 #[derive(Args, Debug)]
 pub struct Wait {
     #[command(flatten)]
-    patience: Patience,
+    timeout: TimeoutOption,
     #[command(flatten)]
     it: Named,
 }
@@ -43,7 +43,7 @@ pub struct Switch {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    patience: Patience,
+    timeout: TimeoutOption,
     #[command(flatten)]
     it: Named,
 }
@@ -57,7 +57,7 @@ pub struct Promote {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    patience: Patience,
+    timeout: TimeoutOption,
     #[command(flatten)]
     place: InVhost,
 }
@@ -68,7 +68,7 @@ impl Wait {
         let began = Instant::now();
         // A report is up to a second old, so a lag of 0 may not cover the records that preceded this command.
         let mut level_since = None;
-        let link = self.patience.until(place, name, "has not caught up", |link| {
+        let link = self.timeout.until(place, name, "has not caught up", |link| {
             let works = matches!(link.state, LinkState::Running | LinkState::Idle | LinkState::Finished);
             let is_level = works && link.lag_records.unwrap_or(0) == 0;
             let has_passed =
@@ -85,7 +85,7 @@ impl Switch {
         let Named { name, place } = &self.it;
         let before = fetch(place, name)?;
         let began = Instant::now();
-        let wanted = if self.away { SiteRole::Mirror } else { SiteRole::Home };
+        let wanted = if self.away { SiteRole::Mirror } else { SiteRole::Primary };
         if !self.yes && before.role != Some(wanted) {
             confirm(match before.role {
                 None => "Drain the source, and let clients write to the imported topics here?",
@@ -94,12 +94,12 @@ impl Switch {
             })?;
         }
         self.it.call("POST", "/switch", Some(json!({ "away": self.away })))?;
-        let link = self.patience.until(place, name, "has not switched yet; repeat the command to wait", |link| {
+        let link = self.timeout.until(place, name, "has not switched yet; repeat the command to wait", |link| {
             let other_role = link.other_site.as_ref().and_then(|other| other.role);
             match (link.role, link.order) {
                 (None, order) => Ok(order.is_none()),
-                (Some(role), _) if role == wanted => Ok(!self.away || other_role == Some(SiteRole::Home)),
-                (Some(SiteRole::Home | SiteRole::Mirror), None) if link.term == before.term && !is_moving(link) => {
+                (Some(role), _) if role == wanted => Ok(!self.away || other_role == Some(SiteRole::Primary)),
+                (Some(SiteRole::Primary | SiteRole::Mirror), None) if link.term == before.term && !is_moving(link) => {
                     Err(failure(link, "did not switch, because the mirror did not come close to the home"))
                 }
                 (Some(_), _) => Ok(false),
@@ -136,13 +136,13 @@ impl Promote {
             return place.api.report(&answer, std::iter::once(promoted(parse(answer.clone())?)));
         };
         call(place, name, ("POST", "/promote"), Some(body))?;
-        let link = self.patience.until(place, name, "has not finished yet", |link| Ok(link.order.is_none()))?;
+        let link = self.timeout.until(place, name, "has not finished yet", |link| Ok(link.order.is_none()))?;
         let line = if link.role.is_some() { promoted(site(place)?) } else { format!("promoted: {name}") };
         place.api.report(&json!(link), std::iter::once(line))
     }
 }
 
-impl Patience {
+impl TimeoutOption {
     /// Polls the link, and tells each new error or warning. `complaint` completes "the link …" at the time limit.
     fn until(
         &self,
@@ -156,10 +156,10 @@ impl Patience {
         let mut told = None;
         let outcome = loop {
             let link = fetch(place, name)?;
-            if let Some(trouble) = trouble(&link).filter(|trouble| told.as_ref() != Some(*trouble)) {
+            if let Some(problem) = problem(&link).filter(|problem| told.as_ref() != Some(*problem)) {
                 progress.end();
-                tell!("{}: {}", if link.error.is_some() { "still trying" } else { "warning" }, plain(trouble));
-                told = Some(trouble.clone());
+                tell!("{}: {}", if link.error.is_some() { "still trying" } else { "warning" }, plain(problem));
+                told = Some(problem.clone());
             }
             match is_done(&link) {
                 Ok(false) if began.elapsed().as_millis() as i64 > self.within_ms => {
@@ -181,16 +181,16 @@ fn is_moving(link: &Link) -> bool {
         || link
             .other_site
             .as_ref()
-            .is_some_and(|other| other.role != Some(SiteRole::Home) && link.role != Some(SiteRole::Home))
+            .is_some_and(|other| other.role != Some(SiteRole::Primary) && link.role != Some(SiteRole::Primary))
 }
 
-fn trouble(link: &Link) -> Option<&String> {
+fn problem(link: &Link) -> Option<&String> {
     link.error.as_ref().or(link.warning.as_ref())
 }
 
 fn failure(link: &Link, complaint: &str) -> CommandError {
-    let cause = match (trouble(link), lag_text(link)) {
-        (Some(trouble), _) => trouble.clone(),
+    let cause = match (problem(link), lag_text(link)) {
+        (Some(problem), _) => problem.clone(),
         (None, lag) if lag.is_empty() => "the other side has not reported yet".to_owned(),
         (None, lag) => format!("the lag is {lag}"),
     };

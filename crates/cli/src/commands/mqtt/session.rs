@@ -7,7 +7,7 @@ use crate::commands::flags::InVhost;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, table};
-use crate::terminal::output::{Column, Output, age, facts};
+use crate::terminal::output::{Column, Output, age, details};
 use crate::terminal::prompt::confirm;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -138,7 +138,7 @@ pub fn status(place: &InVhost) -> Result<(), CommandError> {
     let count = |name: &str| totals[name].as_u64().unwrap_or(0);
     let online = count("connected");
     let shared = count("shared_subscriptions");
-    let text = facts([
+    let text = details([
         ("sessions", format!("{online} online, {} offline", count("sessions").saturating_sub(online))),
         ("subscriptions", format!("{} plain, {shared} shared", count("subscriptions"))),
         ("retained", format!("{}, {}", counted(count("retained"), "message"), bytes(count("retained_bytes")))),
@@ -172,7 +172,7 @@ fn to_text(session: &Value) -> String {
         (None, None) => "never".to_owned(),
     };
     let size = bytes(messages["bytes"].as_u64().unwrap_or(0));
-    let mut text = facts([
+    let mut text = details([
         ("client id", text_of(&session["client_id"])),
         ("user", text_of(&session["user"])),
         ("state", duration(session).map_or(state(session).to_owned(), |age| format!("{} for {age}", state(session)))),

@@ -170,7 +170,7 @@ fn send_all(
     input: Box<dyn Read + Send>,
     typed: bool,
 ) -> Result<(), CommandError> {
-    let pieces =
+    let chunks =
         lines::read(input).map_err(|why| CommandError::failed(format!("cannot start reading the input: {why}")))?;
     let mut line: u64 = 0;
     let mut bytes: u64 = 0;
@@ -179,11 +179,11 @@ fn send_all(
     let mut wait_ms = INTERRUPT_POLL_MS;
     let mut unsent_since = None;
     'parser: while !interrupt::happened() {
-        match pieces.recv_timeout(Duration::from_millis(wait_ms)) {
-            Ok(Ok(piece)) => {
+        match chunks.recv_timeout(Duration::from_millis(wait_ms)) {
+            Ok(Ok(chunk)) => {
                 wait_ms = IDLE_MS;
-                bytes += piece.len() as u64;
-                for text in lines::lines(&piece) {
+                bytes += chunk.len() as u64;
+                for text in lines::lines(&chunk) {
                     line += 1;
                     match parser.record(text) {
                         Ok((record, partition)) => sink.add(line, record, partition)?,

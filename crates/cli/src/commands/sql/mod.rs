@@ -78,7 +78,7 @@ impl Sql {
 
     /// A script ends at its first failure. A prompt reports the failure and goes on.
     fn read(&self, input: Box<dyn Read + Send>, is_prompt: bool) -> Result<(), CommandError> {
-        let pieces = lines::read(input)?;
+        let chunks = lines::read(input)?;
         let mut script = Script::default();
         let go_on = |outcome: Result<(), CommandError>| match outcome {
             Err(error) if is_prompt && error.exit != 0 => {
@@ -92,14 +92,14 @@ impl Sql {
             if is_prompt {
                 tell_inline!("{}", if script.is_blank() { "sql> " } else { "...> " });
             }
-            let piece = loop {
-                match pieces.recv_timeout(Duration::from_millis(WAIT_MS)) {
+            let chunk = loop {
+                match chunks.recv_timeout(Duration::from_millis(WAIT_MS)) {
                     Err(RecvTimeoutError::Timeout) if !interrupt::happened() => {}
                     other => break other,
                 }
             };
-            let piece = match piece {
-                Ok(piece) => piece.map_err(CommandError::failed)?,
+            let chunk = match chunk {
+                Ok(chunk) => chunk.map_err(CommandError::failed)?,
                 Err(RecvTimeoutError::Timeout) if is_prompt && !script.is_blank() => {
                     script = Script::default();
                     go_on(Err(CommandError::failed("\n")))?;
@@ -111,7 +111,7 @@ impl Sql {
                     return script.rest().map_or(Ok(()), |statement| self.show(&statement));
                 }
             };
-            for line in lines::lines(&piece) {
+            for line in lines::lines(&chunk) {
                 let line = str::from_utf8(&line).map_err(|_| CommandError::usage("the input is not UTF-8"))?;
                 let word = line.trim().trim_end_matches(';');
                 if !script.is_blank() || !(word.starts_with('\\') || matches!(word, "help" | "quit" | "exit")) {

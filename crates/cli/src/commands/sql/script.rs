@@ -10,13 +10,13 @@ use sql_api::worker::STATEMENT_BYTES_MAX;
 #[derive(Default)]
 pub struct Script {
     text: String,
-    place: Place,
+    place: LexerState,
     /// The text holds more than spaces and comments.
     has_code: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
-enum Place {
+enum LexerState {
     #[default]
     Code,
     /// Inside a text or a name, which ends with `end`. In `E'…'`, a backslash escapes the next character.
@@ -28,7 +28,7 @@ enum Place {
 impl Script {
     /// Whether the next line begins a statement.
     pub fn is_blank(&self) -> bool {
-        !self.has_code && self.place == Place::Code
+        !self.has_code && self.place == LexerState::Code
     }
 
     /// Adds one line without its break, and returns the statements that the line completes.
@@ -39,7 +39,7 @@ impl Script {
         let mut statements = Vec::new();
         let mut rest = line;
         while !rest.is_empty() {
-            if self.place == Place::Code && rest.starts_with(';') {
+            if self.place == LexerState::Code && rest.starts_with(';') {
                 statements.extend(std::mem::take(self).rest());
                 rest = &rest[1..];
             } else {
@@ -70,18 +70,18 @@ impl Script {
     fn step(&mut self, rest: &str) -> usize {
         let size_of_letters = |count| rest.chars().take(count).map(char::len_utf8).sum::<usize>();
         let (place, bytes) = match &self.place {
-            Place::Quoted { has_escapes: true, .. } if rest.starts_with('\\') || rest.starts_with("''") => {
+            LexerState::Quoted { has_escapes: true, .. } if rest.starts_with('\\') || rest.starts_with("''") => {
                 return size_of_letters(2);
             }
-            Place::Quoted { end, .. } if rest.starts_with(end.as_str()) => (Place::Code, end.len()),
-            Place::Comment(1) if rest.starts_with("*/") => (Place::Code, 2),
-            Place::Comment(depth) if rest.starts_with("*/") => (Place::Comment(depth - 1), 2),
-            Place::Comment(depth) if rest.starts_with("/*") => (Place::Comment(depth + 1), 2),
-            Place::Quoted { .. } | Place::Comment(_) => return size_of_letters(1),
-            Place::Code if rest.starts_with("--") => return rest.len(),
-            Place::Code if rest.starts_with("/*") => (Place::Comment(1), 2),
-            Place::Code if rest.starts_with(char::is_whitespace) => return size_of_letters(1),
-            Place::Code => {
+            LexerState::Quoted { end, .. } if rest.starts_with(end.as_str()) => (LexerState::Code, end.len()),
+            LexerState::Comment(1) if rest.starts_with("*/") => (LexerState::Code, 2),
+            LexerState::Comment(depth) if rest.starts_with("*/") => (LexerState::Comment(depth - 1), 2),
+            LexerState::Comment(depth) if rest.starts_with("/*") => (LexerState::Comment(depth + 1), 2),
+            LexerState::Quoted { .. } | LexerState::Comment(_) => return size_of_letters(1),
+            LexerState::Code if rest.starts_with("--") => return rest.len(),
+            LexerState::Code if rest.starts_with("/*") => (LexerState::Comment(1), 2),
+            LexerState::Code if rest.starts_with(char::is_whitespace) => return size_of_letters(1),
+            LexerState::Code => {
                 self.has_code = true;
                 token(rest)
             }
@@ -92,11 +92,11 @@ impl Script {
 }
 
 /// The place behind the first token of `code`, and the token's size in bytes.
-fn token(code: &str) -> (Place, usize) {
+fn token(code: &str) -> (LexerState, usize) {
     let word_bytes = |text: &str, more: &str| {
         text.find(|letter: char| !letter.is_alphanumeric() && !more.contains(letter)).unwrap_or(text.len())
     };
-    let quoted = |end: &str, has_escapes| Place::Quoted { end: end.to_owned(), has_escapes };
+    let quoted = |end: &str, has_escapes| LexerState::Quoted { end: end.to_owned(), has_escapes };
     if code.starts_with(['\'', '"', '`']) {
         return (quoted(&code[..1], false), 1);
     }
@@ -107,8 +107,8 @@ fn token(code: &str) -> (Place, usize) {
         let tag_bytes = word_bytes(tagged, "_");
         return match tagged[tag_bytes..].starts_with('$') {
             true => (quoted(&code[..tag_bytes + 2], false), tag_bytes + 2),
-            false => (Place::Code, 1),
+            false => (LexerState::Code, 1),
         };
     }
-    (Place::Code, word_bytes(code, "_$").max(code.chars().next().map_or(1, char::len_utf8)))
+    (LexerState::Code, word_bytes(code, "_$").max(code.chars().next().map_or(1, char::len_utf8)))
 }

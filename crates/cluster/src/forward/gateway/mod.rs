@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The session's side of forwarding: sends commands to the owner, and decides their fate when the owner is lost.
+//! The session's side of forwarding: sends commands to the owner, and decides their outcome when the owner is lost.
 //!
 //! Owns: the route to each shard, and every command until its reply. Must not know: how an owner starts a command.
 //!
-//! Invariants, for one holder and one shard:
+//! Invariants, for one connection and one shard:
 //! 1. Commands start in the order of their submission, and a command with an effect starts at most once.
 //! 2. Once a command is dropped or in doubt, no later command starts until the session has taken the error replies.
 //! 3. The gateway answers `NotOwner` only to a command that has had no effect and never will.
@@ -11,24 +11,24 @@
 mod moving;
 
 use super::message::held_bytes;
-use super::{Event, Message, Output, Port, Request, Tenure};
+use super::{Event, Message, Output, Ownership, Port, Request};
 use kernel::auth::{Caller, Principal};
 use kernel::limits::backpressure::batch_bytes;
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NamespaceId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, NodeId, Now, RequestId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub(super) struct Gateway {
     /// One lane for each shard, by number.
-    lanes: Vec<Lane>,
+    lanes: Vec<ShardLane>,
     /// Every wait for an owner ends this much before its deadline.
     pub(super) wait_cut_us: u64,
 }
 
 /// The traffic from this node to one shard.
 #[derive(Default)]
-struct Lane {
+struct ShardLane {
     shard: ShardId,
     /// The highest epoch that an owner has announced.
     epoch: ShardEpoch,
@@ -49,21 +49,21 @@ struct Lane {
     number_last: u64,
     /// Unanswered records at an owner on another node.
     in_flight_bytes: usize,
-    streams: BTreeMap<HolderId, Stream>,
+    streams: BTreeMap<ConnectionId, Stream>,
     /// The end of the wait of each stream with waiting commands.
-    deadlines: BTreeSet<(u64, HolderId)>,
-    /// The error replies that sessions have not taken yet. Further commands of these holders fail too.
-    failed: BTreeMap<HolderId, Vec<(Ticket, Reply)>>,
+    deadlines: BTreeSet<(u64, ConnectionId)>,
+    /// The error replies that sessions have not taken yet. Further commands of these connections fail too.
+    failed: BTreeMap<ConnectionId, Vec<(RequestId, Reply)>>,
 }
 
-/// The commands of one holder for one shard.
+/// The commands of one connection for one shard.
 #[derive(Default)]
 struct Stream {
     /// The unanswered requests, by ascending number.
     sent: VecDeque<(u64, Submitted)>,
     waiting: VecDeque<Submitted>,
     until_us: Option<u64>,
-    /// The number of the first request, if the owner may know the holder.
+    /// The number of the first request, if the owner may know the connection.
     first_number: Option<u64>,
     /// The number of the last request that has no reply, unless that request is known to have started.
     unanswered_number: Option<u64>,
@@ -73,7 +73,7 @@ struct Stream {
 
 struct Submitted {
     ctx: Arc<Ctx>,
-    ticket: Ticket,
+    request_id: RequestId,
     command: Command,
     /// The session has ended.
     is_last: bool,
@@ -81,13 +81,14 @@ struct Submitted {
 
 impl Gateway {
     pub(super) fn new(shard_count: u32) -> Gateway {
-        let lanes = (0..shard_count).map(|number| Lane { shard: ShardId(number), ..Lane::default() }).collect();
+        let lanes =
+            (0..shard_count).map(|number| ShardLane { shard: ShardId(number), ..ShardLane::default() }).collect();
         Gateway { lanes, wait_cut_us: 0 }
     }
 
     pub(super) fn grow(&mut self, shard_count: u32) {
         let added = self.lanes.len() as u32..shard_count;
-        self.lanes.extend(added.map(|number| Lane { shard: ShardId(number), ..Lane::default() }));
+        self.lanes.extend(added.map(|number| ShardLane { shard: ShardId(number), ..ShardLane::default() }));
     }
 
     /// `None` while the shard has a reachable owner, and 0 before its first owner.
@@ -95,13 +96,13 @@ impl Gateway {
         self.lanes.get(shard.0 as usize).filter(|lane| lane.owner.is_none()).map(|lane| lane.lost_us)
     }
 
-    pub(super) fn owner(&self, shard: ShardId) -> Option<(NodeId, Tenure)> {
+    pub(super) fn owner(&self, shard: ShardId) -> Option<(NodeId, Ownership)> {
         let lane = self.lanes.get(shard.0 as usize)?;
         lane.latest_owner()
     }
 
-    pub(super) fn reachable(&self) -> Vec<Tenure> {
-        self.lanes.iter().filter_map(Lane::latest_owner).map(|(_, tenure)| tenure).collect()
+    pub(super) fn reachable(&self) -> Vec<Ownership> {
+        self.lanes.iter().filter_map(ShardLane::latest_owner).map(|(_, ownership)| ownership).collect()
     }
 
     pub(super) fn is_congested(&self, port: &Port) -> bool {
@@ -113,17 +114,17 @@ impl Gateway {
     }
 
     fn has_peer_above(&self, port: &Port, bytes: usize) -> bool {
-        port.figures.in_flight_bytes > bytes && port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes)
+        port.stats.in_flight_bytes > bytes && port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes)
     }
 
     /// The senders of a backlog pause at half of the peer's share, which leaves room for the other sessions.
-    pub(super) fn must_pause(&self, port: &Port, holder: HolderId) -> bool {
+    pub(super) fn must_pause(&self, port: &Port, connection: ConnectionId) -> bool {
         let bytes_max = peer_bytes_max(port);
-        let has_records = |lane: &Lane| lane.has_records_in_flight(port, holder);
+        let has_records = |lane: &ShardLane| lane.has_records_in_flight(port, connection);
         port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes_max / 2 && self.lanes_to(*peer).any(has_records))
     }
 
-    fn lanes_to(&self, peer: NodeId) -> impl Iterator<Item = &Lane> {
+    fn lanes_to(&self, peer: NodeId) -> impl Iterator<Item = &ShardLane> {
         self.lanes.iter().filter(move |lane| lane.owner == Some(peer))
     }
 
@@ -137,47 +138,51 @@ impl Gateway {
         port: &mut Port,
         shard: ShardId,
         ctx: Arc<Ctx>,
-        ticket: Ticket,
+        request_id: RequestId,
         command: Command,
     ) {
         if let Some(lane) = self.lanes.get_mut(shard.0 as usize) {
-            lane.submit(now, port, Submitted { ctx, ticket, command, is_last: false });
+            lane.submit(now, port, Submitted { ctx, request_id, command, is_last: false });
         } else if let Some(reply) = Reply::not_owner(&command) {
-            port.outputs.push_back(Output::Session(ctx.holder, Event::Reply(ticket, reply)));
+            port.outputs.push_back(Output::Session(ctx.connection, Event::Reply(request_id, reply)));
         }
     }
 
-    pub(super) fn leave(&mut self, now: Now, port: &mut Port, holder: HolderId) {
+    pub(super) fn leave(&mut self, now: Now, port: &mut Port, connection: ConnectionId) {
         for lane in &mut self.lanes {
-            lane.failed.remove(&holder);
-            if lane.streams.contains_key(&holder) {
-                // The owner passes `Gone` on with the context of the holder's last command.
+            lane.failed.remove(&connection);
+            if lane.streams.contains_key(&connection) {
+                // The owner passes `Gone` on with the context of the connection's last command.
                 // Unchecked: `Gone` needs no right.
-                let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder });
-                lane.submit(now, port, Submitted { ctx, ticket: Ticket(0), command: Command::Gone, is_last: true });
+                let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection });
+                lane.submit(
+                    now,
+                    port,
+                    Submitted { ctx, request_id: RequestId(0), command: Command::Gone, is_last: true },
+                );
             }
         }
     }
 
-    pub(super) fn take_loss(&mut self, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
-        self.lanes.get_mut(shard.0 as usize).and_then(|lane| lane.failed.remove(&holder)).unwrap_or_default()
+    pub(super) fn take_loss(&mut self, connection: ConnectionId, shard: ShardId) -> Vec<(RequestId, Reply)> {
+        self.lanes.get_mut(shard.0 as usize).and_then(|lane| lane.failed.remove(&connection)).unwrap_or_default()
     }
 
     /// Routes a shard's commands to `node`. Returns false for an owner that has been replaced.
-    pub(super) fn serving(&mut self, now: Now, port: &mut Port, node: NodeId, tenure: Tenure) -> bool {
-        let lane = self.lanes.get_mut(tenure.shard.0 as usize);
-        let Some(lane) = lane.filter(|lane| lane.latest_epoch() <= tenure.epoch) else { return false };
+    pub(super) fn serving(&mut self, now: Now, port: &mut Port, node: NodeId, ownership: Ownership) -> bool {
+        let lane = self.lanes.get_mut(ownership.shard.0 as usize);
+        let Some(lane) = lane.filter(|lane| lane.latest_epoch() <= ownership.epoch) else { return false };
         lane.lose_owner(now, port);
-        lane.begin(port, node, tenure);
+        lane.begin(port, node, ownership);
         true
     }
 
-    pub(super) fn sealed(&mut self, now: Now, port: &mut Port, tenure: Tenure, started: u64) {
-        let Some(lane) = self.lane_for_news(now, port, tenure) else { return };
+    pub(super) fn sealed(&mut self, now: Now, port: &mut Port, ownership: Ownership, started: u64) {
+        let Some(lane) = self.lane_for_news(now, port, ownership) else { return };
         lane.is_sealed = true;
         let started = started.max(lane.number_before);
-        for holder in lane.holders() {
-            lane.take_back(now, port, holder, |number, _| number > started);
+        for connection in lane.connections() {
+            lane.take_back(now, port, connection, |number, _| number > started);
         }
         for stream in lane.streams.values_mut() {
             stream.first_number.take_if(|number| *number > started);
@@ -185,8 +190,8 @@ impl Gateway {
         }
     }
 
-    pub(super) fn closed(&mut self, now: Now, port: &mut Port, tenure: Tenure) {
-        if let Some(lane) = self.lane_for_news(now, port, tenure) {
+    pub(super) fn closed(&mut self, now: Now, port: &mut Port, ownership: Ownership) {
+        if let Some(lane) = self.lane_for_news(now, port, ownership) {
             lane.give_up(now, port);
         }
     }
@@ -195,9 +200,9 @@ impl Gateway {
         self.lanes.iter_mut().for_each(|lane| lane.link_down(now, port, peer));
     }
 
-    pub(super) fn answer(&mut self, port: &mut Port, tenure: Tenure, holder: HolderId, event: Event) {
-        let event = self.lane_of(tenure).and_then(|lane| lane.accept(port, holder, event));
-        port.outputs.extend(event.map(|event| Output::Session(holder, event)));
+    pub(super) fn answer(&mut self, port: &mut Port, ownership: Ownership, connection: ConnectionId, event: Event) {
+        let event = self.lane_of(ownership).and_then(|lane| lane.accept(port, connection, event));
+        port.outputs.extend(event.map(|event| Output::Session(connection, event)));
     }
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
@@ -212,48 +217,50 @@ impl Gateway {
             if lane.move_deadline_us(self.wait_cut_us).is_some_and(|until_us| until_us <= now.mono_us) {
                 lane.give_up(now, port);
             }
-            while let Some(&(_, holder)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= due_us) {
-                lane.fail(port, holder);
+            while let Some(&(_, connection)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= due_us) {
+                lane.fail(port, connection);
             }
         }
     }
 
-    /// The lane that leads to this tenure. Messages from any other tenure are stale.
-    fn lane_of(&mut self, tenure: Tenure) -> Option<&mut Lane> {
-        self.lanes.get_mut(tenure.shard.0 as usize).filter(|lane| lane.owner.is_some() && lane.epoch == tenure.epoch)
+    /// The lane that leads to this ownership. Messages from any other ownership are stale.
+    fn lane_of(&mut self, ownership: Ownership) -> Option<&mut ShardLane> {
+        self.lanes
+            .get_mut(ownership.shard.0 as usize)
+            .filter(|lane| lane.owner.is_some() && lane.epoch == ownership.epoch)
     }
 }
 
-impl Lane {
-    fn tenure(&self) -> Tenure {
-        Tenure { shard: self.shard, epoch: self.epoch }
+impl ShardLane {
+    fn ownership(&self) -> Ownership {
+        Ownership { shard: self.shard, epoch: self.epoch }
     }
 
-    fn holders(&self) -> Vec<HolderId> {
+    fn connections(&self) -> Vec<ConnectionId> {
         self.streams.keys().copied().collect()
     }
 
     fn submit(&mut self, now: Now, port: &mut Port, submitted: Submitted) {
-        let holder = submitted.ctx.holder;
-        if let Some(replies) = self.failed.get_mut(&holder) {
-            port.figures.refused += 1;
+        let connection = submitted.ctx.connection;
+        if let Some(replies) = self.failed.get_mut(&connection) {
+            port.stats.refused += 1;
             return replies.extend(submitted.answered(Reply::not_owner));
         }
         if let Some(owner) = self.owner.filter(|_| !self.is_sealed && !self.is_paused) {
             return self.send(port, owner, submitted);
         }
-        port.figures.waiting_bytes += held_bytes(&submitted.command);
-        self.waiting_line(now, port, holder).push_back(submitted);
-        if port.figures.waiting_bytes > port.config.bytes_max {
-            self.fail(port, holder);
+        port.stats.waiting_bytes += held_bytes(&submitted.command);
+        self.waiting_line(now, port, connection).push_back(submitted);
+        if port.stats.waiting_bytes > port.config.bytes_max {
+            self.fail(port, connection);
         }
     }
 
-    /// Returns the holder's waiting commands. The oldest command sets the deadline for all.
-    fn waiting_line(&mut self, now: Now, port: &Port, holder: HolderId) -> &mut VecDeque<Submitted> {
-        let stream = self.streams.entry(holder).or_default();
+    /// Returns the connection's waiting commands. The oldest command sets the deadline for all.
+    fn waiting_line(&mut self, now: Now, port: &Port, connection: ConnectionId) -> &mut VecDeque<Submitted> {
+        let stream = self.streams.entry(connection).or_default();
         let until_us = *stream.until_us.get_or_insert(now.mono_us_after_ms(port.config.wait_ms_max));
-        self.deadlines.insert((until_us, holder));
+        self.deadlines.insert((until_us, connection));
         &mut stream.waiting
     }
 
@@ -263,9 +270,9 @@ impl Lane {
         let ctx = &submitted.ctx;
         let is_local = owner == port.config.node;
         let request = Request {
-            tenure: self.tenure(),
+            ownership: self.ownership(),
             number,
-            holder: ctx.holder,
+            connection: ctx.connection,
             namespace: ctx.namespace,
             caller: Caller::of(&ctx.principal),
             access: port.access_version,
@@ -274,14 +281,14 @@ impl Lane {
             local_ctx: is_local.then(|| ctx.clone()),
         };
         port.send(owner, Message::Request(request));
-        port.figures.sent += u64::from(!is_local);
+        port.stats.sent += u64::from(!is_local);
         let bytes = self.flight_bytes(port, &submitted.command);
         self.in_flight_bytes += bytes;
-        port.figures.in_flight_bytes += bytes;
-        let stream = self.streams.entry(ctx.holder).or_default();
+        port.stats.in_flight_bytes += bytes;
+        let stream = self.streams.entry(ctx.connection).or_default();
         stream.first_number.get_or_insert(number);
         match &submitted.command {
-            _ if submitted.is_last => drop(self.remove(port, ctx.holder)),
+            _ if submitted.is_last => drop(self.remove(port, ctx.connection)),
             command if command.is_answered() => stream.sent.push_back((number, submitted)),
             _ => stream.unanswered_number = Some(number),
         }
@@ -296,23 +303,23 @@ impl Lane {
         }
     }
 
-    fn has_records_in_flight(&self, port: &Port, holder: HolderId) -> bool {
-        let mut sent = self.streams.get(&holder).into_iter().flat_map(|stream| &stream.sent);
+    fn has_records_in_flight(&self, port: &Port, connection: ConnectionId) -> bool {
+        let mut sent = self.streams.get(&connection).into_iter().flat_map(|stream| &stream.sent);
         sent.any(|(_, submitted)| self.flight_bytes(port, &submitted.command) > 0)
     }
 
     fn end_flight(&mut self, port: &mut Port, command: &Command) {
         let bytes = self.flight_bytes(port, command);
         self.in_flight_bytes -= bytes;
-        port.figures.in_flight_bytes -= bytes;
+        port.stats.in_flight_bytes -= bytes;
     }
 
-    /// Gives a reply the session's own ticket. Returns `None` for an event that the session no longer expects.
-    fn accept(&mut self, port: &mut Port, holder: HolderId, event: Event) -> Option<Event> {
-        let stream = self.streams.get_mut(&holder)?;
-        let Event::Reply(Ticket(number), reply) = event else { return Some(event) };
+    /// Gives a reply the session's own request id. Returns `None` for an event that the session no longer expects.
+    fn accept(&mut self, port: &mut Port, connection: ConnectionId, event: Event) -> Option<Event> {
+        let stream = self.streams.get_mut(&connection)?;
+        let Event::Reply(RequestId(number), reply) = event else { return Some(event) };
         let at = stream.sent.binary_search_by_key(&number, |(number, _)| *number).ok()?;
-        let (_, Submitted { ticket, command, .. }) = stream.sent.remove(at)?;
+        let (_, Submitted { request_id, command, .. }) = stream.sent.remove(at)?;
         if stream.sent.is_empty() {
             // Most connections are idle most of the time.
             stream.sent.shrink_to(1);
@@ -322,67 +329,67 @@ impl Lane {
             stream.has_gap |= failures.iter().flatten().any(|failure| *failure == reply);
         }
         self.end_flight(port, &command);
-        Some(Event::Reply(ticket, reply))
+        Some(Event::Reply(request_id, reply))
     }
 
-    /// Makes the holder's newest requests wait again, as long as `has_no_effect` accepts their number and command.
+    /// Makes the connection's newest requests wait again, as long as `has_no_effect` accepts their number and command.
     fn take_back(
         &mut self,
         now: Now,
         port: &mut Port,
-        holder: HolderId,
+        connection: ConnectionId,
         has_no_effect: impl Fn(u64, &Command) -> bool,
     ) {
-        while let Some(stream) = self.streams.get_mut(&holder)
+        while let Some(stream) = self.streams.get_mut(&connection)
             && let Some((_, submitted)) =
                 stream.sent.pop_back_if(|(number, sent)| has_no_effect(*number, &sent.command))
         {
             self.end_flight(port, &submitted.command);
-            port.figures.returned += 1;
-            port.figures.waiting_bytes += held_bytes(&submitted.command);
-            self.waiting_line(now, port, holder).push_front(submitted);
+            port.stats.returned += 1;
+            port.stats.waiting_bytes += held_bytes(&submitted.command);
+            self.waiting_line(now, port, connection).push_front(submitted);
         }
     }
 
     fn lose_owner(&mut self, now: Now, port: &mut Port) {
-        for holder in self.holders() {
-            self.take_back(now, port, holder, |_, command| only_reads(command));
-            let Some(stream) = self.streams.get_mut(&holder).filter(|stream| stream.can_go_on()) else {
-                self.fail(port, holder);
+        for connection in self.connections() {
+            self.take_back(now, port, connection, |_, command| only_reads(command));
+            let Some(stream) = self.streams.get_mut(&connection).filter(|stream| stream.can_go_on()) else {
+                self.fail(port, connection);
                 continue;
             };
             if stream.first_number.take().is_some() {
-                port.outputs.push_back(Output::Session(holder, Event::Lost(self.shard)));
+                port.outputs.push_back(Output::Session(connection, Event::Lost(self.shard)));
             }
             if stream.waiting.is_empty() {
-                self.streams.remove(&holder);
+                self.streams.remove(&connection);
             }
         }
         (self.owner, self.is_sealed, self.lost_us) = (None, false, now.mono_us);
         (self.is_paused, self.kept_until_us, self.heir) = (false, None, None);
     }
 
-    /// Fails all open commands of a holder.
-    fn fail(&mut self, port: &mut Port, holder: HolderId) {
-        let Stream { sent, waiting, .. } = self.remove(port, holder);
-        port.figures.in_doubt += sent.len() as u64;
-        port.figures.refused += waiting.len() as u64;
+    /// Fails all open commands of a connection.
+    fn fail(&mut self, port: &mut Port, connection: ConnectionId) {
+        let Stream { sent, waiting, .. } = self.remove(port, connection);
+        port.stats.in_doubt += sent.len() as u64;
+        port.stats.refused += waiting.len() as u64;
         if waiting.back().is_some_and(|last| last.is_last) {
             return;
         }
         let in_doubt = sent.iter().filter_map(|(_, submitted)| submitted.answered(Reply::in_doubt));
         let refused = waiting.iter().filter_map(|submitted| submitted.answered(Reply::not_owner));
-        self.failed.insert(holder, in_doubt.chain(refused).collect());
-        port.outputs.push_back(Output::Session(holder, Event::Lost(self.shard)));
+        self.failed.insert(connection, in_doubt.chain(refused).collect());
+        port.outputs.push_back(Output::Session(connection, Event::Lost(self.shard)));
     }
 
-    /// Takes a holder's stream out of the lane and out of the bounds.
-    fn remove(&mut self, port: &mut Port, holder: HolderId) -> Stream {
-        let stream = self.streams.remove(&holder).unwrap_or_default();
+    /// Takes a connection's stream out of the lane and out of the bounds.
+    fn remove(&mut self, port: &mut Port, connection: ConnectionId) -> Stream {
+        let stream = self.streams.remove(&connection).unwrap_or_default();
         stream.sent.iter().for_each(|(_, submitted)| self.end_flight(port, &submitted.command));
-        port.figures.waiting_bytes -= stream.waiting.iter().map(|next| held_bytes(&next.command)).sum::<usize>();
+        port.stats.waiting_bytes -= stream.waiting.iter().map(|next| held_bytes(&next.command)).sum::<usize>();
         if let Some(until_us) = stream.until_us {
-            self.deadlines.remove(&(until_us, holder));
+            self.deadlines.remove(&(until_us, connection));
         }
         stream
     }
@@ -398,8 +405,8 @@ impl Stream {
 }
 
 impl Submitted {
-    fn answered(&self, reply_to: fn(&Command) -> Option<Reply>) -> Option<(Ticket, Reply)> {
-        Some((self.ticket, reply_to(&self.command)?))
+    fn answered(&self, reply_to: fn(&Command) -> Option<Reply>) -> Option<(RequestId, Reply)> {
+        Some((self.request_id, reply_to(&self.command)?))
     }
 }
 
@@ -409,8 +416,8 @@ fn peer_bytes_max(port: &Port) -> usize {
 }
 
 fn only_reads(command: &Command) -> bool {
-    use Command::{Describe, Find, Locate, Read, Survey};
-    matches!(command, Read(_) | Locate(_) | Describe(_) | Find(_) | Survey(_))
+    use Command::{Describe, DescribeQueues, Find, Locate, Read};
+    matches!(command, Read(_) | Locate(_) | Describe(_) | Find(_) | DescribeQueues(_))
 }
 
 /// False for a command that may refer to consumers, deliveries or volatile queues, which end with their owner.

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The owner's side of forwarding: starts requests on local shards, and returns answers to the holder's node.
+//! The owner's side of forwarding: starts requests on local shards, and returns answers to the connection's node.
 //!
-//! Owns: the phase of each local shard, the node of each holder, and the replies that wait for the peers' catalogs.
+//! Owns: the phase of each local shard, the node of each connection, and the replies that wait for the peers' catalogs.
 //! Must not know: whether a command is repeated elsewhere.
 //!
 //! Invariants:
 //! 1. One node's requests start in order, so one number tells that node which requests have started.
 //! 2. A request runs under access tables that are at least as recent as the sender's tables.
-//! 3. A shard gets `Gone` for every holder of a broken link, before any request of the next link.
+//! 3. A shard gets `Gone` for every connection of a broken link, before any request of the next link.
 
 mod moving;
 
 use super::message::held_bytes;
 use super::replicas::Replicas;
-use super::{Event, Input, Message, Port, Request, Tenure, Version};
+use super::{Event, Input, Message, Ownership, Port, Request, Version};
 use kernel::api::lease::{FilterOf, LeaseError};
 use kernel::auth::{ACCESS, Caller};
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NodeId, Now, ShardId, Ticket};
+use model::{ConnectionId, NodeId, Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -40,24 +40,24 @@ pub(super) enum Phase {
 pub(super) struct Overflow;
 
 struct Hosted {
-    tenure: Tenure,
+    ownership: Ownership,
     phase: Phase,
-    guests: BTreeMap<HolderId, Guest>,
+    guests: BTreeMap<ConnectionId, Guest>,
     /// The number of the last request that started for each node.
     started: BTreeMap<NodeId, u64>,
     /// The version of this shard's catalog that each peer has applied.
     applied: BTreeMap<NodeId, Version>,
     /// The open commands that may change the catalog.
-    changing: BTreeSet<(HolderId, Ticket)>,
-    /// The replies to such commands, and the later events of the same holders.
-    held: BTreeMap<HolderId, VecDeque<Held>>,
-    /// The nodes that have not attached their inherited holders yet.
+    changing: BTreeSet<(ConnectionId, RequestId)>,
+    /// The replies to such commands, and the later events of the same connections.
+    held: BTreeMap<ConnectionId, VecDeque<Held>>,
+    /// The nodes that have not attached their inherited connections yet.
     awaited: BTreeMap<NodeId, moving::Awaited>,
     /// The nodes that may still send requests before a planned move.
     unpaused: BTreeSet<NodeId>,
 }
 
-/// A holder that has used the shard.
+/// A connection that has used the shard.
 struct Guest {
     node: NodeId,
     /// The context of the last request, which is valid for the same caller under the same access tables.
@@ -85,19 +85,19 @@ impl Hosting {
         Hosting { shards: BTreeMap::new(), inboxes: BTreeMap::new(), filters }
     }
 
-    pub(super) fn get(&self, shard: ShardId) -> Option<(Tenure, Phase)> {
-        self.shards.get(&shard).map(|hosted| (hosted.tenure, hosted.phase))
+    pub(super) fn get(&self, shard: ShardId) -> Option<(Ownership, Phase)> {
+        self.shards.get(&shard).map(|hosted| (hosted.ownership, hosted.phase))
     }
 
-    pub(super) fn all(&self) -> Vec<(Tenure, Phase)> {
-        self.shards.values().map(|hosted| (hosted.tenure, hosted.phase)).collect()
+    pub(super) fn all(&self) -> Vec<(Ownership, Phase)> {
+        self.shards.values().map(|hosted| (hosted.ownership, hosted.phase)).collect()
     }
 
-    pub(super) fn open(&mut self, tenure: Tenure) {
+    pub(super) fn open(&mut self, ownership: Ownership) {
         let (guests, started, applied, changing, held, awaited, unpaused) = Default::default();
         let hosted =
-            Hosted { tenure, phase: Phase::Opening, guests, started, applied, changing, held, awaited, unpaused };
-        self.shards.insert(tenure.shard, hosted);
+            Hosted { ownership, phase: Phase::Opening, guests, started, applied, changing, held, awaited, unpaused };
+        self.shards.insert(ownership.shard, hosted);
     }
 
     pub(super) fn serve(&mut self, now: Now, port: &mut Port, shard: ShardId) {
@@ -111,7 +111,7 @@ impl Hosting {
         let Some(hosted) = self.shards.get_mut(&shard) else { return };
         if std::mem::replace(&mut hosted.phase, Phase::Sealed) == Phase::Serving {
             let started = |node| hosted.started.get(&node).copied().unwrap_or(0);
-            port.announce(|node| Message::Sealed { tenure: hosted.tenure, started: started(node) });
+            port.announce(|node| Message::Sealed { ownership: hosted.ownership, started: started(node) });
         }
     }
 
@@ -120,8 +120,8 @@ impl Hosting {
         hosted.release_held(u64::MAX, port);
         // An awaited node has missed its events.
         port.announce(|node| match has_left_state && !hosted.awaited.contains_key(&node) {
-            true => Message::Moved(hosted.tenure),
-            false => Message::Closed(hosted.tenure),
+            true => Message::Moved(hosted.ownership),
+            false => Message::Closed(hosted.ownership),
         });
     }
 
@@ -163,53 +163,54 @@ impl Hosting {
         self.inboxes = inboxes;
     }
 
-    /// A request for an ended tenure is dropped. The sender learns of the end from `Sealed` or `Closed`.
+    /// A request for an ended ownership is dropped. The sender learns of the end from `Sealed` or `Closed`.
     fn start(&mut self, port: &mut Port, replicas: &Replicas, node: NodeId, mut request: Request) {
-        let tenure = request.tenure;
-        let holder = request.holder;
-        let ticket = Ticket(request.number);
-        let is_serving = |hosted: &&mut Hosted| (hosted.tenure, hosted.phase) == (tenure, Phase::Serving);
-        let Some(hosted) = self.shards.get_mut(&tenure.shard).filter(is_serving) else { return };
+        let ownership = request.ownership;
+        let connection = request.connection;
+        let request_id = RequestId(request.number);
+        let is_serving = |hosted: &&mut Hosted| (hosted.ownership, hosted.phase) == (ownership, Phase::Serving);
+        let Some(hosted) = self.shards.get_mut(&ownership.shard).filter(is_serving) else { return };
         hosted.started.insert(node, request.number);
-        port.figures.served += u64::from(node != port.config.node);
+        port.stats.served += u64::from(node != port.config.node);
         if !compile_filter(&self.filters, &mut request.command) {
-            let event = Event::Reply(ticket, Reply::Acquired(Err(LeaseError::Invalid)));
-            return port.send(node, Message::Answer { tenure, holder, event });
+            let event = Event::Reply(request_id, Reply::Acquired(Err(LeaseError::Invalid)));
+            return port.send(node, Message::Answer { ownership, connection, event });
         }
         match request.command {
-            _ if request.is_last => return hosted.dismiss(port, holder),
+            _ if request.is_last => return hosted.dismiss(port, connection),
             Command::DeclareTopic(_)
             | Command::AlterTopic(_)
             | Command::DeleteTopic { .. }
-            | Command::Coordinator { which: ACCESS, .. } => drop(hosted.changing.insert((holder, ticket))),
+            | Command::Coordinator { which: ACCESS, .. } => drop(hosted.changing.insert((connection, request_id))),
             _ => {}
         }
         let ctx = hosted.admit(port, replicas, node, &request);
-        port.mail(tenure.shard, Input::Command { ctx, ticket, command: request.command });
+        port.mail(ownership.shard, Input::Command { ctx, request_id, command: request.command });
     }
 
-    /// Sends a shard's event to the holder's node. `catalog` is the version that the shard published last.
+    /// Sends a shard's event to the connection's node. `catalog` is the version that the shard published last.
     pub(super) fn answer(
         &mut self,
         now: Now,
         port: &mut Port,
         (shard, catalog): (ShardId, Version),
-        holder: HolderId,
+        connection: ConnectionId,
         event: Event,
     ) {
         let Some(hosted) = self.shards.get_mut(&shard) else { return };
-        let is_change = matches!(event, Event::Reply(ticket, _) if hosted.changing.remove(&(holder, ticket)));
-        let Some(guest) = hosted.guests.get(&holder) else { return };
+        let is_change =
+            matches!(event, Event::Reply(request_id, _) if hosted.changing.remove(&(connection, request_id)));
+        let Some(guest) = hosted.guests.get(&connection) else { return };
         if let Some(awaited) = hosted.awaited.get_mut(&guest.node) {
-            return awaited.events.push((holder, event));
+            return awaited.events.push((connection, event));
         }
         let must_wait = is_change && !hosted.is_applied(port, catalog);
-        if must_wait || hosted.held.contains_key(&holder) {
+        if must_wait || hosted.held.contains_key(&connection) {
             let needs = if must_wait { catalog } else { Version::default() };
             let until_us = now.mono_us_after_ms(port.config.confirm_ms_max);
-            hosted.held.entry(holder).or_default().push_back(Held { needs, until_us, event });
+            hosted.held.entry(connection).or_default().push_back(Held { needs, until_us, event });
         } else {
-            port.send(guest.node, Message::Answer { tenure: hosted.tenure, holder, event });
+            port.send(guest.node, Message::Answer { ownership: hosted.ownership, connection, event });
         }
     }
 
@@ -228,15 +229,15 @@ impl Hosting {
         for hosted in self.shards.values_mut() {
             hosted.started.remove(&peer);
             hosted.applied.remove(&peer);
-            // An opening shard takes no `Gone` yet, so its inherited holders stay awaited.
+            // An opening shard takes no `Gone` yet, so its inherited connections stay awaited.
             if hosted.phase == Phase::Opening {
                 continue;
             }
             hosted.awaited.remove(&peer);
             hosted.unpaused.remove(&peer);
             let guests = hosted.guests.iter().filter(|(_, guest)| guest.node == peer);
-            let holders: Vec<HolderId> = guests.map(|(holder, _)| *holder).collect();
-            holders.into_iter().for_each(|holder| hosted.dismiss(port, holder));
+            let connections: Vec<ConnectionId> = guests.map(|(connection, _)| *connection).collect();
+            connections.into_iter().for_each(|connection| hosted.dismiss(port, connection));
         }
     }
 
@@ -258,27 +259,28 @@ impl Hosting {
 }
 
 impl Hosted {
-    /// Registers the request's holder, and returns the context under which the command runs.
+    /// Registers the request's connection, and returns the context under which the command runs.
     fn admit(&mut self, port: &Port, replicas: &Replicas, node: NodeId, request: &Request) -> Arc<Ctx> {
-        let Request { holder, namespace, ref caller, ref local_ctx, .. } = *request;
+        let Request { connection, namespace, ref caller, ref local_ctx, .. } = *request;
         let access_version = port.access_version;
-        if let Some(guest) = self.guests.get(&holder)
+        if let Some(guest) = self.guests.get(&connection)
             && (guest.access_version, guest.ctx.namespace, &guest.caller) == (access_version, namespace, caller)
         {
             return local_ctx.as_ref().unwrap_or(&guest.ctx).clone();
         }
-        let look_up = || Arc::new(Ctx { principal: caller.principal(replicas.access(), namespace), namespace, holder });
+        let look_up =
+            || Arc::new(Ctx { principal: caller.principal(replicas.access(), namespace), namespace, connection });
         let ctx = local_ctx.clone().unwrap_or_else(look_up);
-        self.guests.insert(holder, Guest { node, ctx: ctx.clone(), caller: caller.clone(), access_version });
+        self.guests.insert(connection, Guest { node, ctx: ctx.clone(), caller: caller.clone(), access_version });
         ctx
     }
 
-    fn dismiss(&mut self, port: &mut Port, holder: HolderId) {
-        self.held.remove(&holder);
-        if let Some(Guest { ctx, .. }) = self.guests.remove(&holder)
+    fn dismiss(&mut self, port: &mut Port, connection: ConnectionId) {
+        self.held.remove(&connection);
+        if let Some(Guest { ctx, .. }) = self.guests.remove(&connection)
             && self.phase == Phase::Serving
         {
-            port.mail(self.tenure.shard, Input::Command { ctx, ticket: Ticket(0), command: Command::Gone });
+            port.mail(self.ownership.shard, Input::Command { ctx, request_id: RequestId(0), command: Command::Gone });
         }
     }
 
@@ -287,16 +289,16 @@ impl Hosted {
     }
 
     fn release_held(&mut self, now_us: u64, port: &mut Port) {
-        for (holder, mut line) in std::mem::take(&mut self.held) {
-            let Some(guest) = self.guests.get(&holder) else { continue };
+        for (connection, mut line) in std::mem::take(&mut self.held) {
+            let Some(guest) = self.guests.get(&connection) else { continue };
             while let Some(Held { needs, event, .. }) =
                 line.pop_front_if(|held| held.until_us <= now_us || self.is_applied(port, held.needs))
             {
-                port.figures.unconfirmed += u64::from(!self.is_applied(port, needs));
-                port.send(guest.node, Message::Answer { tenure: self.tenure, holder, event });
+                port.stats.unconfirmed += u64::from(!self.is_applied(port, needs));
+                port.send(guest.node, Message::Answer { ownership: self.ownership, connection, event });
             }
             if !line.is_empty() {
-                self.held.insert(holder, line);
+                self.held.insert(connection, line);
             }
         }
     }

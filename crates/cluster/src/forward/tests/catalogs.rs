@@ -5,7 +5,7 @@ use super::rig::{NODES, Rig, declare, publish};
 use crate::forward::{Config, Event, Message, Router};
 use kernel::api::error::PublishError;
 use kernel::auth::access::SUPERUSER;
-use kernel::auth::entries::{Account, Fact, FactKey, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace, UserDefinition};
 use kernel::auth::registry::{self, Change};
 use kernel::auth::{ACCESS, Action, Caller, Kind, Names, Principal, Rule};
 use kernel::{Command, Reply};
@@ -21,11 +21,11 @@ fn change(changes: &[Change]) -> (ShardId, Command) {
 
 fn user(name: &str, tags: &[&str]) -> Change {
     let tags = tags.iter().map(|tag| (*tag).into()).collect();
-    (FactKey::User(name.into()), Some(Fact::User(Account { tags, ..Account::default() })))
+    (AuthEntryKey::User(name.into()), Some(AuthEntry::User(UserDefinition { tags, ..UserDefinition::default() })))
 }
 
 fn namespace(name: &str) -> Change {
-    (FactKey::Namespace(name.into()), Some(Fact::Namespace(Namespace::default())))
+    (AuthEntryKey::Namespace(name.into()), Some(AuthEntry::Namespace(Namespace::default())))
 }
 
 fn may_write(user: &str) -> Rule {
@@ -57,7 +57,7 @@ proptest! {
                     rig.heal();
                     for node in 1..NODES {
                         prop_assert_eq!(rig.catalogs[node].snapshot(), rig.catalogs[0].snapshot());
-                        prop_assert_eq!(rig.catalogs[node].access.cells(), rig.catalogs[0].access.cells());
+                        prop_assert_eq!(rig.catalogs[node].access.home_shards(), rig.catalogs[0].access.home_shards());
                     }
                 }
             }
@@ -82,7 +82,7 @@ fn a_change_is_answered_once_every_peer_has_it_or_the_time_is_up() {
         rig.run();
         assert_eq!(rig.events(&client).len(), 1);
         assert_eq!(rig.catalogs[2].snapshot() == rig.catalogs[1].snapshot(), is_patient);
-        assert_eq!(rig.routers[0].figures().unconfirmed, u64::from(!is_patient));
+        assert_eq!(rig.routers[0].stats().unconfirmed, u64::from(!is_patient));
     }
 }
 
@@ -96,7 +96,7 @@ fn an_update_holds_only_the_change() {
     rig.submit(&admin, 1, change(&[user("cy", &[])]));
     rig.run();
     let Ok(Message::Catalog { update, .. }) = Message::decode(&rig.links[&(0, 2)][0]) else { panic!() };
-    assert_eq!((update.topics.len(), update.facts.len()), (0, 1));
+    assert_eq!((update.topics.len(), update.entries.len()), (0, 1));
 }
 
 #[test]

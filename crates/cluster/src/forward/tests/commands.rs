@@ -8,13 +8,13 @@ use kernel::api::error::PublishError::{self, LogFailed, NotOwner};
 use kernel::api::lease::{Acquire, Filter, LeaseError, Source};
 use kernel::api::queue::{DeclareQueue, Lifetime, QueueError, QueueSettings, Route};
 use kernel::{Command, Reply};
-use model::{NodeId, ShardId, Ticket};
+use model::{NodeId, RequestId, ShardId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn failed(ticket: u64, error: PublishError) -> Event {
-    Event::Reply(Ticket(ticket), Reply::Published(Err(error)))
+fn failed(request_id: u64, error: PublishError) -> Event {
+    Event::Reply(RequestId(request_id), Reply::Published(Err(error)))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +61,12 @@ struct Sent {
 
 fn listen(rig: &mut Rig, client: &Client, step: u64, sent: &mut BTreeMap<u64, Sent>) {
     for event in rig.events(client) {
-        if let Event::Reply(ticket, Reply::Published(result)) = event {
-            assert_eq!(sent.get_mut(&ticket.0).unwrap().answer.replace((step, result.err())), None, "a second reply");
+        if let Event::Reply(request_id, Reply::Published(result)) = event {
+            assert_eq!(
+                sent.get_mut(&request_id.0).unwrap().answer.replace((step, result.err())),
+                None,
+                "a second reply"
+            );
         }
     }
 }
@@ -118,8 +122,8 @@ proptest! {
                 let stored: Vec<u64> = rig.stored(at).into_iter().filter(|number| is_own(&sent[number])).collect();
                 judge(&sent.iter().filter(|(_, sent)| is_own(sent)).collect::<Vec<_>>(), &stored);
             }
-            let figures = rig.routers[client.node].figures();
-            prop_assert_eq!((figures.waiting_bytes, figures.in_flight_bytes), (0, 0));
+            let stats = rig.routers[client.node].stats();
+            prop_assert_eq!((stats.waiting_bytes, stats.in_flight_bytes), (0, 0));
             prop_assert_eq!(rig.catalogs[client.node].snapshot(), rig.catalogs[0].snapshot());
         }
     }
@@ -134,7 +138,7 @@ fn a_publish_that_a_releasing_owner_never_started_is_stored_by_the_next_owner() 
     rig.carry(2, 1);
     rig.release(1);
     rig.run();
-    assert!(matches!(rig.events(&client)[..], [Event::Reply(Ticket(1), Reply::Published(Ok(_))), Event::Lost(_)]));
+    assert!(matches!(rig.events(&client)[..], [Event::Reply(RequestId(1), Reply::Published(Ok(_))), Event::Lost(_)]));
     rig.submit(&client, 3, publish(at, 3));
     rig.open(1, 0);
     assert_eq!(rig.stored(at), [1, 2, 3]);
@@ -167,7 +171,7 @@ fn a_read_is_repeated_after_a_broken_link_and_answered_once() {
     rig.carry(2, 1);
     rig.cut(1, 2);
     rig.heal();
-    assert!(matches!(rig.events(&client)[..], [Event::Lost(_), Event::Reply(Ticket(1), Reply::Read(Ok(_)))]));
+    assert!(matches!(rig.events(&client)[..], [Event::Lost(_), Event::Reply(RequestId(1), Reply::Read(Ok(_)))]));
 }
 
 #[test]
@@ -183,7 +187,7 @@ fn the_wait_for_an_owner_is_bounded_in_time_and_in_bytes() {
     assert_eq!(rig.events(&client), [failed(1, NotOwner), Event::Lost(at.shard)]);
     for number in 0..1000 {
         rig.submit(&client, number, publish(at, number));
-        assert!(rig.routers[2].figures().waiting_bytes <= BYTES_MAX);
+        assert!(rig.routers[2].stats().waiting_bytes <= BYTES_MAX);
     }
     assert_eq!(rig.events(&client)[..1000], Vec::from_iter((0..1000).map(|number| failed(number, NotOwner))));
 }
@@ -202,8 +206,8 @@ fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_ses
     for number in 1..=count {
         assert!(!rig.routers[2].is_congested());
         assert_eq!(rig.routers[2].has_backlog(), number > count / 2);
-        assert_eq!(rig.routers[2].must_pause(client.ctx.holder), number > count / 2);
-        assert!(!rig.routers[2].must_pause(bystander.ctx.holder));
+        assert_eq!(rig.routers[2].must_pause(client.ctx.connection), number > count / 2);
+        assert!(!rig.routers[2].must_pause(bystander.ctx.connection));
         rig.submit(&client, number, publish(at, number));
     }
     assert!(rig.routers[2].is_congested());
@@ -249,12 +253,12 @@ fn an_exclusive_queue_ends_with_its_session_and_with_its_link() {
     for breaks_link in [false, true] {
         let owner = rig.client(2);
         let other = rig.client(1);
-        let life = Lifetime::Holder(owner.ctx.holder);
+        let life = Lifetime::Connection(owner.ctx.connection);
         rig.ask(&owner, queue(Some(Arc::new(QueueSettings { life, ..QueueSettings::default() }))));
         assert_eq!(rig.ask(&other, queue(None)), Reply::Queue(Err(QueueError::Locked)));
         match breaks_link {
             true => rig.cut(0, 2),
-            false => rig.at(2, |router, now| router.leave(now, owner.ctx.holder)),
+            false => rig.at(2, |router, now| router.leave(now, owner.ctx.connection)),
         }
         rig.run();
         assert_eq!(rig.ask(&other, queue(None)), Reply::Queue(Err(QueueError::NoQueue)));

@@ -10,7 +10,7 @@ use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
 use model::batch::{Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records, build};
 use model::storage::{Blobs, Wal};
-use model::{HolderId, NamespaceId, NodeId, Now, Offset, ShardEpoch, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, NodeId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use storage::memory::{MemoryStorage, MemoryWal};
@@ -28,13 +28,13 @@ pub struct Rig {
     pub links: BTreeMap<(usize, usize), VecDeque<Bytes>>,
     /// `run` leaves these directions alone.
     pub slow: BTreeSet<(usize, usize)>,
-    cells: [Option<Cell>; SHARDS],
+    hosted_shards: [Option<HostedShard>; SHARDS],
     storage: Vec<(MemoryStorage, ShardEpoch)>,
-    events: BTreeMap<HolderId, Vec<Event>>,
-    holder_last: u64,
+    events: BTreeMap<ConnectionId, Vec<Event>>,
+    connection_last: u64,
 }
 
-struct Cell {
+struct HostedShard {
     node: usize,
     shard: Shard,
     wal: MemoryWal,
@@ -73,10 +73,10 @@ impl Rig {
         while let Some(output) = self.routers[node].poll_output() {
             match output {
                 Output::Shard(shard, input) => {
-                    let cell = self.cells[shard.0 as usize].as_mut().filter(|cell| cell.node == node);
-                    cell.expect("only an open shard gets mail").mailbox.push(input);
+                    let hosted = self.hosted_shards[shard.0 as usize].as_mut().filter(|hosted| hosted.node == node);
+                    hosted.expect("only an open shard gets mail").mailbox.push(input);
                 }
-                Output::Session(holder, event) => self.events.entry(holder).or_default().push(event),
+                Output::Session(connection, event) => self.events.entry(connection).or_default().push(event),
                 Output::Send(to, message) => {
                     self.links.entry((node, to.0 as usize)).and_modify(|link| link.push_back(message.encode()));
                 }
@@ -112,7 +112,7 @@ impl Rig {
 
     /// Opens a shard, unless the shard is open.
     pub fn open(&mut self, number: usize, node: usize) {
-        if self.cells[number].is_some() {
+        if self.hosted_shards[number].is_some() {
             return;
         }
         let id = ShardId(number as u32);
@@ -124,20 +124,20 @@ impl Rig {
         let epoch = shard.epoch();
         *last_epoch = epoch;
         shard.hello(self.now, first_epochs(SHARDS as u32, id, epoch));
-        self.cells[number] = Some(Cell { node, shard, wal, mailbox: Vec::new() });
+        self.hosted_shards[number] = Some(HostedShard { node, shard, wal, mailbox: Vec::new() });
         self.at(node, |router, now| router.shard_opened(now, id, epoch));
     }
 
     pub fn seal(&mut self, shard: usize) {
-        if let Some(node) = self.cells[shard].as_ref().map(|cell| cell.node) {
+        if let Some(node) = self.hosted_shards[shard].as_ref().map(|hosted| hosted.node) {
             self.at(node, |router, now| router.shard_releasing(now, ShardId(shard as u32)));
         }
     }
 
     /// Drops a shard with its mail.
     pub fn close(&mut self, shard: usize) {
-        if let Some(cell) = self.cells[shard].take() {
-            self.at(cell.node, |router, now| router.shard_closed(now, ShardId(shard as u32)));
+        if let Some(hosted) = self.hosted_shards[shard].take() {
+            self.at(hosted.node, |router, now| router.shard_closed(now, ShardId(shard as u32)));
         }
     }
 
@@ -149,11 +149,13 @@ impl Rig {
 
     /// Runs one drain, whose frame becomes durable in the next drain. Returns false if the shard had no effect.
     pub fn turn(&mut self, number: usize) -> bool {
-        let (now, Some(Cell { node, shard, wal, mailbox })) = (self.now, &mut self.cells[number]) else { return false };
+        let (now, Some(HostedShard { node, shard, wal, mailbox })) = (self.now, &mut self.hosted_shards[number]) else {
+            return false;
+        };
         std::iter::from_fn(|| wal.poll_done()).for_each(|done| shard.handle_wal(now, done));
         for input in mailbox.drain(..) {
             match input {
-                Input::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
+                Input::Command { ctx, request_id, command } => shard.submit(now, &ctx, request_id, command),
                 Input::Message { from, message } => shard.handle_message(now, from, message),
                 Input::Access(access) => shard.set_access(access),
             }
@@ -198,22 +200,24 @@ impl Rig {
     }
 
     pub fn client_as(&mut self, node: usize, principal: Principal, namespace: NamespaceId) -> Client {
-        self.holder_last += 1;
-        Client { node, ctx: Arc::new(Ctx { principal, namespace, holder: HolderId(self.holder_last) }) }
+        self.connection_last += 1;
+        Client { node, ctx: Arc::new(Ctx { principal, namespace, connection: ConnectionId(self.connection_last) }) }
     }
 
-    pub fn submit(&mut self, client: &Client, ticket: u64, (shard, command): (ShardId, Command)) {
-        self.at(client.node, |router, now| router.submit(now, shard, client.ctx.clone(), Ticket(ticket), command));
+    pub fn submit(&mut self, client: &Client, request_id: u64, (shard, command): (ShardId, Command)) {
+        self.at(client.node, |router, now| {
+            router.submit(now, shard, client.ctx.clone(), RequestId(request_id), command)
+        });
     }
 
     /// Takes a client's events as a driver does: the error replies of a loss come before the loss.
     pub fn events(&mut self, client: &Client) -> Vec<Event> {
-        let holder = client.ctx.holder;
+        let connection = client.ctx.connection;
         let mut events = Vec::new();
-        for event in self.events.remove(&holder).unwrap_or_default() {
+        for event in self.events.remove(&connection).unwrap_or_default() {
             if let Event::Lost(shard) = event {
-                let replies = self.at(client.node, |router, now| router.take_loss(now, holder, shard));
-                events.extend(replies.into_iter().map(|(ticket, reply)| Event::Reply(ticket, reply)));
+                let replies = self.at(client.node, |router, now| router.take_loss(now, connection, shard));
+                events.extend(replies.into_iter().map(|(request_id, reply)| Event::Reply(request_id, reply)));
             }
             events.push(event);
         }
@@ -224,7 +228,7 @@ impl Rig {
         self.submit(client, 0, command);
         self.run();
         match &self.events(client)[..] {
-            [Event::Reply(Ticket(0), reply)] => reply.clone(),
+            [Event::Reply(RequestId(0), reply)] => reply.clone(),
             other => panic!("expected one reply: {other:?}"),
         }
     }
@@ -243,7 +247,7 @@ impl Rig {
         self.run();
         let client = self.client(2);
         let Reply::Read(read) = self.ask(&client, read(at)) else { panic!("a read gets its own kind of reply") };
-        let bytes = read.unwrap().pieces.concat();
+        let bytes = read.unwrap().chunks.concat();
         let mut numbers = Vec::new();
         let mut rest = &bytes[..];
         while let Some(header) = Header::read(rest) {
@@ -282,7 +286,7 @@ pub fn publish(at: Placement, number: u64) -> (ShardId, Command) {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     (at.shard, Command::Publish(publish))
 }

@@ -19,9 +19,8 @@ fn store(rig: &mut Rig, at: Placement, number: u64) {
 
 /// The batches that have crossed, that were saved, and that are kept.
 fn counts(rig: &Rig) -> [u64; 3] {
-    let figures = rig.routers[2].figures();
-    [figures.crossed_bytes, figures.saved_bytes, figures.kept_bytes as u64]
-        .map(|all| all / batch(0).bytes().len() as u64)
+    let stats = rig.routers[2].stats();
+    [stats.crossed_bytes, stats.saved_bytes, stats.kept_bytes as u64].map(|all| all / batch(0).bytes().len() as u64)
 }
 
 #[test]
@@ -46,7 +45,7 @@ fn a_small_cache_keeps_its_bound_and_changes_no_reply() {
     for number in 0..10 {
         store(&mut rig, at, number);
         assert_eq!(rig.stored(at), Vec::from_iter(0..=number));
-        assert!(rig.routers[2].figures().kept_bytes <= 500);
+        assert!(rig.routers[2].stats().kept_bytes <= 500);
     }
     keep(&mut rig, 0);
     assert_eq!((rig.stored(at).len(), counts(&rig)[2]), (10, 0));

@@ -6,7 +6,7 @@
 //! ```
 //! Owns: the weight and the home of each shard, and the notice of finished moves.
 //! Must not know: how a shard changes hands.
-//! Invariant: a shard's holder speaks for the shard. All other nodes copy the holder, so a successor keeps the weight.
+//! Invariant: a shard's owner speaks for the shard. All other nodes copy the owner, so a successor keeps the weight.
 
 mod placer;
 mod planner;
@@ -20,7 +20,7 @@ pub(super) use report::Report;
 pub use report::{Reason, Wait};
 pub use traffic::Traffic;
 
-use super::cluster_view::Survey;
+use super::cluster_view::ClusterView;
 use super::config::{Config, SECOND_US};
 use super::status::{Hold, Stage, Status};
 use model::planted::{Bug, planted};
@@ -86,7 +86,7 @@ impl Balance {
         }
     }
 
-    pub fn note_hand_over(&mut self, shard: ShardId, reason: Reason) {
+    pub fn track_hand_over(&mut self, shard: ShardId, reason: Reason) {
         if let Some(track) = self.tracks.get_mut(shard.0 as usize) {
             track.leaving = Some(reason);
         }
@@ -96,25 +96,25 @@ impl Balance {
         self.moves.pop_front()
     }
 
-    /// Adopts the holders' reports, and renews the own weights and plans when they are due.
-    pub fn follow(&mut self, now_us: u64, survey: &Survey<'_>) {
-        self.tracks.resize(survey.shards().count(), Track::default());
-        survey.shards().for_each(|shard| self.follow_shard(now_us, survey, shard));
+    /// Adopts the owners' reports, and renews the own weights and plans when they are due.
+    pub fn follow(&mut self, now_us: u64, view: &ClusterView<'_>) {
+        self.tracks.resize(view.shards().count(), Track::default());
+        view.shards().for_each(|shard| self.follow_shard(now_us, view, shard));
         if now_us >= self.due_us {
             let window_us = self.config.balance_window_us;
             self.due_us = now_us + PERIOD_US_MAX.min(window_us / 60);
             self.tracks.iter_mut().for_each(|track| track.meter.fold(now_us, window_us));
-            self.planner.renew(now_us, &self.config, survey, &self.tracks);
+            self.planner.renew(now_us, &self.config, view, &self.tracks);
         }
     }
 
-    fn follow_shard(&mut self, now_us: u64, survey: &Survey<'_>, shard: ShardId) {
+    fn follow_shard(&mut self, now_us: u64, view: &ClusterView<'_>, shard: ShardId) {
         let track = &mut self.tracks[shard.0 as usize];
-        let holder = survey.holder(shard);
-        track.meter.set_running(now_us, holder == Some((survey.local, Hold::Serving)));
-        let Some((node, hold)) = holder else { return };
-        let status = survey.status(node);
-        if node != survey.local {
+        let owner = view.owner(shard);
+        track.meter.set_running(now_us, owner == Some((view.local, Hold::Serving)));
+        let Some((node, hold)) = owner else { return };
+        let status = view.status(node);
+        if node != view.local {
             (track.meter, track.home) = (Meter::at(status.balance.traffic(shard)), status.balance.home(shard));
             if matches!(hold, Hold::Releasing(_)) {
                 track.leaving = Some(status.balance.reason(shard).unwrap_or(stage_reason(status)));
@@ -123,9 +123,9 @@ impl Balance {
         let epoch = status.shard(shard).epoch;
         match track.served {
             Some((_, served, since_us)) if served >= epoch => {
-                track.home.take_if(|_| node == survey.local && now_us >= since_us + GUEST_US);
+                track.home.take_if(|_| node == view.local && now_us >= since_us + GUEST_US);
             }
-            _ if hold == Hold::Serving => self.arrive(now_us, shard, (node, epoch), node == survey.local),
+            _ if hold == Hold::Serving => self.arrive(now_us, shard, (node, epoch), node == view.local),
             _ => {}
         }
     }

@@ -6,7 +6,7 @@
 
 use super::report::{PoolPlan, Reason, Step, Wait};
 use super::{Balance, stage_reason};
-use crate::members::cluster_view::Survey;
+use crate::members::cluster_view::ClusterView;
 use crate::members::placement::Loads;
 use crate::members::status::{Hold, Stage};
 use model::planted::{Bug, planted};
@@ -30,14 +30,14 @@ pub struct PlannedMove {
 
 #[derive(Default)]
 pub(in crate::members) struct Duties {
-    /// The shards without a holder, each with the node that should claim first.
+    /// The shards without an owner, each with the node that should claim first.
     pub orphans: BTreeMap<ShardId, NodeId>,
     /// The shards that the local node should hand over, each with its successor.
     pub hand_overs: Vec<(ShardId, NodeId, Reason)>,
 }
 
 pub(in crate::members) struct Placer<'a> {
-    survey: &'a Survey<'a>,
+    view: &'a ClusterView<'a>,
     balance: &'a Balance,
     plans: &'a [PoolPlan],
     loads: BTreeMap<&'a str, Loads<'a>>,
@@ -45,22 +45,22 @@ pub(in crate::members) struct Placer<'a> {
     places: Vec<Option<NodeId>>,
 }
 
-impl Survey<'_> {
+impl ClusterView<'_> {
     pub(super) fn is_open(&self, step: &Step) -> bool {
         (step.shard as usize) < self.shards().count() && self.claim(ShardId(step.shard)).epoch.0 == step.epoch
     }
 }
 
 impl<'a> Placer<'a> {
-    pub fn new(survey: &'a Survey<'a>, balance: &'a Balance) -> Placer<'a> {
-        let plans = survey.planner().map_or(&[][..], |planner| &survey.status(planner).balance.plans[..]);
+    pub fn new(view: &'a ClusterView<'a>, balance: &'a Balance) -> Placer<'a> {
+        let plans = view.planner().map_or(&[][..], |planner| &view.status(planner).balance.plans[..]);
         let mut loads: BTreeMap<&str, Loads> = BTreeMap::new();
-        for (&id, node) in survey.nodes.iter().filter(|(_, node)| node.status.placed_stage() == Stage::Active) {
-            loads.entry(survey.pool_of(id)).or_default().admit(id, &node.profile.zone, survey.capacity_of(id));
+        for (&id, node) in view.nodes.iter().filter(|(_, node)| node.status.placed_stage() == Stage::Active) {
+            loads.entry(view.pool_of(id)).or_default().admit(id, &node.profile.zone, view.capacity_of(id));
         }
-        let mut placer = Placer { survey, balance, plans, loads, places: vec![None; survey.shards().count()] };
-        for shard in survey.shards() {
-            if let Some(node) = survey.destination(shard) {
+        let mut placer = Placer { view, balance, plans, loads, places: vec![None; view.shards().count()] };
+        for shard in view.shards() {
+            if let Some(node) = view.destination(shard) {
                 placer.put(shard, node);
             }
         }
@@ -68,24 +68,24 @@ impl<'a> Placer<'a> {
     }
 
     pub fn duties(mut self) -> Duties {
-        let survey = self.survey;
+        let view = self.view;
         let mut duties = Duties::default();
-        let is_given = |shard| survey.server(shard) == Some(survey.local) && survey.must_give(shard);
-        let mut homeless: Vec<_> = survey.shards().filter(|id| survey.holder(*id).is_none() || is_given(*id)).collect();
+        let is_given = |shard| view.server(shard) == Some(view.local) && view.must_give(shard);
+        let mut homeless: Vec<_> = view.shards().filter(|id| view.owner(*id).is_none() || is_given(*id)).collect();
         // The small shards come last, and fill the gaps that the large shards leave.
         homeless.sort_by_key(|shard| Reverse(self.weight(*shard)));
         for shard in homeless {
-            if survey.holder(shard).is_none() {
-                let first = survey.destination(shard).or_else(|| self.assign(shard, None));
+            if view.owner(shard).is_none() {
+                let first = view.destination(shard).or_else(|| self.assign(shard, None));
                 duties.orphans.extend(first.map(|node| (shard, node)));
             } else if let Some(to) = self.assign(shard, self.home(shard)) {
-                duties.hand_overs.push((shard, to, stage_reason(survey.status(survey.local))));
+                duties.hand_overs.push((shard, to, stage_reason(view.status(view.local))));
             }
         }
         if duties.orphans.is_empty()
             && self.is_at_rest()
-            && let Some(next) = self.next(&|from, to| survey.can_receive(from, to), false)
-            && next.from == survey.local
+            && let Some(next) = self.next(&|from, to| view.can_receive(from, to), false)
+            && next.from == view.local
         {
             duties.hand_overs.push((next.shard, next.to, next.reason));
         }
@@ -94,13 +94,13 @@ impl<'a> Placer<'a> {
 
     /// The moves that will follow if nothing changes, in their order.
     pub fn forecast(mut self) -> Vec<PlannedMove> {
-        let survey = self.survey;
+        let view = self.view;
         let mut moves = Vec::new();
         let is_at_rest = self.is_at_rest();
         while moves.len() < FORECAST_MAX
-            && let Some(next) = self.next(&|_, to| !survey.status(to).is_cut_off && !survey.status(to).is_full, true)
+            && let Some(next) = self.next(&|_, to| !view.status(to).is_cut_off && !view.status(to).is_full, true)
         {
-            let receiver = (!survey.can_receive(next.from, next.to)).then_some(Wait::Receiver);
+            let receiver = (!view.can_receive(next.from, next.to)).then_some(Wait::Receiver);
             let turn = (!is_at_rest || !moves.is_empty()).then_some(Wait::Turn);
             self.put(next.shard, next.to);
             moves.push(PlannedMove { wait: next.wait.or(receiver).or(turn), ..next });
@@ -110,14 +110,13 @@ impl<'a> Placer<'a> {
 
     /// The cluster balances only while nothing else moves.
     fn is_at_rest(&self) -> bool {
-        let survey = self.survey;
-        let rests = |(node, hold)| hold == Hold::Serving && survey.status(node).placed_stage() == Stage::Active;
-        survey.shares_layout()
-            && survey.shards().all(|shard| !survey.is_pinned(shard) && survey.holder(shard).is_none_or(rests))
+        let view = self.view;
+        let rests = |(node, hold)| hold == Hold::Serving && view.status(node).placed_stage() == Stage::Active;
+        view.shares_layout() && view.shards().all(|shard| !view.is_pinned(shard) && view.owner(shard).is_none_or(rests))
     }
 
     fn next(&self, allows: &dyn Fn(NodeId, NodeId) -> bool, shows_waiting: bool) -> Option<PlannedMove> {
-        let correction = self.survey.shards().find_map(|shard| self.correction(shard, allows));
+        let correction = self.view.shards().find_map(|shard| self.correction(shard, allows));
         correction.or_else(|| {
             self.loads.iter().find_map(|(pool, loads)| match self.plans.iter().find(|plan| plan.pool == *pool) {
                 Some(plan) if plan.wait.is_none() || shows_waiting => self.next_step(plan, allows),
@@ -129,13 +128,13 @@ impl<'a> Placer<'a> {
 
     /// The move that brings a shard to its pin or into its pool.
     fn correction(&self, shard: ShardId, allows: &dyn Fn(NodeId, NodeId) -> bool) -> Option<PlannedMove> {
-        let survey = self.survey;
+        let view = self.view;
         let from = self.places[shard.0 as usize]?;
-        let pool = survey.serving_pool(shard);
-        let (to, reason) = match survey.pin(shard) {
+        let pool = view.serving_pool(shard);
+        let (to, reason) = match view.pin(shard) {
             Some(pin) => (Some(pin).filter(|pin| *pin != from && allows(from, *pin))?, Reason::Operator),
-            None if survey.nodes.contains_key(&from) && survey.pool_of(from) != pool => {
-                let mut candidates = survey.candidates(shard);
+            None if view.nodes.contains_key(&from) && view.pool_of(from) != pool => {
+                let mut candidates = view.candidates(shard);
                 candidates.retain(|to| *to != from && allows(from, *to) && !planted(Bug::StrayShardKept));
                 (self.loads.get(pool)?.choose(&candidates, self.weight(shard))?, Reason::Pool)
             }
@@ -146,21 +145,21 @@ impl<'a> Placer<'a> {
 
     fn next_step(&self, plan: &PoolPlan, allows: &dyn Fn(NodeId, NodeId) -> bool) -> Option<PlannedMove> {
         let reason = if plan.is_return { Reason::Return } else { Reason::Traffic };
-        plan.steps.iter().filter(|step| self.survey.is_open(step)).find_map(|step| {
+        plan.steps.iter().filter(|step| self.view.is_open(step)).find_map(|step| {
             let shard = ShardId(step.shard);
             let to = NodeId(step.to);
             let from = self.places[step.shard as usize].filter(|from| *from != to)?;
-            let is_allowed = self.survey.candidates(shard).contains(&to) && self.survey.pin(shard).is_none();
+            let is_allowed = self.view.candidates(shard).contains(&to) && self.view.pin(shard).is_none();
             (is_allowed && allows(from, to)).then_some(PlannedMove { shard, from, to, reason, wait: plan.wait })
         })
     }
 
     fn next_by_count(&self, pool: &str, loads: &Loads, allows: &dyn Fn(NodeId, NodeId) -> bool) -> Option<PlannedMove> {
         let mut movable: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
-        for (shard, place) in self.survey.shards().zip(&self.places) {
+        for (shard, place) in self.view.shards().zip(&self.places) {
             if let Some(node) = place
-                && self.survey.serving_pool(shard) == pool
-                && self.survey.pin(shard).is_none()
+                && self.view.serving_pool(shard) == pool
+                && self.view.pin(shard).is_none()
             {
                 movable.entry(*node).or_default().push(shard);
             }
@@ -177,12 +176,12 @@ impl<'a> Placer<'a> {
 
     /// Prefers linked nodes, because a node without a link may be dead and would delay the take-over.
     fn assign(&mut self, shard: ShardId, home: Option<NodeId>) -> Option<NodeId> {
-        let survey = self.survey;
+        let view = self.view;
         let (linked, others): (Vec<_>, Vec<_>) =
-            survey.candidates(shard).into_iter().partition(|node| survey.are_linked(survey.local, *node));
+            view.candidates(shard).into_iter().partition(|node| view.are_linked(view.local, *node));
         let candidates = if linked.is_empty() { others } else { linked };
-        let wished = [survey.pin(shard), home].into_iter().flatten().find(|node| candidates.contains(node));
-        let emptiest = || self.loads.get(survey.serving_pool(shard))?.choose(&candidates, self.weight(shard));
+        let wished = [view.pin(shard), home].into_iter().flatten().find(|node| candidates.contains(node));
+        let emptiest = || self.loads.get(view.serving_pool(shard))?.choose(&candidates, self.weight(shard));
         let node = wished.or_else(emptiest).or(candidates.first().copied())?;
         self.put(shard, node);
         Some(node)
@@ -196,11 +195,11 @@ impl<'a> Placer<'a> {
 
     /// In a pool without a plan, each shard counts as one.
     fn weight(&self, shard: ShardId) -> u64 {
-        let is_weighed = self.plans.iter().any(|plan| plan.pool == self.survey.serving_pool(shard));
+        let is_weighed = self.plans.iter().any(|plan| plan.pool == self.view.serving_pool(shard));
         if is_weighed { self.balance.traffic(shard).weight().into() } else { 1 }
     }
 
     fn home(&self, shard: ShardId) -> Option<NodeId> {
-        self.balance.home(shard).filter(|_| self.survey.has_new_rules)
+        self.balance.home(shard).filter(|_| self.view.has_new_rules)
     }
 }

@@ -13,7 +13,7 @@ use super::Track;
 use super::report::{PoolPlan, Step, Wait};
 use super::search::Spread;
 use super::traffic::Traffic;
-use crate::members::cluster_view::Survey;
+use crate::members::cluster_view::ClusterView;
 use crate::members::config::Config;
 use model::planted::{Bug, planted};
 use model::{NodeId, ShardId};
@@ -48,7 +48,7 @@ struct Proposal {
 
 /// One pool at rest. The search knows nodes and shards by their indexes in these lists.
 struct Pool<'a> {
-    survey: &'a Survey<'a>,
+    view: &'a ClusterView<'a>,
     nodes: Vec<NodeId>,
     shards: Vec<ShardId>,
     spread: Spread,
@@ -60,7 +60,7 @@ impl Planner {
         self.proposals.values().map(|proposal| proposal.plan.clone()).collect()
     }
 
-    pub fn renew(&mut self, now_us: u64, config: &Config, survey: &Survey<'_>, tracks: &[Track]) {
+    pub fn renew(&mut self, now_us: u64, config: &Config, view: &ClusterView<'_>, tracks: &[Track]) {
         let now: Vec<Traffic> = tracks.iter().map(|track| track.meter.traffic()).collect();
         let sample_us = config.balance_window_us / SAMPLES_PER_WINDOW as u64;
         if now_us >= self.sample_due_us {
@@ -71,30 +71,29 @@ impl Planner {
             self.samples.push_back(now.clone());
         }
         let mut earlier = std::mem::take(&mut self.proposals);
-        if !config.balances_traffic || survey.planner() != Some(survey.local) {
+        if !config.balances_traffic || view.planner() != Some(view.local) {
             return;
         }
-        for &name in &survey.pools {
-            let shards: Vec<ShardId> = survey.shards().filter(|shard| survey.serving_pool(*shard) == name).collect();
+        for &name in &view.pools {
+            let shards: Vec<ShardId> = view.shards().filter(|shard| view.serving_pool(*shard) == name).collect();
             let is_busy = |sample: &Vec<Traffic>| {
                 shards.iter().map(|shard| u64::from(of(sample, *shard).excess())).sum::<u64>() >= BUSY_KIB_PER_S
             };
             if !is_busy(&now) && !self.samples.iter().rev().any(is_busy) {
                 continue;
             }
-            let nodes: Vec<NodeId> = survey.fit_nodes().filter(|node| survey.pool_of(*node) == name).collect();
+            let nodes: Vec<NodeId> = view.fit_nodes().filter(|node| view.pool_of(*node) == name).collect();
             let is_valid = |old: &Proposal| {
-                let mut open = old.plan.steps.iter().filter(|step| survey.is_open(step)).peekable();
+                let mut open = old.plan.steps.iter().filter(|step| view.is_open(step)).peekable();
                 let is_possible = |step: &Step| {
                     let shard = ShardId(step.shard);
-                    let has_receiver =
-                        survey.server(shard).is_none_or(|from| survey.can_receive(from, NodeId(step.to)));
-                    shards.contains(&shard) && survey.pin(shard).is_none() && (old.plan.wait.is_some() || has_receiver)
+                    let has_receiver = view.server(shard).is_none_or(|from| view.can_receive(from, NodeId(step.to)));
+                    shards.contains(&shard) && view.pin(shard).is_none() && (old.plan.wait.is_some() || has_receiver)
                 };
                 old.nodes == nodes && open.peek().is_some() && open.all(is_possible)
             };
             let old = earlier.remove(name).filter(is_valid);
-            let mut proposal = match (old, Pool::at_rest(survey, &nodes, shards, &now)) {
+            let mut proposal = match (old, Pool::at_rest(view, &nodes, shards, &now)) {
                 (Some(running), _) if running.plan.wait.is_none() => running,
                 (old, Some(pool)) => self.propose(now_us, sample_us, &pool, tracks, old),
                 (_, None) => Proposal::default(),
@@ -105,9 +104,9 @@ impl Planner {
     }
 
     fn propose(&self, now_us: u64, notice_us: u64, pool: &Pool, tracks: &[Track], old: Option<Proposal>) -> Proposal {
-        let survey = pool.survey;
+        let view = pool.view;
         let margin = MARGIN * pool.spread.mean(&pool.weights);
-        let is_movable: Vec<bool> = pool.shards.iter().map(|shard| survey.pin(*shard).is_none()).collect();
+        let is_movable: Vec<bool> = pool.shards.iter().map(|shard| view.pin(*shard).is_none()).collect();
         let homes = pool.shards.iter().map(|shard| tracks[shard.0 as usize].home);
         let guests: Vec<_> = homes.enumerate().filter_map(|(at, home)| Some((at, home?))).collect();
         let returns = guests.iter().filter(|(at, _)| is_movable[*at]);
@@ -120,7 +119,7 @@ impl Planner {
         // An empty node fills only once, and a shard returns only once, so neither needs a proof.
         let is_urgent = is_return || moves.iter().any(|(_, to)| pool.spread.is_empty(*to));
         // A restart must not shuffle the other nodes' shards while its node is away.
-        let awaits_home = guests.iter().any(|(_, home)| !survey.fit_nodes().any(|node| node == *home));
+        let awaits_home = guests.iter().any(|(_, home)| !view.fit_nodes().any(|node| node == *home));
         if gain < margin || (awaits_home && !is_urgent) {
             return Proposal::default();
         }
@@ -135,9 +134,8 @@ impl Planner {
             (objection, moves, made_us) = (self.object(pool, &kept), kept, kept_us);
         }
         let steps: Vec<Step> = moves.iter().map(|&(at, to)| pool.step(at, to)).collect();
-        let has_receiver = |step: &Step| {
-            survey.server(ShardId(step.shard)).is_some_and(|from| survey.can_receive(from, NodeId(step.to)))
-        };
+        let has_receiver =
+            |step: &Step| view.server(ShardId(step.shard)).is_some_and(|from| view.can_receive(from, NodeId(step.to)));
         let wait = objection
             .or((!steps.iter().all(has_receiver)).then_some(Wait::Receiver))
             .or((!is_urgent && now_us < made_us + notice_us).then_some(Wait::Notice));
@@ -167,11 +165,11 @@ impl Planner {
 
 impl<'a> Pool<'a> {
     /// Returns `None` while a shard is not served by one of the pool's nodes.
-    fn at_rest(survey: &'a Survey<'a>, nodes: &[NodeId], shards: Vec<ShardId>, now: &[Traffic]) -> Option<Pool<'a>> {
-        let places = shards.iter().map(|shard| nodes.binary_search(&survey.server(*shard)?).ok());
-        let capacities: Vec<u32> = nodes.iter().map(|node| survey.capacity_of(*node)).collect();
+    fn at_rest(view: &'a ClusterView<'a>, nodes: &[NodeId], shards: Vec<ShardId>, now: &[Traffic]) -> Option<Pool<'a>> {
+        let places = shards.iter().map(|shard| nodes.binary_search(&view.server(*shard)?).ok());
+        let capacities: Vec<u32> = nodes.iter().map(|node| view.capacity_of(*node)).collect();
         let spread = Spread::new(&capacities, places.collect::<Option<_>>()?);
-        Some(Pool { survey, nodes: nodes.to_vec(), weights: weights_of(now, &shards), shards, spread })
+        Some(Pool { view, nodes: nodes.to_vec(), weights: weights_of(now, &shards), shards, spread })
     }
 
     fn gain(&self, moves: &[(usize, usize)], weights: &[f64]) -> f64 {
@@ -180,13 +178,13 @@ impl<'a> Pool<'a> {
 
     fn step(&self, at: usize, to: usize) -> Step {
         let shard = self.shards[at];
-        Step { shard: shard.0, epoch: self.survey.claim(shard).epoch.0, to: self.nodes[to].0 }
+        Step { shard: shard.0, epoch: self.view.claim(shard).epoch.0, to: self.nodes[to].0 }
     }
 
     /// Returns `None` if one of the shards has moved since the steps were planned.
     fn indexes(&self, steps: &[Step]) -> Option<Vec<(usize, usize)>> {
         let index = |step: &Step| {
-            let at = self.shards.binary_search(&ShardId(step.shard)).ok().filter(|_| self.survey.is_open(step))?;
+            let at = self.shards.binary_search(&ShardId(step.shard)).ok().filter(|_| self.view.is_open(step))?;
             Some((at, self.nodes.binary_search(&NodeId(step.to)).ok()?))
         };
         steps.iter().map(index).collect()

@@ -296,9 +296,9 @@ proptest! {
     }
 
     #[test]
-    fn trouble_that_hits_all_nodes_moves_no_shard(trouble in faults(), ms in 3_000..12_000u64, lag_ms in 0..600u64) {
+    fn trouble_that_hits_all_nodes_moves_no_shard(problem in faults(), ms in 3_000..12_000u64, lag_ms in 0..600u64) {
         let mut world = World::balanced(3, 3);
-        world.processes.iter_mut().for_each(|process| process.faults = trouble);
+        world.processes.iter_mut().for_each(|process| process.faults = problem);
         world.rests_for(ms);
         for at in 0..3 {
             world.processes[at].faults = Faults::default();

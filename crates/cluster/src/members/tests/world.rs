@@ -5,7 +5,7 @@ use crate::members::*;
 use model::{NodeId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use storage::bucket::memory::MemoryStore;
-use storage::bucket::store::{Request, RequestId, StoreClient, StoreError};
+use storage::bucket::store::{Request, StoreClient, StoreError, StoreRequestId};
 
 const STEP_US: u64 = 25_000;
 const LATENCY_US: u64 = 50_000;
@@ -20,7 +20,7 @@ pub enum Life {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Cell {
+enum ShardPhase {
     Claiming,
     Opening,
     Serving,
@@ -38,10 +38,10 @@ pub struct Faults {
 pub struct Process {
     pub life: Life,
     pub faults: Faults,
-    requests: VecDeque<(u64, RequestId, Request)>,
+    requests: VecDeque<(u64, StoreRequestId, Request)>,
     inbox: Vec<(NodeId, Message)>,
     /// The phase, the epoch and the phase's end of each taken shard.
-    cells: BTreeMap<ShardId, (Cell, usize, u64)>,
+    hosted_shards: BTreeMap<ShardId, (ShardPhase, usize, u64)>,
 }
 
 pub struct World {
@@ -96,7 +96,7 @@ impl World {
             faults: Faults::default(),
             requests: VecDeque::new(),
             inbox: Vec::new(),
-            cells: BTreeMap::new(),
+            hosted_shards: BTreeMap::new(),
         });
         self.processes.len() - 1
     }
@@ -110,7 +110,7 @@ impl World {
 
     pub fn kill(&mut self, at: usize) {
         self.processes[at].life = Life::Ended;
-        self.processes[at].cells.clear();
+        self.processes[at].hosted_shards.clear();
     }
 
     pub fn member(&self, at: usize) -> Option<&Members> {
@@ -129,8 +129,10 @@ impl World {
     /// The number of shards that each member serves under the latest claim.
     pub fn counts(&self) -> Vec<usize> {
         let count = |process: &Process| {
-            let cells = process.cells.iter();
-            cells.filter(|(id, cell)| (cell.0, cell.1) == (Cell::Serving, self.claims[id.0 as usize].len())).count()
+            let hosted_shards = process.hosted_shards.iter();
+            hosted_shards
+                .filter(|(id, hosted)| (hosted.0, hosted.1) == (ShardPhase::Serving, self.claims[id.0 as usize].len()))
+                .count()
         };
         self.processes.iter().filter(|process| matches!(process.life, Life::Member(_))).map(count).collect()
     }
@@ -175,13 +177,13 @@ impl World {
                 for (from, message) in std::mem::take(&mut self.processes[at].inbox) {
                     self.tell(at, |members, now_us| members.handle_message(now_us, from, message));
                 }
-                self.step_cells(at);
+                self.step_hosted_shards(at);
             }
             self.step_store(at);
             while let Life::Member(members) = &mut self.processes[at].life
                 && let Some(action) = members.poll_action()
             {
-                self.act(at, action);
+                self.perform(at, action);
             }
         }
     }
@@ -210,32 +212,35 @@ impl World {
         }
     }
 
-    fn step_cells(&mut self, at: usize) {
-        let Process { life: Life::Member(members), cells, faults, .. } = &mut self.processes[at] else { return };
+    fn step_hosted_shards(&mut self, at: usize) {
+        let Process { life: Life::Member(members), hosted_shards, faults, .. } = &mut self.processes[at] else {
+            return;
+        };
         let now_us = self.now_us;
-        cells.retain(|&shard, (cell, epoch, due_us)| {
+        hosted_shards.retain(|&shard, (hosted, epoch, due_us)| {
             let claims = &mut self.claims[shard.0 as usize];
-            let closed = match *cell {
+            let closed = match *hosted {
                 _ if now_us < *due_us || faults.lacks_store => return true,
-                Cell::Claiming if claims.len() >= *epoch => {
+                ShardPhase::Claiming if claims.len() >= *epoch => {
                     Closed::Overtaken { epoch: ShardEpoch(claims.len() as u32), node: claims[claims.len() - 1].0 }
                 }
-                Cell::Claiming => {
+                ShardPhase::Claiming => {
                     let seizes = claims.last().is_some_and(|(_, has_released)| !has_released);
                     self.seizure_count += usize::from(seizes);
                     claims.push((members.id(), false));
-                    (*cell, *due_us) = (Cell::Opening, now_us + if seizes { LEASE_WAIT_US } else { 4 * LATENCY_US });
+                    (*hosted, *due_us) =
+                        (ShardPhase::Opening, now_us + if seizes { LEASE_WAIT_US } else { 4 * LATENCY_US });
                     return true;
                 }
                 _ if claims.len() > *epoch => Closed::Lost,
-                Cell::Opening if faults.cannot_open => Closed::Failed,
-                Cell::Opening => {
-                    *cell = Cell::Serving;
+                ShardPhase::Opening if faults.cannot_open => Closed::Failed,
+                ShardPhase::Opening => {
+                    *hosted = ShardPhase::Serving;
                     members.handle_serving(now_us, shard, ShardEpoch(*epoch as u32));
                     return true;
                 }
-                Cell::Serving => return true,
-                Cell::Releasing => {
+                ShardPhase::Serving => return true,
+                ShardPhase::Releasing => {
                     claims[*epoch - 1].1 = true;
                     Closed::Released
                 }
@@ -245,18 +250,22 @@ impl World {
         });
     }
 
-    fn act(&mut self, at: usize, action: Action) {
-        let cells = &mut self.processes[at].cells;
+    fn perform(&mut self, at: usize, action: Action) {
+        let hosted_shards = &mut self.processes[at].hosted_shards;
         let due_us = self.now_us + 2 * LATENCY_US;
         match action {
             Action::Take { shard, after } => {
                 assert!(after.0 as usize <= self.claims[shard.0 as usize].len(), "a claim would leave a gap");
-                assert!(cells.insert(shard, (Cell::Claiming, after.0 as usize + 1, due_us)).is_none(), "taken twice");
-                let is_opening = |cell: &&(Cell, usize, u64)| matches!(cell.0, Cell::Claiming | Cell::Opening);
-                assert!(cells.values().filter(is_opening).count() <= 64, "too many shards open at once");
+                assert!(
+                    hosted_shards.insert(shard, (ShardPhase::Claiming, after.0 as usize + 1, due_us)).is_none(),
+                    "taken twice"
+                );
+                let is_opening =
+                    |hosted: &&(ShardPhase, usize, u64)| matches!(hosted.0, ShardPhase::Claiming | ShardPhase::Opening);
+                assert!(hosted_shards.values().filter(is_opening).count() <= 64, "too many shards open at once");
             }
             Action::Release(shard) => {
-                cells.entry(shard).and_modify(|cell| *cell = (Cell::Releasing, cell.1, due_us));
+                hosted_shards.entry(shard).and_modify(|hosted| *hosted = (ShardPhase::Releasing, hosted.1, due_us));
             }
             Action::Abandon(_) => {}
             Action::Superseded => self.kill(at),

@@ -2,14 +2,14 @@
 //! `ListQueues` and `ListDeadLetterSourceQueues`. Both list only the queues that the caller may describe.
 //!
 //! A token is the last name of the previous page, so a queue that exists throughout appears exactly once.
-//! Bound: a walk holds one piece of the cell's queues, and the names of one page.
+//! Bound: a walk holds one chunk of the home shard's queues, and the names of one page.
 
 use super::{Outcome, Service, invalid, within};
 use crate::sqs::addresses::Site;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{ListDeadLetterSourceQueues, ListQueues, Output};
-use kernel::api::query::{Survey, Surveyed};
+use kernel::api::query::{QueueQuery, QueueReport};
 use kernel::{Command, Reply};
 use model::{PartitionId, base64};
 use std::collections::BTreeSet;
@@ -59,9 +59,9 @@ impl Service {
         let prefix = request.queue_name_prefix.unwrap_or_default();
         let mut next = Some(PartitionId(0));
         while let Some(from) = next {
-            let piece = self.survey(Survey::QueueIndex { from, measure: None }).await?;
-            piece.index.iter().filter(|(name, _)| name.starts_with(&prefix)).for_each(|(name, _)| page.offer(name));
-            next = piece.next;
+            let next_page = self.describe_queues(QueueQuery::QueueIndex { from, measure: None }).await?;
+            next_page.index.iter().filter(|(name, _)| name.starts_with(&prefix)).for_each(|(name, _)| page.offer(name));
+            next = next_page.next;
         }
         let (queue_urls, next_token) = page.finish(&self.site);
         Ok(Output::Queues { queue_urls, next_token })
@@ -72,21 +72,21 @@ impl Service {
         let target = self.queue_at(&request.queue_url, Use::See).await?.name().clone();
         let mut next = Some(PartitionId(0));
         while let Some(from) = next {
-            let piece = self.survey(Survey::Queues { from }).await?;
-            for queue in piece.queues.into_iter().map(|figures| Queue::of(&self.call, figures)) {
+            let next_page = self.describe_queues(QueueQuery::Queues { from }).await?;
+            for queue in next_page.queues.into_iter().map(|stats| Queue::of(&self.call, stats)) {
                 if queue.attributes.redrive_policy().is_some_and(|policy| policy.target == *target) {
                     page.offer(queue.name());
                 }
             }
-            next = piece.next;
+            next = next_page.next;
         }
         let (queue_urls, next_token) = page.finish(&self.site);
         Ok(Output::SourceQueues { queue_urls, next_token })
     }
 
-    async fn survey(&self, survey: Survey) -> Outcome<Surveyed> {
-        match self.call.ask(self.call.cell(), Command::Survey(survey)).await {
-            Reply::Surveyed(surveyed) => surveyed.map(|surveyed| *surveyed).map_err(errors::of),
+    async fn describe_queues(&self, query: QueueQuery) -> Outcome<QueueReport> {
+        match self.call.ask(self.call.home_shard(), Command::DescribeQueues(query)).await {
+            Reply::QueuesDescribed(report) => report.map(|report| *report).map_err(errors::of),
             _ => Err(errors::wrong_reply()),
         }
     }

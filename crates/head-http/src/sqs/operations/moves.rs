@@ -8,7 +8,7 @@ use crate::sqs::addresses::name_in_arn;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{CancelMessageMoveTask, Code, ListMessageMoveTasks, MoveTask, Output, StartMessageMoveTask};
-use contract::login::{Question, Verdict};
+use contract::login::{DriverReply, DriverRequest};
 use contract::redrives::{Redrive, RedriveRequest, RedriveState, RedriveVerb};
 use model::base64;
 
@@ -79,8 +79,8 @@ impl Service {
 
     async fn redrives(&self, queue: &str, verb: RedriveVerb) -> Outcome<Vec<Redrive>> {
         let request = RedriveRequest { by: self.call.ctx.clone(), queue: queue.into(), verb };
-        match self.call.question(Question::Redrive(request)).await {
-            Verdict::Redriven(jobs) => jobs.map_err(errors::of_redrive),
+        match self.call.ask_driver(DriverRequest::Redrive(request)).await {
+            DriverReply::Redriven(jobs) => jobs.map_err(errors::of_redrive),
             _ => Err(errors::wrong_reply()),
         }
     }

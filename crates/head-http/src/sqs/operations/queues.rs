@@ -38,7 +38,7 @@ impl Service {
         let settings = Some(self.settings(&name, None, &wanted)?);
         // Only a policy gives a new queue a dead-letter exchange.
         let declare = DeclareQueue { name: name.as_str().into(), settings, by_policy: true };
-        let Reply::Queue(declared) = self.call.ask(self.call.cell(), Command::DeclareQueue(declare)).await else {
+        let Reply::Queue(declared) = self.call.ask(self.call.home_shard(), Command::DeclareQueue(declare)).await else {
             return Err(errors::wrong_reply());
         };
         if declared.map_err(errors::of)?.existed {
@@ -56,12 +56,12 @@ impl Service {
 
     pub(super) async fn queue_attributes(&self, request: GetQueueAttributes) -> Outcome<Output> {
         let queue = self.queue_at(&request.queue_url, Use::See).await?;
-        let figures = &queue.figures;
+        let stats = &queue.stats;
         let mut all = queue.attributes.shown();
         let counts = [
-            ("ApproximateNumberOfMessages", figures.depth.ready),
-            ("ApproximateNumberOfMessagesNotVisible", figures.depth.leased + figures.depth.held),
-            ("ApproximateNumberOfMessagesDelayed", figures.delayed),
+            ("ApproximateNumberOfMessages", stats.depth.ready),
+            ("ApproximateNumberOfMessagesNotVisible", stats.depth.leased + stats.depth.held),
+            ("ApproximateNumberOfMessagesDelayed", stats.delayed),
         ];
         all.extend(counts.map(|(name, count)| (name.to_owned(), count.to_string())));
         all.insert("QueueArn".to_owned(), self.site.arn(queue.name()));
@@ -115,12 +115,12 @@ impl Service {
         edit: impl Fn(&mut Attributes) -> Outcome<()>,
     ) -> Outcome<Output> {
         for _ in 0..ATTEMPTS_MAX {
-            let Queue { figures, mut attributes } = self.queue_at(url, Use::Configure).await?;
-            let name = figures.queue.name.clone();
-            let seen = figures.queue.settings.clone();
+            let Queue { stats, mut attributes } = self.queue_at(url, Use::Configure).await?;
+            let name = stats.queue.name.clone();
+            let seen = stats.queue.settings.clone();
             let delay_s = attributes.number(&attributes::DELAY_S);
             edit(&mut attributes)?;
-            if attributes.is_fifo() && figures.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {
+            if attributes.is_fifo() && stats.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {
                 let why = "New messages would overtake the delayed messages. Lower DelaySeconds once none is delayed.";
                 return Err(Code::InvalidAttributeValue.because(why));
             }
@@ -168,7 +168,7 @@ impl Service {
     }
 
     async fn count_done(&self, command: Command) -> Outcome<u64> {
-        match self.call.ask(self.call.cell(), command).await {
+        match self.call.ask(self.call.home_shard(), command).await {
             Reply::Done(done) => done.map_err(errors::of),
             _ => Err(errors::wrong_reply()),
         }

@@ -69,7 +69,7 @@ impl Service {
         if resolve.receipts().next().is_none() {
             return Ok(Resolved::new());
         }
-        match self.call.ask(self.call.cell(), Command::Resolve(Box::new(resolve))).await {
+        match self.call.ask(self.call.home_shard(), Command::Resolve(Box::new(resolve))).await {
             Reply::Resolved(resolved) => resolved.map_err(errors::of),
             _ => Err(errors::wrong_reply()),
         }
@@ -77,7 +77,7 @@ impl Service {
 }
 
 fn receipt_in(queue: &Queue, handle: &str) -> Outcome<Receipt> {
-    receipt::read(handle).filter(|receipt| receipt.partition == queue.figures.queue.id).ok_or_else(|| {
+    receipt::read(handle).filter(|receipt| receipt.partition == queue.stats.queue.id).ok_or_else(|| {
         Code::ReceiptHandleIsInvalid.because(format!("The receipt handle {handle:?} is not valid for this queue."))
     })
 }

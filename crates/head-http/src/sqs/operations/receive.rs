@@ -47,7 +47,7 @@ impl Service {
             poll: task.unique_number(),
             ..acquire
         };
-        let Reply::Acquired(acquired) = task.ask(task.cell(), Command::Acquire(Box::new(acquire))).await else {
+        let Reply::Acquired(acquired) = task.ask(task.home_shard(), Command::Acquire(Box::new(acquire))).await else {
             return Err(errors::wrong_reply());
         };
         let records = task.empty_after_take_over(acquired).map_err(errors::of)?.records;

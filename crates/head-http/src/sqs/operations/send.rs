@@ -114,7 +114,7 @@ impl Service {
         let mut asked = Vec::new();
         for (delay_s, places) in by_delay {
             let route = self.envelope(queue, delay_s).route(now_ms, places.iter().map(|at| (&messages[*at].0, 0)));
-            asked.push((task.ask(task.cell(), Command::Route(Box::new(route))), places));
+            asked.push((task.ask(task.home_shard(), Command::Route(Box::new(route))), places));
         }
         let mut results: Vec<Outcome<Stored>> = messages.iter().map(|(message, _)| Ok((message.id, None))).collect();
         for (reply, places) in asked {
@@ -130,14 +130,15 @@ impl Service {
     async fn send_in_order(&self, queue: &Queue, messages: Vec<(Outgoing, u64)>) -> Outcome<Vec<Outcome<Stored>>> {
         let request = Request {
             envelope: self.envelope(queue, queue.attributes.number(&DELAY_S)),
-            queue_id: queue.figures.queue.id,
+            queue_id: queue.stats.queue.id,
             deduplicates_by_group: queue.attributes.deduplicates_by_group(),
             messages: messages.into_iter().map(|(message, _)| message).collect(),
         };
         let input = borsh::to_vec(&request).expect("a vector takes every write").into();
         drop(request);
         let command = Command::PublishVia { which: coordinator::WHICH, input };
-        let Reply::Coordinated(answer) = queue::sender(&self.call, queue.name()).ask(self.call.cell(), command).await
+        let Reply::Coordinated(answer) =
+            queue::sender(&self.call, queue.name()).ask(self.call.home_shard(), command).await
         else {
             return Err(errors::wrong_reply());
         };

@@ -4,18 +4,18 @@
 //! Owns: who holds which partition at the moment of conversion. Must not know: requests of KIP-848.
 //!
 //! The first member of KIP-848 converts a classic group, and the departure of the last such member converts the group
-//! back. An empty group takes the kind of its next member. The notes of both kinds change in one frame.
+//! back. An empty group takes the kind of its next member. The key-value pairs of both kinds change in one frame.
 
 use super::mixed::classic_profile;
 use super::state::{Consumer, ConsumerGroup};
 use super::turn::{Refusal, Turn};
 use super::values::{Classic, ClassicProtocol, Profile};
 use crate::coordinator::group::{ActiveGroup, CONSUMER, Member};
-use crate::coordinator::pairs::{GroupNote, Key, MemberNote};
+use crate::coordinator::pairs::{GroupValue, Key, MemberValue};
 use crate::coordinator::rebalance::GroupContext;
 use crate::coordinator::subscription::{Subscription, plain_assignment};
 use crate::wire::{ErrorCode, Text};
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use std::collections::BTreeSet;
 
 impl<'b> GroupContext<'b> {
@@ -57,8 +57,8 @@ impl<'b> GroupContext<'b> {
     }
 
     /// The classic form of an empty consumer group. [`GroupContext::adopt_classic_group`] makes the change durable.
-    pub fn empty_classic_group(&self, generation: i32) -> GroupNote {
-        GroupNote {
+    pub fn empty_classic_group(&self, generation: i32) -> GroupValue {
+        GroupValue {
             generation,
             since_ms: i64::try_from(self.now.wall_ms).unwrap_or(i64::MAX),
             protocol_type: Text::from(CONSUMER),
@@ -68,11 +68,11 @@ impl<'b> GroupContext<'b> {
         }
     }
 
-    /// Replaces the consumer group's head with this note.
-    pub fn adopt_classic_group(&mut self, note: &GroupNote) {
-        let value = Some(crate::coordinator::pairs::encode(note));
-        self.out.notes.push(Note { key: Key::Group(self.name.clone()).encode(), value });
-        self.out.notes.push(Note { key: Key::Kind(self.name.clone()).encode(), value: None });
+    /// Replaces the consumer group's head with this key-value pair.
+    pub fn adopt_classic_group(&mut self, stored: &GroupValue) {
+        let value = Some(crate::coordinator::pairs::encode(stored));
+        self.out.pairs.push(KvPair { key: Key::Group(self.name.clone()).encode(), value });
+        self.out.pairs.push(KvPair { key: Key::Kind(self.name.clone()).encode(), value: None });
     }
 }
 
@@ -81,7 +81,7 @@ impl Turn<'_, '_> {
     pub fn end_classic_group(&mut self) {
         if self.cx.head.is_none() {
             self.cx.dissolve();
-            self.cx.out.notes.push(Note { key: Key::Group(self.cx.name.clone()).encode(), value: None });
+            self.cx.out.pairs.push(KvPair { key: Key::Group(self.cx.name.clone()).encode(), value: None });
         }
         for id in self.ids() {
             self.renew_session(&id);
@@ -96,12 +96,12 @@ impl Turn<'_, '_> {
         let protocol = first.and_then(|classic| self.common_protocol(classic, None)).map(|of| of.name.clone());
         // No member has this generation, so each member joins again even if the broker restarts now.
         self.group.raise_epoch();
-        let mut note = GroupNote { protocol_name: protocol, ..self.cx.empty_classic_group(self.group.epoch) };
+        let mut stored = GroupValue { protocol_name: protocol, ..self.cx.empty_classic_group(self.group.epoch) };
         for id in self.ids() {
             let Some(member) = self.take_out(&id) else { continue };
             let Some(classic) = member.classic() else { continue };
-            let chosen = classic.protocols.iter().find(|of| Some(&of.name) == note.protocol_name.as_ref());
-            note.members.push(MemberNote {
+            let chosen = classic.protocols.iter().find(|of| Some(&of.name) == stored.protocol_name.as_ref());
+            stored.members.push(MemberValue {
                 member_id: id,
                 group_instance_id: member.profile.instance_id.clone(),
                 client_id: member.profile.client_id.clone(),
@@ -112,9 +112,9 @@ impl Turn<'_, '_> {
                 assignment: self.cx.classic_assignment(&member, None),
             });
         }
-        note.leader = note.members.first().map(|member| member.member_id.clone());
-        self.cx.adopt_classic_group(&note);
-        *self.cx.live = ActiveGroup::restore(note);
+        stored.leader = stored.members.first().map(|member| member.member_id.clone());
+        self.cx.adopt_classic_group(&stored);
+        *self.cx.live = ActiveGroup::restore(stored);
         self.cx.live.has_mixed_generations = true;
         self.cx.live.ids().iter().for_each(|id| self.cx.renew_session(id));
         self.cx.prepare();

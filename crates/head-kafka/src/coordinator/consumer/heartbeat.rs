@@ -70,7 +70,7 @@ impl Turn<'_, '_> {
         if known.is_some_and(|known| known.profile.instance_id != request.instance_id) {
             return Err((ErrorCode::FencedInstanceId, "The member has joined with another instance id."));
         }
-        let twin = request.instance_id.as_ref().and_then(|instance_id| self.group.holder_of(instance_id));
+        let twin = request.instance_id.as_ref().and_then(|instance_id| self.group.connection_of(instance_id));
         // A classic member does not say that it leaves, so a successor may always take its place.
         let is_live = |twin: &Consumer| !twin.is_suspended && twin.classic().is_none();
         if twin.is_some_and(|twin| twin != id && self.group.members.get(twin).is_some_and(is_live)) {

@@ -48,7 +48,7 @@ impl Turn<'_, '_> {
         let is_new = join.member_id.is_empty();
         let id = if is_new { &join.fresh_member_id } else { &join.member_id };
         let replaced = match instance_id {
-            Some(instance_id) if is_new => self.group.holder_of(instance_id).cloned(),
+            Some(instance_id) if is_new => self.group.connection_of(instance_id).cloned(),
             // An unknown id comes from MEMBER_ID_REQUIRED, which leaves no trace in this kind of group.
             None if !self.group.members.contains_key(id) => None,
             _ => self.find_classic(id, instance_id).map(|_| Some(id.clone()))?,
@@ -148,8 +148,8 @@ impl Turn<'_, '_> {
 
     fn classic_leave(&mut self, leaving: &LeavingMember) -> Result<(), ErrorCode> {
         let instance_id = leaving.group_instance_id.as_ref();
-        let holder = instance_id.and_then(|instance_id| self.group.holder_of(instance_id));
-        let id = holder.filter(|_| leaving.member_id.is_empty()).unwrap_or(&leaving.member_id).clone();
+        let owner = instance_id.and_then(|instance_id| self.group.connection_of(instance_id));
+        let id = owner.filter(|_| leaving.member_id.is_empty()).unwrap_or(&leaving.member_id).clone();
         self.find(&id, instance_id).map_err(|(code, _)| code)?;
         self.dismiss(&id);
         Ok(())

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! note       the stored form of a member           state      members, and the indexes over them
-//! turn       one request or timer, and its notes   heartbeat  ConsumerGroupHeartbeat
+//! turn       one request or timer, and its key-value pairs   heartbeat  ConsumerGroupHeartbeat
 //! target     when and what the assignor assigns    reconcile  a member's steps towards its target
 //! patterns   subscriptions by regular expression   mixed      the classic members of such a group
 //! convert    to and from a classic group           present    descriptions, and the checks of offsets
@@ -12,8 +12,8 @@
 //! from the members' partitions, and so leaves a settled group as it is.
 //!
 //! Invariants:
-//! 1. At most one member holds a partition. A member holds a partition from the note that assigns the partition to the
-//!    note that confirms its revocation or removes the member. Replies wait for those notes.
+//! 1. At most one member holds a partition. A member holds a partition from the pair that assigns the partition to the
+//!    note that confirms its revocation or removes the member. Replies wait for those pairs.
 //! 2. A member's epoch rises whenever the member gains a partition or completes a revocation (`reconcile.rs`).
 //! 3. A member's epoch is at most the group's epoch, which never falls.
 //! 4. A refused request changes nothing, and a heartbeat without news writes nothing.

@@ -79,15 +79,15 @@ impl Matches {
         self.is_scanning() || self.visible.contains(&topic)
     }
 
-    /// Matches the next slice, and returns true if `visible` has changed. A slice is repeated until `has_room` grants
-    /// the bytes of its matches.
+    /// Matches the next slice, and returns true if `visible` has changed. A slice is repeated until `has_capacity`
+    /// grants the bytes of its matches.
     pub fn advance(
         &mut self,
         now: Now,
         who: &Ctx,
         pattern: &str,
         topics: &Topics,
-        has_room: impl FnOnce(usize) -> bool,
+        has_capacity: impl FnOnce(usize) -> bool,
     ) -> bool {
         let catalog = &topics.catalog;
         if self.scan == Scan::Done && self.scanned.as_ref().is_none_or(|old| old.edition() != catalog.edition()) {
@@ -101,7 +101,7 @@ impl Matches {
         }
         if let Some((found, rest)) = self.match_slice(who, pattern) {
             let growth_count = (self.matched.len() + found.len()).saturating_sub(self.bytes() / MATCH_BYTES);
-            if has_room(growth_count * MATCH_BYTES) {
+            if has_capacity(growth_count * MATCH_BYTES) {
                 self.matched.extend(found);
                 (self.scan, self.rights_due_us) = (rest, 0);
             }

@@ -5,7 +5,7 @@
 //! Must not know: requests, timers, or when a partition moves.
 
 use super::patterns::Matches;
-use super::values::{Classic, ConsumerNote, Held, Profile, read_held, write_held};
+use super::values::{Classic, ConsumerValue, Held, Profile, read_held, write_held};
 use crate::coordinator::assignors::{Assignor, Partitions};
 use crate::coordinator::pairs::{self, GroupName};
 use crate::coordinator::timers::Alarm;
@@ -31,7 +31,7 @@ pub const PARTITION_BYTES: usize = 64;
 pub struct Consumer {
     /// Changes only while the member is outside its group, which indexes the profile.
     pub profile: Profile,
-    /// The member's memory without its partitions. Covers the key of the member's note too.
+    /// The member's memory without its partitions. Covers the key of the member's key-value pair too.
     pub bytes: usize,
     pub epoch: i32,
     /// The epoch of a client that has missed the last answer.
@@ -71,8 +71,8 @@ impl Consumer {
         }
     }
 
-    pub fn note(&self) -> Bytes {
-        pairs::encode(&ConsumerNote {
+    pub fn pair(&self) -> Bytes {
+        pairs::encode(&ConsumerValue {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             is_suspended: self.is_suspended,
@@ -109,7 +109,7 @@ impl Consumer {
     }
 }
 
-/// The volatile half of a consumer group, rebuilt from the members' notes after a restart.
+/// The volatile half of a consumer group, rebuilt from the members' key-value pairs after a restart.
 #[derive(Debug, Default)]
 pub struct ConsumerGroup {
     pub epoch: i32,
@@ -145,20 +145,20 @@ impl ConsumerGroup {
     }
 
     /// Restores the members. The caller starts their timers.
-    pub fn restore(name: &GroupName, epoch: i32, member_notes: &BTreeMap<Text, Bytes>) -> ConsumerGroup {
+    pub fn restore(name: &GroupName, epoch: i32, member_pairs: &BTreeMap<Text, Bytes>) -> ConsumerGroup {
         let mut group = ConsumerGroup::new(epoch);
-        for (id, value) in member_notes {
-            // `stored.rs` keeps only readable notes here.
-            let Ok(note) = pairs::decode::<ConsumerNote>(value.clone()) else { continue };
-            let assigned = read_held(note.assigned);
+        for (id, value) in member_pairs {
+            // `stored.rs` keeps only readable key-value pairs here.
+            let Ok(pair) = pairs::decode::<ConsumerValue>(value.clone()) else { continue };
+            let assigned = read_held(pair.assigned);
             let member = Consumer {
-                epoch: note.epoch,
-                previous_epoch: note.previous_epoch,
-                is_suspended: note.is_suspended,
+                epoch: pair.epoch,
+                previous_epoch: pair.previous_epoch,
+                is_suspended: pair.is_suspended,
                 target: assigned.keys().copied().collect(),
                 assigned,
-                revoking: read_held(note.revoking),
-                ..Consumer::new(name, id, &note.profile)
+                revoking: read_held(pair.revoking),
+                ..Consumer::new(name, id, &pair.profile)
             };
             group.insert(id, member);
         }
@@ -220,7 +220,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    pub fn holder_of(&self, instance_id: &Text) -> Option<&Text> {
+    pub fn connection_of(&self, instance_id: &Text) -> Option<&Text> {
         self.by_instance.get(instance_id)
     }
 
@@ -254,8 +254,8 @@ impl ConsumerGroup {
     /// The assignor that most members ask for. `uniform` wins a tie.
     pub fn assignor(&self) -> Assignor {
         let votes = |assignor: Assignor| {
-            let wishes = self.members.values().filter_map(|member| member.profile.assignor.as_ref());
-            wishes.filter(|name| name.as_str() == assignor.name()).count()
+            let constraints = self.members.values().filter_map(|member| member.profile.assignor.as_ref());
+            constraints.filter(|name| name.as_str() == assignor.name()).count()
         };
         if votes(Assignor::Range) > votes(Assignor::Uniform) { Assignor::Range } else { Assignor::Uniform }
     }

@@ -30,8 +30,8 @@ impl Turn<'_, '_> {
         let Some(key) = self.group.members.get(id).and_then(Consumer::pattern) else { return false };
         let grown_bytes = self.group.bytes().saturating_sub(self.paid_bytes);
         let Some(matches) = self.group.patterns.get_mut(&key) else { return false };
-        let has_room = |bytes| bytes == 0 || self.cx.may_grow(grown_bytes + bytes);
-        let has_changed = matches.advance(self.cx.now, who, key.0.as_str(), self.cx.topics, has_room);
+        let has_capacity = |bytes| bytes == 0 || self.cx.may_grow(grown_bytes + bytes);
+        let has_changed = matches.advance(self.cx.now, who, key.0.as_str(), self.cx.topics, has_capacity);
         let is_scanning = matches.is_scanning();
         self.group.is_stale |= has_changed;
         is_scanning
@@ -108,7 +108,7 @@ impl Turn<'_, '_> {
         ids.iter().for_each(|id| self.trim_suspended(id));
     }
 
-    /// The subscribed partitions that fit the group's bound and the caller's room. Assigned topics come first.
+    /// The subscribed partitions that fit the group's bound and the caller's capacity. Assigned topics come first.
     fn affordable_topics(&self) -> Vec<(TopicId, i32)> {
         let mut topics: Vec<(TopicId, i32)> = self.group.topics.iter().map(|(id, count)| (*id, *count)).collect();
         let wanted_count: usize = topics.iter().map(|(_, count)| *count as usize).sum();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One request or timer of a consumer group: admission, removal, timers, and the notes at the end.
+//! One request or timer of a consumer group: admission, removal, timers, and the key-value pairs at the end.
 //!
 //! Owns: the limits on members, and which notes a turn writes. Must not know: the wire, or how partitions move.
 
@@ -9,7 +9,7 @@ use crate::coordinator::pairs::Key;
 use crate::coordinator::rebalance::GroupContext;
 use crate::coordinator::timers::Timer;
 use crate::wire::{ErrorCode, Text};
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use kernel::telemetry::refusal::Requester;
 use std::collections::BTreeSet;
 
@@ -24,16 +24,16 @@ pub struct Turn<'a, 'b> {
     pub group: Box<ConsumerGroup>,
     /// The group's memory before this turn.
     pub paid_bytes: usize,
-    /// The members whose notes are out of date, including removed members.
+    /// The members whose key-value pairs are out of date, including removed members.
     pub changed: BTreeSet<Text>,
 }
 
 impl GroupContext<'_> {
-    /// Runs `act` and writes its notes. `None` unless this is a consumer group with members.
-    pub(super) fn with_consumers<T>(&mut self, act: impl FnOnce(&mut Turn<'_, '_>) -> T) -> Option<T> {
+    /// Runs `action` and writes its key-value pairs. `None` unless this is a consumer group with members.
+    pub(super) fn with_consumers<T>(&mut self, action: impl FnOnce(&mut Turn<'_, '_>) -> T) -> Option<T> {
         let group = self.consumers.take()?;
         let mut turn = Turn { paid_bytes: group.bytes(), cx: self, group, changed: BTreeSet::new() };
-        let result = act(&mut turn);
+        let result = action(&mut turn);
         turn.finish();
         Some(result)
     }
@@ -104,7 +104,7 @@ impl Turn<'_, '_> {
         } else if is_new_pattern && group.patterns.len() >= PATTERNS_MAX {
             ("patterns of a group", (ErrorCode::GroupMaxSizeReached, "The group has too many patterns."))
         } else if self.may_grow(2 * more_bytes) {
-            // The member's note holds the profile a second time.
+            // The member's key-value pair holds the profile a second time.
             return Ok(());
         } else {
             return Err((ErrorCode::CoordinatorNotAvailable, "The memory for groups is used up."));
@@ -133,7 +133,7 @@ impl Turn<'_, '_> {
         }
     }
 
-    /// Removes a member with its timers and its note.
+    /// Removes a member with its timers and its key-value pair.
     pub fn take_out(&mut self, id: &Text) -> Option<Consumer> {
         let group = self.cx.number;
         let mut member = self.group.remove(id)?;
@@ -183,18 +183,21 @@ impl Turn<'_, '_> {
         }
     }
 
-    /// Writes the notes of the turn, and returns a group with members to its place.
+    /// Writes the key-value pairs of the turn, and returns a group with members to its place.
     pub fn finish(mut self) {
         self.group.patterns.retain(|_, matches| matches.member_count > 0);
         if !self.group.members.is_empty() && self.group.is_all_classic() {
             self.become_classic();
         } else if self.cx.head.is_none_or(|head| head.epoch != self.group.epoch) || self.group.members.is_empty() {
             let head = Head { kind: Kind::Consumer, epoch: self.group.epoch, since_ms: self.cx.now.wall_ms };
-            self.cx.out.notes.push(head.note(self.cx.name));
+            self.cx.out.pairs.push(head.pair(self.cx.name));
         }
         for member in self.changed {
-            let value = self.group.members.get(&member).map(Consumer::note);
-            self.cx.out.notes.push(Note { key: Key::Consumer { name: self.cx.name.clone(), member }.encode(), value });
+            let value = self.group.members.get(&member).map(Consumer::pair);
+            self.cx
+                .out
+                .pairs
+                .push(KvPair { key: Key::Consumer { name: self.cx.name.clone(), member }.encode(), value });
         }
         if !self.group.members.is_empty() {
             *self.cx.consumers = Some(self.group);
@@ -204,11 +207,9 @@ impl Turn<'_, '_> {
 
 /// Like [`Turn::find`], outside a turn.
 pub fn find<'a>(group: &'a ConsumerGroup, id: &Text, instance_id: Option<&Text>) -> Result<&'a Consumer, Refusal> {
-    match instance_id.map(|instance_id| group.holder_of(instance_id)) {
+    match instance_id.map(|instance_id| group.connection_of(instance_id)) {
         Some(None) => Err((ErrorCode::UnknownMemberId, "No member has this instance id.")),
-        Some(Some(holder)) if holder != id => {
-            Err((ErrorCode::FencedInstanceId, "Another member has this instance id."))
-        }
+        Some(Some(owner)) if owner != id => Err((ErrorCode::FencedInstanceId, "Another member has this instance id.")),
         _ => group.members.get(id).ok_or(UNKNOWN_MEMBER),
     }
 }

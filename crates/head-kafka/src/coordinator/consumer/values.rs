@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The stored form of a member of a consumer group.
 //!
-//! Owns: the value of a member's note. Must not know: when a note is written. `pairs.rs` explains the notation.
+//! Owns: the value of a member's key-value pair. Must not know: when a pair is written.
+//! `pairs.rs` explains the notation.
 //! ```text
 //! version i16 | epoch i32 | previous epoch i32 | suspended u8 | profile | assigned: { held } | revoking: { held }
 //! profile  instance id text or null | rack text or null | client id text | client host text | rebalance timeout i32 |
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 pub type Held = BTreeMap<Partition, i32>;
 
 crate::wire::field::messages! {
-    ConsumerNote {
+    ConsumerValue {
         epoch: i32,
         previous_epoch: i32,
         is_suspended: bool,
@@ -109,10 +110,10 @@ mod tests {
         let held = Held::from([((TopicId([b'x'; 16]), 7), 2)]);
         let assigned = write_held(&held);
         let revoking = Vec::new();
-        let note = ConsumerNote { epoch: 3, previous_epoch: 2, is_suspended: false, profile, assigned, revoking };
+        let stored = ConsumerValue { epoch: 3, previous_epoch: 2, is_suspended: false, profile, assigned, revoking };
         let drawn = b"\0\0\0\0\0\x03\0\0\0\x02\0\x02i\0\x02c\x03/h\0\0\0\x05\x02\x02t\x02p\x02u\0\
             \x01\0\0\0\x06\x02\x02r\x02m\0\0\0\x02xxxxxxxxxxxxxxxx\x02\0\0\0\x07\x02\0\0\0\x02\0\x01\0";
-        assert_eq!(encode(&note)[..], drawn[..]);
-        assert_eq!(read_held(note.assigned), held);
+        assert_eq!(encode(&stored)[..], drawn[..]);
+        assert_eq!(read_held(stored.assigned), held);
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The members of one share group, folded from their notes.
+//! The members of one share group, folded from their key-value pairs.
 //!
-//! Owns: the value of a member's note, and the members' memory. Must not know: why a note was written.
+//! Owns: the value of a member's pair, and the members' memory. Must not know: why a pair was written.
 //!
 //! ```text
 //! version i16 | epoch i32 | previous epoch i32 | assignment hash i64 | rack text or null | client id text |
@@ -15,11 +15,11 @@ use bytes::Bytes;
 use kernel::catalog::Edition;
 use std::collections::BTreeMap;
 
-/// The memory of a member beside its note: its place in the map, its id, and its timer.
+/// The memory of a member beside its key-value pair: its place in the map, its id, and its timer.
 const MEMBER_BYTES: usize = 384;
 
 crate::wire::field::messages! {
-    MemberNote {
+    MemberValue {
         epoch: i32,
         /// The epoch that the member still has if the last response was lost.
         previous_epoch: i32,
@@ -35,7 +35,7 @@ crate::wire::field::messages! {
 
 #[derive(Debug, Default)]
 pub struct Member {
-    /// The encoded [`MemberNote`]. A decoded list of short names would take many times the memory.
+    /// The encoded [`MemberValue`]. A decoded list of short names would take many times the memory.
     pub value: Bytes,
     pub epoch: i32,
     pub session: Alarm,
@@ -46,7 +46,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn note(&self) -> Option<MemberNote> {
+    pub fn pair(&self) -> Option<MemberValue> {
         pairs::decode(self.value.clone()).ok()
     }
 }
@@ -63,7 +63,7 @@ pub fn member_bytes(value: &[u8]) -> usize {
 }
 
 impl Members {
-    /// Folds a member's note. Returns true if the member's session has yet to start.
+    /// Folds a member's key-value pair. Returns true if the member's session has yet to start.
     ///
     /// # Errors
     /// The value is unreadable. The member is then removed.
@@ -71,7 +71,7 @@ impl Members {
         let before = self.by_id.remove(&id).inspect(|before| self.bytes -= member_bytes(&before.value));
         // Copy the value: a slice could pin a frame of megabytes.
         let Some(value) = value.map(|value| Bytes::copy_from_slice(value)) else { return Ok(false) };
-        let MemberNote { epoch, .. } = pairs::decode(value.clone())?;
+        let MemberValue { epoch, .. } = pairs::decode(value.clone())?;
         self.bytes += member_bytes(&value);
         let member = Member { value, epoch, checked: None, ..before.unwrap_or_default() };
         Ok(!self.by_id.entry(id).or_insert(member).is_awake)

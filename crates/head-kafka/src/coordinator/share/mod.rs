@@ -30,10 +30,10 @@ use crate::wire::messages::share_group_heartbeat::{
 };
 use crate::wire::{ErrorCode, Nullable, Text};
 use kernel::Ctx;
-use kernel::api::coordinator::{Decision, Note};
+use kernel::api::coordinator::{Decision, KvPair};
 use kernel::api::lease::GROUP_BYTES_MAX;
 use kernel::catalog::Topic;
-use members::{MemberNote, member_bytes};
+use members::{MemberValue, member_bytes};
 use model::Now;
 use model::partitioner::stable_hash;
 use std::sync::Arc;
@@ -73,9 +73,9 @@ fn partitions(topic: &Topic) -> Vec<i32> {
 }
 
 fn assignment_hash(topics: &[&Arc<Topic>]) -> i64 {
-    let facts =
+    let details =
         topics.iter().flat_map(|topic| topic.id.0.into_iter().chain((topic.partitions.len() as u32).to_be_bytes()));
-    stable_hash(&facts.collect::<Vec<u8>>()) as i64
+    stable_hash(&details.collect::<Vec<u8>>()) as i64
 }
 
 impl Groups {
@@ -132,7 +132,7 @@ impl Groups {
             }
             _ => {}
         }
-        let before = member.and_then(members::Member::note);
+        let before = member.and_then(members::Member::pair);
         if let Some(before) = &before
             && ![JOIN_EPOCH, before.epoch, before.previous_epoch].contains(&member_epoch)
         {
@@ -153,16 +153,17 @@ impl Groups {
         let assignment = (is_full || is_reassigned || member_epoch != epoch)
             .then(|| ShareAssignment { topic_partitions: assigned.iter().map(shared).collect() });
         let rack_id = rack_id.or_else(|| before.as_ref()?.rack_id.clone());
-        let mut note = MemberNote { epoch, previous_epoch, assignment_hash, rack_id, client_id, client_host, topics };
-        if before.as_ref() != Some(&note) {
+        let mut stored =
+            MemberValue { epoch, previous_epoch, assignment_hash, rack_id, client_id, client_host, topics };
+        if before.as_ref() != Some(&stored) {
             let head = self.next_head(now, name);
-            (note.epoch, note.previous_epoch) = (head.epoch, member_epoch);
-            let value = pairs::encode(&note);
+            (stored.epoch, stored.previous_epoch) = (head.epoch, member_epoch);
+            let value = pairs::encode(&stored);
             self.check_share_member(name, &id, &value)?;
             let key = Key::ShareMember { name: name.clone(), member: id.clone() }.encode();
-            out.notes.extend([head.note(name), Note { key, value: Some(value) }]);
+            out.pairs.extend([head.pair(name), KvPair { key, value: Some(value) }]);
         }
-        let response = self.renew_share_member(now, name, (&id, note.epoch), is_empty);
+        let response = self.renew_share_member(now, name, (&id, stored.epoch), is_empty);
         Ok(ShareGroupHeartbeatResponse { assignment: Nullable(assignment), ..response })
     }
 
@@ -175,7 +176,7 @@ impl Groups {
             ErrorCode::GroupIdNotFound => Refusal::new(code, format!("Group {} is not a share group.", name.group)),
             _ => Refusal::new(code, ""),
         })?;
-        // A new group exists only once its note is applied.
+        // A new group exists only once its key-value pair is applied.
         self.stored.settle(number);
         Ok(())
     }
@@ -185,7 +186,7 @@ impl Groups {
         Head { kind: Kind::Share, epoch: next_epoch(head.map_or(0, |head| head.epoch)), since_ms: now.wall_ms }
     }
 
-    /// Checks the limits for a member's new note.
+    /// Checks the limits for a member's new key-value pair.
     fn check_share_member(&self, name: &GroupName, id: &Text, value: &[u8]) -> Result<(), Refusal> {
         let members = self.members(name);
         let before = members.and_then(|members| members.by_id.get(id)).map(|member| member_bytes(&member.value));
@@ -199,16 +200,16 @@ impl Groups {
             let message = format!("The share group has reached its capacity with {count} members.");
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }
-        self.check_share_room(name, added_bytes)
+        self.check_share_capacity(name, added_bytes)
     }
 
-    fn check_share_room(&self, name: &GroupName, bytes: usize) -> Result<(), Refusal> {
-        let checked = self.room_for_groups().check(format_args!("group {}", name.group), bytes as u64 * COPIES);
+    fn check_share_capacity(&self, name: &GroupName, bytes: usize) -> Result<(), Refusal> {
+        let checked = self.capacity_for_groups().check(format_args!("group {}", name.group), bytes as u64 * COPIES);
         checked.map_err(|full| Refusal::new(ErrorCode::CoordinatorNotAvailable, full.to_string()))
     }
 
-    /// Restarts a member's session, and notes that its assignment is up to date. A new member's session starts when
-    /// its note is applied.
+    /// Restarts a member's session, and key-value pairs that its assignment is up to date. A new member's session
+    /// starts when its pair is applied.
     fn renew_share_member(
         &mut self,
         now: Now,
@@ -264,7 +265,7 @@ impl Groups {
             self.timers.cancel(&mut member.session, Timer::ShareSession { group, member: id.clone() });
         }
         let key = Key::ShareMember { name: name.clone(), member: id.clone() }.encode();
-        out.notes.extend([Note { key, value: None }, self.next_head(now, name).note(name)]);
+        out.pairs.extend([KvPair { key, value: None }, self.next_head(now, name).pair(name)]);
     }
 
     pub(super) fn describe_share(&self, name: &GroupName) -> Answer {
@@ -276,8 +277,8 @@ impl Groups {
         };
         let mut members = Vec::new();
         let mut bytes = 0;
-        for (id, note) in group.share_members.by_id.iter().filter_map(|(id, member)| Some((id, member.note()?))) {
-            let assigned = self.assigned(name, &note.topics);
+        for (id, pair) in group.share_members.by_id.iter().filter_map(|(id, member)| Some((id, member.pair()?))) {
+            let assigned = self.assigned(name, &pair.topics);
             bytes += assigned.iter().map(|topic| 32 + topic.name.len() + 4 * topic.partitions.len()).sum::<usize>();
             if bytes > DESCRIBED_BYTES_MAX {
                 return refused(ErrorCode::PolicyViolation, "The group's description is too large.");
@@ -289,11 +290,11 @@ impl Groups {
             };
             members.push(DescribedShareMember {
                 member_id: id.clone(),
-                rack_id: note.rack_id,
-                member_epoch: note.epoch,
-                client_id: note.client_id,
-                client_host: note.client_host,
-                subscribed_topic_names: note.topics,
+                rack_id: pair.rack_id,
+                member_epoch: pair.epoch,
+                client_id: pair.client_id,
+                client_host: pair.client_host,
+                subscribed_topic_names: pair.topics,
                 assignment: NamedShareAssignment { topic_partitions: assigned.into_iter().map(named).collect() },
             });
         }
@@ -323,9 +324,9 @@ impl Groups {
         if self.stored.number(name).is_some() {
             return self.check_empty_share(name);
         }
-        let opened = self.may_open(name).and_then(|()| self.check_share_room(name, member_bytes(&[])));
+        let opened = self.may_open(name).and_then(|()| self.check_share_capacity(name, member_bytes(&[])));
         if opened.is_ok() {
-            out.notes.push(self.next_head(now, name).note(name));
+            out.pairs.push(self.next_head(now, name).pair(name));
         }
         Done { error_code: opened.map_or_else(|refusal| refusal.code, |()| ErrorCode::None).number() }
     }
@@ -334,7 +335,7 @@ impl Groups {
     pub(super) fn delete_share(&self, who: &Ctx, name: &GroupName, requester: Requester, out: &mut Decision) {
         let checked = self.check_empty_share(name);
         if checked.error_code == ErrorCode::None.number() {
-            out.notes.push(Note { key: Key::Kind(name.clone()).encode(), value: None });
+            out.pairs.push(KvPair { key: Key::Kind(name.clone()).encode(), value: None });
             who.audit(format_args!("group {}", name.group), "deleted");
         }
         answer(out, requester, &Answer::Deleted(checked));

@@ -11,7 +11,7 @@ use crate::coordinator::messages::{
 };
 use crate::wire::Text;
 use bytes::Bytes;
-use kernel::api::coordinator::Note;
+use kernel::api::coordinator::KvPair;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ fn ten_thousand_protocols_are_bounded_and_ten_megabytes_are_refused() {
     }
     assert_eq!(harness.groups.stored.bytes, before);
     assert_eq!(harness.groups.stored.len(), 1);
-    assert!(harness.notes.is_empty());
+    assert!(harness.pairs.is_empty());
     harness.check();
 }
 
@@ -142,9 +142,9 @@ fn a_group_fills_up_and_its_generation_still_fits() {
         ids.iter().map(|id| Assignment { member_id: Text::from(id.as_str()), assignment: assignment.clone() }).collect()
     };
     assert_eq!(code(&harness.ask(0, &sync("g", 2, "m0", assignments(20_000)))), 10);
-    assert!(harness.notes.is_empty());
+    assert!(harness.pairs.is_empty());
     assert_eq!(code(&harness.ask(0, &sync("g", 2, "m0", assignments(400)))), 0);
-    assert_eq!(harness.notes.len(), 1);
+    assert_eq!(harness.pairs.len(), 1);
     harness.check();
     harness.restart();
     let beat =
@@ -158,8 +158,8 @@ fn assignments_take_the_place_of_those_before() {
     let mut harness = harness(GroupSettings::default());
     let metadata = range(vec![1; MIB - 1024].into());
     let ids = ["m0", "m1", "m2"];
-    for (holder, id) in (0..).zip(ids) {
-        harness.ask(holder, &Ask::Join(join("g", id, metadata.clone())));
+    for (connection, id) in (0..).zip(ids) {
+        harness.ask(connection, &Ask::Join(join("g", id, metadata.clone())));
     }
     let assignment = Bytes::from(vec![2; MIB - 1024]);
     let assignments = ids.map(|id| Assignment { member_id: Text::from(id), assignment: assignment.clone() });
@@ -208,7 +208,7 @@ fn a_commit_is_one_decision_and_so_is_a_groups_removal() {
         .map(|number| code(&harness.ask(1, &commit("g", "t", number * 3_000..(number + 1) * 3_000, &metadata))))
         .collect();
     assert_eq!(codes, [0, 0, 28, 28]);
-    assert_eq!(harness.notes.len(), 9_001);
+    assert_eq!(harness.pairs.len(), 9_001);
     // Existing offsets can always be overwritten.
     assert_eq!(code(&harness.ask(1, &commit("g", "t", 6_000..9_000, &metadata))), 0);
     let long = "l".repeat(4096);
@@ -217,7 +217,7 @@ fn a_commit_is_one_decision_and_so_is_a_groups_removal() {
     harness.check();
     for (group, left) in [("g", 3_001), (long.as_str(), 1)] {
         assert_eq!(code(&harness.ask(1, &Ask::Delete(Delete { group: Text::from(group) }))), 0);
-        assert_eq!(harness.notes.len(), left);
+        assert_eq!(harness.pairs.len(), left);
     }
     harness.check();
 }
@@ -231,11 +231,11 @@ fn many_offsets_expire_in_slices() {
         assert_eq!(code(&harness.ask(1, &commit(&format!("g{number}"), "t", 0..1, ""))), 0);
     }
     assert_eq!(code(&harness.ask(1, &commit("large", "u", 0..20_000, ""))), 0);
-    assert_eq!(harness.notes.len(), 4_000 + 20_000 + 2);
+    assert_eq!(harness.pairs.len(), 4_000 + 20_000 + 2);
     harness.advance(2 * offsets_check_ms + 1_000);
     assert_eq!(harness.groups.stored.len(), 0);
     // Topic names stay until the topics are deleted.
-    assert_eq!(harness.notes.len(), 2);
+    assert_eq!(harness.pairs.len(), 2);
     assert_eq!(harness.groups.stored.bytes, 0);
     harness.check();
 }
@@ -325,7 +325,7 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
     assert_eq!(listed.groups.len(), 1_001);
     harness.check();
     harness.advance(600_000);
-    assert_eq!((harness.groups.stored.len(), harness.notes.len(), harness.groups.timers.len()), (0, 0, 1));
+    assert_eq!((harness.groups.stored.len(), harness.pairs.len(), harness.groups.timers.len()), (0, 0, 1));
 }
 
 #[test]
@@ -372,7 +372,7 @@ fn a_pending_member_that_never_joins_expires() {
 }
 
 #[test]
-fn a_note_that_names_a_member_twice_is_taken_for_one() {
+fn a_pair_that_names_a_member_twice_is_taken_for_one() {
     let mut value = b"\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x09consumer\x06range\0\x04".to_vec();
     for (id, instance) in [(b"\x02a", &b"\x02i"[..]), (b"\x02a", b"\0"), (b"\x02b", b"\x02i")] {
         value.extend([&id[..], instance, b"\x02c\x03/h\0\0\0\x64\0\0\0\x64\x03me\x03as\0"].concat());
@@ -380,7 +380,7 @@ fn a_note_that_names_a_member_twice_is_taken_for_one() {
     value.push(0);
     let key = Bytes::from_static(b"\x01\0\0\0\0\0\0\0\0g");
     let mut harness = Harness::new(GroupSettings::default());
-    harness.notes.insert(key, value.into());
+    harness.pairs.insert(key, value.into());
     harness.restart();
     let describe = Ask::Describe(Describe { group: Text::from("g") });
     let answers = harness.ask(0, &describe);
@@ -391,10 +391,10 @@ fn a_note_that_names_a_member_twice_is_taken_for_one() {
 }
 
 proptest! {
-    /// Applies arbitrary notes in any order, under valid and invalid keys.
+    /// Applies arbitrary key-value pairs in any order, under valid and invalid keys.
     #[test]
-    fn any_note_is_preserved_byte_for_byte(
-        notes in prop::collection::vec(
+    fn any_pair_is_preserved_byte_for_byte(
+        pairs in prop::collection::vec(
             (prop_oneof![
                 prop::collection::vec(any::<u8>(), 0..40),
                 Just([&[1u8, 0, 0, 0, 0, 0, 0, 0, 0][..], b"g"].concat()),
@@ -413,21 +413,21 @@ proptest! {
         let settings = GroupSettings::default();
         let mut expected: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         let mut harness = Harness::new(settings.clone());
-        for (key, value) in notes {
-            let note = Note { key: key.into(), value: value.map(Bytes::from) };
-            kernel::api::coordinator::Coordinator::apply(&mut harness.groups, &note);
-            match note.value {
-                Some(value) => expected.insert(note.key, value),
-                None => expected.remove(&note.key),
+        for (key, value) in pairs {
+            let pair = KvPair { key: key.into(), value: value.map(Bytes::from) };
+            kernel::api::coordinator::Coordinator::apply(&mut harness.groups, &pair);
+            match pair.value {
+                Some(value) => expected.insert(pair.key, value),
+                None => expected.remove(&pair.key),
             };
         }
-        harness.notes = expected;
+        harness.pairs = expected;
         harness.check();
         if topic_goes {
             harness.forget_topic(model::TopicId([7; 16]));
-            prop_assert!(!harness.notes.keys().any(|key| key.len() > 16 && key[0] == 3 && key[1..] == [7; 16]));
+            prop_assert!(!harness.pairs.keys().any(|key| key.len() > 16 && key[0] == 3 && key[1..] == [7; 16]));
         }
-        prop_assert_eq!(snapshot(&replayed(&settings, &harness.notes)), harness.notes.clone());
+        prop_assert_eq!(snapshot(&replayed(&settings, &harness.pairs)), harness.pairs.clone());
         harness.advance(1_000_000);
         harness.check();
     }

@@ -61,7 +61,7 @@ pub struct Client {
 
 pub struct World {
     pub harness: Harness,
-    /// A client's index is its holder.
+    /// A client's index is its connection.
     pub clients: Vec<Client>,
     pub counts: BTreeMap<String, usize>,
     last_id: u32,
@@ -241,8 +241,8 @@ impl World {
     }
 
     pub fn deliver(&mut self, answers: Vec<Answered>) {
-        for (holder, _, answer) in answers {
-            let at = holder.0 as usize;
+        for (connection, _, answer) in answers {
+            let at = connection.0 as usize;
             if self.clients.get(at).is_some_and(|client| client.style == Style::New || client.next == Next::Nothing) {
                 self.hear(at, answer);
             }

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use kernel::Ctx;
 use kernel::api::coordinator::Coordinator;
 use kernel::auth::{self, Action, Names, Principal, Rule};
-use kernel::limits::capacity::{Bound, Room};
-use model::{HolderId, NamespaceId, Ticket};
+use kernel::limits::capacity::{Bound, Capacity};
+use model::{ConnectionId, NamespaceId, RequestId};
 
 /// A settled group of clients that read the four partitions of `t`.
 fn settled(styles: &[Style]) -> World {
@@ -105,26 +105,26 @@ fn a_partition_moves_only_after_its_owner_has_confirmed() {
 #[test]
 fn a_settled_group_writes_nothing_even_after_a_restart() {
     let mut world = settled(&[Style::New, Style::New, Style::Cooperative]);
-    let note_count = world.harness.note_count;
+    let pair_count = world.harness.pair_count;
     world.put_topic("other", 1);
     stay(&mut world, &[0, 1, 2], 10_000);
     world.restart();
     stay(&mut world, &[0, 1, 2], 10_000);
-    assert_eq!((world.harness.note_count, errors(&world)), (note_count, vec![]));
+    assert_eq!((world.harness.pair_count, errors(&world)), (pair_count, vec![]));
 }
 
 #[test]
 fn a_mirror_expires_no_member_and_its_promotion_restarts_the_sessions() {
     for styles in [[Style::New; 2], [Style::Cooperative; 2]] {
         let mut world = settled(&styles);
-        let note_count = world.harness.note_count;
-        world.harness.groups.set_resting(world.harness.now, NamespaceId::DEFAULT, true);
+        let pair_count = world.harness.pair_count;
+        world.harness.groups.set_suspended(world.harness.now, NamespaceId::DEFAULT, true);
         world.wait(3_600_000);
-        world.harness.groups.set_resting(world.harness.now, NamespaceId::DEFAULT, false);
+        world.harness.groups.set_suspended(world.harness.now, NamespaceId::DEFAULT, false);
         stay(&mut world, &[0, 1], 10_000);
-        assert_eq!((world.harness.note_count, errors(&world)), (note_count, vec![]));
+        assert_eq!((world.harness.pair_count, errors(&world)), (pair_count, vec![]));
         world.wait(3_600_000);
-        assert!(world.harness.note_count > note_count, "silent members expire again");
+        assert!(world.harness.pair_count > pair_count, "silent members expire again");
     }
 }
 
@@ -246,7 +246,7 @@ fn platformatic_267_and_kafka_20765_offsets_can_be_fetched_while_the_epoch_rises
 fn librdkafka_5485_a_member_that_outlives_its_group_joins_again() {
     let mut world = settled(&[Style::New]);
     world.wait(world.harness.settings.offsets_check_ms + 1);
-    assert_eq!((kind(&mut world).as_str(), world.harness.notes.len()), ("", 0));
+    assert_eq!((kind(&mut world).as_str(), world.harness.pairs.len()), ("", 0));
     world.settle(&[0]);
     assert_eq!((world.loads(), errors(&world)), (vec![4], vec![25]));
 }
@@ -261,9 +261,9 @@ fn kafka_19431_an_assignment_never_has_an_unsubscribed_topic() {
         is_complete: false,
         validate_only: false,
     });
-    let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(9) };
-    let decision = Configs::new().handle(world.harness.now, &ctx, Ticket(1), &alter.encode());
-    world.harness.groups.follow(&decision.notes[0]);
+    let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(9) };
+    let decision = Configs::new().handle(world.harness.now, &ctx, RequestId(1), &alter.encode());
+    world.harness.groups.follow(&decision.pairs[0]);
     let a = world.add(Style::New, &["t", "u"]);
     world.settle(&[a]);
     (world.clients[a].topics, world.clients[a].tells_all) = (vec![Text::from("u")], true);
@@ -323,10 +323,10 @@ fn many_topics_are_matched_in_slices_and_a_restart_revokes_nothing_meanwhile() {
     world.act(a);
     assert_eq!((world.loads(), world.clients[a].interval_ms), (vec![0], 100));
     world.settle(&[a]);
-    let note_count = world.harness.note_count;
+    let pair_count = world.harness.pair_count;
     world.restart();
     world.settle(&[a]);
-    assert_eq!((world.loads(), world.harness.note_count), (vec![6], note_count));
+    assert_eq!((world.loads(), world.harness.pair_count), (vec![6], pair_count));
     world.put_topic("z999", 1);
     world.send(a);
     world.act(a);
@@ -443,8 +443,8 @@ fn a_group_with_a_protocol_of_its_own_never_converts() {
 fn a_share_group_refuses_both_protocols() {
     let mut world = World::new(&[("t", 4)]);
     let name = GroupName { namespace: NamespaceId::DEFAULT, group: group() };
-    let note = Head { kind: Kind::Share, epoch: 1, since_ms: 0 }.note(&name);
-    world.harness.notes.insert(note.key, note.value.unwrap());
+    let pair = Head { kind: Kind::Share, epoch: 1, since_ms: 0 }.pair(&name);
+    world.harness.pairs.insert(pair.key, pair.value.unwrap());
     world.restart();
     for style in [Style::New, Style::Eager] {
         let at = world.add(style, &["t"]);
@@ -467,17 +467,17 @@ fn members_and_partitions_are_bounded() {
 }
 
 #[test]
-fn without_room_no_member_joins_and_a_group_keeps_its_partitions() {
+fn without_capacity_no_member_joins_and_a_group_keeps_its_partitions() {
     let mut world = settled(&[Style::New, Style::New]);
-    let full = Room::default().within(Bound { setting: "memory", bytes_max: 0, used_bytes: 0 });
-    world.harness.groups.set_room(&full);
+    let full = Capacity::default().within(Bound { setting: "memory", bytes_max: 0, used_bytes: 0 });
+    world.harness.groups.set_capacity(&full);
     let c = world.add(Style::New, &["t"]);
     world.send(c);
     world.put_topic("t", 100);
     world.leave(1, -1);
     world.settle(&[0]);
     assert_eq!((world.loads(), errors(&world)), (vec![4, 0, 0], vec![15]));
-    world.harness.groups.set_room(&Room::default());
+    world.harness.groups.set_capacity(&Capacity::default());
     stay(&mut world, &[0], 5_000);
     world.settle(&[0]);
     assert_eq!(world.loads(), [100, 0, 0]);

@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The test harness: the coordinator, its notes in a map, and a manual clock.
+//! The test harness: the coordinator, its key-value pairs in a map, and a manual clock.
 
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
 use bytes::Bytes;
-use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
+use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, KvPair};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Ctx};
-use model::{HolderId, NamespaceId, Now, PartitionId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, PartitionId, RequestId, ShardId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// An answer with its recipient and ticket.
-pub type Answered = (HolderId, Ticket, Answer);
+/// An answer with its recipient and request id.
+pub type Answered = (ConnectionId, RequestId, Answer);
 
 pub struct Harness {
     pub groups: Groups,
     pub settings: GroupSettings,
     pub now: Now,
-    /// The notes that the WAL would hold.
-    pub notes: BTreeMap<Bytes, Bytes>,
-    pub last_ticket: u64,
+    /// The key-value pairs that the WAL would hold.
+    pub pairs: BTreeMap<Bytes, Bytes>,
+    pub last_request_id: u64,
     /// The caller of the next requests.
     pub principal: Principal,
     pub catalog: Catalog,
-    /// The number of notes written so far.
-    pub note_count: usize,
+    /// The number of key-value pairs written so far.
+    pub pair_count: usize,
     /// Checks all invariants after every decision. Off in large tests, for speed.
     pub is_strict: bool,
 }
@@ -46,46 +46,54 @@ impl Harness {
             groups: Groups::new(settings.clone()),
             settings,
             now: Now { mono_us: 5, wall_ms: 1_700_000_000_000 },
-            notes: BTreeMap::new(),
-            last_ticket: 0,
+            pairs: BTreeMap::new(),
+            last_request_id: 0,
             principal: Principal::Anonymous,
             catalog: Catalog::default(),
-            note_count: 0,
+            pair_count: 0,
             is_strict: true,
         }
     }
 
-    pub fn ask(&mut self, holder: u64, ask: &Ask) -> Vec<Answered> {
-        self.last_ticket += 1;
-        let ctx = Ctx { principal: self.principal.clone(), namespace: NamespaceId::DEFAULT, holder: HolderId(holder) };
-        let decision = self.groups.handle(self.now, &ctx, Ticket(self.last_ticket), &ask.encode());
+    pub fn ask(&mut self, connection: u64, ask: &Ask) -> Vec<Answered> {
+        self.last_request_id += 1;
+        let ctx = Ctx {
+            principal: self.principal.clone(),
+            namespace: NamespaceId::DEFAULT,
+            connection: ConnectionId(connection),
+        };
+        let decision = self.groups.handle(self.now, &ctx, RequestId(self.last_request_id), &ask.encode());
         self.decided(decision)
     }
 
     fn decided(&mut self, decision: Decision) -> Vec<Answered> {
         let bytes: usize =
-            decision.notes.iter().map(|note| 32 + note.key.len() + note.value.as_ref().map_or(0, Bytes::len)).sum();
+            decision.pairs.iter().map(|pair| 32 + pair.key.len() + pair.value.as_ref().map_or(0, Bytes::len)).sum();
         assert!(bytes <= DECISION_BYTES_MAX, "a decision of {bytes} bytes");
-        self.note_count += decision.notes.len();
-        for note in decision.notes {
-            self.groups.apply(&note);
-            match note.value {
-                Some(value) => self.notes.insert(note.key, value),
-                None => self.notes.remove(&note.key),
+        self.pair_count += decision.pairs.len();
+        for pair in decision.pairs {
+            self.groups.apply(&pair);
+            match pair.value {
+                Some(value) => self.pairs.insert(pair.key, value),
+                None => self.pairs.remove(&pair.key),
             };
         }
         if self.is_strict {
             self.check();
         }
         let decode = |bytes| Answer::decode(bytes).expect("an answer");
-        decision.replies.into_iter().map(|(holder, ticket, bytes)| (holder, ticket, decode(bytes))).collect()
+        decision
+            .replies
+            .into_iter()
+            .map(|(connection, request_id, bytes)| (connection, request_id, decode(bytes)))
+            .collect()
     }
 
-    /// Asserts that the snapshot equals the notes written, and that every group's invariants hold.
+    /// Asserts that the snapshot equals the key-value pairs written, and that every group's invariants hold.
     pub fn check(&self) {
-        assert_eq!(snapshot(&self.groups), self.notes);
-        for (key, value) in &self.notes {
-            assert_eq!(self.groups.note(key).as_ref(), Some(value));
+        assert_eq!(snapshot(&self.groups), self.pairs);
+        for (key, value) in &self.pairs {
+            assert_eq!(self.groups.pair(key).as_ref(), Some(value));
         }
         let mut bytes = 0;
         for (_, group) in self.groups.stored.from(0) {
@@ -94,8 +102,8 @@ impl Harness {
             }
             if let Some(consumers) = &group.consumers {
                 consumers.check();
-                let notes = consumers.members.iter().map(|(id, member)| (id.clone(), member.note()));
-                assert_eq!(BTreeMap::from_iter(notes), group.consumer_notes, "every change of a member is noted");
+                let pairs = consumers.members.iter().map(|(id, member)| (id.clone(), member.pair()));
+                assert_eq!(BTreeMap::from_iter(pairs), group.consumer_pairs, "every change of a member is noted");
                 assert_eq!(group.head.map(|head| head.epoch), Some(consumers.epoch));
             }
             assert!(group.head.is_none() || group.stored.is_none(), "a group has one kind");
@@ -123,9 +131,9 @@ impl Harness {
         self.now.wall_ms += us / 1000;
     }
 
-    /// Rebuilds the coordinator from its notes.
+    /// Rebuilds the coordinator from its key-value pairs.
     pub fn restart(&mut self) {
-        self.groups = replayed(&self.settings, &self.notes);
+        self.groups = replayed(&self.settings, &self.pairs);
         self.groups.topics_changed(&self.catalog);
         // The monotonic clock restarts too.
         self.now.mono_us = 17;
@@ -149,25 +157,25 @@ impl Harness {
 
     pub fn forget_topic(&mut self, topic: TopicId) {
         for key in self.groups.forget_topic(topic) {
-            assert!(self.notes.remove(&key).is_some(), "a note that is gone was there");
+            assert!(self.pairs.remove(&key).is_some(), "a note that is gone was there");
         }
         self.check();
     }
 }
 
 pub fn snapshot(groups: &Groups) -> BTreeMap<Bytes, Bytes> {
-    let mut notes = BTreeMap::new();
-    groups.snapshot(&mut |note| {
-        let before = notes.insert(note.key, note.value.expect("what is there has a value"));
+    let mut pairs = BTreeMap::new();
+    groups.snapshot(&mut |pair| {
+        let before = pairs.insert(pair.key, pair.value.expect("what is there has a value"));
         assert!(before.is_none(), "keys are unique");
     });
-    notes
+    pairs
 }
 
-pub fn replayed(settings: &GroupSettings, notes: &BTreeMap<Bytes, Bytes>) -> Groups {
+pub fn replayed(settings: &GroupSettings, pairs: &BTreeMap<Bytes, Bytes>) -> Groups {
     let mut groups = Groups::new(settings.clone());
-    for (key, value) in notes.iter().rev() {
-        groups.apply(&Note { key: key.clone(), value: Some(value.clone()) });
+    for (key, value) in pairs.iter().rev() {
+        groups.apply(&KvPair { key: key.clone(), value: Some(value.clone()) });
     }
     groups
 }

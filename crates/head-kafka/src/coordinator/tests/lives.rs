@@ -6,7 +6,7 @@
 //! 2. A generation gives each member one assignment, and no assignment to two members.
 //! 3. A commit succeeds exactly when its member and generation are current. Nothing else overwrites an offset.
 //! 4. Every request gets exactly one answer.
-//! 5. The state equals the notes written, so members of the last stable generation continue after a restart.
+//! 5. The state equals the key-value pairs written, so members of the last stable generation continue after a restart.
 //!
 //! `PLANT=fenced-commit-accepted cargo test -p head-kafka --features planted lives` shows that the test catches a bug.
 
@@ -19,7 +19,7 @@ use crate::coordinator::messages::{
 };
 use crate::wire::Text;
 use bytes::Bytes;
-use model::{HolderId, Ticket, TopicId};
+use model::{ConnectionId, RequestId, TopicId};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +71,7 @@ struct Lives {
     harness: Harness,
     clients: Vec<Client>,
     /// The client and generation of each unanswered request.
-    waiting: BTreeMap<Ticket, (usize, i32)>,
+    waiting: BTreeMap<RequestId, (usize, i32)>,
     leaders: BTreeMap<i32, Text>,
     /// Assignments by generation and by member or instance id.
     assigned: BTreeMap<(i32, Text), Bytes>,
@@ -110,15 +110,15 @@ impl Lives {
     fn ask(&mut self, client: usize, ask: &Ask) -> Vec<(usize, Answer)> {
         let answers = self.harness.ask(client as u64, ask);
         let generation = if let Ask::Sync(sync) = ask { sync.generation_id } else { -1 };
-        self.waiting.insert(Ticket(self.harness.last_ticket), (client, generation));
+        self.waiting.insert(RequestId(self.harness.last_request_id), (client, generation));
         self.answered(answers)
     }
 
     fn answered(&mut self, answers: Vec<Answered>) -> Vec<(usize, Answer)> {
         let mut told = Vec::new();
-        for (holder, ticket, answer) in answers {
-            let (client, generation) = self.waiting.remove(&ticket).expect("answered once");
-            assert_eq!(holder, HolderId(client as u64));
+        for (connection, request_id, answer) in answers {
+            let (client, generation) = self.waiting.remove(&request_id).expect("answered once");
+            assert_eq!(connection, ConnectionId(client as u64));
             match &answer {
                 Answer::Joined(joined) => self.joined(client, joined),
                 Answer::Synced(synced) if synced.error_code == 0 => self.synced(client, generation, &synced.assignment),
@@ -324,13 +324,13 @@ impl Lives {
                 }],
             }],
         });
-        let holder =
+        let connection =
             before.members.iter().find(|member| instance_id.is_some() && member.group_instance_id == instance_id);
         let expected = if before.error_code != 0 {
             if generation_id < 0 { 0 } else { 69 }
         } else if generation_id < 0 && before.state.as_str() == "Empty" {
             0
-        } else if instance_id.is_some() && holder.is_some_and(|holder| holder.member_id != member_id) {
+        } else if instance_id.is_some() && connection.is_some_and(|connection| connection.member_id != member_id) {
             82
         } else if !before.members.iter().any(|member| member.member_id == member_id) {
             25

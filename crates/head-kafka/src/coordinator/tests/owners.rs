@@ -6,7 +6,7 @@
 
 use super::clients::{Next, Style, World};
 use super::harness::topic_id;
-use crate::coordinator::consumer::values::ConsumerNote;
+use crate::coordinator::consumer::values::ConsumerValue;
 use crate::coordinator::pairs::{self, Key};
 use crate::wire::Text;
 use crate::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
@@ -113,10 +113,10 @@ impl Run {
     }
 
     fn forget_revocations(&mut self) {
-        for (key, value) in &mut self.world.harness.notes {
+        for (key, value) in &mut self.world.harness.pairs {
             if matches!(Key::decode(key), Ok(Key::Consumer { .. })) {
-                let note: ConsumerNote = pairs::decode(value.clone()).unwrap();
-                *value = pairs::encode(&ConsumerNote { revoking: Vec::new(), ..note });
+                let stored: ConsumerValue = pairs::decode(value.clone()).unwrap();
+                *value = pairs::encode(&ConsumerValue { revoking: Vec::new(), ..stored });
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::coordinator::messages::{
 };
 use crate::wire::Text;
 use bytes::Bytes;
-use model::HolderId;
+use model::ConnectionId;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
@@ -261,20 +261,20 @@ impl Script {
                     Vec::new()
                 }
                 client => {
-                    let holder = self.client(client);
+                    let connection = self.client(client);
                     let ask = self.ask_of(&line);
-                    self.harness.ask(holder, &ask)
+                    self.harness.ask(connection, &ask)
                 }
             };
-            for (holder, _, answer) in &answers {
-                writeln!(out, "  {}: {}", self.name(*holder), show(answer)).expect("a string");
+            for (connection, _, answer) in &answers {
+                writeln!(out, "  {}: {}", self.name(*connection), show(answer)).expect("a string");
             }
         }
         out
     }
 
-    fn name(&self, holder: HolderId) -> &str {
-        &self.clients[holder.0 as usize]
+    fn name(&self, connection: ConnectionId) -> &str {
+        &self.clients[connection.0 as usize]
     }
 }
 

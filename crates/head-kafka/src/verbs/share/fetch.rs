@@ -118,7 +118,7 @@ fn limits_of(cx: &Cx<'_>, session: &ShareSession, request: &ShareFetchRequest) -
         wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0).min(session::RULES_AGE_MAX_MS),
         poll: cx.sequence.into(),
         form: Form::Batches { fills_batch: request.share_acquire_mode != RECORD_LIMIT },
-        ends_with_holder: true,
+        ends_with_connection: true,
         ..Acquire::plain(session.ledger.clone(), Vec::new(), 0)
     }
 }

@@ -18,7 +18,7 @@ use crate::verbs::task::{self, Finish};
 use crate::wire::messages::share_group_offsets::*;
 use crate::wire::{ErrorCode, Text};
 use contract::tasks::{Asked, Task};
-use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerStats, Manage, Start};
 use kernel::auth::Action;
 use kernel::telemetry::refusal::Values;
 use kernel::{Command, Reply};
@@ -30,16 +30,16 @@ const PARTITIONS_MAX: usize = 200_000;
 const DESCRIBE: LedgerAction = LedgerAction::Describe { leases_max: 0 };
 
 /// A group's ledgers by topic name and partition index.
-type Ledgers = BTreeMap<Arc<str>, BTreeMap<i32, LedgerFigures>>;
+type Ledgers = BTreeMap<Arc<str>, BTreeMap<i32, LedgerStats>>;
 
 fn manage(task: &Task, group: &Text, shard: ShardId, partitions: Vec<PartitionId>, action: LedgerAction) -> Asked {
     let manage = Manage { group: Some(ledger_name(group.as_str())), partitions, action };
     task.ask(shard, Command::Ledgers(Box::new(manage)))
 }
 
-async fn managed(asked: Asked) -> Result<Vec<LedgerFigures>, Refusal> {
-    let figures = if let Reply::Ledgers(figures) = asked.await { figures } else { Err(LeaseError::Invalid) };
-    figures.map_err(|error| errors::share_offsets(&error))
+async fn managed(asked: Asked) -> Result<Vec<LedgerStats>, Refusal> {
+    let stats = if let Reply::Ledgers(stats) = asked.await { stats } else { Err(LeaseError::Invalid) };
+    stats.map_err(|error| errors::share_offsets(&error))
 }
 
 /// Applies `action` to the group's ledgers on every shard of the namespace, and returns the ledgers that remain.
@@ -48,8 +48,8 @@ pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> R
     let asked: Vec<Asked> = shards.into_iter().map(|shard| manage(task, group, shard, Vec::new(), action)).collect();
     let mut ledgers = Ledgers::new();
     for one in asked {
-        for figures in managed(one).await? {
-            ledgers.entry(figures.source.clone()).or_default().insert(figures.index as i32, figures);
+        for stats in managed(one).await? {
+            ledgers.entry(stats.source.clone()).or_default().insert(stats.index as i32, stats);
         }
     }
     Ok(ledgers)

@@ -13,7 +13,7 @@ use crate::errors;
 use crate::map::{self, IsolationLevel, PartitionRef, Refusal};
 use contract::tasks::{Asked, Task};
 use kernel::api::command::LocateBy;
-use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerStats, Manage, Start};
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
 use model::{PartitionId, ShardId};
@@ -26,9 +26,9 @@ pub struct Opener<'a> {
     pub ledger: &'a Arc<str>,
 }
 
-async fn answered(asked: Asked) -> Result<Vec<LedgerFigures>, Refusal> {
-    let figures = if let Reply::Ledgers(figures) = asked.await { figures } else { Err(LeaseError::Invalid) };
-    figures.map_err(|error| errors::share_fetch(&error))
+async fn answered(asked: Asked) -> Result<Vec<LedgerStats>, Refusal> {
+    let stats = if let Reply::Ledgers(stats) = asked.await { stats } else { Err(LeaseError::Invalid) };
+    stats.map_err(|error| errors::share_fetch(&error))
 }
 
 impl Opener<'_> {
@@ -48,7 +48,7 @@ impl Opener<'_> {
     }
 
     /// The existing ledgers among these partitions.
-    async fn find(&self, places: impl Iterator<Item = (ShardId, PartitionId)>) -> Result<Vec<LedgerFigures>, Refusal> {
+    async fn find(&self, places: impl Iterator<Item = (ShardId, PartitionId)>) -> Result<Vec<LedgerStats>, Refusal> {
         self.apply(places, LedgerAction::Describe { leases_max: 0 }).await
     }
 
@@ -56,7 +56,7 @@ impl Opener<'_> {
         &self,
         places: impl Iterator<Item = (ShardId, PartitionId)>,
         action: LedgerAction,
-    ) -> Result<Vec<LedgerFigures>, Refusal> {
+    ) -> Result<Vec<LedgerStats>, Refusal> {
         let mut by_shard = BTreeMap::<ShardId, Vec<PartitionId>>::new();
         places.for_each(|(shard, partition)| by_shard.entry(shard).or_default().push(partition));
         let mut found = Vec::new();

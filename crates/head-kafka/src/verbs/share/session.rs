@@ -10,7 +10,7 @@ use crate::coordinator::share::Rules;
 use crate::errors;
 use crate::fetch_session::next_epoch;
 use crate::map::{self, PartitionRef, Refusal};
-use crate::share_session::{Acknowledged, PartitionKey, ShareSession, Verdict};
+use crate::share_session::{AcknowledgeType, Acknowledged, PartitionKey, ShareSession};
 use crate::verbs::context::Cx;
 use crate::verbs::task;
 use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
@@ -90,7 +90,7 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
     Ok(rules)
 }
 
-/// The fate of the records that a group gives up.
+/// The outcome of the records that a group gives up.
 pub enum GivenUp {
     Dropped,
     Sent(DeadLetters),
@@ -165,7 +165,7 @@ impl Acknowledging {
         for (key, batches) in by_partition {
             let place = place(&catalog, &task.ctx, key).map_err(|code| Refusal::new(code, ""));
             match place.and_then(|place| Ok((place, session.find(key, &batches, is_renew)?))) {
-                Ok((_, found)) if !rules.may_renew && found.iter().any(|one| one.verdict == Verdict::Renew) => {
+                Ok((_, found)) if !rules.may_renew && found.iter().any(|one| one.verdict == AcknowledgeType::Renew) => {
                     let message = "Renewing acquisition locks is not enabled for the group.";
                     results.insert(key, Err(Refusal::new(ErrorCode::InvalidRecordState, message)));
                 }
@@ -181,7 +181,7 @@ impl Acknowledging {
         Acknowledging { results, asked, lock_ms: rules.lock_ms() }
     }
 
-    /// Waits until the acknowledgements are durable, and notes them in the session.
+    /// Waits until the acknowledgements are durable, and key-value pairs them in the session.
     pub async fn finish(mut self, task: &Task, session: &mut ShareSession) -> Results {
         for (key, found, asked) in self.asked {
             let result = match asked.await {
@@ -202,17 +202,19 @@ fn resolution(acknowledged: &Acknowledged, rules: &Rules, given_up: &GivenUp) ->
     let release = |delay_ms| Resolution::Release { delay_ms, counts: true };
     let is_exhausted = acknowledged.range.deliveries >= rules.deliveries_max();
     match (acknowledged.verdict, given_up) {
-        (Verdict::Accept, _) => Resolution::Ack,
-        (Verdict::Renew, _) => Resolution::Extend { lease_ms: rules.lock_ms() },
-        (Verdict::Release, _) if planted(Bug::ShareReleaseAccepts) => Resolution::Ack,
-        (Verdict::Release, _) if !is_exhausted => release(rules.retry_delay_ms()),
+        (AcknowledgeType::Accept, _) => Resolution::Ack,
+        (AcknowledgeType::Renew, _) => Resolution::Extend { lease_ms: rules.lock_ms() },
+        (AcknowledgeType::Release, _) if planted(Bug::ShareReleaseAccepts) => Resolution::Ack,
+        (AcknowledgeType::Release, _) if !is_exhausted => release(rules.retry_delay_ms()),
         // The pause keeps a consumer from spinning on a record that cannot leave.
-        (Verdict::Release | Verdict::Reject, GivenUp::Kept) => release(rules.lock_ms()),
-        (Verdict::Release, _) if acknowledged.range.deliveries > rules.deliveries_max() => release(rules.lock_ms()),
+        (AcknowledgeType::Release | AcknowledgeType::Reject, GivenUp::Kept) => release(rules.lock_ms()),
+        (AcknowledgeType::Release, _) if acknowledged.range.deliveries > rules.deliveries_max() => {
+            release(rules.lock_ms())
+        }
         // The next poll gives the record up.
-        (Verdict::Release, _) => release(0),
-        (Verdict::Reject, GivenUp::Sent(to)) => Resolution::Reject(Some(to.clone())),
-        (Verdict::Reject, GivenUp::Dropped) => Resolution::Reject(None),
+        (AcknowledgeType::Release, _) => release(0),
+        (AcknowledgeType::Reject, GivenUp::Sent(to)) => Resolution::Reject(Some(to.clone())),
+        (AcknowledgeType::Reject, GivenUp::Dropped) => Resolution::Reject(None),
     }
 }
 

@@ -25,7 +25,7 @@ use crate::groups;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};
 use bytes::Bytes;
-use contract::login::{Proof, Question, Refusal, Verdict};
+use contract::login::{DriverReply, DriverRequest, Proof, Refusal};
 use contract::tasks::Shared;
 use contract::{CallId, grpc};
 use core::net::SocketAddr;
@@ -91,17 +91,17 @@ impl Caller {
             Requester { user, address, protocol, vhost: None }.refused("a signature", "x-mq-date-time", why);
             return Err(Code::Unauthorized.because(why));
         }
-        let login = must_enter.then(|| Question::Login(proof.clone()));
-        self.broker.ctx = match self.broker.question(Question::Request { proof, namespace: None }).await {
-            Verdict::Granted(ctx) => ctx,
-            Verdict::Refused(refusal) => return Err(refusal.into()),
+        let login = must_enter.then(|| DriverRequest::Login(proof.clone()));
+        self.broker.ctx = match self.broker.ask_driver(DriverRequest::Request { proof, namespace: None }).await {
+            DriverReply::Granted(ctx) => ctx,
+            DriverReply::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(Error::unexpected().into()),
         };
         let Some(login) = login else { return Ok(()) };
         // The login fails if a call of another user came first. The connection then counts against that user.
-        self.broker.question(login).await;
-        match self.broker.question(Question::Enter { namespace: None }).await {
-            Verdict::Refused(refusal) => Err(refusal.into()),
+        self.broker.ask_driver(login).await;
+        match self.broker.ask_driver(DriverRequest::Enter { namespace: None }).await {
+            DriverReply::Refused(refusal) => Err(refusal.into()),
             _ => Ok(()),
         }
     }

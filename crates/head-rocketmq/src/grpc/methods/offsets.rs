@@ -5,7 +5,7 @@
 
 use super::{Caller, Outcome, batch_size};
 use crate::grpc::codec::Response;
-use crate::grpc::map::{self, Place};
+use crate::grpc::map::{self, MessageLocation};
 use crate::grpc::messages::{
     GroupOffsetRequest, OffsetResponse, PullMessageRequest, PullMessageResponse, QueryOffsetRequest, Status, Time,
 };
@@ -46,7 +46,8 @@ impl Caller {
         let mut response = Response::ok();
         let deliver = |offset, view: &View<'_>| {
             let physical_offset = ids::physical_offset(partition, offset);
-            let place = Place { topic: name, queue, offset, physical_offset, store_ms: view.store_ms, store_host };
+            let place =
+                MessageLocation { topic: name, queue, offset, physical_offset, store_ms: view.store_ms, store_host };
             let message = Some(map::outgoing(view, view.body.to_vec().into(), &place));
             response.push(&PullMessageResponse { message, ..PullMessageResponse::default() });
         };

@@ -7,7 +7,7 @@ use super::{Caller, Outcome};
 use crate::clients::{Consumer, Inquiry, Push, Pushed};
 use crate::errors::Error;
 use crate::grpc::codec::Response;
-use crate::grpc::map::{self, Place};
+use crate::grpc::map::{self, MessageLocation};
 use crate::grpc::members::{Member, Members};
 use crate::grpc::messages::{
     Nonce, NotifyUnsubscribeLiteCommand, RecoverOrphanedTransactionCommand, Resource, Status, TelemetryCommand,
@@ -125,7 +125,7 @@ fn attached(
 ) -> WireMessage {
     let topic = &Resource { name, ..Resource::default() };
     let store_host = broker.settings.store_host;
-    let place = Place { topic, queue, offset, physical_offset, store_ms, store_host };
+    let place = MessageLocation { topic, queue, offset, physical_offset, store_ms, store_host };
     map::outgoing(&message.view(store_ms), message.body.clone(), &place)
 }
 

@@ -7,7 +7,7 @@ use super::{Caller, Outcome, batch_size};
 use crate::errors::Error;
 use crate::grpc::codec::Response;
 use crate::grpc::handle::Handle;
-use crate::grpc::map::{self, Place};
+use crate::grpc::map::{self, MessageLocation};
 use crate::grpc::members::{self, Lease, Leases, RENEWED_LEASE_MS};
 use crate::grpc::messages::{ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time, WireMessage};
 use crate::grpc::status::Code;
@@ -105,7 +105,7 @@ impl Caller {
         let record = Record::of(&leased.record, leased.timestamp_ms).ok_or_else(Error::unexpected)?;
         let receipt = leased.receipt;
         let offset = leased.receipt.offset.0;
-        let place = Place {
+        let place = MessageLocation {
             topic,
             queue: leased.index,
             offset,

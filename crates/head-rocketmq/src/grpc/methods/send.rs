@@ -97,19 +97,19 @@ impl Caller {
             return Err(Error::TooLarge { bytes_max: settings.body_bytes_max() }.into());
         }
         let mut batch = Batch::default();
-        let mut room_bytes = settings.inflated_bytes_max();
+        let mut available_bytes = settings.inflated_bytes_max();
         for one in sent {
             Code::MessageCorrupted.unless(one.topic.name == topic.name(), "the messages name different topics")?;
             let kind = MessageType::of(&one.system_properties);
             let sent_bytes = one.body.len();
             batch.queues.push(queue_for(topic, &one.system_properties, &lot));
-            let message = map::incoming(one, self.address, now_ms, room_bytes, &self.broker.memory)?;
+            let message = map::incoming(one, self.address, now_ms, available_bytes, &self.broker.memory)?;
             if !MessageType::accepted_by(topic.message_type()).contains(&kind) {
                 let text =
                     format!("the topic has the message type {}, but the message is {kind:?}", topic.message_type());
                 return Err(Code::MessagePropertyConflictWithType.because(text));
             }
-            room_bytes = room_bytes.saturating_sub(message.body.len());
+            available_bytes = available_bytes.saturating_sub(message.body.len());
             batch.inflated_bytes += message.body.len().saturating_sub(sent_bytes);
             batch.has_pending |= Timing::of(&message, settings, now_ms)? != Timing::Now;
             batch.messages.push(message);

@@ -6,7 +6,7 @@ use crate::grpc::handle::Handle;
 use crate::grpc::messages::*;
 use crate::grpc::session::POLLS_MAX;
 use crate::grpc::{Code, Method};
-use kernel::auth::{Action, Kind, Names, Principal, Rule, Verdict};
+use kernel::auth::{Action, AuthDecision, Kind, Names, Principal, Rule};
 use prost::Message;
 
 #[test]
@@ -134,7 +134,7 @@ fn a_consumer_needs_the_rights_on_both_topic_and_group() {
     let forward = ForwardMessageToDeadLetterQueueRequest { group, topic, receipt_handle: handle(&held) };
     for (kind, id) in [(Kind::Topic, "topic"), (Kind::Group, "group")] {
         let action = Some(Action::Read);
-        let verdict = Verdict::Allow;
+        let verdict = AuthDecision::Allow;
         let rule = Rule { user: "ann".into(), kind, names: Names::Any, action, verdict, source: None };
         (client.id, client.principal) = (id, Principal::with_rules("ann", vec![rule]));
         let statuses = [

@@ -14,7 +14,7 @@ use contract::memory::ClientMemory;
 use contract::{CallId, Event, Machine, Peer, Session as _};
 use kernel::Ctx;
 use kernel::auth::Principal;
-use model::{HolderId, NamespaceId, Now};
+use model::{ConnectionId, NamespaceId, Now};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ pub const INVISIBLE_MS: u64 = 10_000;
 pub const PRODUCER: i32 = 1;
 pub const PUSH_CONSUMER: i32 = 2;
 pub const LITE_PUSH_CONSUMER: i32 = 5;
-const OPERATOR: Ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+const OPERATOR: Ctx =
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
 
 /// The public fields apply to the next calls.
 pub struct Client {
@@ -82,7 +83,7 @@ impl Client {
     pub fn new(queue_count: u32, attributes: &'static str) -> Client {
         let shards = Shards::start();
         let settings = Arc::<Settings>::default();
-        let peer = Peer::local(HolderId(2), 2, shards.now);
+        let peer = Peer::local(ConnectionId(2), 2, shards.now);
         let mut client = Client {
             id: "first",
             principal: Principal::Anonymous,
@@ -140,8 +141,8 @@ impl Client {
 
     pub fn reconnect(&mut self) {
         self.session.handle_end().into_iter().for_each(|submission| self.shards.submit(submission));
-        let number = self.session.ctx().holder.0 + 1;
-        let peer = Peer { memory: self.memory.clone(), ..Peer::local(HolderId(number), number, self.now()) };
+        let number = self.session.ctx().connection.0 + 1;
+        let peer = Peer { memory: self.memory.clone(), ..Peer::local(ConnectionId(number), number, self.now()) };
         self.session = Session::new(self.settings.clone(), &peer);
         self.settle();
     }
@@ -284,22 +285,24 @@ impl Client {
         }
         let mut has_moved = true;
         while std::mem::take(&mut has_moved) {
-            while let Some(question) = session.poll_question() {
+            while let Some(driver_request) = session.poll_driver_request() {
                 session.handle_event(
                     now,
                     &shards.catalog,
-                    Event::Verdict(login::trust(&question, &ctx, &shards.catalog)),
+                    Event::Verdict(login::trust(&driver_request, &ctx, &shards.catalog)),
                 );
             }
             operator.observe(now, &shards.catalog);
             operator.poll_done();
             std::iter::from_fn(|| session.poll_command().or_else(|| operator.poll_command(|| None)))
                 .for_each(|one| shards.submit(one));
-            for (holder, event) in shards.run() {
+            for (connection, event) in shards.run() {
                 has_moved = true;
                 match event {
-                    Event::Reply(ticket, reply) if holder == OPERATOR.holder => operator.handle_reply(ticket, reply),
-                    _ if holder == ctx.holder => session.handle_event(now, &shards.catalog, event),
+                    Event::Reply(request_id, reply) if connection == OPERATOR.connection => {
+                        operator.handle_reply(request_id, reply)
+                    }
+                    _ if connection == ctx.connection => session.handle_event(now, &shards.catalog, event),
                     _ => {}
                 }
             }

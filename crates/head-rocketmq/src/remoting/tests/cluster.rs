@@ -33,7 +33,7 @@ fn change_owners(world: &mut World) {
     world.shards.restart();
     for Client { session, pushes, .. } in &mut world.clients {
         pushes.clear();
-        for event in world.shards.losses(session.ctx().holder) {
+        for event in world.shards.losses(session.ctx().connection) {
             session.handle_event(world.shards.now, &world.shards.catalog, event);
         }
     }
@@ -136,8 +136,8 @@ fn a_refused_send_goes_out_again_a_few_times_but_a_send_in_doubt_never_does() {
         let session = &mut world.clients[0].session;
         session.handle_input(now, catalog, &mut send("a", "", "").to_bytes()[..].into());
         for _ in 0..count {
-            let ticket = session.poll_command().unwrap().ticket;
-            session.handle_event(now, catalog, Event::Reply(ticket, Reply::Published(Err(error.clone()))));
+            let request_id = session.poll_command().unwrap().request_id;
+            session.handle_event(now, catalog, Event::Reply(request_id, Reply::Published(Err(error.clone()))));
         }
         assert_eq!((world.write(0, [])[0].code, world.stored("").as_str()), (response, stored));
     }

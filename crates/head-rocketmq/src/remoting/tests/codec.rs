@@ -3,7 +3,7 @@
 
 use crate::ids::{self, Locator};
 use crate::message::{Codec, Message, View};
-use crate::remoting::wire::stored::{self, Place};
+use crate::remoting::wire::stored::{self, StoredPosition};
 use crate::remoting::wire::{Encoding, Frame};
 use crate::{ORIGIN, Settings};
 use bytes::{Bytes, BytesMut};
@@ -74,7 +74,7 @@ proptest! {
         let (properties, born_host) = (pairs.clone().into_iter().collect(), (address, 7).into());
         let codec = Codec::numbered(flag as u8 % 4);
         let message = Message { flag, born_ms, born_host, reconsume_times, properties, body: body.into(), codec };
-        let (place, mut out) = (Place { topic: &topic, queue: 1, offset: 2, physical_offset: 3 }, Vec::new());
+        let (place, mut out) = (StoredPosition { topic: &topic, queue: 1, offset: 2, physical_offset: 3 }, Vec::new());
         let (settings, batch) = (Settings::default(), message.to_batch(9));
         stored::write(&mut out, (&settings, settings.store_host), place, &View::of(first(&batch), ORIGIN), &[]);
         let out = Bytes::from(out);

@@ -47,7 +47,7 @@ fn members_hear_of_every_change_and_of_nothing_else() {
 }
 
 #[test]
-fn a_lock_lasts_a_minute_or_until_its_holder_unlocks() {
+fn a_lock_lasts_a_minute_or_until_its_connection_unlocks() {
     let mut world = World::new();
     let ask = |world: &mut World, code, id| {
         let body = format!(r#"{{"consumerGroup":"g","clientId":"{id}","mqSet":[{{"topic":"t","queueId":1}}]}}"#);
@@ -143,7 +143,7 @@ fn an_operator_stops_a_running_group() {
 }
 
 #[test]
-fn an_operators_question_ends_with_an_answer_a_timeout_or_a_disconnect() {
+fn an_operators_request_ends_with_an_answer_a_timeout_or_a_disconnect() {
     let mut world = World::new();
     world.call(1, heartbeat("a"));
     world.write(0, [request(223, "")]);

@@ -7,13 +7,13 @@ use crate::message::Codec;
 use crate::remoting::wire::{Frame, code, stored};
 use crate::{RocketMq, ids};
 use contract::{Event, Head, Session, Submission};
-use kernel::api::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, RoutedTopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSettings};
 use kernel::auth::{Action, Kind, Names, Principal, Rule};
 use kernel::routing;
 use kernel::telemetry::drops::DropReason;
 use kernel::{Command, Ctx};
 use model::compression::{Compression, compress};
-use model::{NamespaceId, Ticket, TopicId};
+use model::{NamespaceId, RequestId, TopicId};
 
 pub const HALF: &str = "TRAN_MSG:true,PGROUP:p";
 
@@ -23,11 +23,11 @@ pub fn end(sent: &Frame, decision: i32) -> Frame {
     request(37, &format!("commitLogOffset={number} msgId={id} commitOrRollback={decision}"))
 }
 
-/// Sends a command to the default namespace's cell, and returns the events for sessions.
+/// Sends a command to the default namespace's home shard, and returns the events for sessions.
 fn submit(world: &mut World, principal: Principal, command: Command) -> Vec<Event> {
     let ctx = Ctx { principal, ..**world.clients[1].session.ctx() };
-    let shard = world.shards.catalog.cell(NamespaceId::DEFAULT);
-    world.shards.submit(Submission { shard, ctx: ctx.into(), ticket: Ticket(1), command });
+    let shard = world.shards.catalog.home_shard(NamespaceId::DEFAULT);
+    world.shards.submit(Submission { shard, ctx: ctx.into(), request_id: RequestId(1), command });
     world.shards.run().into_iter().map(|(_, event)| event).collect()
 }
 
@@ -181,7 +181,7 @@ fn a_strangers_half_message_with_the_same_id_blocks_no_commit() {
 }
 
 #[test]
-fn only_the_node_purges_a_namespace_and_no_note_survives() {
+fn only_the_node_purges_a_namespace_and_no_pair_survives() {
     let mut world = World::new();
     let sent = world.ok(send("half", HALF, ""));
     world.ok(request(15, "commitOffset=7"));
@@ -240,9 +240,9 @@ fn a_message_of_any_timing_reaches_its_lite_topic_or_is_refused() {
 fn a_message_of_any_timing_reaches_the_queues_that_are_bound_by_a_header() {
     for timing in TIMINGS {
         let mut world = World::new();
-        let settings = Some(RoutedTopicSettings::plain(routing::Kind::Headers).into());
+        let settings = Some(ExchangeSettings::plain(routing::Kind::Headers).into());
         let id = TopicId([9; 16]);
-        let by_header = DeclareRoutedTopic { id, name: "h".into(), settings, by_policy: false, is_given: false };
+        let by_header = DeclareExchange { id, name: "h".into(), settings, by_policy: false, is_given: false };
         let bind = |source: &str, destination, arguments| {
             Command::Bind(Bind { source: source.into(), destination, key: (*b"#").into(), arguments })
         };
@@ -250,7 +250,7 @@ fn a_message_of_any_timing_reaches_the_queues_that_are_bound_by_a_header() {
         let red = [(&b"colour"[..], routing::Value::Bytes(b"red"))];
         let asked = routing::HeaderConditions::of(routing::Matching::All, red.into_iter());
         for command in [
-            Command::DeclareRoutedTopic(by_header),
+            Command::DeclareExchange(by_header),
             queue(Some(Default::default())),
             bind("t", BindTo::Topic("h".into()), routing::Arguments::default()),
             bind("h", BindTo::Queue("q".into()), routing::Arguments { asked, ..Default::default() }),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The figures and settings that mqadmin, RocketMQ Dashboard and rocketmq-exporter ask for.
+//! The stats and settings that mqadmin, RocketMQ Dashboard and rocketmq-exporter ask for.
 
 use super::popping::{ACK, on_lease, pop};
 use super::world::*;
@@ -20,7 +20,7 @@ const EXPORTER_INTEGERS: &str = "bootTimestamp brokerVersion commitLogMaxOffset 
 const EXPORTER_FRACTIONS: &str = "commitLogDiskRatio consumeQueueDiskRatio putLatency99 putLatency999 \
     putMessageAverageSize getFoundTps getMissTps getTotalTps getTransferedTps getTransferredTps putTps";
 /// `clusterList` prints 0 for all of these if one is missing.
-const TIMER_FIGURES: &str = "timerReadBehind timerOffsetBehind timerCongestNum timerEnqueueTps timerDequeueTps";
+const TIMER_STATS: &str = "timerReadBehind timerOffsetBehind timerCongestNum timerEnqueueTps timerDequeueTps";
 
 fn body(world: &mut World, code: i32, fields: &str) -> Value {
     serde_json::from_slice(&world.ok(request(code, fields)).body).unwrap()
@@ -147,7 +147,7 @@ fn a_closed_connection_leaves_its_counts_and_a_deleted_group_takes_them_along() 
 }
 
 #[test]
-fn the_running_figures_have_every_name_that_a_tool_parses() {
+fn the_running_stats_have_every_name_that_a_tool_parses() {
     let mut world = World::new();
     let first_ms = world.shards.now.wall_ms;
     world.write(0, [send("a", "", ""), send("b", "", "")]);
@@ -158,7 +158,7 @@ fn the_running_figures_have_every_name_that_a_tool_parses() {
     for name in EXPORTER_INTEGERS.split(' ') {
         assert!(text(name).parse::<i64>().is_ok(), "{name}");
     }
-    for name in EXPORTER_FRACTIONS.split(' ').chain(TIMER_FIGURES.split(' ')) {
+    for name in EXPORTER_FRACTIONS.split(' ').chain(TIMER_STATS.split(' ')) {
         assert!(text(name).split(' ').all(|part| part.parse::<f64>().is_ok()), "{name}");
     }
     assert!(text("putMessageDistributeTime").starts_with("[<=0ms]:2 [0~10ms]:0 "));
@@ -172,8 +172,8 @@ fn the_running_figures_have_every_name_that_a_tool_parses() {
 fn the_disk_ratio_leaves_the_reserved_blocks_out() {
     let mut world = World::new();
     let volume = &world.settings.node.volume;
-    for (figure, bytes) in [(&volume.total_bytes, 1_000), (&volume.used_bytes, 200), (&volume.usable_bytes, 300)] {
-        figure.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    for (stat, bytes) in [(&volume.total_bytes, 1_000), (&volume.used_bytes, 200), (&volume.usable_bytes, 300)] {
+        stat.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
     world.restart();
     assert_eq!(body(&mut world, 28, "")["table"]["commitLogDiskRatio"], "0.4000");
@@ -201,7 +201,7 @@ fn a_subscription_shows_the_codes_of_its_tags() {
 }
 
 #[test]
-fn a_user_without_rights_gets_no_figures_and_starts_no_clean_up() {
+fn a_user_without_rights_gets_no_stats_and_starts_no_clean_up() {
     let mut world = World::new();
     world.clients[1].principal = Principal::with_rules("eve", []);
     let keys = ["GROUP_GET_NUMS statsKey=t@g", "BROKER_PUT_NUMS statsKey=DefaultCluster", "TOPIC_PUT_SIZE statsKey=t"];

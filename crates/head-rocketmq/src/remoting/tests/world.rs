@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use contract::{Event, Peer, Session as _, Stream, Submission, login};
 use kernel::auth::Principal;
 use kernel::{Command, Ctx};
-use model::{HolderId, ShardId, Ticket};
+use model::{ConnectionId, RequestId, ShardId};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub struct World {
     pub publish_count: usize,
     /// Applies from the next restart on.
     pub settings: Settings,
-    last_holder: u64,
+    last_connection: u64,
 }
 
 pub struct Client {
@@ -78,7 +78,7 @@ impl World {
             clients: Vec::new(),
             publish_count: 0,
             settings: Settings::default(),
-            last_holder: 0,
+            last_connection: 0,
         };
         world.clients = vec![world.connect(), world.connect()];
         world.ok(request(17, "readQueueNums=4 writeQueueNums=4 perm=6"));
@@ -95,7 +95,12 @@ impl World {
         let ctx = self.clients[client].session.ctx().clone();
         self.clients[client].session.handle_end().into_iter().for_each(|last| self.shards.submit(last));
         for shard in (0..self.shards.catalog.shard_count()).map(ShardId) {
-            self.shards.submit(Submission { shard, ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+            self.shards.submit(Submission {
+                shard,
+                ctx: ctx.clone(),
+                request_id: RequestId(0),
+                command: Command::Gone,
+            });
         }
         self.clients[client] = self.connect();
         self.settle();
@@ -149,8 +154,10 @@ impl World {
                     self.shards.submit(submission);
                 }
             }
-            for (holder, event) in self.shards.run() {
-                if let Some(client) = self.clients.iter_mut().find(|client| client.session.ctx().holder == holder) {
+            for (connection, event) in self.shards.run() {
+                if let Some(client) =
+                    self.clients.iter_mut().find(|client| client.session.ctx().connection == connection)
+                {
                     client.session.handle_event(self.shards.now, &self.shards.catalog, event);
                     has_moved = true;
                 }
@@ -159,8 +166,8 @@ impl World {
     }
 
     fn connect(&mut self) -> Client {
-        self.last_holder += 1;
-        let peer = Peer::local(HolderId(self.last_holder), self.last_holder, self.shards.now);
+        self.last_connection += 1;
+        let peer = Peer::local(ConnectionId(self.last_connection), self.last_connection, self.shards.now);
         let session = Session::new(Arc::new(self.settings.clone()), &peer);
         let (input, responses, pushes) = Default::default();
         Client { session, input, is_reading: true, responses, pushes, principal: Principal::Anonymous }
@@ -175,14 +182,14 @@ impl Client {
             self.session.handle_timeout(*now, catalog);
         }
         self.session.handle_input(*now, catalog, &mut self.input);
-        while let Some(question) = self.session.poll_question() {
+        while let Some(driver_request) = self.session.poll_driver_request() {
             let ctx = Ctx { principal: self.principal.clone(), ..**self.session.ctx() };
-            self.session.handle_event(*now, catalog, Event::Verdict(login::trust(&question, &ctx, catalog)));
+            self.session.handle_event(*now, catalog, Event::Verdict(login::trust(&driver_request, &ctx, catalog)));
         }
         while self.is_reading
-            && let Some(piece) = self.session.poll_output(*now)
+            && let Some(chunk) = self.session.poll_output(*now)
         {
-            output.extend_from_slice(&piece);
+            output.extend_from_slice(&chunk);
             self.session.handle_sent(0);
         }
         let has_moved = self.input.len() < input_bytes || !output.is_empty();

@@ -9,11 +9,11 @@ use super::json::respond;
 use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
-use contract::login::{self, Question, Secret};
+use contract::login::{self, DriverRequest, Secret};
 use contract::users::{Edit, EditError, EditUser};
 use kernel::auth::access::{is_administrator, is_disabled};
-use kernel::auth::entries::Account;
-use kernel::auth::{ACCESS, Action, Kind, Names, Network, Resource, Rule, Verdict, registry};
+use kernel::auth::entries::UserDefinition;
+use kernel::auth::{ACCESS, Action, AuthDecision, Kind, Names, Network, Resource, Rule, registry};
 use kernel::{Command, Reply};
 use model::ShardId;
 use serde::Deserialize;
@@ -161,8 +161,8 @@ async fn put_user(call: &Call, was_super: bool) -> Response {
 }
 
 async fn edit_user(call: &Call, user: &str, edits: Vec<Edit>) -> Result<(), Refusal> {
-    let question = Question::EditUser(EditUser { by: call.broker.ctx.clone(), user: user.into(), edits });
-    let login::Verdict::Edited(edited) = call.broker.question(question).await else {
+    let driver_request = DriverRequest::EditUser(EditUser { by: call.broker.ctx.clone(), user: user.into(), edits });
+    let login::DriverReply::Edited(edited) = call.broker.ask_driver(driver_request).await else {
         return Err(Error::unexpected().into());
     };
     edited.map_err(|error| match error {
@@ -200,7 +200,7 @@ fn rules_of(call: &Call, user: &str) -> BTreeSet<Rule> {
 
 /// Adds one rule for each combination of resource, action and source.
 fn expand(user: &str, entry: &Entry, rules: &mut BTreeSet<Rule>) -> Result<(), Error> {
-    let verdict = named(&[("Allow", Verdict::Allow), ("Deny", Verdict::Deny)], &entry.decision)?[0];
+    let verdict = named(&[("Allow", AuthDecision::Allow), ("Deny", AuthDecision::Deny)], &entry.decision)?[0];
     let actions = entry.actions.iter().map(|name| named(&ACTIONS, name)).collect::<Result<Vec<_>, _>>()?;
     let actions = BTreeSet::from_iter(actions.concat());
     let read_source = |text: &String| text.parse::<Network>().map(Some).map_err(|_| unknown(text));
@@ -210,7 +210,7 @@ fn expand(user: &str, entry: &Entry, rules: &mut BTreeSet<Rule>) -> Result<(), E
     }
     for (kind, names) in read_resource(&entry.resource)? {
         let has_narrower = kind != Kind::Namespace && matches!(names, Names::Any | Names::Prefix(_));
-        let verdict = if verdict == Verdict::Deny && has_narrower { Verdict::DenyByDefault } else { verdict };
+        let verdict = if verdict == AuthDecision::Deny && has_narrower { AuthDecision::DenyByDefault } else { verdict };
         for &action in actions.iter().filter(|action| (kind, **action) != (Kind::Namespace, Some(Action::Alter))) {
             if rules.len() + sources.len() > RULES_MAX {
                 return Err(Error::Invalid(format!("the ACL expands to more than {RULES_MAX} rules")));
@@ -249,7 +249,7 @@ fn unknown(text: &str) -> Error {
 }
 
 /// Unlike Apache, the broker never shows a password. A mask would become the password when a tool copies the user.
-fn show_user(name: &str, account: &Account) -> Value {
+fn show_user(name: &str, account: &UserDefinition) -> Value {
     let kind = if is_administrator(account) { "Super" } else { "Normal" };
     let status = if is_disabled(account) { "disable" } else { "enable" };
     json!({"username": name, "userType": kind, "userStatus": status})
@@ -266,7 +266,7 @@ fn show_acl(call: &Call, user: &str) -> Option<Value> {
         }
     }
     let shown = entries.iter().map(|((resource, verdict, source), actions)| {
-        let decision = if *verdict == Verdict::Allow { "Allow" } else { "Deny" };
+        let decision = if *verdict == AuthDecision::Allow { "Allow" } else { "Deny" };
         let sources = Value::from_iter(source.iter().map(Network::as_str));
         json!({"resource": resource, "actions": actions, "sourceIps": sources, "decision": decision})
     });

@@ -80,7 +80,7 @@ impl Call {
     }
 
     pub(super) fn routes<'a>(&'a self, catalog: &'a Catalog) -> Routes<'a> {
-        Routes::new(&self.broker.settings, catalog, catalog.cell(self.broker.ctx.namespace))
+        Routes::new(&self.broker.settings, catalog, catalog.home_shard(self.broker.ctx.namespace))
     }
 
     /// See [`routes::store_host`].

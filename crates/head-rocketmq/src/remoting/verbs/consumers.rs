@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The members of a consumer group: their shares of the queues, and an operator's questions to them.
+//! The members of a consumer group: their shares of the queues, and an operator's requests to them.
 
 use super::call::Call;
 use super::json::{self, message_queue, respond};

@@ -13,7 +13,7 @@ use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
 use crate::topics::Topic;
 use kernel::api::command::LocateBy;
-use kernel::api::lease::LedgerFigures;
+use kernel::api::lease::LedgerStats;
 use kernel::auth::{Action, Resource};
 use serde::Deserialize;
 use serde_json::{Map, json};
@@ -115,9 +115,9 @@ pub(super) async fn group(call: Call) -> Response {
     let catalog = broker.catalog();
     let is_shown =
         |(parent, name)| only.is_none_or(|only| only == name) && catalog.by_name(&broker.ctx, parent).is_some();
-    let mut ledgers: Vec<&LedgerFigures> =
+    let mut ledgers: Vec<&LedgerStats> =
         ledgers.iter().filter(|one| lite::split(&one.source).is_some_and(is_shown)).collect();
-    let lag = |ledger: &LedgerFigures| ledger.backlog + ledger.leased;
+    let lag = |ledger: &LedgerStats| ledger.backlog + ledger.leased;
     ledgers.sort_by_key(|ledger| Reverse(lag(ledger)));
     let total: u64 = ledgers.iter().map(|ledger| lag(ledger)).sum();
     let mut shown = json!({"group": group, "liteTopic": only, "totalLagCount": total});

@@ -21,7 +21,7 @@ mod topics;
 
 pub(super) use absent::refusal;
 pub(super) use call::{Call, Connection, held_bytes};
-pub(super) use topics::route_for_stranger;
+pub(super) use topics::route_for_unauthenticated;
 
 use super::refusal::Response;
 use super::wire::code;

@@ -14,7 +14,7 @@ use crate::lease::{COUNT_MAX, INVISIBLE_MS_MAX, Receive};
 use crate::message::View;
 use crate::read::Pull;
 use crate::remoting::refusal::{Refusal, Response};
-use crate::remoting::wire::stored::{self, Place};
+use crate::remoting::wire::stored::{self, StoredPosition};
 use crate::remoting::wire::{Frame, code};
 use crate::settings::Settings;
 use crate::{ids, properties};
@@ -174,7 +174,12 @@ fn write_leased(
     let invisible_ms = leased.until_ms.saturating_sub(pop_ms);
     let broker = settings.broker_name;
     let receipt = format!("{offset} {pop_ms} {invisible_ms} {revive_queue} 0 {broker} {queue} {offset}");
-    let place = Place { topic: receive.topic, queue, offset, physical_offset: ids::physical_offset(partition, offset) };
+    let place = StoredPosition {
+        topic: receive.topic,
+        queue,
+        offset,
+        physical_offset: ids::physical_offset(partition, offset),
+    };
     stored::write(body, (settings, store_host), place, &view, &[(properties::POP_CK, &receipt)]);
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::read::{Pull, Pulled};
 use crate::remoting::readers::{RESET_WATCH, ReaderKey, Subscribed};
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::routes::MASTER_ID;
-use crate::remoting::wire::stored::{self, Place};
+use crate::remoting::wire::stored::{self, StoredPosition};
 use crate::remoting::wire::{Frame, code};
 use crate::topics::Topic;
 use crate::traffic::Delivery;
@@ -76,7 +76,7 @@ fn next_broker_id(call: &Call, key: &ReaderKey, queue: u32, shard: ShardId) -> u
     let mut connection = call.connection.lock();
     let id = if connection.has_joined { call.routes(&catalog).puller_id(shard) } else { MASTER_ID };
     if let Some(reader) = connection.readers.get(key) {
-        reader.note_replica(queue, id != MASTER_ID);
+        reader.track_replica(queue, id != MASTER_ID);
     }
     id
 }
@@ -108,7 +108,7 @@ pub(super) async fn read(call: &Call, pull: Pull<'_>) -> Result<(Pulled, Vec<u8>
     let by = (&*call.broker.settings, call.store_host());
     let deliver = |offset, view: &View<'_>| {
         let physical_offset = ids::physical_offset(partition, offset);
-        let place = Place { topic: pull.topic.name(), queue: pull.queue, offset, physical_offset };
+        let place = StoredPosition { topic: pull.topic.name(), queue: pull.queue, offset, physical_offset };
         // A second message suggests a backlog, and then one allocation saves the copies of a growing buffer.
         let expected_bytes =
             if body.is_empty() { view.body.len() + 2 * OVERHEAD_BYTES } else { pull.bytes_max as usize };

@@ -9,7 +9,7 @@ use crate::ids;
 use crate::message::View;
 use crate::read::{Pull, Search, Stored};
 use crate::remoting::refusal::{Refusal, Response};
-use crate::remoting::wire::stored::{self, Place};
+use crate::remoting::wire::stored::{self, StoredPosition};
 use crate::remoting::wire::{Frame, code};
 use bytes::Bytes;
 use kernel::api::find::TermKind;
@@ -79,7 +79,7 @@ fn messages(call: &Call, found: &[Stored]) -> Result<Frame, Error> {
     let mut body = Vec::new();
     for &Stored { ref topic, queue, offset, store_ms, ref message } in found {
         let physical_offset = ids::physical_offset(topic.queue(queue)?.partition, offset);
-        let place = Place { topic: topic.name(), queue, offset, physical_offset };
+        let place = StoredPosition { topic: topic.name(), queue, offset, physical_offset };
         stored::write_message(&mut body, (&call.broker.settings, call.store_host()), place, message, store_ms);
     }
     Ok(Frame::success().with_body(body))

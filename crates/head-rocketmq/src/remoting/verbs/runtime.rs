@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The table of running figures behind `mqadmin brokerStatus`, `clusterList`, the dashboard and the exporter.
+//! The table of running stats behind `mqadmin brokerStatus`, `clusterList`, the dashboard and the exporter.
 //!
 //! The exporter drops the whole table if one name is missing, and other tools print a missing figure as 0.
 //! A figure that has no value here is therefore -1, as Apache reports an unknown disk ratio.
@@ -175,7 +175,7 @@ async fn oldest_ms(call: &Call) -> Option<i64> {
     let until_us = broker.now().mono_us_after_ms(OLDEST_WAIT_MS);
     let mut times_ms = Vec::new();
     for asked in asks {
-        // A slow or unreadable queue must not cost the operator all other figures.
+        // A slow or unreadable queue must not cost the operator all other stats.
         if let Some(Reply::Located(Ok(located))) = broker.until(until_us, asked).await {
             times_ms.extend(located.timestamp_ms);
         }

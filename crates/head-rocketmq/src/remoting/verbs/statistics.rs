@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The figures of topics and groups. Offsets and a topic's rates come from the log, so a restart loses none.
+//! The stats of topics and groups. Offsets and a topic's rates come from the log, so a restart loses none.
 //!
 //! A group's rates come from the coordinator's meters, and begin anew after a restart, as in Apache.
 

@@ -57,7 +57,7 @@ pub(super) async fn route(call: Call) -> Response {
 ///
 /// Producers report any refused route as "No route info of this topic". With the template they send, and the
 /// application sees the cause in the refusal of that send.
-pub(in crate::remoting) fn route_for_stranger(settings: &Settings, request: &Frame) -> Option<Frame> {
+pub(in crate::remoting) fn route_for_unauthenticated(settings: &Settings, request: &Frame) -> Option<Frame> {
     let is_template = request.code == super::GET_ROUTE && request.fields.get("topic") == Some(TEMPLATE);
     let broker = json::broker(settings, settings.broker_name, [(MASTER_ID, settings.address.clone())]);
     let shape = Shape::of_queues(settings.declared.default_queues as u32);

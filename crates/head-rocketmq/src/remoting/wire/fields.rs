@@ -18,13 +18,13 @@ pub struct Fields {
 }
 
 impl Fields {
-    pub(super) fn with_room(bytes: usize) -> Fields {
+    pub(super) fn with_spare_capacity(bytes: usize) -> Fields {
         Fields { text: String::with_capacity(bytes), spans: Vec::with_capacity(16) }
     }
 
     pub fn push(&mut self, name: &str, value: impl Display) {
         if self.spans.capacity() == 0 {
-            *self = Fields::with_room(RESPONSE_BYTES);
+            *self = Fields::with_spare_capacity(RESPONSE_BYTES);
         }
         let start = self.text.len();
         self.text.push_str(name);

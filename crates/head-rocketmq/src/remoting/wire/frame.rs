@@ -171,7 +171,7 @@ fn read_binary(header: &[u8]) -> Result<Frame, Malformed> {
         opaque: reader.i32()?,
         flag: reader.i32()?,
         remark: reader.text(4)?.to_owned(),
-        fields: Fields::with_room(header.len()),
+        fields: Fields::with_spare_capacity(header.len()),
         body: Bytes::new(),
     };
     if reader.number(4)? as usize != header.len() - reader.at {

@@ -86,7 +86,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
-        let mut fields = Fields::with_room(FIELDS_BYTES);
+        let mut fields = Fields::with_spare_capacity(FIELDS_BYTES);
         let mut start = 0;
         while let Some(value) = map.next_key_seed(Scalar(&mut fields.text))? {
             if fields.spans.len() == FIELDS_MAX {

@@ -29,7 +29,7 @@ const BATCH_MESSAGES_MAX: usize = 32_768;
 
 /// The position of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place<'a> {
+pub struct StoredPosition<'a> {
     pub topic: &'a str,
     pub queue: u32,
     pub offset: u64,
@@ -39,7 +39,7 @@ pub struct Place<'a> {
 /// A stored message as a client reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded<'a> {
-    pub place: Place<'a>,
+    pub place: StoredPosition<'a>,
     pub store_ms: i64,
     pub store_host: SocketAddr,
     pub message: Message,
@@ -49,7 +49,7 @@ pub struct Decoded<'a> {
 pub fn write(
     out: &mut Vec<u8>,
     (settings, store_host): (&Settings, SocketAddr),
-    place: Place<'_>,
+    place: StoredPosition<'_>,
     view: &View<'_>,
     extra: &[(&str, &str)],
 ) {
@@ -80,7 +80,7 @@ pub fn write(
 pub fn write_message(
     out: &mut Vec<u8>,
     by: (&Settings, SocketAddr),
-    place: Place<'_>,
+    place: StoredPosition<'_>,
     message: &Message,
     store_ms: i64,
 ) {
@@ -156,7 +156,7 @@ fn read_one<'a>(reader: &mut Reader<'a>, whole: &Bytes) -> Result<Decoded<'a>, M
     }
     let codec = codec_of(sys_flag).map_err(|_| reader.malformed("the compression type is unknown"))?;
     let message = Message { flag, born_ms, born_host, reconsume_times, properties, body, codec };
-    Ok(Decoded { place: Place { topic, queue, offset, physical_offset }, store_ms, store_host, message })
+    Ok(Decoded { place: StoredPosition { topic, queue, offset, physical_offset }, store_ms, store_host, message })
 }
 
 fn write_properties(out: &mut Vec<u8>, settings: &Settings, view: &View<'_>, extra: &[(&str, &str)]) {

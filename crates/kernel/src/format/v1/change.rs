@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The facts that a namespace's home sends to a mirror, and the rows of a mirror's inventory.
+//! The changes that a namespace's primary sends to a mirror, and the rows of a mirror's inventory.
 //!
-//! Owns: the layout, which crosses between sites of different versions. Must not know: when a fact is sent.
+//! Owns: the layout, which crosses between sites of different versions. Must not know: when a change is sent.
 //!
 //! Objects keep their stored encodings, with 0 for every local id. A later version adds kinds, and changes no kind.
 //!
 //! Layout (`text`, `bytes` = varint length, then the bytes; numbers are varints; `opt` = u8 0 or 1, then u64):
 //! ```text
 //! kind u8, then:
-//!  1 routed topic   as in `routes.rs`                     2 its deletion   name text
+//!  1 exchange   as in `routes.rs`                     2 its deletion   name text
 //!  3 topic          fork | partition count | as in `topic.rs`               4 its deletion   id 16 B | fork
 //!  5 queue          is delay u8 | lineage | generation | history | as in `queue.rs`
 //!  6 its deletion   name | fork | orphans from opt
@@ -18,27 +18,27 @@
 //! 10 skip           name | uid | first offset | end offset
 //! 11 queue state    name | uid | end offset | expires u8 | delayed count | ledger bytes | [group, as in `ledger.rs`]
 //! 12 group ledger   topic id 16 B | index u32 | as in `ledger.rs`          13 its deletion   id | index | group text
-//! 14 note           coordinator u8 | key bytes | [payer text | value]
+//! 14 note           coordinator u8 | key bytes | [account text | value]
 //! 15 fork           fork
-//! 16 has            digest u64 | the object's deletion, as a piece
+//! 16 has            digest u64 | the object's deletion, as a chunk
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
 //! 18 stamp          is own u8 | salt | count
 //! 19 unseen note    coordinator u8 | key bytes | fork
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
-//! ends: source text | 0 and a queue's name text, 1 and a routed topic's name text, or 2 and a topic's id 16 B
+//! ends: source text | 0 and a queue's name text, 1 and an exchange's name text, or 2 and a topic's id 16 B
 //! ```
 
-use crate::api::coordinator::Note;
+use crate::api::coordinator::KvPair;
 use crate::api::origin::Origin;
-use crate::api::queue::{Queue, RoutedTopic};
+use crate::api::queue::{Exchange, Queue};
 use crate::catalog::Topic;
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
 use crate::format::v1::ledger::{put_delta, read_delta};
 use crate::format::v1::queue::{put_queue, read_queue};
-use crate::format::v1::routes::{put_binding, put_routed_topic, read_binding, read_routed_topic};
+use crate::format::v1::routes::{put_binding, put_exchange, read_binding, read_exchange};
 use crate::format::v1::topic::{put_topic, read_topic};
 use crate::ledger::group::Delta;
 use crate::mirror::state::RECORDS_KIND;
@@ -55,11 +55,11 @@ use std::sync::Arc;
 const NOWHERE: NamespaceId = NamespaceId(0);
 pub(crate) const STAMP_KIND: u8 = 18;
 
-/// One piece, decoded.
+/// One chunk, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fact {
-    /// The name identifies a routed topic. The mirror takes the id if that id is free.
-    Routed(RoutedTopic),
+pub(crate) enum Change {
+    /// The name identifies an exchange. The mirror takes the id if that id is free.
+    Routed(Exchange),
     RoutedGone(Arc<str>),
     /// `fork` is the sender's, here and below. A mirror on another fork keeps a displaced object's records as orphans.
     Topic {
@@ -94,26 +94,26 @@ pub(crate) enum Fact {
         snapshot: Option<Delta>,
     },
     /// The key has 0 in the place of the namespace.
-    Note {
+    KvPair {
         which: u8,
-        note: Note,
-        payer: Option<Arc<str>>,
+        pair: KvPair,
+        account: Option<Arc<str>>,
     },
     /// Every queue of the mirror is now on this fork.
     Fork(u64),
     /// The mirror has the object that `deletion` names.
     Has {
         digest: u64,
-        deletion: Box<Fact>,
+        deletion: Box<Change>,
     },
     HasQueue(QueueRow),
     /// Begins a page. An inventory begins with the last stamps that the mirror's site has got and has sent.
     Stamp {
         stamp: Stamp,
-        /// The site that sends this piece has issued the stamp.
+        /// The site that sends this chunk has issued the stamp.
         is_own: bool,
     },
-    /// The home has never had the message in the mirror's note with this key.
+    /// The primary has never had the message in the mirror's key-value pair with this key.
     Unseen {
         which: u8,
         key: Bytes,
@@ -144,7 +144,7 @@ pub(crate) struct QueueDefinition {
     pub history: History,
 }
 
-/// The fate of the mirror's queue of the same name.
+/// The outcome of the mirror's queue of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum History {
     Keeps,
@@ -202,7 +202,7 @@ pub(crate) enum NamedDestination {
     Log(TopicId),
 }
 
-impl Fact {
+impl Change {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put(&mut out);
@@ -212,45 +212,47 @@ impl Fact {
     /// Equal at two sites that hold the same object.
     pub(crate) fn digest(&self) -> u64 {
         stable_hash(&match self {
-            Fact::Routed(topic) => Fact::Routed(RoutedTopic { id: TopicId::NONE, ..topic.clone() }).encode(),
-            Fact::Note { which, note, .. } => Fact::Note { which: *which, note: note.clone(), payer: None }.encode(),
-            fact => fact.encode(),
+            Change::Routed(topic) => Change::Routed(Exchange { id: TopicId::NONE, ..topic.clone() }).encode(),
+            Change::KvPair { which, pair, .. } => {
+                Change::KvPair { which: *which, pair: pair.clone(), account: None }.encode()
+            }
+            change => change.encode(),
         })
     }
 
     fn put(&self, out: &mut Vec<u8>) {
         match self {
-            Fact::Routed(topic) => put_routed_topic(begin(out, 1), NOWHERE, topic),
-            Fact::RoutedGone(name) => put_text(begin(out, 2), name),
-            Fact::Topic { topic, partition_count, fork } => {
+            Change::Routed(topic) => put_exchange(begin(out, 1), NOWHERE, topic),
+            Change::RoutedGone(name) => put_text(begin(out, 2), name),
+            Change::Topic { topic, partition_count, fork } => {
                 put_numbers(begin(out, 3), [*fork, (*partition_count).into()]);
                 put_topic(out, &Topic { namespace: NOWHERE, partitions: Arc::default(), ..topic.clone() });
             }
-            Fact::TopicGone { id, fork } => {
+            Change::TopicGone { id, fork } => {
                 begin(out, 4).extend(id.0);
                 write_u64(out, *fork);
             }
-            Fact::Queue(definition) => definition.put(begin(out, 5)),
-            Fact::QueueGone { name, fork, orphans_from } => {
+            Change::Queue(definition) => definition.put(begin(out, 5)),
+            Change::QueueGone { name, fork, orphans_from } => {
                 name.put(begin(out, 6));
                 write_u64(out, *fork);
                 put_optional_u64(out, *orphans_from);
             }
-            Fact::Bound(binding) => binding.put(begin(out, 7)),
-            Fact::Unbound(binding) => binding.put(begin(out, 8)),
-            Fact::Records(queue, records) => {
+            Change::Bound(binding) => binding.put(begin(out, 7)),
+            Change::Unbound(binding) => binding.put(begin(out, 8)),
+            Change::Records(queue, records) => {
                 queue.put(begin(out, RECORDS_KIND));
                 records.put(out);
             }
-            Fact::Skip { queue, first, end } => {
+            Change::Skip { queue, first, end } => {
                 queue.put(begin(out, 10));
                 put_numbers(out, [*first, *end]);
             }
-            Fact::QueueState(queue, state) => {
+            Change::QueueState(queue, state) => {
                 queue.put(begin(out, 11));
                 state.put(out);
             }
-            Fact::Ledger { topic, index, group, snapshot } => {
+            Change::Ledger { topic, index, group, snapshot } => {
                 begin(out, if snapshot.is_some() { 12 } else { 13 }).extend(topic.0);
                 out.extend(index.to_le_bytes());
                 match snapshot {
@@ -258,25 +260,25 @@ impl Fact {
                     None => put_text(out, group),
                 }
             }
-            Fact::Note { which, note, payer } => {
+            Change::KvPair { which, pair, account } => {
                 begin(out, 14).push(*which);
-                put_bytes(out, &note.key);
-                if let Some(value) = &note.value {
-                    put_text(out, payer.as_deref().unwrap_or_default());
+                put_bytes(out, &pair.key);
+                if let Some(value) = &pair.value {
+                    put_text(out, account.as_deref().unwrap_or_default());
                     out.extend_from_slice(value);
                 }
             }
-            Fact::Fork(fork) => write_u64(begin(out, 15), *fork),
-            Fact::Has { digest, deletion } => {
+            Change::Fork(fork) => write_u64(begin(out, 15), *fork),
+            Change::Has { digest, deletion } => {
                 begin(out, 16).extend(digest.to_le_bytes());
-                // A deletion holds no further piece.
+                // A deletion holds no further chunk.
                 deletion.put(out);
             }
-            Fact::HasQueue(row) => row.put(begin(out, 17)),
-            Fact::Stamp { stamp, is_own } => {
+            Change::HasQueue(row) => row.put(begin(out, 17)),
+            Change::Stamp { stamp, is_own } => {
                 put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
             }
-            Fact::Unseen { which, key, fork } => {
+            Change::Unseen { which, key, fork } => {
                 begin(out, 19).push(*which);
                 put_bytes(out, key);
                 write_u64(out, *fork);
@@ -288,63 +290,64 @@ impl Fact {
     ///
     /// # Errors
     /// `Newer` for an unknown kind, and `Damaged` for malformed bytes.
-    pub(crate) fn decode(bytes: &Bytes) -> Result<Fact, FormatError> {
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Change, FormatError> {
         let mut fields = Fields::of(bytes);
         let digest = (bytes.first() == Some(&16)).then(|| (fields.u8(), fields.u64()).1);
-        let fact = read_fact(&mut fields, bytes)?;
+        let change = read_change(&mut fields, bytes)?;
         fields.end().map_err(|at| FormatError::damaged(at as u64, "a piece is malformed"))?;
         Ok(match digest {
-            Some(digest) => Fact::Has { digest, deletion: Box::new(fact) },
-            None => fact,
+            Some(digest) => Change::Has { digest, deletion: Box::new(change) },
+            None => change,
         })
     }
 }
 
-fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError> {
+fn read_change(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Change, FormatError> {
     Ok(match fields.u8() {
-        1 => Fact::Routed(read_routed_topic(fields).1),
-        2 => Fact::RoutedGone(fields.text()),
+        1 => Change::Routed(read_exchange(fields).1),
+        2 => Change::RoutedGone(fields.text()),
         3 => {
             let fork = fields.varint();
             let partition_count = u32::try_from(fields.varint()).unwrap_or(u32::MAX);
-            Fact::Topic { topic: read_topic(fields), partition_count, fork }
+            Change::Topic { topic: read_topic(fields), partition_count, fork }
         }
-        4 => Fact::TopicGone { id: TopicId(fields.id()), fork: fields.varint() },
-        5 => Fact::Queue(QueueDefinition::read(fields)),
-        6 => Fact::QueueGone {
+        4 => Change::TopicGone { id: TopicId(fields.id()), fork: fields.varint() },
+        5 => Change::Queue(QueueDefinition::read(fields)),
+        6 => Change::QueueGone {
             name: QueueName::read(fields),
             fork: fields.varint(),
             orphans_from: fields.optional_u64(),
         },
-        7 => Fact::Bound(NamedBinding::read(fields)),
-        8 => Fact::Unbound(NamedBinding::read(fields)),
+        7 => Change::Bound(NamedBinding::read(fields)),
+        8 => Change::Unbound(NamedBinding::read(fields)),
         RECORDS_KIND => {
             let queue = QueueRef::read(fields);
             let records = QueueRecords::read(fields, whole);
-            Fact::Records(queue, records.ok_or_else(|| FormatError::damaged(0, "a piece has a malformed batch"))?)
+            Change::Records(queue, records.ok_or_else(|| FormatError::damaged(0, "a piece has a malformed batch"))?)
         }
-        10 => Fact::Skip { queue: QueueRef::read(fields), first: read_offset(fields), end: read_offset(fields) },
-        11 => Fact::QueueState(QueueRef::read(fields), QueueState::read(fields)),
+        10 => Change::Skip { queue: QueueRef::read(fields), first: read_offset(fields), end: read_offset(fields) },
+        11 => Change::QueueState(QueueRef::read(fields), QueueState::read(fields)),
         12 => {
             let topic = TopicId(fields.id());
             let index = fields.u32();
             let (group, snapshot) = read_delta(fields);
-            Fact::Ledger { topic, index, group, snapshot: Some(snapshot) }
+            Change::Ledger { topic, index, group, snapshot: Some(snapshot) }
         }
-        13 => Fact::Ledger { topic: TopicId(fields.id()), index: fields.u32(), group: fields.text(), snapshot: None },
+        13 => Change::Ledger { topic: TopicId(fields.id()), index: fields.u32(), group: fields.text(), snapshot: None },
         14 => {
             let which = fields.u8();
             let key = read_bytes(fields);
-            let payer = (!fields.is_empty()).then(|| fields.text());
-            let value = payer.is_some().then(|| Bytes::copy_from_slice(fields.rest()));
-            Fact::Note { which, note: Note { key, value }, payer: payer.filter(|name| !name.is_empty()) }
+            let account = (!fields.is_empty()).then(|| fields.text());
+            let value = account.is_some().then(|| Bytes::copy_from_slice(fields.rest()));
+            Change::KvPair { which, pair: KvPair { key, value }, account: account.filter(|name| !name.is_empty()) }
         }
-        15 => Fact::Fork(fields.varint()),
-        17 => Fact::HasQueue(QueueRow::read(fields)),
-        STAMP_KIND => {
-            Fact::Stamp { is_own: fields.varint() != 0, stamp: Stamp { salt: fields.varint(), count: fields.varint() } }
-        }
-        19 => Fact::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
+        15 => Change::Fork(fields.varint()),
+        17 => Change::HasQueue(QueueRow::read(fields)),
+        STAMP_KIND => Change::Stamp {
+            is_own: fields.varint() != 0,
+            stamp: Stamp { salt: fields.varint(), count: fields.varint() },
+        },
+        19 => Change::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
     })
@@ -517,7 +520,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Copies the bytes, because a note outlives the message that has brought the note.
+/// Copies the bytes, because a key-value pair outlives the message that has brought the pair.
 fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
     let length = fields.count(1);
     Bytes::copy_from_slice(fields.bytes(length))

@@ -35,8 +35,8 @@
 //! 41 QueueDelete     queue        0                  none
 //! 42 Bind            0            0                  a binding (routes.rs)
 //! 43 Unbind          0            0                  the binding
-//! 44 RoutedTopicPut  0            0                  a routed topic (routes.rs)
-//! 45 RoutedTopicDelete 0          0                  routed topic id 16 B
+//! 44 RoutedTopicPut  0            0                  an exchange (routes.rs)
+//! 45 RoutedTopicDelete 0          0                  exchange id 16 B
 //! 48 to 52           queue        ledger outcomes (queue.rs)
 //! 56 LedgerPut       partition    0                  a change of a group's ledger (ledger.rs)
 //! 57 LedgerDelete    partition    0                  group text
@@ -45,7 +45,7 @@
 //! `origin` is the number of the head that wrote a batch (`api/origin.rs`), and 0 in other entries.
 //! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
 
-use crate::api::coordinator::Note;
+use crate::api::coordinator::KvPair;
 use crate::api::origin::Origin;
 use crate::api::queue::{DeadLetter, Queue, QueueSettings};
 use crate::api::record_meta::Times;
@@ -55,7 +55,7 @@ use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_text};
 use crate::format::v1::ledger::{delta_bytes, put_delta, read_delta};
 use crate::format::v1::queue;
-use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
+use crate::format::v1::routes::{self, put_binding, put_exchange, read_binding, read_exchange};
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
 use crate::ledger::group::Delta;
 use crate::ledger::queue::{Ledger, Outcome};
@@ -90,22 +90,22 @@ const SEGMENTS_GONE: u8 = 20;
 const PRODUCER_IDS: u8 = 24;
 const PRODUCER_FORGET: u8 = 25;
 const OPEN: u8 = 26;
-const OWED: u8 = 27;
+const PENDING_FEED: u8 = 27;
 const FED: u8 = 28;
 const COMPACTED: u8 = 29;
 const CLOSED: u8 = 30;
-const NOTE: u8 = 32;
+const PAIR: u8 = 32;
 const QUEUE_PUT: u8 = 40;
 const QUEUE_DELETE: u8 = 41;
 const BIND: u8 = 42;
 const UNBIND: u8 = 43;
-const ROUTED_TOPIC_PUT: u8 = 44;
-const ROUTED_TOPIC_DELETE: u8 = 45;
+const EXCHANGE_PUT: u8 = 44;
+const EXCHANGE_DELETE: u8 = 45;
 const LEDGER_PUT: u8 = 56;
 const LEDGER_DELETE: u8 = 57;
 const QUEUE_LEDGER: u8 = 68;
 
-const NOTE_HAS_VALUE: u16 = 1;
+const PAIR_HAS_VALUE: u16 = 1;
 
 /// One outcome, which `State::apply` folds both live and during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,9 +140,9 @@ pub enum Entry {
         partition: PartitionId,
         change: Change,
     },
-    Note {
+    KvPair {
         which: u8,
-        note: Note,
+        pair: KvPair,
     },
     QueuePut {
         namespace: NamespaceId,
@@ -374,17 +374,17 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
                     put_text(body, name);
                     (OPEN, producer.0 as u64)
                 }
-                Change::Owed { from } => (OWED, from.0),
+                Change::PendingFeed { from } => (PENDING_FEED, from.0),
                 Change::Fed { before } => (FED, before.0),
                 Change::Compacted { before } => (COMPACTED, before.0),
                 Change::Closed { producer } => (CLOSED, producer.0 as u64),
             };
         }
-        Entry::Note { which, note } => {
-            (kind, object, aux) = (NOTE, u64::from(*which), note.key.len() as u64);
-            body.extend_from_slice(&note.key);
-            if let Some(value) = &note.value {
-                flags = NOTE_HAS_VALUE;
+        Entry::KvPair { which, pair } => {
+            (kind, object, aux) = (PAIR, u64::from(*which), pair.key.len() as u64);
+            body.extend_from_slice(&pair.key);
+            if let Some(value) = &pair.value {
+                flags = PAIR_HAS_VALUE;
                 body.extend_from_slice(value);
             }
         }
@@ -412,12 +412,12 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
             put_text(body, group);
         }
         Entry::Route(change) => match change {
-            RouteChange::Put(namespace, routed_topic) => {
-                kind = ROUTED_TOPIC_PUT;
-                put_routed_topic(body, *namespace, routed_topic);
+            RouteChange::Put(namespace, exchange) => {
+                kind = EXCHANGE_PUT;
+                put_exchange(body, *namespace, exchange);
             }
             RouteChange::Delete(topic) => {
-                kind = ROUTED_TOPIC_DELETE;
+                kind = EXCHANGE_DELETE;
                 body.extend_from_slice(&topic.0);
             }
             RouteChange::Bind(binding) | RouteChange::Unbind(binding) => {
@@ -445,7 +445,7 @@ pub(crate) fn put_bytes(entry: &Entry) -> usize {
         Entry::PartitionPut { hosted, rows } => 80 + hosted.name.len() + rows.len() * 16,
         Entry::PartitionDrop { partitions } => partitions.len() * 8,
         Entry::SegmentsGone { numbers } => numbers.len() * 8,
-        Entry::Note { note, .. } => note.key.len() + note.value.as_ref().map_or(0, Bytes::len),
+        Entry::KvPair { pair, .. } => pair.key.len() + pair.value.as_ref().map_or(0, Bytes::len),
         Entry::QueuePut { queue, .. } => {
             let QueueSettings { dead_letter, stored, .. } = &*queue.settings;
             let dead_letter = dead_letter.as_ref();
@@ -466,7 +466,7 @@ pub(crate) fn put_bytes(entry: &Entry) -> usize {
         | Entry::ProducerIds { .. }
         | Entry::ProducerForget { .. }
         | Entry::QueueDelete(_) => 16,
-        Entry::Route(RouteChange::Put(_, routed_topic)) => routes::routed_topic_bytes(routed_topic),
+        Entry::Route(RouteChange::Put(_, exchange)) => routes::exchange_bytes(exchange),
         Entry::Route(RouteChange::Bind(binding) | RouteChange::Unbind(binding)) => routes::binding_bytes(binding),
         Entry::Route(RouteChange::Delete(_)) => 16,
     };
@@ -504,7 +504,7 @@ impl<'a> Entries<'a> {
             return Err(damaged(end, "padding is not zero"));
         }
         let flags_known = match kind {
-            NOTE => NOTE_HAS_VALUE,
+            PAIR => PAIR_HAS_VALUE,
             APPEND => u16::from(u8::MAX),
             kind if queue::OUTCOMES.contains(&kind) => u16::from(u8::MAX),
             _ => 0,
@@ -535,7 +535,7 @@ impl<'a> Entries<'a> {
             PRODUCER_FORGET => {
                 Entry::ProducerForget { partition: PartitionId(object), producer: ProducerId(aux as i64) }
             }
-            OWED => transactions(Change::Owed { from: Offset(aux) }),
+            PENDING_FEED => transactions(Change::PendingFeed { from: Offset(aux) }),
             FED => transactions(Change::Fed { before: Offset(aux) }),
             COMPACTED => transactions(Change::Compacted { before: Offset(aux) }),
             CLOSED => transactions(Change::Closed { producer: ProducerId(aux as i64) }),
@@ -546,18 +546,18 @@ impl<'a> Entries<'a> {
                 fields.end().map_err(|at| damaged(pos + at, "an open transaction is malformed"))?;
                 transactions(Change::Open { producer: ProducerId(aux as i64), epoch, name })
             }
-            NOTE => {
+            PAIR => {
                 let which = u8::try_from(object).map_err(|_| damaged(start, "the coordinator number exceeds 255"))?;
                 let key_bytes = usize::try_from(aux).ok().filter(|bytes| *bytes <= len);
                 let key_bytes = key_bytes.ok_or_else(|| damaged(start, "a note's key is longer than the note"))?;
-                let has_value = flags & NOTE_HAS_VALUE != 0;
+                let has_value = flags & PAIR_HAS_VALUE != 0;
                 if !has_value && key_bytes != len {
                     return Err(damaged(start, "a note without a value has bytes after its key"));
                 }
-                // Copy the bytes, because a note outlives its frame.
+                // Copy the bytes, because a key-value pair outlives its frame.
                 let key = Bytes::copy_from_slice(&payload[..key_bytes]);
                 let value = has_value.then(|| Bytes::copy_from_slice(&payload[key_bytes..]));
-                Entry::Note { which, note: Note { key, value } }
+                Entry::KvPair { which, pair: KvPair { key, value } }
             }
             QUEUE_LEDGER => {
                 Ledger::decode(Arc::default(), payload).map_err(|_| damaged(pos, "a ledger is malformed"))?;
@@ -602,11 +602,11 @@ fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Entr
         LEDGER_DELETE => (Entry::LedgerDelete { partition: PartitionId(object), group: fields.text() }, "group name"),
         BIND => (Entry::Route(RouteChange::Bind(Arc::new(read_binding(&mut fields)))), "binding"),
         UNBIND => (Entry::Route(RouteChange::Unbind(Arc::new(read_binding(&mut fields)))), "binding"),
-        ROUTED_TOPIC_PUT => {
-            let (namespace, routed_topic) = read_routed_topic(&mut fields);
-            (Entry::Route(RouteChange::Put(namespace, Arc::new(routed_topic))), "routed topic")
+        EXCHANGE_PUT => {
+            let (namespace, exchange) = read_exchange(&mut fields);
+            (Entry::Route(RouteChange::Put(namespace, Arc::new(exchange))), "routed topic")
         }
-        ROUTED_TOPIC_DELETE => (Entry::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
+        EXCHANGE_DELETE => (Entry::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
         kind => return Err(FormatError::Newer { feature: format!("entry kind {kind}") }),
     };
     fields.end().map_err(|at| FormatError::damaged((pos + at) as u64, format!("a {content} is malformed")))?;
@@ -733,20 +733,20 @@ mod tests {
                 partition: PartitionId(4),
                 change: Change::Open { producer: ProducerId(3), epoch: ProducerEpoch(2), name: "w".into() },
             },
-            Entry::Transactions { partition: PartitionId(4), change: Change::Owed { from: Offset(1) } },
+            Entry::Transactions { partition: PartitionId(4), change: Change::PendingFeed { from: Offset(1) } },
             Entry::Transactions { partition: PartitionId(4), change: Change::Fed { before: Offset(2) } },
             Entry::Transactions { partition: PartitionId(4), change: Change::Closed { producer: ProducerId(7) } },
             Entry::Transactions { partition: PartitionId(4), change: Change::Compacted { before: Offset(3) } },
-            Entry::Note { which: 2, note: Note { key: "key".into(), value: Some("value".into()) } },
-            Entry::Note { which: 2, note: Note { key: "key".into(), value: None } },
-            Entry::Note { which: 2, note: Note { key: "".into(), value: Some("".into()) } },
+            Entry::KvPair { which: 2, pair: KvPair { key: "key".into(), value: Some("value".into()) } },
+            Entry::KvPair { which: 2, pair: KvPair { key: "key".into(), value: None } },
+            Entry::KvPair { which: 2, pair: KvPair { key: "".into(), value: Some("".into()) } },
             Entry::PartitionDrop { partitions: vec![PartitionId(4)] },
             Entry::SegmentsGone { numbers: vec![3, 8] },
             Entry::TopicDelete(topic.id),
         ];
         let entries = [entries, of_queues()].concat();
-        let routed_topics = routes::tests::routed_topics().into_iter().map(Arc::new);
-        let puts = routed_topics.map(|routed_topic| RouteChange::Put(NamespaceId(3), routed_topic));
+        let exchanges = routes::tests::exchanges().into_iter().map(Arc::new);
+        let puts = exchanges.map(|exchange| RouteChange::Put(NamespaceId(3), exchange));
         let [one, other, _] = routes::tests::bindings().try_into().expect("three");
         let bindings = [RouteChange::Bind(Arc::new(one)), RouteChange::Unbind(Arc::new(other))];
         let changes = puts.chain(bindings).chain([RouteChange::Delete(TopicId([3; 16]))]);

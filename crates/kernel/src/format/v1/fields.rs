@@ -30,9 +30,9 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn bytes(&mut self, count: usize) -> &'a [u8] {
         match self.rest.split_at_checked(count) {
-            Some((piece, rest)) if self.failed_at.is_none() => {
+            Some((chunk, rest)) if self.failed_at.is_none() => {
                 self.rest = rest;
-                piece
+                chunk
             }
             _ => {
                 self.fail();

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The encoding of a partition's gaps and orphans, for notes and for the wire between sites.
+//! The encoding of a partition's gaps and orphans, for key-value pairs and for the wire between sites.
 //!
 //! Layout (every number is a varint; list = count, then the items):
 //! ```text
 //! lineage:  version = 1 | start | end | compacted | list of gaps | list of { leader epoch, first offset }
-//! gap:      term | site 16 B | stretch
-//! stretch:  from | to | list of { producer id, first offset }
+//! gap:      term | site 16 B | range
+//! range:  from | to | list of { producer id, first offset }
 //! ```
 
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
 use crate::mirror::SiteId;
-use crate::mirror::logs::{GAP_OFFSETS, Gap, Lineage, Stretch};
+use crate::mirror::logs::{GAP_OFFSETS, Gap, Lineage, OrphanRange};
 use bytes::Bytes;
 use model::varint::write_u64;
 use model::{LeaderEpoch, Offset, ProducerId};
@@ -59,7 +59,7 @@ pub(crate) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {
     for gap in gaps {
         write_u64(out, gap.term);
         out.extend_from_slice(&gap.site.0);
-        put_stretch(out, (gap.from, gap.to), &gap.aborted);
+        put_range(out, (gap.from, gap.to), &gap.aborted);
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
     for _ in 0..count.min(GAPS_MAX) {
         let term = fields.varint();
         let site = SiteId(fields.id());
-        let Stretch { from, to, aborted } = read_stretch(fields);
+        let OrphanRange { from, to, aborted } = read_range(fields);
         fields.require(to.0.saturating_sub(from.0) <= GAP_OFFSETS.end.into());
         fields.require(gaps.last().is_none_or(|last| last.to <= from));
         gaps.push(Gap { term, site, from, to, aborted });
@@ -78,7 +78,7 @@ pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
     gaps
 }
 
-pub(crate) fn put_stretch(out: &mut Vec<u8>, (from, to): (Offset, Offset), aborted: &[(ProducerId, Offset)]) {
+pub(crate) fn put_range(out: &mut Vec<u8>, (from, to): (Offset, Offset), aborted: &[(ProducerId, Offset)]) {
     [from.0, to.0, aborted.len() as u64].into_iter().for_each(|number| write_u64(out, number));
     for (producer, first) in aborted {
         write_u64(out, producer.0 as u64);
@@ -86,13 +86,13 @@ pub(crate) fn put_stretch(out: &mut Vec<u8>, (from, to): (Offset, Offset), abort
     }
 }
 
-pub(crate) fn read_stretch(fields: &mut Fields<'_>) -> Stretch {
+pub(crate) fn read_range(fields: &mut Fields<'_>) -> OrphanRange {
     let from = read_offset(fields);
     let to = read_offset(fields);
     let count = fields.count(2);
     fields.require(from <= to && count <= ABORTED_MAX);
     let aborted = (0..count.min(ABORTED_MAX)).map(|_| (ProducerId(fields.varint() as i64), read_offset(fields)));
-    Stretch { from, to, aborted: aborted.collect() }
+    OrphanRange { from, to, aborted: aborted.collect() }
 }
 
 fn read_offset(fields: &mut Fields<'_>) -> Offset {

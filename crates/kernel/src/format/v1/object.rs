@@ -20,12 +20,12 @@
 //!                                      (1 = some record may have its own TTL, 2 = groups follow), [groups],
 //!                                      its own ledger (queue_ledger/stored.rs)
 //!                                    | for a topic: [groups, [transactions (transactions.rs)]]
-//! kind 5, note       key: coordinator u8, then the note's key
-//!                                    value: the note's value
+//! kind 5, note       key: coordinator u8, then the key-value pair's key
+//!                                    value: the pair's value
 //! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
 //! kind 7, compacted  key: partition id u64 big-endian
 //!                                    value: segment u64 | replaced u64 | clean u64 | tombstones due ms opt
-//! kind 9, routed     key: id 16 B    value: a routed topic (routes.rs)
+//! kind 9, routed     key: id 16 B    value: an exchange (routes.rs)
 //! kind 10, binding   key: number u64 big-endian
 //!                                    value: a binding (routes.rs)
 //! kind 11, aborted   key: partition id u64 | page number u64, both big-endian
@@ -40,9 +40,10 @@
 //!         | [retention ms u64] | retention bytes opt | batch bytes max u32
 //!         | [compaction: lag ms min u64, lag ms max u64, tail ms max u64, tombstone ms u64, dirty permille min u32]
 //! ```
-//! A topic is stored in its namespace's cell. A hosted topic is the subset that a shard needs to serve its partitions.
+//! A topic is stored in its namespace's home shard.
+//! A hosted topic is the subset that a shard needs to serve its partitions.
 
-use crate::api::queue::{Queue, RoutedTopic};
+use crate::api::queue::{Exchange, Queue};
 use crate::catalog::Topic;
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
@@ -51,7 +52,7 @@ use crate::format::v1::fields::{Fields, put_optional_u64};
 use crate::format::v1::ledger::{put_delta, read_delta};
 use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{
-    binding_bytes, put_binding, put_routed_topic, read_binding, read_routed_topic, routed_topic_bytes,
+    binding_bytes, exchange_bytes, put_binding, put_exchange, read_binding, read_exchange,
 };
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
 use crate::format::v1::transactions::{self, TransactionsObject};
@@ -71,10 +72,10 @@ pub const META: u8 = 1;
 pub const TOPIC: u8 = 2;
 pub const HOSTED: u8 = 3;
 pub const PARTITION: u8 = 4;
-pub const NOTE: u8 = 5;
+pub const PAIR: u8 = 5;
 pub const SPILL: u8 = 6;
 pub const COMPACTED: u8 = 7;
-pub const ROUTED_TOPIC: u8 = 9;
+pub const EXCHANGE: u8 = 9;
 pub const BINDING: u8 = 10;
 pub const ABORTED: u8 = 11;
 
@@ -93,7 +94,7 @@ pub enum Object {
     Topic(Topic),
     Hosted(Hosted),
     Partition(PartitionObject),
-    Note {
+    KvPair {
         which: u8,
         key: Vec<u8>,
         value: Vec<u8>,
@@ -104,7 +105,7 @@ pub enum Object {
     },
     /// Describes where a partition's batches are stored; not part of the folded state.
     Compacted(PartitionId, Compacted),
-    RoutedTopic(NamespaceId, RoutedTopic),
+    Exchange(NamespaceId, Exchange),
     Binding(Binding),
     /// One page of a partition's aborted transactions.
     Aborted(PartitionId, Vec<Aborted>),
@@ -183,8 +184,8 @@ pub(crate) fn key_partition(id: PartitionId) -> ObjectKey {
     ObjectKey { kind: PARTITION, key: id.0.to_be_bytes().to_vec() }
 }
 
-pub(crate) fn key_note(which: u8, key: &[u8]) -> ObjectKey {
-    ObjectKey { kind: NOTE, key: [&[which], key].concat() }
+pub(crate) fn key_pair(which: u8, key: &[u8]) -> ObjectKey {
+    ObjectKey { kind: PAIR, key: [&[which], key].concat() }
 }
 
 pub(crate) fn key_spill() -> ObjectKey {
@@ -195,17 +196,17 @@ pub fn key_compacted(id: PartitionId) -> ObjectKey {
     ObjectKey { kind: COMPACTED, key: id.0.to_be_bytes().to_vec() }
 }
 
-pub(crate) fn key_routed_topic(id: TopicId) -> ObjectKey {
-    ObjectKey { kind: ROUTED_TOPIC, key: id.0.to_vec() }
+pub(crate) fn key_exchange(id: TopicId) -> ObjectKey {
+    ObjectKey { kind: EXCHANGE, key: id.0.to_vec() }
 }
 
 pub(crate) fn key_binding(number: u64) -> ObjectKey {
     ObjectKey { kind: BINDING, key: number.to_be_bytes().to_vec() }
 }
 
-pub(crate) fn encode_routed_topic(namespace: NamespaceId, routed_topic: &RoutedTopic) -> Vec<u8> {
-    let mut out = Vec::with_capacity(routed_topic_bytes(routed_topic));
-    put_routed_topic(&mut out, namespace, routed_topic);
+pub(crate) fn encode_exchange(namespace: NamespaceId, exchange: &Exchange) -> Vec<u8> {
+    let mut out = Vec::with_capacity(exchange_bytes(exchange));
+    put_exchange(&mut out, namespace, exchange);
     out
 }
 
@@ -399,11 +400,11 @@ impl Object {
                 require_at_end(&mut fields, partition.is_some());
                 Object::Partition(object)
             }
-            NOTE => {
-                let (which, note_key) = key.key.split_first().map_or((0, [].as_slice()), |(which, key)| (*which, key));
+            PAIR => {
+                let (which, pair_key) = key.key.split_first().map_or((0, [].as_slice()), |(which, key)| (*which, key));
                 fields.require(!key.key.is_empty());
                 let value = fields.bytes(value.len()).to_vec();
-                Object::Note { which, key: note_key.to_vec(), value }
+                Object::KvPair { which, key: pair_key.to_vec(), value }
             }
             SPILL => Object::Spill { segment_next: fields.u64() },
             COMPACTED => {
@@ -412,11 +413,11 @@ impl Object {
                 require_at_end(&mut fields, partition.is_some());
                 Object::Compacted(PartitionId(u64::from_be_bytes(partition.unwrap_or_default())), compacted)
             }
-            ROUTED_TOPIC => {
-                let (namespace, routed_topic) = read_routed_topic(&mut fields);
-                let named = routed_topic.id == id(&mut fields);
+            EXCHANGE => {
+                let (namespace, exchange) = read_exchange(&mut fields);
+                let named = exchange.id == id(&mut fields);
                 require_at_end(&mut fields, named);
-                Object::RoutedTopic(namespace, routed_topic)
+                Object::Exchange(namespace, exchange)
             }
             BINDING => {
                 let binding = read_binding(&mut fields);
@@ -512,10 +513,10 @@ mod tests {
 
     #[test]
     fn routing_objects_round_trip() {
-        for routed_topic in routes::tests::routed_topics() {
-            let value = encode_routed_topic(NamespaceId(3), &routed_topic);
-            let read = Object::decode(&key_routed_topic(routed_topic.id), &value);
-            assert_eq!(read, Ok(Object::RoutedTopic(NamespaceId(3), routed_topic)));
+        for exchange in routes::tests::exchanges() {
+            let value = encode_exchange(NamespaceId(3), &exchange);
+            let read = Object::decode(&key_exchange(exchange.id), &value);
+            assert_eq!(read, Ok(Object::Exchange(NamespaceId(3), exchange)));
         }
         for binding in routes::tests::bindings() {
             let value = encode_binding(&binding);

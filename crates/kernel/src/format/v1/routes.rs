@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The encoding of routed topics and bindings, in frame entries and checkpoint objects.
+//! The encoding of exchanges and bindings, in frame entries and checkpoint objects.
 //!
 //! Owns: the layout.
 //! Must not know: lifetimes; everything encoded here is durable.
@@ -20,7 +20,7 @@
 
 use crate::api::check::KeyCheck;
 use crate::api::origin::Origin;
-use crate::api::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
+use crate::api::queue::{Exchange, ExchangeSettings, Lifetime};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::format::v1::topic::{put_check, read_check};
 use crate::routing::{Arguments, Binding, Destination, HashOf, HeaderConditions, Kind};
@@ -47,22 +47,21 @@ fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
     Bytes::copy_from_slice(fields.bytes(length))
 }
 
-pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed_topic: &RoutedTopic) {
-    let RoutedTopicSettings { kind, auto_delete, internal, delays, alternate, stored, checks, .. } =
-        &*routed_topic.settings;
-    out.extend_from_slice(&routed_topic.id.0);
+pub(crate) fn put_exchange(out: &mut Vec<u8>, namespace: NamespaceId, exchange: &Exchange) {
+    let ExchangeSettings { kind, auto_delete, internal, delays, alternate, stored, checks, .. } = &*exchange.settings;
+    out.extend_from_slice(&exchange.id.0);
     out.extend_from_slice(&namespace.0.to_le_bytes());
-    put_text(out, &routed_topic.name);
+    put_text(out, &exchange.name);
     let flags = [
         (*auto_delete, AUTO_DELETE),
         (*internal, INTERNAL),
         (*delays, DELAYS),
-        (routed_topic.owner.is_some(), HAS_OWNER),
+        (exchange.owner.is_some(), HAS_OWNER),
         (!checks.is_empty(), HAS_CHECKS),
     ];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
     out.push(flags | if alternate.is_some() { HAS_ALTERNATE } else { 0 });
-    alternate.iter().chain(&routed_topic.owner).for_each(|name| put_text(out, name));
+    alternate.iter().chain(&exchange.owner).for_each(|name| put_text(out, name));
     match kind {
         Kind::Direct => out.push(0),
         Kind::Fanout => out.push(1),
@@ -92,7 +91,7 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
     }
 }
 
-pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, RoutedTopic) {
+pub(crate) fn read_exchange(fields: &mut Fields<'_>) -> (NamespaceId, Exchange) {
     let id = TopicId(fields.id());
     let namespace = NamespaceId(fields.u64());
     let name = fields.text();
@@ -123,7 +122,7 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
     let count = if flags & HAS_CHECKS != 0 { fields.count(3) } else { 0 };
     fields.require(count > 0 || flags & HAS_CHECKS == 0);
     let checks = (0..count).map(|_| KeyCheck { filter: fields.text(), check: read_check(fields) }).collect();
-    let settings = RoutedTopicSettings {
+    let settings = ExchangeSettings {
         kind,
         life: Lifetime::Durable,
         auto_delete: flags & AUTO_DELETE != 0,
@@ -133,7 +132,7 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
         checks,
         stored,
     };
-    (namespace, RoutedTopic { id, name, settings: Arc::new(settings), owner })
+    (namespace, Exchange { id, name, settings: Arc::new(settings), owner })
 }
 
 pub(crate) fn put_binding(out: &mut Vec<u8>, binding: &Binding) {
@@ -197,12 +196,12 @@ pub(crate) fn binding_bytes(binding: &Binding) -> usize {
     100 + binding.key.len() + binding.arguments.stored.len() + asked + user
 }
 
-/// An upper bound on a routed topic's encoded size.
-pub(crate) fn routed_topic_bytes(routed_topic: &RoutedTopic) -> usize {
-    let settings = &routed_topic.settings;
+/// An upper bound on an exchange's encoded size.
+pub(crate) fn exchange_bytes(exchange: &Exchange) -> usize {
+    let settings = &exchange.settings;
     let header = if let Kind::Hash(HashOf::Header(name)) = &settings.kind { name.len() } else { 0 };
-    let names: usize = settings.alternate.iter().chain(&routed_topic.owner).map(|name| name.len()).sum();
-    100 + routed_topic.name.len() + names + header + settings.stored.len()
+    let names: usize = settings.alternate.iter().chain(&exchange.owner).map(|name| name.len()).sum();
+    100 + exchange.name.len() + names + header + settings.stored.len()
 }
 
 #[cfg(test)]
@@ -211,7 +210,7 @@ pub(crate) mod tests {
     use crate::routing::{Matching, Value};
     use proptest::prelude::*;
 
-    pub(crate) fn routed_topics() -> Vec<RoutedTopic> {
+    pub(crate) fn exchanges() -> Vec<Exchange> {
         let of = [
             HashOf::Key,
             HashOf::Header(Arc::from(&b"h"[..])),
@@ -223,7 +222,7 @@ pub(crate) mod tests {
         let kinds = kinds.into_iter().chain(of.map(Kind::Hash)).enumerate();
         let made = kinds.map(|(number, kind)| {
             let is = |flag: usize| number & flag != 0;
-            let settings = RoutedTopicSettings {
+            let settings = ExchangeSettings {
                 kind,
                 life: Lifetime::Durable,
                 auto_delete: is(1),
@@ -233,7 +232,7 @@ pub(crate) mod tests {
                 alternate: is(1).then(|| "other".into()),
                 stored: "as written".into(),
             };
-            RoutedTopic {
+            Exchange {
                 id: TopicId([number as u8 + 1; 16]),
                 name: "e".into(),
                 settings: Arc::new(settings),
@@ -263,12 +262,12 @@ pub(crate) mod tests {
 
     #[test]
     fn topics_and_bindings_round_trip() {
-        for routed_topic in routed_topics() {
+        for exchange in exchanges() {
             let mut out = Vec::new();
-            put_routed_topic(&mut out, NamespaceId(3), &routed_topic);
-            assert!(out.len() <= routed_topic_bytes(&routed_topic));
+            put_exchange(&mut out, NamespaceId(3), &exchange);
+            assert!(out.len() <= exchange_bytes(&exchange));
             let mut fields = Fields::of(&out);
-            assert_eq!(read_routed_topic(&mut fields), (NamespaceId(3), routed_topic));
+            assert_eq!(read_exchange(&mut fields), (NamespaceId(3), exchange));
             assert_eq!(fields.end(), Ok(()));
         }
         for binding in bindings() {
@@ -284,7 +283,7 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
-            let _ = read_routed_topic(&mut Fields::of(&bytes));
+            let _ = read_exchange(&mut Fields::of(&bytes));
             let _ = read_binding(&mut Fields::of(&bytes));
         }
     }

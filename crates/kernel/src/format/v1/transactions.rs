@@ -7,7 +7,7 @@
 //!                             | owed varint, each { from u64, to u64 } | first aborted marker opt
 //! a page of aborted entries:  each { producer u64, marker u64, marker - first varint, marker + 1 - stable varint }
 //! ```
-//! A page holds the entries whose markers lie in one stretch of offsets, so a delta rewrites only the last page.
+//! A page holds the entries whose markers lie in one range of offsets, so a delta rewrites only the last page.
 //! No delta deletes a page. A load ignores the entries before the first aborted marker, and a base leaves them out.
 
 use crate::format::v1::OFFSET_MAX;
@@ -29,7 +29,7 @@ pub struct TransactionsObject {
 /// Encodes the lists of a partition that starts at `start`. Returns `None` if the lists hold nothing durable.
 pub(crate) fn encode(transactions: &Transactions, start: Offset) -> Option<Vec<u8>> {
     let aborted_from = transactions.aborted().get(transactions.aborted_index(start)).map(|aborted| aborted.marker.0);
-    if transactions.open().is_empty() && transactions.owed.is_empty() && aborted_from.is_none() {
+    if transactions.open().is_empty() && transactions.pending_feed.is_empty() && aborted_from.is_none() {
         return None;
     }
     let mut out = Vec::new();
@@ -40,8 +40,8 @@ pub(crate) fn encode(transactions: &Transactions, start: Offset) -> Option<Vec<u
         put_text(&mut out, &open.name);
         put_optional_u64(&mut out, open.first.map(|first| first.0));
     }
-    varint::write_u64(&mut out, transactions.owed.len() as u64);
-    for range in &transactions.owed {
+    varint::write_u64(&mut out, transactions.pending_feed.len() as u64);
+    for range in &transactions.pending_feed {
         out.extend_from_slice(&range.start.0.to_le_bytes());
         out.extend_from_slice(&range.end.0.to_le_bytes());
     }
@@ -61,9 +61,9 @@ pub(crate) fn read(fields: &mut Fields<'_>, next: Offset) -> TransactionsObject 
     }
     for _ in 0..fields.count(16) {
         let range = Offset(fields.u64())..Offset(fields.u64());
-        let follows = lists.owed.back().is_none_or(|last| last.end < range.start);
-        fields.require(follows && range.start < range.end && range.end <= next);
-        lists.owed.push_back(range);
+        let continues = lists.pending_feed.back().is_none_or(|last| last.end < range.start);
+        fields.require(continues && range.start < range.end && range.end <= next);
+        lists.pending_feed.push_back(range);
     }
     TransactionsObject { lists, aborted_from: fields.optional_u64().map(Offset) }
 }
@@ -91,8 +91,8 @@ pub(crate) fn read_page(fields: &mut Fields<'_>, number: u64) -> Vec<Aborted> {
         let marker = fields.u64();
         let first = marker.checked_sub(fields.varint());
         let stable = marker.saturating_add(1).checked_sub(fields.varint());
-        let follows = entries.last().is_none_or(|last| last.marker.0 < marker);
-        fields.require(follows && marker < OFFSET_MAX && marker / PAGE_OFFSETS == number);
+        let continues = entries.last().is_none_or(|last| last.marker.0 < marker);
+        fields.require(continues && marker < OFFSET_MAX && marker / PAGE_OFFSETS == number);
         match first.zip(stable) {
             Some((first, stable)) => {
                 entries.push(Aborted { producer, first: Offset(first), marker: Offset(marker), stable: Offset(stable) })

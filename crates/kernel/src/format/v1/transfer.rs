@@ -45,15 +45,15 @@ impl Stage {
 /// An order from one shard to another. The sender has checked all permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transfer {
-    /// Cell to owner: start or stop sending `Feed` transfers for this topic.
+    /// Home shard to owner: start or stop sending `Feed` transfers for this topic.
     Subscribe { topic: TopicId, is_on: bool },
-    /// Cell to owner: store records that the cell has routed.
+    /// Home shard to owner: store records that the home shard has routed.
     Append { partition: PartitionId, origin: Origin, batch: Batch },
-    /// Owner to cell: route records that the owner has stored.
+    /// Owner to home shard: route records that the owner has stored.
     Feed { namespace: NamespaceId, topic: Arc<str>, origin: Origin, batch: Batch },
     /// Any shard to owner: store records and feed the topic's bindings.
     Publish { namespace: NamespaceId, partition: PartitionId, batch: Batch },
-    /// Cell to owner: open or end a transaction on these partitions.
+    /// Home shard to owner: open or end a transaction on these partitions.
     Transaction { producer: Identity, partitions: Vec<PartitionId>, step: Step },
 }
 

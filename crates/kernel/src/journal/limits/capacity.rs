@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | stored messages: retained, half, waiting replies | 3/4 of the budget | 3/8 |
 //! | the partitions' aborted transactions | | 1/4 |
-//! | topics, queues, routed topics, bindings | 15/16 | |
+//! | topics, queues, exchanges, bindings | 15/16 | |
 //! | sessions, members, offsets, ledgers, settings | all | 1/2 |
 //!
 //! Invariants:
@@ -16,17 +16,17 @@
 //! - Stored messages leave room for logins and commits, in the budget and in a quota.
 //! - A full share in one row leaves other owners room in the last two rows.
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::Ctx;
 use crate::api::error::Full;
 use crate::auth::quotas::{Measure, Party};
 use crate::auth::{Access, Principal};
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
-use crate::limits::capacity::{Bound, Left, Owned, Room};
+use crate::limits::capacity::{Bound, Capacity, Left, Owned};
 use crate::limits::footprint::{Footprint, Tally};
 use crate::log::partition::Partition;
-use crate::tables::account_usage::{HOLDINGS, Holdings, Life, has_payers};
+use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use model::{NamespaceId, PartitionId};
 use std::fmt::Display;
 use std::sync::Arc;
@@ -49,15 +49,15 @@ impl Journal {
     }
 
     /// Checks that the objects of the caller's namespace and of `owner` may grow by `more`.
-    pub(crate) fn check_room(
+    pub(crate) fn check_capacity(
         &self,
         ctx: &Ctx,
         object: impl Display,
         owner: Option<&Arc<str>>,
         more: Footprint,
     ) -> Result<(), Full> {
-        let payer = Payer { namespace: ctx.namespace, user: owner.cloned() };
-        for (party, max, used) in self.quotas(&payer, Measure::Queues) {
+        let account = Account { namespace: ctx.namespace, user: owner.cloned() };
+        for (party, max, used) in self.quotas(&account, Measure::Queues) {
             if more.queue_count > 0 && used.queue_count + more.queue_count > max {
                 let full = Full::Queues { party, max };
                 ctx.refused(object, Measure::Queues.name(), full);
@@ -65,27 +65,31 @@ impl Journal {
             }
         }
         let bytes_max = self.config.declared.bytes_max / 16 * 15;
-        let left = Left::ALL.within(self.node_bound(bytes_max), owned(&payer, self.all_tallies()), Full::Memory);
-        self.within_quotas(left, &payer).check(&ctx.principal, object, more.bytes)
+        let left = Left::ALL.within(self.node_bound(bytes_max), owned(&account, self.all_tallies()), Full::Memory);
+        self.within_quotas(left, &account).check(&ctx.principal, object, more.bytes)
     }
 
     /// Narrows `left` to the quotas of declared bytes.
-    fn within_quotas(&self, left: Left, payer: &Payer) -> Left {
-        let quotas = self.quotas(payer, Measure::DeclaredBytes);
+    fn within_quotas(&self, left: Left, account: &Account) -> Left {
+        let quotas = self.quotas(account, Measure::DeclaredBytes);
         quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)))
     }
 
-    /// The room of a caller in a coordinator.
-    pub(crate) fn coordinator_room(&self, ctx: &Ctx, which: u8) -> Room {
+    /// The capacity of a caller in a coordinator.
+    pub(crate) fn coordinator_capacity(&self, ctx: &Ctx, which: u8) -> Capacity {
         // No share or quota may keep an operator from changing users and quotas.
-        let room = self.payer_room(has_payers(which).then(|| Payer::of(ctx)).as_ref(), which);
-        Room { principal: ctx.principal.clone(), stored: self.check_stored(ctx.namespace).err(), ..room }
+        let capacity = self.account_capacity(has_accounts(which).then(|| Account::of(ctx)).as_ref(), which);
+        Capacity { principal: ctx.principal.clone(), stored: self.check_stored(ctx.namespace).err(), ..capacity }
     }
 
-    /// The room of a payer in a coordinator.
-    pub(crate) fn payer_room(&self, payer: Option<&Payer>, which: u8) -> Room {
+    /// The capacity of an account in a coordinator.
+    pub(crate) fn account_capacity(&self, account: Option<&Account>, which: u8) -> Capacity {
         let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
-        self.room(payer, held_bytes, self.state.holdings().and_then(|holdings| holdings.tally(which)))
+        self.capacity(
+            account,
+            held_bytes,
+            self.state.account_usage().and_then(|account_usage| account_usage.tally(which)),
+        )
     }
 
     /// Charges a partition's lists to the user who begins to write a transaction there.
@@ -96,46 +100,48 @@ impl Journal {
     /// Checks that a partition and the caller have memory to remember one more aborted transaction.
     ///
     /// The lists of all partitions may take a quarter of the budget. One partition gets a user's share of that bound.
-    pub(crate) fn check_transaction_room(&self, ctx: &Ctx, partition: &Partition) -> Result<(), Full> {
-        let payer = Payer::of(ctx);
+    pub(crate) fn check_transaction_capacity(&self, ctx: &Ctx, partition: &Partition) -> Result<(), Full> {
+        let account = Account::of(ctx);
         let tally = &self.state.transactions.tally;
         let bound =
             Bound { setting: SETTING, bytes_max: self.config.declared.bytes_max / 4, used_bytes: tally.bytes() };
         let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.charged_bytes);
         let left = Left::ALL.within(bound, Owned { namespace: None, user: Some(own_bytes) }, Full::Memory);
-        let left = left.within(bound, owned(&payer, [tally].into_iter()), Full::Memory);
-        let left = self.within_quotas(left, &payer);
+        let left = left.within(bound, owned(&account, [tally].into_iter()), Full::Memory);
+        let left = self.within_quotas(left, &account);
         let object = format_args!("transactions of topic {}, partition {}", partition.hosted.name, partition.index);
         left.check(&ctx.principal, object, 1)
     }
 
-    /// The room of a payer among the group ledgers.
-    pub(crate) fn ledger_room(&self, principal: Principal, payer: Option<&Payer>) -> Room {
-        Room { principal, ..self.room(payer, self.state.ledgers.bytes, Some(&self.state.ledgers.tally)) }
+    /// The capacity of an account among the group ledgers.
+    pub(crate) fn ledger_capacity(&self, principal: Principal, account: Option<&Account>) -> Capacity {
+        Capacity { principal, ..self.capacity(account, self.state.ledgers.bytes, Some(&self.state.ledgers.tally)) }
     }
 
     /// Charges a ledger to the user who reads through the ledger.
     pub(crate) fn charge_ledger(&mut self, ctx: &Ctx, id: PartitionId, group: &str) {
-        self.state.charge_ledger(id, group, Payer::of(ctx));
+        self.state.charge_ledger(id, group, Account::of(ctx));
     }
 
-    /// Gives a note that the open frame holds its payer.
-    pub(crate) fn charge_note(&mut self, which: u8, key: &[u8], payer: &Payer) {
-        if let Some(note) = self.state.holdings().and_then(|holdings| holdings.assignment(which, key, payer)) {
-            self.log(Entry::Note { which: HOLDINGS, note });
+    /// Gives a key-value pair that the open frame holds its account.
+    pub(crate) fn charge_pair(&mut self, which: u8, key: &[u8], account: &Account) {
+        if let Some(pair) =
+            self.state.account_usage().and_then(|account_usage| account_usage.assignment(which, key, account))
+        {
+            self.log(Entry::KvPair { which: ACCOUNT_USAGE, pair });
         }
     }
 
-    /// Enters, resizes or ends a piece of a coordinator's volatile state.
-    pub(crate) fn charge_volatile(&mut self, which: u8, key: &[u8], bytes: u64, payer: Option<Payer>) {
-        let Some(holdings) = self.state.holdings_mut() else { return };
+    /// Enters, resizes or ends a chunk of a coordinator's volatile state.
+    pub(crate) fn charge_volatile(&mut self, which: u8, key: &[u8], bytes: u64, account: Option<Account>) {
+        let Some(account_usage) = self.state.account_usage_mut() else { return };
         if bytes == 0 {
-            holdings.remove(which, Life::Volatile, key);
+            account_usage.remove(which, Life::Volatile, key);
             return;
         }
-        holdings.put(which, Life::Volatile, key, bytes);
-        if let Some(payer) = payer {
-            holdings.assign(which, Life::Volatile, key, payer);
+        account_usage.put(which, Life::Volatile, key, bytes);
+        if let Some(account) = account {
+            account_usage.assign(which, Life::Volatile, key, account);
         }
     }
 
@@ -162,9 +168,9 @@ impl Journal {
     }
 
     /// The room in one coordinator, or among the ledgers, which hold `held_bytes` with the sums in `tally`.
-    fn room(&self, payer: Option<&Payer>, held_bytes: u64, tally: Option<&Tally>) -> Room {
-        let in_node = payer.map_or_else(Owned::default, |payer| owned(payer, self.all_tallies()));
-        let owned = payer.map_or_else(Owned::default, |payer| owned(payer, tally.into_iter()));
+    fn capacity(&self, account: Option<&Account>, held_bytes: u64, tally: Option<&Tally>) -> Capacity {
+        let in_node = account.map_or_else(Owned::default, |account| owned(account, self.all_tallies()));
+        let owned = account.map_or_else(Owned::default, |account| owned(account, tally.into_iter()));
         let node = self.node_bound(0);
         let left = |node_eighths, own_eighths| {
             let eighth = self.config.declared.bytes_max / 8;
@@ -172,23 +178,24 @@ impl Journal {
             let left = Left::ALL.within(Bound { bytes_max: eighth * node_eighths, ..node }, in_node, Full::Memory);
             left.within(own, owned, Full::Memory)
         };
-        let mut room = Room { owned, left: left(8, 4), left_for_messages: left(6, 3), ..Room::default() };
-        for (party, max, used) in payer.into_iter().flat_map(|payer| self.quotas(payer, Measure::DeclaredBytes)) {
+        let mut capacity = Capacity { owned, left: left(8, 4), left_for_messages: left(6, 3), ..Capacity::default() };
+        for (party, max, used) in account.into_iter().flat_map(|account| self.quotas(account, Measure::DeclaredBytes)) {
             let bytes = max.saturating_sub(used.bytes);
-            room.left = room.left.within_quota(party, max, bytes);
-            room.left_for_messages = room.left_for_messages.within_quota(party, max, bytes.saturating_sub(max / 8));
+            capacity.left = capacity.left.within_quota(party, max, bytes);
+            capacity.left_for_messages =
+                capacity.left_for_messages.within_quota(party, max, bytes.saturating_sub(max / 8));
         }
-        room
+        capacity
     }
 
-    /// The quotas of the payer's namespace and user, each with its use.
-    fn quotas(&self, payer: &Payer, measure: Measure) -> impl Iterator<Item = (Party, u64, Footprint)> {
+    /// The quotas of the account's namespace and user, each with its use.
+    fn quotas(&self, account: &Account, measure: Measure) -> impl Iterator<Item = (Party, u64, Footprint)> {
         let access = &self.state.published_access;
-        let user = payer.user.as_ref();
+        let user = account.user.as_ref();
         let parties = [(Party::Namespace, None), (Party::User, user)];
         parties.into_iter().filter(|_| !access.quotas.is_empty()).filter_map(move |(party, owner)| {
-            let name = if party == Party::User { owner } else { access.namespace_name(payer.namespace) };
-            Some((party, access.quotas.limit(party, name?, measure)?, self.footprint(payer.namespace, owner)))
+            let name = if party == Party::User { owner } else { access.namespace_name(account.namespace) };
+            Some((party, access.quotas.limit(party, name?, measure)?, self.footprint(account.namespace, owner)))
         })
     }
 
@@ -198,8 +205,11 @@ impl Journal {
     }
 
     pub(super) fn all_tallies(&self) -> impl Iterator<Item = &Tally> {
-        let holdings = self.state.holdings().into_iter().flat_map(Holdings::tallies);
-        self.tallies().into_iter().chain([&self.state.ledgers.tally, &self.state.transactions.tally]).chain(holdings)
+        let account_usage = self.state.account_usage().into_iter().flat_map(AccountUsage::tallies);
+        self.tallies()
+            .into_iter()
+            .chain([&self.state.ledgers.tally, &self.state.transactions.tally])
+            .chain(account_usage)
     }
 
     fn tallies(&self) -> [&Tally; 3] {
@@ -207,12 +217,12 @@ impl Journal {
     }
 }
 
-fn owned<'a>(payer: &Payer, tallies: impl Iterator<Item = &'a Tally>) -> Owned {
+fn owned<'a>(account: &Account, tallies: impl Iterator<Item = &'a Tally>) -> Owned {
     let mut namespace_bytes = 0;
     let mut user_bytes = 0;
     for tally in tallies {
-        namespace_bytes += tally.of(payer.namespace, None).bytes;
-        user_bytes += tally.of(payer.namespace, payer.user.as_ref()).bytes;
+        namespace_bytes += tally.of(account.namespace, None).bytes;
+        user_bytes += tally.of(account.namespace, account.user.as_ref()).bytes;
     }
-    Owned { namespace: Some(namespace_bytes), user: payer.user.is_some().then_some(user_bytes) }
+    Owned { namespace: Some(namespace_bytes), user: account.user.is_some().then_some(user_bytes) }
 }

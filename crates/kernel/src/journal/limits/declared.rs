@@ -23,7 +23,7 @@ impl Journal {
         self.declared_elsewhere.values().filter_map(|sums| sums.get(&(namespace, owner.cloned()))).sum()
     }
 
-    pub(crate) fn note_declared_elsewhere(&mut self, shard: ShardId, sums: &[(NamespaceId, Option<Arc<str>>, u64)]) {
+    pub(crate) fn track_declared_elsewhere(&mut self, shard: ShardId, sums: &[(NamespaceId, Option<Arc<str>>, u64)]) {
         let sums = sums.iter().map(|(namespace, owner, bytes)| ((*namespace, owner.clone()), *bytes));
         self.declared_elsewhere.insert(shard, sums.collect());
     }

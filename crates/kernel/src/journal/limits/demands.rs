@@ -14,7 +14,7 @@ use crate::api::find::FindError;
 use crate::api::queue::{Demand, Notice, QueueError};
 use crate::api::reply::{Reply, log_failed};
 use crate::journal::Journal;
-use model::{HolderId, Lsn, Ticket};
+use model::{ConnectionId, Lsn, RequestId};
 
 impl Journal {
     /// The driver counts an answer only once the answer leaves, so the answers that are still inside count here.
@@ -31,111 +31,119 @@ impl Journal {
     }
 
     /// The most that the reply to this command may cost now.
-    pub(crate) fn price_max(&self, holder: HolderId, ticket: Ticket) -> u64 {
-        self.reserved_bytes(holder, ticket).max(self.demands.spare_bytes)
+    pub(crate) fn memory_bytes_max(&self, connection: ConnectionId, request_id: RequestId) -> u64 {
+        self.reserved_bytes(connection, request_id).max(self.demands.spare_bytes)
     }
 
     /// Pays for the reply to a command. After `false`, the caller must [`Journal::demand`] the bytes.
-    pub(crate) fn pay(&mut self, holder: HolderId, ticket: Ticket, bytes: u64) -> bool {
+    pub(crate) fn pay(&mut self, connection: ConnectionId, request_id: RequestId, bytes: u64) -> bool {
         let is_spare = bytes <= self.demands.spare_bytes;
         if is_spare {
             self.demands.spare_bytes -= bytes;
         }
-        is_spare || bytes <= self.reserved_bytes(holder, ticket)
+        is_spare || bytes <= self.reserved_bytes(connection, request_id)
     }
 
-    fn reserved_bytes(&self, holder: HolderId, ticket: Ticket) -> u64 {
-        self.demands.running.get(&(holder, ticket)).map_or(0, |reservation| reservation.bytes)
+    fn reserved_bytes(&self, connection: ConnectionId, request_id: RequestId) -> u64 {
+        self.demands.running.get(&(connection, request_id)).map_or(0, |reservation| reservation.bytes)
     }
 
-    /// Keeps the work, and asks the holder's driver for `bytes`. A reservation that proved too small ends first.
+    /// Keeps the work, and asks the connection's driver for `bytes`. A reservation that proved too small ends first.
     #[cold]
-    pub(crate) fn demand(&mut self, holder: HolderId, bytes: u64, work: Starved) {
-        if let Some(ticket) = work.ticket() {
-            self.end_reservation_for(holder, ticket);
+    pub(crate) fn demand(&mut self, connection: ConnectionId, bytes: u64, work: Starved) {
+        if let Some(request_id) = work.request_id() {
+            self.end_reservation_for(connection, request_id);
         }
         self.demands.number_last += 1;
         let demand = Demand { shard: self.config.shard, number: self.demands.number_last, bytes };
-        self.demands.open.insert((holder, demand.number), work);
-        self.effects.push_back(Effect::Notice { holder, notice: Notice::Demand(demand) });
+        self.demands.open.insert((connection, demand.number), work);
+        self.effects.push_back(Effect::Notice { connection, notice: Notice::Demand(demand) });
     }
 
     /// Sends the reply to a command that changes nothing. Without memory, the command runs `again` later instead.
     pub(crate) fn report_after(
         &mut self,
         after: Lsn,
-        (ctx, ticket): (&Ctx, Ticket),
+        (ctx, request_id): (&Ctx, RequestId),
         reply: Reply,
         again: impl FnOnce() -> Command,
     ) {
-        let bytes = reply.price();
-        if self.pay(ctx.holder, ticket, bytes) {
-            self.reply_after(after, ctx.holder, ticket, reply);
+        let bytes = reply.memory_bytes();
+        if self.pay(ctx.connection, request_id, bytes) {
+            self.reply_after(after, ctx.connection, request_id, reply);
         } else {
             // The report may grow while the command waits.
-            self.demand(ctx.holder, bytes + bytes / 8, Starved::Command(ticket, Box::new((ctx.clone(), again()))));
+            self.demand(
+                ctx.connection,
+                bytes + bytes / 8,
+                Starved::Command(request_id, Box::new((ctx.clone(), again()))),
+            );
         }
     }
 
     /// Returns the work that a reservation resumes. The caller ends a consumer's reservation itself.
     pub(crate) fn supply(&mut self, number: u64, reservation: Reservation) -> Option<Starved> {
-        let Some(work) = self.demands.open.remove(&(reservation.holder, number)) else {
+        let Some(work) = self.demands.open.remove(&(reservation.connection, number)) else {
             self.end_reservation(Lsn(0), reservation);
             return None;
         };
-        if let Some(ticket) = work.ticket() {
-            // A client may use one ticket for several commands.
-            self.end_reservation_for(reservation.holder, ticket);
-            self.demands.running.insert((reservation.holder, ticket), reservation);
+        if let Some(request_id) = work.request_id() {
+            // A client may use one request id for several commands.
+            self.end_reservation_for(reservation.connection, request_id);
+            self.demands.running.insert((reservation.connection, request_id), reservation);
         }
         Some(work)
     }
 
     pub(crate) fn end_reservation(&mut self, after: Lsn, reservation: Reservation) {
-        self.reply_after(after, reservation.holder, reservation.ticket, Reply::Done(Ok(0)));
+        self.reply_after(after, reservation.connection, reservation.request_id, Reply::Done(Ok(0)));
     }
 
     /// Ends the reservation of a command, if the command has one. Nothing may stay reserved through an idle wait.
-    pub(crate) fn end_reservation_for(&mut self, holder: HolderId, ticket: Ticket) {
-        if let Some(reservation) = self.demands.running.remove(&(holder, ticket)) {
+    pub(crate) fn end_reservation_for(&mut self, connection: ConnectionId, request_id: RequestId) {
+        if let Some(reservation) = self.demands.running.remove(&(connection, request_id)) {
             self.end_reservation(Lsn(0), reservation);
         }
     }
 
     /// Makes the end of a command's reservation follow the command's reply.
     #[inline]
-    pub(in crate::journal) fn note_leaving(&mut self, effect: &Effect) {
+    pub(in crate::journal) fn track_leaving(&mut self, effect: &Effect) {
         if !self.demands.running.is_empty()
-            && let Effect::Reply { holder, ticket, .. } = effect
+            && let Effect::Reply { connection, request_id, .. } = effect
         {
-            self.end_reservation_for(*holder, *ticket);
+            self.end_reservation_for(*connection, *request_id);
         }
     }
 
-    /// Ends the demands and reservations of a holder that has left. The shard still owns the waiting commands.
-    pub(crate) fn forget_demands(&mut self, holder: HolderId) {
-        let open: Vec<_> = self.demands.open.extract_if((holder, 0)..=(holder, u64::MAX), |_, _| true).collect();
-        for (ticket, refusal) in open.iter().filter_map(|(_, work)| not_owner(work)) {
+    /// Ends the demands and reservations of a connection that has left. The shard still owns the waiting commands.
+    pub(crate) fn forget_demands(&mut self, connection: ConnectionId) {
+        let open: Vec<_> =
+            self.demands.open.extract_if((connection, 0)..=(connection, u64::MAX), |_, _| true).collect();
+        for (request_id, refusal) in open.iter().filter_map(|(_, work)| not_owner(work)) {
             let reply = if let Reply::Taken(_) = refusal { Reply::Taken(Ok(None)) } else { log_failed(&refusal) };
-            self.reply_now(holder, ticket, reply);
+            self.reply_now(connection, request_id, reply);
         }
-        let running = self.demands.running.extract_if((holder, Ticket(0))..=(holder, Ticket(u64::MAX)), |_, _| true);
+        let running = self
+            .demands
+            .running
+            .extract_if((connection, RequestId(0))..=(connection, RequestId(u64::MAX)), |_, _| true);
         running.collect::<Vec<_>>().into_iter().for_each(|(_, reservation)| self.end_reservation(Lsn(0), reservation));
     }
 
     /// Sends the waiting commands on to the shard's next owner.
     pub(crate) fn turn_demands_away(&mut self) {
-        for ((holder, _), work) in std::mem::take(&mut self.demands.open) {
-            if let Some((ticket, reply)) = not_owner(&work) {
-                self.reply_now(holder, ticket, reply);
+        for ((connection, _), work) in std::mem::take(&mut self.demands.open) {
+            if let Some((request_id, reply)) = not_owner(&work) {
+                self.reply_now(connection, request_id, reply);
             }
         }
     }
 }
 
 /// The reply that refuses a waiting command. The leases answer their polls themselves.
-fn not_owner(work: &Starved) -> Option<(Ticket, Reply)> {
-    work.ticket().zip(match work {
+fn not_owner(work: &Starved) -> Option<(RequestId, Reply)> {
+    work.request_id().zip(match work {
         Starved::Command(_, asked) => Reply::not_owner(&asked.1),
         Starved::Find(..) => Some(Reply::Found(Err(FindError::NotOwner))),
         Starved::Take { how, .. } => Some(how.refusal(QueueError::NotOwner)),

@@ -5,14 +5,14 @@
 //!
 //! ```text
 //! tail:  0 ------------ limit ---- + 1/8 -------------- + 3/8
-//!        records        notes      deliveries, acknowledgements and commits, on a full disk only
+//!        records        key-value pairs      deliveries, acknowledgements and commits, on a full disk only
 //! ```
 //! The WAL has slots for twice the limit. If the disk filled before those slots existed, consumers get a third of the
 //! last slot instead: each frame may need a page of proof, and deletions must still fit.
 //!
 //! Every frame takes a page at least. A frame for which nobody waits therefore gathers acknowledgements for a while.
 
-use crate::api::coordinator::LogRoom;
+use crate::api::coordinator::LogCapacity;
 use crate::journal::Journal;
 use crate::journal::maintenance::Timer;
 use model::Now;
@@ -23,15 +23,15 @@ const GATHER_MS: u64 = 1_000;
 const GATHER_BYTES_MAX: usize = 16 * PAGE_BYTES;
 
 impl Journal {
-    pub(in crate::journal) fn set_log_room(&mut self, is_there: bool, left_bytes: u64) {
+    pub(in crate::journal) fn set_log_capacity(&mut self, is_there: bool, left_bytes: u64) {
         self.is_log_short = !is_there;
         self.short_tail_bytes_max = if left_bytes == 0 { 0 } else { self.tail_bytes() + left_bytes / 3 };
     }
 
     /// True if the entries of deliveries, acknowledgements and commits have room.
-    pub(crate) fn has_room_for_consumers(&self) -> bool {
+    pub(crate) fn has_capacity_for_consumers(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
-        self.has_room_for_notes()
+        self.has_capacity_for_pairs()
             || (self.is_storage_full()
                 && self.tail_fill_bytes() < bytes_max + bytes_max / 8 * 3
                 && (!self.is_log_short || self.tail_bytes() < self.short_tail_bytes_max))
@@ -39,20 +39,20 @@ impl Journal {
 
     /// True if the disk is full, and the tail cannot stand in for the disk any more.
     pub(crate) fn refuses_records(&self) -> bool {
-        self.takes_no_publishes() || (self.is_storage_full() && !self.has_room())
+        self.takes_no_publishes() || (self.is_storage_full() && !self.has_capacity())
     }
 
-    pub(crate) fn log_room(&self) -> LogRoom {
+    pub(crate) fn log_capacity(&self) -> LogCapacity {
         match self.refuses_records() {
-            false => LogRoom::Ample,
-            true if self.has_room_for_notes() => LogRoom::Scarce,
-            true => LogRoom::ForConsumers,
+            false => LogCapacity::Ample,
+            true if self.has_capacity_for_pairs() => LogCapacity::Scarce,
+            true => LogCapacity::ForConsumers,
         }
     }
 
     /// True if the open frame stays open to save pages. Sets the timer that closes the frame.
     pub(in crate::journal) fn gathers_frame(&mut self, now: Now) -> bool {
-        if self.has_room() || !self.is_storage_full() || self.frame.is_empty() || self.failed {
+        if self.has_capacity() || !self.is_storage_full() || self.frame.is_empty() || self.failed {
             return false;
         }
         let open = self.tail.next();

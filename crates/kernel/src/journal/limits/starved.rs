@@ -8,20 +8,20 @@ use crate::api::command::{Command, Ctx};
 use crate::api::find::Find;
 use crate::ledger::queue::{ConsumerId, Handle, RecordState};
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::{HolderId, PartitionId, Ticket};
+use model::{ConnectionId, PartitionId, RequestId};
 use std::collections::BTreeMap;
 
 /// Work that waits for a reservation.
 #[derive(Debug)]
 pub(crate) enum Starved {
     /// A command that changes nothing, and runs again from its start.
-    Command(Ticket, Box<(Ctx, Command)>),
+    Command(RequestId, Box<(Ctx, Command)>),
     /// A search that has passed its permission check.
-    Find(Ticket, Box<Find>),
+    Find(RequestId, Box<Find>),
     /// A poll that stays with the leases under this number.
-    Poll(Ticket, u64),
+    Poll(RequestId, u64),
     Take {
-        ticket: Ticket,
+        request_id: RequestId,
         queue: PartitionId,
         how: Taking,
     },
@@ -50,23 +50,23 @@ impl Taking {
 }
 
 impl Starved {
-    /// The ticket of the command that waits, if a command waits.
-    pub(super) fn ticket(&self) -> Option<Ticket> {
+    /// The request id of the command that waits, if a command waits.
+    pub(super) fn request_id(&self) -> Option<RequestId> {
         match self {
-            Starved::Command(ticket, _)
-            | Starved::Find(ticket, _)
-            | Starved::Poll(ticket, _)
-            | Starved::Take { ticket, .. } => Some(*ticket),
+            Starved::Command(request_id, _)
+            | Starved::Find(request_id, _)
+            | Starved::Poll(request_id, _)
+            | Starved::Take { request_id, .. } => Some(*request_id),
             Starved::Consumer { .. } => None,
         }
     }
 }
 
-/// Memory that a holder's driver keeps until the reply to `ticket`.
+/// Memory that a connection's driver keeps until the reply to `request_id`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
     pub bytes: u64,
 }
 
@@ -74,9 +74,9 @@ pub(crate) struct Reservation {
 pub(in crate::journal) struct Demands {
     pub spare_bytes: u64,
     pub number_last: u64,
-    pub open: BTreeMap<(HolderId, u64), Starved>,
+    pub open: BTreeMap<(ConnectionId, u64), Starved>,
     /// The reservations by the command that they pay for.
-    pub running: BTreeMap<(HolderId, Ticket), Reservation>,
+    pub running: BTreeMap<(ConnectionId, RequestId), Reservation>,
 }
 
 impl Default for Demands {

@@ -47,7 +47,7 @@ impl Journal {
         self.stored.sums.iter().map(|(namespace, sum)| (*namespace, sum.bytes)).collect()
     }
 
-    pub(crate) fn note_stored_elsewhere(&mut self, shard: ShardId, sums: &[(NamespaceId, u64)]) {
+    pub(crate) fn track_stored_elsewhere(&mut self, shard: ShardId, sums: &[(NamespaceId, u64)]) {
         for (namespace, bytes) in sums {
             self.stored.elsewhere.entry(*namespace).or_default().insert(shard, *bytes);
         }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The shard's one cache of verified blocks, for every kind of reader.
 //!
-//! Owns: which blocks stay in memory, and the price of that memory. Must not know: who reads, or how blocks are read.
+//! Owns: which blocks stay in memory, and the memory charge of that memory. Must not know:
+//! who reads, or how blocks are read.
 //!
 //! The cache keeps whole *buffers*: a WAL frame from a spill, or the result of one read. A block is a slice of its
 //! buffer, so the cache counts and evicts only buffers. The policy is 2Q (Johnson and Shasha, VLDB 1994), with one more
@@ -21,7 +22,7 @@
 
 use crate::format::v1::segment::{Block, BlockLocation, SHARED};
 use crate::journal::write::spare_bodies::SpareBodies;
-use crate::log::read::{BlockRange, Stretch};
+use crate::log::read::{BlockRange, StoredBlocks};
 use bytes::Bytes;
 use model::limits::PAGE_BYTES;
 use model::{Now, Offset, PartitionId};
@@ -70,7 +71,7 @@ enum Source {
 struct Buffer {
     bytes: Bytes,
     /// The whole allocation and the entries, however few blocks are left.
-    price_bytes: u64,
+    charged_bytes: u64,
     /// The blocks that arrived with the buffer, all of one segment.
     keys: Vec<Key>,
     /// The number of entries in `blocks` that still point here.
@@ -84,7 +85,7 @@ struct Buffer {
 
 /// The buffers of one class.
 #[derive(Debug, Default)]
-struct Line {
+struct EvictionQueue {
     /// Buffer numbers by turn. The first buffer leaves first.
     buffers: BTreeMap<u64, u64>,
     bytes: u64,
@@ -122,7 +123,7 @@ pub(in crate::journal) struct BlockCache {
     /// Each block's buffer, and the block's position there.
     blocks: BTreeMap<Key, (u64, usize)>,
     buffers: BTreeMap<u64, Buffer>,
-    lines: [Line; 3],
+    queues: [EvictionQueue; 3],
     /// The blocks that have left `Once`: at most a budget's worth, and one for each page of the budget.
     remembered: Recent<Key>,
     turn_last: u64,
@@ -138,7 +139,7 @@ impl BlockCache {
         BlockCache {
             blocks: BTreeMap::new(),
             buffers: BTreeMap::new(),
-            lines: Default::default(),
+            queues: Default::default(),
             remembered: Recent::new(),
             turn_last: 0,
             now_us: 0,
@@ -149,7 +150,7 @@ impl BlockCache {
     }
 
     pub(in crate::journal) fn bytes(&self) -> u64 {
-        self.lines.iter().map(|line| line.bytes).sum()
+        self.queues.iter().map(|queue| queue.bytes).sum()
     }
 
     pub(in crate::journal) fn set_budget(&mut self, budget_bytes: u64) {
@@ -168,7 +169,7 @@ impl BlockCache {
     }
 
     /// The cached parts of the range, in order.
-    pub(in crate::journal) fn find(&self, range: &BlockRange) -> Vec<Stretch> {
+    pub(in crate::journal) fn find(&self, range: &BlockRange) -> Vec<StoredBlocks> {
         let mut found: Vec<(u64, Range<usize>, Range<usize>)> = Vec::new();
         for (index, block) in range.blocks.iter().enumerate() {
             let Some(&(number, pos)) = self.blocks.get(&key(range, block)) else { continue };
@@ -176,19 +177,19 @@ impl BlockCache {
             match found.last_mut() {
                 Some((of, blocks, bytes))
                     if (*of, blocks.end, bytes.end) == (number, index, pos)
-                        && block.follows(&range.blocks[index - 1]) =>
+                        && block.continues(&range.blocks[index - 1]) =>
                 {
                     (blocks.end, bytes.end) = (index + 1, end);
                 }
                 _ => found.push((number, index..index + 1, pos..end)),
             }
         }
-        let stretch = |(number, blocks, bytes)| Stretch { blocks, bytes: self.buffers[&number].bytes.slice(bytes) };
-        found.into_iter().map(stretch).collect()
+        let span = |(number, blocks, bytes)| StoredBlocks { blocks, bytes: self.buffers[&number].bytes.slice(bytes) };
+        found.into_iter().map(span).collect()
     }
 
     /// Notes that a reader gets these blocks.
-    pub(super) fn note_use(&mut self, range: &BlockRange) {
+    pub(super) fn track_use(&mut self, range: &BlockRange) {
         for key in range.blocks.iter().map(|block| key(range, block)) {
             let Some(&(number, _)) = self.blocks.get(&key) else { continue };
             let buffer = &self.buffers[&number];
@@ -205,16 +206,16 @@ impl BlockCache {
     }
 
     /// Keeps the result of one read from storage.
-    pub(super) fn put_read(&mut self, now: Now, class: Class, range: &BlockRange, stretch: &Stretch) {
+    pub(super) fn put_read(&mut self, now: Now, class: Class, range: &BlockRange, span: &StoredBlocks) {
         self.now_us = now.mono_us;
-        let blocks = &range.blocks[stretch.blocks.clone()];
+        let blocks = &range.blocks[span.blocks.clone()];
         let Some((first, last)) = blocks.first().zip(blocks.last()) else { return };
         // A slow scan reads its first block twice, so only the last block tells of another reader.
         let class = if self.remembered.remove(&key(range, last)) { Class::Main } else { class };
         let places = blocks.iter().map(|block| (key(range, block), (block.pos() - first.pos()) as usize));
         // A read of encrypted data keeps whole pages at both ends, and room for the tags of all pages.
-        let allocated_bytes = stretch.bytes.len() + stretch.bytes.len() / 64 + 2 * PAGE_BYTES;
-        self.put(class, Source::Read(stretch.bytes.clone()), allocated_bytes, places.collect());
+        let allocated_bytes = span.bytes.len() + span.bytes.len() / 64 + 2 * PAGE_BYTES;
+        self.put(class, Source::Read(span.bytes.clone()), allocated_bytes, places.collect());
     }
 
     /// Keeps a spilled frame. Each range has one block, which lies at the given position of the frame's body.
@@ -244,8 +245,8 @@ impl BlockCache {
     }
 
     /// Evicts old prefetches until `more_bytes` fit beside the others. Returns false if they cannot fit.
-    pub(super) fn make_room_ahead(&mut self, now: Now, more_bytes: u64) -> bool {
-        while self.line(Class::Ahead).bytes + more_bytes > self.bytes_max(Class::Ahead) {
+    pub(super) fn free_capacity_ahead(&mut self, now: Now, more_bytes: u64) -> bool {
+        while self.queue(Class::Ahead).bytes + more_bytes > self.bytes_max(Class::Ahead) {
             match self.first(Class::Ahead) {
                 Some(number) if self.buffers[&number].used_us + KEPT_US <= now.mono_us => self.evict(number),
                 _ => return false,
@@ -298,33 +299,33 @@ impl BlockCache {
         }
     }
 
-    fn line(&self, class: Class) -> &Line {
-        &self.lines[class as usize]
+    fn queue(&self, class: Class) -> &EvictionQueue {
+        &self.queues[class as usize]
     }
 
     fn first(&self, class: Class) -> Option<u64> {
-        self.line(class).buffers.values().next().copied()
+        self.queue(class).buffers.values().next().copied()
     }
 
     fn put(&mut self, class: Class, source: Source, allocated_bytes: usize, places: Vec<(Key, usize)>) {
         let is_frame = matches!(source, Source::Frame(_));
         let (Source::Frame(bytes) | Source::Read(bytes)) = source;
-        let price_bytes = allocated_bytes as u64 + places.len() as u64 * BLOCK_ENTRY_BYTES;
+        let charged_bytes = allocated_bytes as u64 + places.len() as u64 * BLOCK_ENTRY_BYTES;
         let keys: Vec<Key> = places.iter().map(|(key, _)| *key).collect();
-        if keys.is_empty() || price_bytes > self.bytes_max(Class::Main) {
+        if keys.is_empty() || charged_bytes > self.bytes_max(Class::Main) {
             return;
         }
-        if class == Class::Once && price_bytes > self.bytes_max(class) {
-            return self.remember(&keys, price_bytes);
+        if class == Class::Once && charged_bytes > self.bytes_max(class) {
+            return self.remember(&keys, charged_bytes);
         }
         self.turn_last += 1;
         let number = self.turn_last;
         let used_us = self.now_us;
         let buffer =
-            Buffer { bytes, price_bytes, live_count: keys.len(), keys, class, is_frame, turn: number, used_us };
+            Buffer { bytes, charged_bytes, live_count: keys.len(), keys, class, is_frame, turn: number, used_us };
         self.buffers.insert(number, buffer);
-        self.lines[class as usize].buffers.insert(number, number);
-        self.lines[class as usize].bytes += price_bytes;
+        self.queues[class as usize].buffers.insert(number, number);
+        self.queues[class as usize].bytes += charged_bytes;
         for (key, pos) in places {
             // Two readers may have missed the same block.
             if let Some((other, _)) = self.blocks.insert(key, (number, pos)) {
@@ -334,29 +335,29 @@ impl BlockCache {
         self.shrink();
     }
 
-    /// Moves a buffer to the end of a line.
+    /// Moves a buffer to the end of a queue.
     fn requeue(&mut self, number: u64, class: Class) {
         let Some(buffer) = self.buffers.get_mut(&number) else { return };
-        let line = &mut self.lines[buffer.class as usize];
-        line.buffers.remove(&buffer.turn);
-        line.bytes -= buffer.price_bytes;
+        let queue = &mut self.queues[buffer.class as usize];
+        queue.buffers.remove(&buffer.turn);
+        queue.bytes -= buffer.charged_bytes;
         self.turn_last += 1;
         (buffer.class, buffer.turn, buffer.used_us) = (class, self.turn_last, self.now_us);
-        let line = &mut self.lines[class as usize];
-        line.buffers.insert(buffer.turn, number);
-        line.bytes += buffer.price_bytes;
+        let queue = &mut self.queues[class as usize];
+        queue.buffers.insert(buffer.turn, number);
+        queue.bytes += buffer.charged_bytes;
     }
 
     fn shrink(&mut self) {
         for class in [Class::Ahead, Class::Once, Class::Main] {
             let counted_bytes =
-                |cache: &BlockCache| if class == Class::Main { cache.bytes() } else { cache.line(class).bytes };
+                |cache: &BlockCache| if class == Class::Main { cache.bytes() } else { cache.queue(class).bytes };
             while counted_bytes(self) > self.bytes_max(class)
                 && let Some(number) = self.first(class)
             {
                 if class == Class::Once {
-                    let Buffer { keys, price_bytes, .. } = &self.buffers[&number];
-                    self.remember(&keys.clone(), *price_bytes);
+                    let Buffer { keys, charged_bytes, .. } = &self.buffers[&number];
+                    self.remember(&keys.clone(), *charged_bytes);
                 }
                 self.evict(number);
             }
@@ -369,8 +370,8 @@ impl BlockCache {
         self.spare.shrink((bytes_max + bytes_max / SPARE_PART).saturating_sub(self.bytes()));
     }
 
-    fn remember(&mut self, keys: &[Key], price_bytes: u64) {
-        let weight = price_bytes / keys.len() as u64;
+    fn remember(&mut self, keys: &[Key], charged_bytes: u64) {
+        let weight = charged_bytes / keys.len() as u64;
         let weight_max = self.bytes_max(Class::Main) / 2;
         for key in keys {
             self.remembered.insert(*key, weight.max(PAGE_BYTES as u64), weight_max);
@@ -388,9 +389,9 @@ impl BlockCache {
 
     fn evict(&mut self, number: u64) {
         let Some(buffer) = self.buffers.remove(&number) else { return };
-        let line = &mut self.lines[buffer.class as usize];
-        line.buffers.remove(&buffer.turn);
-        line.bytes -= buffer.price_bytes;
+        let queue = &mut self.queues[buffer.class as usize];
+        queue.buffers.remove(&buffer.turn);
+        queue.bytes -= buffer.charged_bytes;
         for key in &buffer.keys {
             if self.blocks.get(key).is_some_and(|(of, _)| *of == number) {
                 self.blocks.remove(key);
@@ -408,7 +409,7 @@ mod tests {
     use proptest::prelude::*;
 
     const BLOCK_BYTES: usize = 10_000;
-    /// The price of a frame with one block.
+    /// The memory charge of a frame with one block.
     const FRAME_BYTES: u64 = BLOCK_BYTES as u64 + BLOCK_ENTRY_BYTES;
 
     fn at(ms: u64) -> Now {
@@ -436,7 +437,7 @@ mod tests {
 
     fn put(cache: &mut BlockCache, now: Now, class: Class, range: &BlockRange) {
         let blocks = 0..range.blocks.len();
-        cache.put_read(now, class, range, &Stretch { bytes: content(range, blocks.clone()), blocks });
+        cache.put_read(now, class, range, &StoredBlocks { bytes: content(range, blocks.clone()), blocks });
     }
 
     fn spill(cache: &mut BlockCache, partition: u64, offsets: Range<u64>) {
@@ -454,7 +455,7 @@ mod tests {
             } else {
                 put(cache, at(0), Class::Once, &one);
             }
-            cache.note_use(&one);
+            cache.track_use(&one);
         }
         hit_count
     }
@@ -496,11 +497,11 @@ mod tests {
         let mut cache = BlockCache::new(12 * FRAME_BYTES);
         put(&mut cache, at(0), Class::Ahead, &range(1, 0..2));
         put(&mut cache, at(0), Class::Ahead, &range(2, 0..2));
-        cache.note_use(&range(1, 0..1));
-        assert!(!cache.make_room_ahead(at(999), FRAME_BYTES));
-        cache.note_use(&range(1, 1..2));
-        assert!(cache.make_room_ahead(at(999), FRAME_BYTES) && cache.covers(&range(2, 0..2)));
-        assert!(cache.make_room_ahead(at(1_000), 5 * FRAME_BYTES) && !cache.covers(&range(2, 0..1)));
+        cache.track_use(&range(1, 0..1));
+        assert!(!cache.free_capacity_ahead(at(999), FRAME_BYTES));
+        cache.track_use(&range(1, 1..2));
+        assert!(cache.free_capacity_ahead(at(999), FRAME_BYTES) && cache.covers(&range(2, 0..2)));
+        assert!(cache.free_capacity_ahead(at(1_000), 5 * FRAME_BYTES) && !cache.covers(&range(2, 0..1)));
     }
 
     proptest! {
@@ -516,18 +517,18 @@ mod tests {
                     0 | 1 => put(&mut cache, at(0), Class::Once, &asked),
                     2 => put(&mut cache, at(0), Class::Ahead, &asked),
                     3 | 4 => spill(&mut cache, partition, from..from + count),
-                    5 => cache.note_use(&asked),
+                    5 => cache.track_use(&asked),
                     6 => cache.set_pressure(count == 1),
                     7 => cache.forget(asked.partition, Offset(from)..asked.end),
                     _ => cache.forget_segment(asked.segment),
                 }
                 let found = cache.find(&asked);
-                let found_count: usize = found.iter().map(|stretch| stretch.blocks.len()).sum();
+                let found_count: usize = found.iter().map(|span| span.blocks.len()).sum();
                 assert_eq!(cache.covers(&asked), found_count == asked.blocks.len());
-                assert!(found.iter().all(|stretch| stretch.bytes == content(&asked, stretch.blocks.clone())));
+                assert!(found.iter().all(|span| span.bytes == content(&asked, span.blocks.clone())));
                 assert!(kind < 7 || found.is_empty());
                 assert!(cache.bytes() <= budget_bytes / if cache.is_pressed { PRESSED_PART } else { 1 });
-                assert_eq!(cache.bytes(), cache.buffers.values().map(|buffer| buffer.price_bytes).sum::<u64>());
+                assert_eq!(cache.bytes(), cache.buffers.values().map(|buffer| buffer.charged_bytes).sum::<u64>());
                 assert_eq!(cache.blocks.len(), cache.buffers.values().map(|buffer| buffer.live_count).sum::<usize>());
             }
         }

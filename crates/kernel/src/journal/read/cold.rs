@@ -30,7 +30,7 @@ use super::block_cache::{BlockCache, Class, Recent};
 use super::find_queue::FindRead;
 use super::searches::Search;
 use crate::journal::Journal;
-use model::{Corrupt, HolderId, Now, Offset, PartitionId, Ticket};
+use model::{ConnectionId, Corrupt, Now, Offset, PartitionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum fetches in flight.
@@ -62,7 +62,7 @@ pub(in crate::journal) enum FetchPurpose {
         offset: u64,
     },
     /// The bound queues wait for owed records.
-    Owed,
+    PendingFeed,
     Find(FindRead),
     /// A link between sites waits for a queue's record at `key`.
     Mirror {
@@ -92,7 +92,7 @@ pub(crate) enum QueueIo {
         checked: VerifiedBlocks,
     },
     /// Blocks of a partition that owes records to its bound queues.
-    Owed {
+    PendingFeed {
         range: BlockRange,
         checked: VerifiedBlocks,
     },
@@ -134,14 +134,14 @@ pub(crate) enum QueueRead {
     Overloaded,
 }
 
-/// Placeholder holder for fetches on behalf of a queue.
-const NOBODY: HolderId = HolderId(u64::MAX);
+/// Placeholder connection for fetches on behalf of a queue.
+const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 
 /// A block range to fetch, and its requester.
 #[derive(Debug)]
 pub(crate) struct Fetch {
-    holder: HolderId,
-    ticket: Ticket,
+    connection: ConnectionId,
+    request_id: RequestId,
     range: BlockRange,
     ask: FetchPurpose,
     /// The read is sequential, so the following blocks are prefetched.
@@ -152,7 +152,7 @@ impl Fetch {
     /// The search that this fetch serves.
     fn search(&self) -> Search {
         let end = if let FetchPurpose::Search { end, .. } = self.ask { end } else { None };
-        Search { holder: self.holder, ticket: self.ticket, partition: self.range.partition, end }
+        Search { connection: self.connection, request_id: self.request_id, partition: self.range.partition, end }
     }
 }
 
@@ -194,7 +194,7 @@ pub(crate) enum BlobUse {
 
 /// The fetches that share one set of bounds.
 #[derive(Debug, Default)]
-struct Lane {
+struct ReadLane {
     /// The tags of the fetches in flight.
     tags: BTreeSet<u64>,
     bytes: u64,
@@ -202,7 +202,7 @@ struct Lane {
     waiting_bytes: u64,
 }
 
-impl Lane {
+impl ReadLane {
     fn fits(&self, range: &BlockRange) -> bool {
         let bytes = self.bytes + u64::from(range.bytes());
         self.tags.is_empty() || (self.tags.len() < FETCHES_MAX && bytes <= FETCH_BYTES_MAX)
@@ -231,7 +231,7 @@ pub(crate) struct Cold {
     next_tag: u64,
     under_way: BTreeMap<u64, BlobUse>,
     /// The second lane reads evicted segments.
-    lanes: [Lane; 2],
+    lanes: [ReadLane; 2],
     /// The size of the scratch files that are being read.
     scratch_bytes: u64,
     mirror_reads: VecDeque<MirrorRead>,
@@ -283,16 +283,17 @@ impl Cold {
         })
     }
 
-    /// Drops a disconnected holder's queued reads, and keeps its in-flight reads from setting watches.
-    pub(in crate::journal) fn forget(&mut self, holder: HolderId) {
+    /// Drops a disconnected connection's queued reads, and keeps its in-flight reads from setting watches.
+    pub(in crate::journal) fn forget(&mut self, connection: ConnectionId) {
         // A search holds a slot that only the end of the search frees.
         for lane in &mut self.lanes {
-            lane.waiting.retain(|fetch| fetch.holder != holder || matches!(fetch.ask, FetchPurpose::Search { .. }));
+            lane.waiting
+                .retain(|fetch| fetch.connection != connection || matches!(fetch.ask, FetchPurpose::Search { .. }));
             lane.waiting_bytes = lane.waiting.iter().map(|fetch| u64::from(fetch.range.bytes())).sum();
         }
         for what in self.under_way.values_mut() {
-            if let BlobUse::Fetch(Fetch { holder: of, ask: FetchPurpose::Read(read), .. }) = what
-                && *of == holder
+            if let BlobUse::Fetch(Fetch { connection: of, ask: FetchPurpose::Read(read), .. }) = what
+                && *of == connection
             {
                 read.watch = None;
             }
@@ -337,17 +338,24 @@ impl Journal {
     }
 
     /// Serves a cold read from the cache, from a prefetch in flight, or from storage.
-    pub(super) fn read_blocks(&mut self, now: Now, holder: HolderId, ticket: Ticket, range: BlockRange, read: Read) {
+    pub(super) fn read_blocks(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        request_id: RequestId,
+        range: BlockRange,
+        read: Read,
+    ) {
         let goes_on = self.cold.readers.remove(&(read.partition, read.from));
-        let fetch = Fetch { holder, ticket, range, ask: FetchPurpose::Read(read), goes_on };
+        let fetch = Fetch { connection, request_id, range, ask: FetchPurpose::Read(read), goes_on };
         if let Some(checked) = self.read_from_cache(&fetch.range) {
             return self.fetched(now, fetch, checked);
         }
         let Some((tag, range)) = self.cold.ahead_for(&fetch.range).map(|(tag, range)| (tag, range.clone())) else {
             return self.fetch(fetch);
         };
-        self.figures.block_cache_hits += 1;
-        self.cold.cache.note_use(&fetch.range);
+        self.stats.block_cache_hits += 1;
+        self.cold.cache.track_use(&fetch.range);
         self.cold.aheads.remove(&tag);
         self.lane(&range).began(tag, &range);
         self.cold.under_way.insert(tag, BlobUse::Fetch(Fetch { range, ..fetch }));
@@ -364,8 +372,8 @@ impl Journal {
             return None;
         }
         let checked = self.block_read(range).finish();
-        self.figures.block_cache_hits += 1;
-        self.cold.cache.note_use(range);
+        self.stats.block_cache_hits += 1;
+        self.cold.cache.track_use(range);
         Some(checked)
     }
 
@@ -386,7 +394,7 @@ impl Journal {
     /// Reads a durable queue's records from segments, starting at `key`.
     pub(crate) fn read_for_queue(&mut self, id: PartitionId, key: u64, bytes_max: u64) -> QueueRead {
         let Some(range) = self.queue_blocks(id, key, bytes_max) else { return QueueRead::NothingStored };
-        self.fetch_for(range.one_piece(), FetchPurpose::Queue { key })
+        self.fetch_for(range.one_chunk(), FetchPurpose::Queue { key })
     }
 
     /// Reads a partition's records for a group's ledger; [`LedgerEvent::Read`] follows.
@@ -397,10 +405,10 @@ impl Journal {
         self.fetch_for(range, FetchPurpose::Ledger { offset })
     }
 
-    /// Reads a partition's owed records from segments; [`QueueIo::Owed`] follows.
-    pub(crate) fn read_owed(&mut self, id: PartitionId, from: Offset, bytes_max: u64) -> QueueRead {
+    /// Reads a partition's owed records from segments; [`QueueIo::PendingFeed`] follows.
+    pub(crate) fn read_pending_feed(&mut self, id: PartitionId, from: Offset, bytes_max: u64) -> QueueRead {
         let Some(range) = self.queue_blocks(id, from.0, bytes_max) else { return QueueRead::NothingStored };
-        self.fetch_for(range, FetchPurpose::Owed)
+        self.fetch_for(range, FetchPurpose::PendingFeed)
     }
 
     /// Reads a queue's records for a link between sites; a [`MirrorRead`] with this number follows.
@@ -413,12 +421,12 @@ impl Journal {
         self.cold.mirror_reads.pop_front()
     }
 
-    /// Starts a fetch that belongs to no holder.
+    /// Starts a fetch that belongs to no connection.
     pub(super) fn fetch_for(&mut self, range: BlockRange, ask: FetchPurpose) -> QueueRead {
         if self.lane(&range).waiting.len() >= WAITING_MAX {
             return QueueRead::Overloaded;
         }
-        self.fetch(Fetch { holder: NOBODY, ticket: Ticket(0), range, ask, goes_on: false });
+        self.fetch(Fetch { connection: NOBODY, request_id: RequestId(0), range, ask, goes_on: false });
         QueueRead::Started
     }
 
@@ -443,7 +451,7 @@ impl Journal {
         self.delete_blob(self.scratch_name(number));
     }
 
-    fn lane(&mut self, range: &BlockRange) -> &mut Lane {
+    fn lane(&mut self, range: &BlockRange) -> &mut ReadLane {
         &mut self.cold.lanes[usize::from(self.segments.is_evicted(range.segment))]
     }
 
@@ -472,9 +480,9 @@ impl Journal {
         let range = fetch.range.clone();
         let mut read = self.block_read(&fetch.range);
         read.is_for_queue =
-            matches!(fetch.ask, FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed);
-        self.figures.block_cache_misses += 1;
-        self.cold.cache.note_use(&range);
+            matches!(fetch.ask, FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::PendingFeed);
+        self.stats.block_cache_misses += 1;
+        self.cold.cache.track_use(&range);
         let tag = self.cold.begin(BlobUse::Fetch(fetch));
         self.lane(&range).began(tag.0, &range);
         self.effects.push_back(Effect::Blocks(tag, read));
@@ -506,7 +514,7 @@ impl Journal {
         let ahead_count = self.cold.aheads.len();
         let lane = self.lane(&range);
         let is_calm = lane.waiting.is_empty() && lane.tags.len() + ahead_count < AHEAD_UNDER_WAY_MAX;
-        if is_calm && self.cold.cache.make_room_ahead(now, bytes + self.cold.aheads.values().sum::<u64>()) {
+        if is_calm && self.cold.cache.free_capacity_ahead(now, bytes + self.cold.aheads.values().sum::<u64>()) {
             let read = self.block_read(&range);
             let tag = self.cold.begin(BlobUse::Ahead { range });
             self.cold.aheads.insert(tag.0, bytes);
@@ -519,11 +527,11 @@ impl Journal {
         let last = Offset(range.end.0.saturating_sub(1));
         let run = self.state.partitions.get(range.partition).and_then(|found| found.runs.get(found.run_index(last)));
         let is_live = run.is_some_and(|run| run.segment == range.segment) && self.segments.is_sound(range.segment);
-        for stretch in &checked.fresh {
-            let blocks = range.blocks[stretch.blocks.clone()].iter();
-            self.figures.cold_read_bytes += blocks.map(|block| u64::from(block.bytes)).sum::<u64>();
+        for span in &checked.fresh {
+            let blocks = range.blocks[span.blocks.clone()].iter();
+            self.stats.cold_read_bytes += blocks.map(|block| u64::from(block.bytes)).sum::<u64>();
             if is_live {
-                self.cold.cache.put_read(now, class, range, stretch);
+                self.cold.cache.put_read(now, class, range, span);
             }
         }
     }
@@ -540,7 +548,7 @@ impl Journal {
             (BlobUse::Delete { slots }, BlobDone::Deleted(outcome)) => self.deleted(slots, outcome.is_ok()),
             (BlobUse::MergeRead { segment }, BlobDone::Got(got)) => self.merge_read_done(segment, got),
             (BlobUse::CompactRead { range }, BlobDone::Got(got)) => self.compaction_read_done(range, got),
-            (BlobUse::MergePut, BlobDone::PutPiece(outcome)) => self.merge_put_done(outcome),
+            (BlobUse::MergePut, BlobDone::PutChunk(outcome)) => self.merge_put_done(outcome),
             (BlobUse::ScratchPut { number }, BlobDone::Put(outcome)) => {
                 return Some(QueueIo::ScratchPut { number, is_written: outcome.is_ok() });
             }
@@ -560,7 +568,7 @@ impl Journal {
             Some(BlobUse::Fetch(fetch)) => {
                 self.cold.lanes.iter_mut().for_each(|lane| lane.ended(tag.0, &fetch.range));
                 self.keep_fresh(now, Class::Once, &fetch.range, &checked);
-                while let Some(next) = self.cold.lanes.iter_mut().find_map(Lane::take_fitting) {
+                while let Some(next) = self.cold.lanes.iter_mut().find_map(ReadLane::take_fitting) {
                     // Another read may have brought the blocks meanwhile.
                     if let Some(next) = self.fetch_from_cache(next) {
                         self.start_fetch(next);
@@ -580,15 +588,15 @@ impl Journal {
 
     /// Passes a finished fetch to the part that asked for the fetch.
     fn hand_over(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) -> Option<QueueIo> {
-        self.note_read(&fetch.range, &checked);
-        let is_corrupt = checked.pieces.is_empty() && matches!(checked.stopped, Some(StorageError::Corrupt(_)));
-        self.figures.corrupt_reads += u64::from(is_corrupt && fetch.holder == NOBODY);
+        self.track_read(&fetch.range, &checked);
+        let is_corrupt = checked.chunks.is_empty() && matches!(checked.stopped, Some(StorageError::Corrupt(_)));
+        self.stats.corrupt_reads += u64::from(is_corrupt && fetch.connection == NOBODY);
         match fetch.ask {
             FetchPurpose::Queue { key } => return Some(QueueIo::Blocks { range: fetch.range, key, checked }),
             FetchPurpose::Ledger { offset } => {
                 self.ledger_events.push_back(LedgerEvent::Read { range: fetch.range, offset, checked });
             }
-            FetchPurpose::Owed => return Some(QueueIo::Owed { range: fetch.range, checked }),
+            FetchPurpose::PendingFeed => return Some(QueueIo::PendingFeed { range: fetch.range, checked }),
             FetchPurpose::Mirror { key, number } => {
                 self.cold.mirror_reads.push_back(MirrorRead { number, key, range: fetch.range, checked });
             }
@@ -605,18 +613,18 @@ impl Journal {
                 return self.end_search(fetch.search(), Err(LocateError::NotFound));
             }
             let reply = Reply::Read(Err(ReadError::NotFound));
-            return self.reply_after(self.state.placement_lsn, fetch.holder, fetch.ticket, reply);
+            return self.reply_after(self.state.placement_lsn, fetch.connection, fetch.request_id, reply);
         };
         let start = found.visible_start;
         let high = found.high;
         // A fully trimmed segment is deleted, so report the trim instead of the missing file.
-        if checked.pieces.is_empty() && fetch.range.end <= start {
+        if checked.chunks.is_empty() && fetch.range.end <= start {
             return match fetch.ask {
                 FetchPurpose::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
                 FetchPurpose::Search { ref time, .. } => self.search(fetch.search(), time.clone(), start),
                 FetchPurpose::Queue { .. }
                 | FetchPurpose::Ledger { .. }
-                | FetchPurpose::Owed
+                | FetchPurpose::PendingFeed
                 | FetchPurpose::Find(_)
                 | FetchPurpose::Mirror { .. } => {}
             };
@@ -625,39 +633,39 @@ impl Journal {
             // No limit at `high`, because a stored batch beyond that offset is damage.
             let end = Some(read::end_of(found, read.isolation))
                 .filter(|end| *end < high && !planted(Bug::ColdReadPassesStable));
-            read::trim_to(&checked.pieces, read.from, end.unwrap_or(Offset(u64::MAX)), read.bytes_max as usize)
+            read::trim_to(&checked.chunks, read.from, end.unwrap_or(Offset(u64::MAX)), read.bytes_max as usize)
         };
         // An error truncates the reply. It is reported only if no valid batch precedes it.
         match fetch.ask {
             FetchPurpose::Read(ref read) => match trim(read) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 // A trim during the read has taken the outcomes of these batches with it.
-                Ok((pieces, _))
-                    if read.from < start && read.isolation != Isolation::High && read::has_transactions(&pieces) =>
+                Ok((chunks, _))
+                    if read.from < start && read.isolation != Isolation::High && read::has_transactions(&chunks) =>
                 {
                     self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high });
                 }
-                Ok((pieces, next)) if pieces.is_empty() && next == read.from => match checked.stopped {
+                Ok((chunks, next)) if chunks.is_empty() && next == read.from => match checked.stopped {
                     Some(error) => self.answer_stopped(&fetch, error),
                     None => self.read_on(fetch),
                 },
                 // Stored bytes must not be able to trip the assertion in `answer_read`.
                 Ok((_, next)) if next > high => {
-                    let name = checked.pieces[0].file.to_string();
-                    let at = checked.pieces[0].at;
+                    let name = checked.chunks[0].file.to_string();
+                    let at = checked.chunks[0].at;
                     let why = format!("a batch ends at offset {next}, its partition at {high}");
                     self.answer_corrupt(&fetch, Corrupt { name, at, why });
                 }
-                Ok((pieces, next)) => {
-                    let reply = read::reply(found, read, pieces, next);
-                    self.answer_read(fetch.holder, fetch.ticket, read, reply);
+                Ok((chunks, next)) => {
+                    let reply = read::reply(found, read, chunks, next);
+                    self.answer_read(fetch.connection, fetch.request_id, read, reply);
                     self.cold.readers.insert((id, next), 1, READERS_MIN);
                     if fetch.goes_on && checked.stopped.is_none() {
                         self.read_ahead(now, &Read { from: next, ..*read });
                     }
                 }
             },
-            FetchPurpose::Search { ref time, from, .. } => match locate::batches(&checked.pieces, from) {
+            FetchPurpose::Search { ref time, from, .. } => match locate::batches(&checked.chunks, from) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 Ok(batches) => {
                     let task = ScanFor::Time { batches, time: time.clone(), from };
@@ -666,7 +674,7 @@ impl Journal {
             },
             FetchPurpose::Queue { .. }
             | FetchPurpose::Ledger { .. }
-            | FetchPurpose::Owed
+            | FetchPurpose::PendingFeed
             | FetchPurpose::Find(_)
             | FetchPurpose::Mirror { .. } => {}
         }
@@ -684,7 +692,7 @@ impl Journal {
         }
         let read = Read { from, ..read };
         let reply = read::from_tail(partition, &self.tail, &read);
-        self.answer_read(fetch.holder, fetch.ticket, &read, reply);
+        self.answer_read(fetch.connection, fetch.request_id, &read, reply);
     }
 
     /// Continues a search by timestamp at `from`.
@@ -702,10 +710,10 @@ impl Journal {
                 self.look_for_time(search, task, header.next_offset(), None);
             }
             locate::Step::Block(range) => {
-                let Search { holder, ticket, end, .. } = search;
+                let Search { connection, request_id, end, .. } = search;
                 self.fetch(Fetch {
-                    holder,
-                    ticket,
+                    connection,
+                    request_id,
                     range,
                     ask: FetchPurpose::Search { time, from, end },
                     goes_on: false,
@@ -717,8 +725,8 @@ impl Journal {
     /// Sends a read reply, and sets the watch if the reader has caught up.
     pub(in crate::journal) fn answer_read(
         &mut self,
-        holder: HolderId,
-        ticket: Ticket,
+        connection: ConnectionId,
+        request_id: RequestId,
         read: &Read,
         mut reply: ReadReply,
     ) {
@@ -730,22 +738,22 @@ impl Journal {
         }
         let next = reply.next;
         assert!(
-            reply.pieces.is_empty() || next <= reply.high || any_planted(),
+            reply.chunks.is_empty() || next <= reply.high || any_planted(),
             "nothing is sent beyond the durable mark"
         );
-        self.figures.read_bytes += reply.bytes as u64;
+        self.stats.read_bytes += reply.bytes as u64;
         if reply.bytes > 0 {
             let count = self.state.sites().offsets_between(read.partition, read.from, next);
             self.count_read(read.partition, count, reply.bytes);
-            self.trace(read.partition, trace::Step::of(trace::Event::Delivered, holder), read.from.0..next.0, None);
+            self.trace(read.partition, trace::Step::of(trace::Event::Delivered, connection), read.from.0..next.0, None);
         }
         if let Some(watch) = read.watch
             && let Some(partition) = self.state.partitions.get(read.partition)
             && next >= read::end_of(partition, read.isolation)
         {
-            self.watch(read.partition, next, holder, watch);
+            self.watch(read.partition, next, connection, watch);
         }
-        self.reply_now(holder, ticket, Reply::Read(Ok(reply)));
+        self.reply_now(connection, request_id, Reply::Read(Ok(reply)));
     }
 
     fn answer_stopped(&mut self, fetch: &Fetch, error: StorageError) {
@@ -756,7 +764,7 @@ impl Journal {
     }
 
     fn answer_corrupt(&mut self, fetch: &Fetch, corrupt: Corrupt) {
-        self.figures.corrupt_reads += 1;
+        self.stats.corrupt_reads += 1;
         self.answer_fetch_error(fetch, ReadError::Corrupt(corrupt));
     }
 
@@ -765,14 +773,16 @@ impl Journal {
             (
                 FetchPurpose::Queue { .. }
                 | FetchPurpose::Ledger { .. }
-                | FetchPurpose::Owed
+                | FetchPurpose::PendingFeed
                 | FetchPurpose::Find(_)
                 | FetchPurpose::Mirror { .. },
                 _,
             ) => {
                 debug_assert!(false, "a fetch without a holder reports its error through hand_over")
             }
-            (FetchPurpose::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),
+            (FetchPurpose::Read(_), error) => {
+                self.reply_now(fetch.connection, fetch.request_id, Reply::Read(Err(error)))
+            }
             (FetchPurpose::Search { .. }, ReadError::Corrupt(corrupt)) => {
                 self.end_search(fetch.search(), Err(LocateError::Corrupt(corrupt)));
             }

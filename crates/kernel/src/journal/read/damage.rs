@@ -70,9 +70,9 @@ impl Journal {
     }
 
     /// Records the damage that a read has met, or that a read has found repaired.
-    pub(super) fn note_read(&mut self, range: &BlockRange, checked: &VerifiedBlocks) {
+    pub(super) fn track_read(&mut self, range: &BlockRange, checked: &VerifiedBlocks) {
         match &checked.stopped {
-            Some(StorageError::Corrupt(corrupt)) => self.segments.note_damage(range.segment, corrupt.clone()),
+            Some(StorageError::Corrupt(corrupt)) => self.segments.track_damage(range.segment, corrupt.clone()),
             Some(_) => {}
             // Cached blocks prove nothing about storage.
             None if checked.fresh.is_empty() => {}
@@ -95,7 +95,7 @@ impl Journal {
     pub(crate) fn handle_missing(&mut self, missing: &BTreeSet<BlobName>) {
         for name in self.inventory() {
             match (name.kind, missing.contains(&name)) {
-                (BlobKind::Segment, true) => self.segments.note_damage(name.number, Corrupt::missing(name)),
+                (BlobKind::Segment, true) => self.segments.track_damage(name.number, Corrupt::missing(name)),
                 // A stub proves nothing about the bucket's copy.
                 (BlobKind::Segment, false) if self.segments.is_evicted(name.number) => {}
                 (BlobKind::Segment, false) => self.segments.clear_damage(name.number, Corrupt::is_missing),

@@ -4,7 +4,7 @@
 //! Owns: the steps and the reply. Must not know: which bytes a search needs (`log/term_search.rs`).
 
 use super::cold::{FetchPurpose, QueueRead};
-use super::find_queue::{Asker, FindRead};
+use super::find_queue::{FindRead, FindRequester};
 use crate::api::command::Ctx;
 use crate::api::effect::Effect;
 use crate::api::find::{Find, FindError, Found};
@@ -19,34 +19,34 @@ use crate::log::term_search::{Step, TermSearch};
 use crate::segments::Work;
 use bytes::Bytes;
 use model::planted::{Bug, planted};
-use model::{HolderId, Offset, Ticket};
+use model::{ConnectionId, Offset, RequestId};
 
 impl Journal {
-    pub(crate) fn find(&mut self, ctx: &Ctx, ticket: Ticket, find: Find) {
+    pub(crate) fn find(&mut self, ctx: &Ctx, request_id: RequestId, find: Find) {
         let is_denied = |partition: &Partition| !allowed(ctx, &partition.hosted, Action::Read);
         if self.state.partitions.get(find.partition).is_some_and(is_denied) {
             return self.reply_after(
                 self.state.placement_lsn,
-                ctx.holder,
-                ticket,
+                ctx.connection,
+                request_id,
                 Reply::Found(Err(FindError::Denied)),
             );
         }
-        self.line_up_find(ctx.holder, ticket, find);
+        self.enqueue_find(ctx.connection, request_id, find);
     }
 
     /// Starts a permitted search, or starts it again once memory for its matches is reserved.
-    pub(crate) fn line_up_find(&mut self, holder: HolderId, ticket: Ticket, find: Find) {
+    pub(crate) fn enqueue_find(&mut self, connection: ConnectionId, request_id: RequestId, find: Find) {
         let bytes = size_of::<TermSearch>() + find.term.len();
-        let asker = Asker { holder, ticket, partition: find.partition, bytes };
+        let requester = FindRequester { connection, request_id, partition: find.partition, bytes };
         let error = match self.state.partitions.get(find.partition) {
             None => FindError::NotFound,
-            Some(_) if !self.finds.has_room_for(asker) => FindError::Overloaded,
+            Some(_) if !self.finds.has_capacity_for(requester) => FindError::Overloaded,
             Some(partition) => {
-                return self.finds.push(asker, TermSearch::new(find, partition.stable()));
+                return self.finds.push(requester, TermSearch::new(find, partition.stable()));
             }
         };
-        self.answer_find(asker, Err(error));
+        self.answer_find(requester, Err(error));
     }
 
     pub(in crate::journal) fn begin_waiting_finds(&mut self) {
@@ -57,11 +57,12 @@ impl Journal {
 
     /// Starts the next step of a running search.
     pub(crate) fn continue_find(&mut self, number: u64, mut search: Box<TermSearch>) {
-        let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
+        let partition =
+            self.finds.requester(number).and_then(|requester| self.state.partitions.get(requester.partition));
         let Some(partition) = partition else { return self.end_find(number, Err(FindError::NotFound)) };
         let (range, table) = match search.step(partition, &self.tail, &self.segments) {
             Step::Done(found) => return self.end_with_matches(number, search.into_find(), found),
-            Step::Scan(pieces, first) => return self.scan_for_term(number, search, pieces, first),
+            Step::Scan(chunks, first) => return self.scan_for_term(number, search, chunks, first),
             Step::Pages(range, table) => (range, Some(table)),
             Step::Block(range) => (range, None),
         };
@@ -81,43 +82,44 @@ impl Journal {
         if checked.stopped.is_some() && is_needed {
             return self.end_find(number, Err(FindError::Storage));
         }
-        let pieces = checked.pieces.into_iter().map(|piece| piece.bytes).collect();
-        self.scan_for_term(number, search, pieces, range.blocks[0].first_offset);
+        let chunks = checked.chunks.into_iter().map(|chunk| chunk.bytes).collect();
+        self.scan_for_term(number, search, chunks, range.blocks[0].first_offset);
     }
 
-    fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset) {
-        let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
-        let pieces = match partition {
-            _ if planted(Bug::AbortedFound) => pieces,
-            Some(partition) => read::committed(partition, pieces),
+    fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, chunks: Vec<Bytes>, first: Offset) {
+        let partition =
+            self.finds.requester(number).and_then(|requester| self.state.partitions.get(requester.partition));
+        let chunks = match partition {
+            _ if planted(Bug::AbortedFound) => chunks,
+            Some(partition) => read::committed(partition, chunks),
             None => Vec::new(),
         };
-        let task = ScanFor::Term { search, pieces, first };
+        let task = ScanFor::Term { search, chunks, first };
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }
 
     /// Only a finished search knows its size. Without memory the search drops its matches, and runs again later.
     fn end_with_matches(&mut self, number: u64, find: Find, found: Found) {
-        let Some(Asker { holder, ticket, .. }) = self.finds.end(number) else { return };
+        let Some(FindRequester { connection, request_id, .. }) = self.finds.end(number) else { return };
         // The second run starts at the newest match, so newer records cannot change its size.
         let before = found.records.first().map(|newest| Offset(newest.offset.0 + 1));
         let reply = Reply::Found(Ok(found));
-        let bytes = reply.price();
-        if self.pay(holder, ticket, bytes) {
-            self.reply_after(self.state.placement_lsn, holder, ticket, reply);
+        let bytes = reply.memory_bytes();
+        if self.pay(connection, request_id, bytes) {
+            self.reply_after(self.state.placement_lsn, connection, request_id, reply);
         } else {
-            self.demand(holder, bytes, Starved::Find(ticket, Box::new(Find { before, ..find })));
+            self.demand(connection, bytes, Starved::Find(request_id, Box::new(Find { before, ..find })));
         }
     }
 
     fn end_find(&mut self, number: u64, result: Result<Found, FindError>) {
-        if let Some(asker) = self.finds.end(number) {
-            self.answer_find(asker, result);
+        if let Some(requester) = self.finds.end(number) {
+            self.answer_find(requester, result);
         }
     }
 
     /// A missing partition is reported only once its deletion is durable.
-    fn answer_find(&mut self, asker: Asker, result: Result<Found, FindError>) {
-        self.reply_after(self.state.placement_lsn, asker.holder, asker.ticket, Reply::Found(result));
+    fn answer_find(&mut self, requester: FindRequester, result: Result<Found, FindError>) {
+        self.reply_after(self.state.placement_lsn, requester.connection, requester.request_id, Reply::Found(result));
     }
 }

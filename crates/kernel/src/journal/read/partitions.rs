@@ -12,35 +12,35 @@ use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, Starved};
 use crate::log::{append, locate, producers, read, trim};
 use crate::telemetry::drops::DropReason;
-use model::{Lsn, Now, Ticket};
+use model::{Lsn, Now, RequestId};
 
 impl Journal {
-    pub(crate) fn read(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, read: Read) {
+    pub(crate) fn read(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, read: Read) {
         let Some(partition) = self.state.partitions.get(read.partition) else {
             let reply = Reply::Read(Err(ReadError::NotFound));
-            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+            return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
         let source = match read::plan(partition, &self.tail, &self.segments, self.epoch, ctx, &read) {
             Ok(source) => source,
-            Err(error) => return self.reply_now(ctx.holder, ticket, Reply::Read(Err(error))),
+            Err(error) => return self.reply_now(ctx.connection, request_id, Reply::Read(Err(error))),
         };
         let bytes = source.bytes();
-        if !self.pay(ctx.holder, ticket, bytes) {
+        if !self.pay(ctx.connection, request_id, bytes) {
             // Records may arrive while the read waits. The read leaves them out, or it could demand forever.
             let read = Read { bytes_max: read.bytes_max.min(bytes as u32), ..read };
             let again = Box::new((ctx.clone(), Command::Read(read)));
-            return self.demand(ctx.holder, bytes, Starved::Command(ticket, again));
+            return self.demand(ctx.connection, bytes, Starved::Command(request_id, again));
         }
         match source {
-            read::Source::Now(reply) => self.answer_read(ctx.holder, ticket, &read, reply),
-            read::Source::Blocks(range) => self.read_blocks(now, ctx.holder, ticket, range, read),
+            read::Source::Now(reply) => self.answer_read(ctx.connection, request_id, &read, reply),
+            read::Source::Blocks(range) => self.read_blocks(now, ctx.connection, request_id, range, read),
         }
     }
 
-    pub(crate) fn locate(&mut self, ctx: &Ctx, ticket: Ticket, locate: &Locate) {
+    pub(crate) fn locate(&mut self, ctx: &Ctx, request_id: RequestId, locate: &Locate) {
         let Some(partition) = self.state.partitions.get(locate.partition) else {
             let reply = Reply::Located(Err(LocateError::NotFound));
-            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+            return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
         let leader_epoch = partition.leader_epoch(self.epoch);
         let refused = if !append::allowed(ctx, &partition.hosted, Action::Describe) {
@@ -49,11 +49,11 @@ impl Journal {
             append::check_epoch(leader_epoch, locate.leader_epoch).err().map(LocateError::Epoch)
         };
         if let Some(error) = refused {
-            return self.reply_now(ctx.holder, ticket, Reply::Located(Err(error)));
+            return self.reply_now(ctx.connection, request_id, Reply::Located(Err(error)));
         }
         if let LocateBy::EpochEnd(epoch) = locate.by {
             let located = locate::epoch_end(partition, leader_epoch, epoch);
-            return self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+            return self.reply_now(ctx.connection, request_id, Reply::Located(Ok(located)));
         }
         let offset = match locate.by {
             LocateBy::Start => Some(partition.visible_start),
@@ -64,17 +64,17 @@ impl Journal {
             && let Some(time) = locate::search(locate.by)
         {
             let end = (locate.isolation != Isolation::High).then(|| partition.stable());
-            let search = Search { holder: ctx.holder, ticket, partition: locate.partition, end };
+            let search = Search { connection: ctx.connection, request_id, partition: locate.partition, end };
             return self.begin_search(search, time);
         }
         let located = Located { offset, timestamp_ms: None, leader_epoch };
-        self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+        self.reply_now(ctx.connection, request_id, Reply::Located(Ok(located)));
     }
 
-    pub(crate) fn trim(&mut self, ctx: &Ctx, ticket: Ticket, trim: &Trim) {
+    pub(crate) fn trim(&mut self, ctx: &Ctx, request_id: RequestId, trim: &Trim) {
         let Some(partition) = self.state.partitions.get(trim.partition) else {
             let reply = Reply::Trimmed(Err(TrimError::NotFound));
-            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+            return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
         let decided = if self.failed {
             Err(TrimError::LogFailed)
@@ -88,9 +88,9 @@ impl Journal {
         let start = partition.start;
         let after = partition.last_lsn;
         match decided {
-            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Trimmed(Err(error))),
+            Err(error) => self.reply_now(ctx.connection, request_id, Reply::Trimmed(Err(error))),
             Ok(before) if before <= start => {
-                self.reply_after(after, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start })));
+                self.reply_after(after, ctx.connection, request_id, Reply::Trimmed(Ok(Trimmed { start })));
             }
             Ok(before) => {
                 let object = format_args!("topic {}, partition {}", partition.hosted.name, partition.index);
@@ -98,12 +98,12 @@ impl Journal {
                 let count = self.state.sites().offsets_between(trim.partition, start, before);
                 self.count_partition_drop(trim.partition, DropReason::Purged, count);
                 let lsn = self.log(Entry::Trim { partition: trim.partition, before });
-                self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
+                self.reply_after(lsn, ctx.connection, request_id, Reply::Trimmed(Ok(Trimmed { start: before })));
             }
         }
     }
 
-    pub(crate) fn describe(&mut self, ctx: &Ctx, ticket: Ticket, describe: Describe) {
+    pub(crate) fn describe(&mut self, ctx: &Ctx, request_id: RequestId, describe: Describe) {
         let (described, after) = match self.state.partitions.get(describe.partition) {
             None => (Err(DescribeError::NotFound), self.state.placement_lsn),
             Some(partition) if !append::allowed(ctx, &partition.hosted, Action::Describe) => {
@@ -122,6 +122,6 @@ impl Journal {
                 (Ok(described), partition.last_lsn)
             }
         };
-        self.report_after(after, (ctx, ticket), Reply::Described(described), || Command::Describe(describe));
+        self.report_after(after, (ctx, request_id), Reply::Described(described), || Command::Describe(describe));
     }
 }

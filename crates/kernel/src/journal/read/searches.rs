@@ -14,7 +14,7 @@ use crate::log::locate::{TimeMatch, TimeSearch};
 use crate::log::scan::{Scan, ScanFor};
 use crate::segments::Work;
 use model::storage::StorageError;
-use model::{HolderId, Offset, PartitionId, Ticket};
+use model::{ConnectionId, Offset, PartitionId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
 const SEARCHES_MAX: usize = 16;
@@ -23,8 +23,8 @@ const WAITING_MAX: usize = 100_000;
 /// A search by timestamp, and its requester.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::journal) struct Search {
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
     pub partition: PartitionId,
     /// A record from this offset on is no match.
     pub end: Option<Offset>,
@@ -57,7 +57,7 @@ impl Journal {
     /// Continues the search whose scan has finished.
     pub(crate) fn time_scanned(&mut self, number: u64, time: TimeSearch, found: Option<TimeMatch>, malformed: u64) {
         let Some(Scanning { search, end, stopped }) = self.searches.under_way.remove(&number) else { return };
-        self.figures.malformed_batches += malformed;
+        self.stats.malformed_batches += malformed;
         match (found, stopped) {
             (None, None) => self.search(search, time, end),
             (None, Some(error)) => self.search_stopped(search, error),
@@ -73,7 +73,7 @@ impl Journal {
         } else if self.searches.waiting.len() < WAITING_MAX {
             self.searches.waiting.push_back((search, time));
         } else {
-            self.reply_now(search.holder, search.ticket, Reply::Located(Err(LocateError::Storage)));
+            self.reply_now(search.connection, search.request_id, Reply::Located(Err(LocateError::Storage)));
         }
     }
 
@@ -109,7 +109,7 @@ impl Journal {
     pub(super) fn search_stopped(&mut self, search: Search, error: StorageError) {
         let error = match error {
             StorageError::Corrupt(corrupt) => {
-                self.figures.corrupt_reads += 1;
+                self.stats.corrupt_reads += 1;
                 LocateError::Corrupt(corrupt)
             }
             _ => LocateError::Storage,
@@ -122,6 +122,6 @@ impl Journal {
         self.searches.running -= 1;
         // Report a missing partition only once its deletion is durable.
         let after = if result == Err(LocateError::NotFound) { self.state.placement_lsn } else { model::Lsn(0) };
-        self.reply_after(after, search.holder, search.ticket, Reply::Located(result));
+        self.reply_after(after, search.connection, search.request_id, Reply::Located(result));
     }
 }

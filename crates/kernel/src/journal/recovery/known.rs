@@ -11,12 +11,12 @@ use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{self, Object};
 use crate::segments::checkpoint::LoadedCheckpoints;
-use crate::tables::account_usage::Holdings;
+use crate::tables::account_usage::AccountUsage;
 use crate::tables::delay_counts::DelayCounts;
 use crate::tables::jobs::Jobs;
 use crate::tables::outbox::Outbox;
 use crate::tables::recalls::Recalls;
-use crate::tables::transactions::Writers;
+use crate::tables::transactions::TransactionTable;
 use bytes::Bytes;
 use model::storage::{BlobKind, BlobName};
 use model::{Lsn, ShardId};
@@ -35,16 +35,16 @@ pub fn check_known<'a>(
         &Registry::new(1),
         &Recalls::default(),
         &DelayCounts::default(),
-        &crate::tables::fanouts::FanoutNotes::default(),
+        &crate::tables::fanouts::FanoutTable::default(),
         &crate::tables::lineages::Lineages::default(),
         &Jobs::default(),
         &Outbox::default(),
         &crate::tables::copy_positions::CopyPositions::default(),
-        &Writers::default(),
+        &TransactionTable::default(),
         &crate::mirror::table::SiteTable::default(),
-        &Holdings::default(),
+        &AccountUsage::default(),
     ];
-    let check_note = |which: u8, key: &[u8], value: Option<&[u8]>| {
+    let check_pair = |which: u8, key: &[u8], value: Option<&[u8]>| {
         let feature = match heads.iter().map(|head| &**head).chain(own).find(|machine| machine.which() == which) {
             Some(machine) if machine.knows(key, value) => return Ok(()),
             Some(_) => format!("a note of kind {} of coordinator {which}", key.first().unwrap_or(&0)),
@@ -55,7 +55,7 @@ pub fn check_known<'a>(
     let mut previous_kind = None;
     for (key, value) in &checkpoints.objects {
         let checked = match key.key.split_first() {
-            Some((which, note_key)) if key.kind == object::NOTE => check_note(*which, note_key, Some(value)),
+            Some((which, pair_key)) if key.kind == object::PAIR => check_pair(*which, pair_key, Some(value)),
             // Objects are sorted by kind, and one object shows whether its kind is known.
             _ if previous_kind.replace(key.kind) != Some(key.kind) => Object::decode(key, value).map(drop),
             _ => Ok(()),
@@ -67,7 +67,7 @@ pub fn check_known<'a>(
     }
     for (lsn, body) in frames {
         let checked = Entries::of(body).try_for_each(|entry| match entry? {
-            Entry::Note { which, note } => check_note(which, &note.key, note.value.as_deref()),
+            Entry::KvPair { which, pair } => check_pair(which, &pair.key, pair.value.as_deref()),
             _ => Ok(()),
         });
         if let Err(newer @ FormatError::Newer { .. }) = checked {

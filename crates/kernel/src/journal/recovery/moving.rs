@@ -4,14 +4,14 @@
 //! Owns: the reads of that blob at a start, and the deletion of scratch blobs that nobody needs.
 //! Must not know: the other parts of the state.
 
-use crate::api::live_state::{self, Arrival, BYTES_MAX, Fallback, Parting};
+use crate::api::live_state::{self, Arrival, BYTES_MAX, Fallback, HandoverState};
 use crate::api::reply::Reply;
 use crate::journal::{Journal, Starved};
 use crate::tables::account_usage::Charge;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, blob_number};
-use model::{HolderId, ShardId};
+use model::{ConnectionId, ShardId};
 use std::collections::BTreeSet;
 
 /// The network may damage a read.
@@ -28,20 +28,21 @@ impl Journal {
     /// Returns the state, and the work that waits for fetch memory. Every decision must be durable.
     ///
     /// Reads and reservations are not part of the state, because a router repeats both at the next owner.
-    pub(crate) fn capture(&mut self) -> (MovedJournal, Vec<(HolderId, Starved)>) {
+    pub(crate) fn capture(&mut self) -> (MovedJournal, Vec<(ConnectionId, Starved)>) {
         self.wake_watchers();
         let partings = self.state.coordinators.iter().map(|(which, hosted)| (*which, hosted.machine.hand_over()));
         let mut coordinators = Vec::new();
-        for (which, Parting { state, replies }) in partings.collect::<Vec<_>>() {
-            for (holder, ticket, reply) in replies {
-                self.reply_now(holder, ticket, Reply::Coordinated(Ok(reply)));
+        for (which, HandoverState { state, replies }) in partings.collect::<Vec<_>>() {
+            for (connection, request_id, reply) in replies {
+                self.reply_now(connection, request_id, Reply::Coordinated(Ok(reply)));
             }
             if !state.is_empty() {
-                let charges = self.state.holdings().map(|holdings| holdings.volatile_charges(which));
+                let charges = self.state.account_usage().map(|account_usage| account_usage.volatile_charges(which));
                 coordinators.push((which, state, charges.unwrap_or_default()));
             }
         }
-        let starved = std::mem::take(&mut self.demands.open).into_iter().map(|((holder, _), work)| (holder, work));
+        let starved =
+            std::mem::take(&mut self.demands.open).into_iter().map(|((connection, _), work)| (connection, work));
         (MovedJournal { coordinators, demand_number_last: self.demands.number_last }, starved.collect())
     }
 
@@ -51,7 +52,7 @@ impl Journal {
         for (which, state, charges) in moved.coordinators {
             let machine = self.coordinator(which).ok_or(Fallback::Version)?;
             machine.take_over(arrival, &state).map_err(|_| Fallback::Version)?;
-            charges.into_iter().for_each(|(key, bytes, payer)| self.charge_volatile(which, &key, bytes, payer));
+            charges.into_iter().for_each(|(key, bytes, account)| self.charge_volatile(which, &key, bytes, account));
         }
         Ok(())
     }

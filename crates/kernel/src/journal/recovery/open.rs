@@ -20,7 +20,7 @@ use crate::api::config::ShardConfig;
 use crate::api::coordinator::Coordinator;
 use crate::api::effect::Effect;
 use crate::api::error::OpenError;
-use crate::api::stats::ShardFigures;
+use crate::api::stats::ShardStats;
 use crate::auth::registry::Registry;
 use crate::catalog::Catalog;
 use crate::collections::timer::Wheel;
@@ -35,11 +35,11 @@ use crate::journal::write::release::Release;
 use crate::log::tail::Tail;
 use crate::segments::table::Segments;
 use crate::state::State;
-use crate::tables::account_usage::Holdings;
+use crate::tables::account_usage::AccountUsage;
 use crate::tables::delay_counts::DelayCounts;
 use crate::tables::outbox::Outbox;
 use crate::tables::recalls::Recalls;
-use crate::tables::transactions::Writers;
+use crate::tables::transactions::TransactionTable;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, WalOpened};
 use model::{Corrupt, Now, PartitionId, ShardId};
@@ -62,22 +62,22 @@ pub(crate) fn open(
         Box::new(registry),
         Box::<Recalls>::default(),
         Box::<DelayCounts>::default(),
-        Box::<crate::tables::fanouts::FanoutNotes>::default(),
+        Box::<crate::tables::fanouts::FanoutTable>::default(),
         Box::<crate::tables::lineages::Lineages>::default(),
         Box::<crate::tables::jobs::Jobs>::default(),
         Box::new(Outbox::new(wal.epoch)),
         Box::<crate::tables::copy_positions::CopyPositions>::default(),
-        Box::<Writers>::default(),
+        Box::<TransactionTable>::default(),
         Box::<crate::mirror::table::SiteTable>::default(),
-        Box::<Holdings>::default(),
+        Box::<AccountUsage>::default(),
     ];
     let coordinators = coordinators.into_iter().chain(own);
-    let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
+    let mut state = State::new(Catalog::of_home_shard(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()
     });
-    state.make_room(&checkpoints.objects);
+    state.free_capacity(&checkpoints.objects);
     // Each object is freed at once, so that the growing state reuses its memory.
     for (key, value) in std::mem::take(&mut checkpoints.objects) {
         let object = Object::decode(&key, &value).map_err(|error| error.named(&name))?;
@@ -128,7 +128,7 @@ pub(crate) fn open(
         dropped: Default::default(),
         stored: Default::default(),
         declared_elsewhere: Default::default(),
-        upkeep: Default::default(),
+        maintenance: Default::default(),
         effects: VecDeque::<Effect>::new(),
         failed: false,
         is_log_short: false,
@@ -138,7 +138,7 @@ pub(crate) fn open(
         traffic: Default::default(),
         tracer: Default::default(),
         refusal: Default::default(),
-        figures: ShardFigures::default(),
+        stats: ShardStats::default(),
     };
     for hosted in journal.state.coordinators.values_mut() {
         hosted.machine.set_storage_bytes(journal.config.storage_bytes);
@@ -150,7 +150,7 @@ pub(crate) fn open(
     let last = linked.chain(journal.state.topics.shard_last()).fold(journal.config.shard, ShardId::max);
     journal.config.shard_count = journal.config.shard_count.max(last.0 + 1);
     journal.close_records(now, closed);
-    journal.start_upkeep(now);
+    journal.start_maintenance(now);
     Ok(journal)
 }
 

@@ -144,7 +144,8 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
     let mut clean_bytes = 0;
     let mut dirty_bytes = 0;
     let mut oldest_ms = None;
-    let settled = partition.owed_from().map_or(partition.stable(), |owed| owed.min(partition.stable()));
+    let settled =
+        partition.pending_feed_from().map_or(partition.stable(), |pending_feed| pending_feed.min(partition.stable()));
     'runs: for run_ref in &partition.runs {
         let (index, run) = segments.run(run_ref)?;
         if run_ref.end <= from {
@@ -217,7 +218,7 @@ impl Journal {
         let is_replaced = |range: &BlockRange| {
             range.partition == id && range.blocks.iter().any(|block| row.replaces(range.segment, block.first_offset))
         };
-        let is_due = transactions.aborted_index(row.clean) > 0 && self.has_room_for_notes();
+        let is_due = transactions.aborted_index(row.clean) > 0 && self.has_capacity_for_pairs();
         if is_due && self.ledger_events.is_empty() && !self.cold.fetches(is_replaced) {
             self.log(Entry::Transactions { partition: id, change: Change::Compacted { before: row.clean } });
         }
@@ -303,7 +304,7 @@ impl Compacting {
         let Some((index, run)) = segments.run(run_ref) else { return CompactionInput::Gone };
         let begin = (*from).max(run_ref.first);
         let range =
-            read::blocks_of_run(partition.id, run_ref, index, run, begin, read::COLD_READ_BYTES_MAX).one_piece();
+            read::blocks_of_run(partition.id, run_ref, index, run, begin, read::COLD_READ_BYTES_MAX).one_chunk();
         *from = range.end;
         CompactionInput::Blocks(range)
     }

@@ -124,7 +124,7 @@ impl Journal {
         };
         let SlotSelection { places, slots, refused, bytes } = take(lent, &job.larges, &self.tail, slots_max);
         job.taken = slots;
-        self.figures.spilled_in_place_bytes += bytes;
+        self.stats.spilled_in_place_bytes += bytes;
         self.give_back(refused);
         self.build_segment(places);
     }
@@ -145,7 +145,7 @@ impl Journal {
     /// Returns a deleted segment's slots. If the delete failed, the next start frees them.
     pub(in crate::journal) fn deleted(&mut self, slots: Vec<u32>, is_removed: bool) {
         if is_removed {
-            self.figures.lent_slots_freed += slots.len() as u64;
+            self.stats.lent_slots_freed += slots.len() as u64;
             self.give_back(slots);
         }
     }

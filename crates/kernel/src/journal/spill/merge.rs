@@ -7,8 +7,8 @@
 //!
 //! ```text
 //! round:  collect the sources' next live blocks by partition and offset, up to `ROUND_BYTES_MAX`    (in slices)
-//!         -> read them in large pieces -> verify and copy them (Work) -> write the output -> next round
-//! finish: encode the footer (Work) -> write the last piece: the new segment is durable
+//!         -> read them in large chunks -> verify and copy them (Work) -> write the output -> next round
+//! finish: encode the footer (Work) -> write the last chunk: the new segment is durable
 //! verify: check that the new segment covers every live run of the sources                           (in slices)
 //! commit: the next checkpoint names the new segment instead of its sources
 //! only then: partitions switch to the new runs, and the sources are deleted
@@ -44,8 +44,8 @@ use crate::log::partition::RunRef;
 use crate::log::read::{self, BlockRange};
 use crate::segments::table::{Segments, Usage};
 use crate::segments::work::{
-    CompactCopied, CompactCopy, CompactNote, CompactNoted, MergeCopied, MergeCopy, MergeFinished, MergeFrom,
-    MergePiece, MergeStep, Repeat, Work,
+    CompactCopied, CompactCopy, CompactIndex, CompactIndexed, MergeChunk, MergeCopied, MergeCopy, MergeFinished,
+    MergeFrom, MergeStep, Repeat, Work,
 };
 use bytes::Bytes;
 use model::planted::{Bug, planted};
@@ -76,7 +76,7 @@ const BUCKET_FAILURES_MAX: u8 = 6;
 const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
 const ROUND_RANGES_MAX: usize = 16 * 1024;
 /// Size limit of one source read. A read spans dead gaps up to `GAP_BYTES_MAX`, which cost less than a second read.
-const PIECE_BYTES_MAX: u64 = 1024 * 1024;
+const CHUNK_BYTES_MAX: u64 = 1024 * 1024;
 const GAP_BYTES_MAX: u64 = 64 * 1024;
 /// Work limits per slice.
 const PARTITIONS_A_SLICE: usize = 2_048;
@@ -115,7 +115,7 @@ struct Job {
     from: Option<(PartitionId, Offset)>,
     /// The end of the most recently planned range.
     copied: Option<(PartitionId, Offset)>,
-    round: Round,
+    round: MergeRound,
     shared: SharedRuns,
     /// `None` while a background computation owns the writer.
     writer: Option<Box<SegmentWriter>>,
@@ -154,39 +154,39 @@ impl SharedRuns {
 
 /// The reads and copies of one round.
 #[derive(Debug, Default)]
-struct Round {
+struct MergeRound {
     /// In copy order.
     steps: Vec<MergeStep>,
     /// The file ranges to read. The first `read` of them are complete.
-    pieces: Vec<MergePiece>,
+    chunks: Vec<MergeChunk>,
     read: usize,
     bytes: u64,
-    /// The latest piece of each source file.
+    /// The latest chunk of each source file.
     last: BTreeMap<BlobName, usize>,
 }
 
-impl Round {
-    /// Adds a range, extending its file's latest piece if the gap is small.
+impl MergeRound {
+    /// Adds a range, extending its file's latest chunk if the gap is small.
     fn push(&mut self, shard: ShardId, range: BlockRange, joined: bool) {
         let file = range.file(shard);
         let at = range.at();
         let end = range.at() + u64::from(range.bytes());
         self.bytes += end - at;
-        let last = self.last.get(&file).and_then(|piece| Some((*piece, self.pieces.get_mut(*piece)?)));
-        let piece = match last {
-            Some((number, piece))
-                if piece.end <= at && at - piece.end <= GAP_BYTES_MAX && end - piece.at <= PIECE_BYTES_MAX =>
+        let last = self.last.get(&file).and_then(|chunk| Some((*chunk, self.chunks.get_mut(*chunk)?)));
+        let chunk = match last {
+            Some((number, chunk))
+                if chunk.end <= at && at - chunk.end <= GAP_BYTES_MAX && end - chunk.at <= CHUNK_BYTES_MAX =>
             {
-                piece.end = end;
+                chunk.end = end;
                 number
             }
             _ => {
-                self.pieces.push(MergePiece { segment: range.segment, file, at, end, bytes: Bytes::new() });
-                self.last.insert(file, self.pieces.len() - 1);
-                self.pieces.len() - 1
+                self.chunks.push(MergeChunk { segment: range.segment, file, at, end, bytes: Bytes::new() });
+                self.last.insert(file, self.chunks.len() - 1);
+                self.chunks.len() - 1
             }
         };
-        self.steps.push(MergeStep { joined, from: MergeFrom::Piece(range, piece) });
+        self.steps.push(MergeStep { joined, from: MergeFrom::Chunk(range, chunk) });
     }
 
     fn is_full(&self) -> bool {
@@ -356,7 +356,7 @@ impl Journal {
             stage: Stage::Looking,
             from: Some((PartitionId(0), Offset(0))),
             copied: None,
-            round: Round::default(),
+            round: MergeRound::default(),
             shared,
             writer: Some(Box::new(writer)),
             written: 0,
@@ -474,7 +474,7 @@ impl Journal {
                 continue;
             }
             let begin = offset.max(run_ref.first);
-            let range = read::blocks_of_run(partition.id, run_ref, index, run, begin, PIECE_BYTES_MAX).one_piece();
+            let range = read::blocks_of_run(partition.id, run_ref, index, run, begin, CHUNK_BYTES_MAX).one_chunk();
             job.from = Some((partition.id, range.end));
             job.copied = job.from;
             if self.spill.is_under_way() {
@@ -492,7 +492,7 @@ impl Journal {
         let Some((index, run)) = found else { return false };
         let run_ref = RunRef::of(segment, number as usize, run);
         let begin = job.shared.begun.unwrap_or(run_ref.first);
-        let range = read::blocks_of_run(SHARED, &run_ref, index, run, begin, PIECE_BYTES_MAX).one_piece();
+        let range = read::blocks_of_run(SHARED, &run_ref, index, run, begin, CHUNK_BYTES_MAX).one_chunk();
         let joined = job.shared.begun.is_some();
         job.shared.begun = Some(range.end).filter(|end| *end < run_ref.end);
         job.shared.next += usize::from(job.shared.begun.is_none());
@@ -503,41 +503,41 @@ impl Journal {
         true
     }
 
-    /// Reads the round's next piece, or starts the copy once all pieces are read.
+    /// Reads the round's next chunk, or starts the copy once all chunks are read.
     fn merge_read(&mut self) {
         let Some(job) = &mut self.merge.job else { return };
         job.stage = Stage::Waiting;
-        if let Some(piece) = job.round.pieces.get(job.round.read) {
-            let segment = piece.segment;
-            let name = piece.file;
-            let at = piece.at;
-            let len = (piece.end - piece.at) as u32;
-            self.figures.merge_reads += 1;
-            self.figures.merge_read_bytes += u64::from(len);
+        if let Some(chunk) = job.round.chunks.get(job.round.read) {
+            let segment = chunk.segment;
+            let name = chunk.file;
+            let at = chunk.at;
+            let len = (chunk.end - chunk.at) as u32;
+            self.stats.merge_reads += 1;
+            self.stats.merge_read_bytes += u64::from(len);
             let op = BlobOp::Get { name, at, len };
             return self.start_blob(BlobUse::MergeRead { segment }, op);
         }
-        let Round { steps, pieces, .. } = std::mem::take(&mut job.round);
+        let MergeRound { steps, chunks, .. } = std::mem::take(&mut job.round);
         let Some(mut writer) = job.writer.take() else { return self.merge_abort(None) };
         writer.index_terms_of(self.state.indexed(steps.iter().map(MergeStep::partition)));
         self.effects.push_back(Effect::Work(Work::MergeCopy(MergeCopy {
             writer,
             shard: self.config.shard,
             steps,
-            pieces,
+            chunks,
         })));
     }
 
     pub(in crate::journal) fn merge_read_done(&mut self, segment: u64, got: Result<Bytes, StorageError>) {
         let Some(job) = &mut self.merge.job else { return };
         let next = job.round.read;
-        let Some(piece) = job.round.pieces.get_mut(next).filter(|piece| piece.segment == segment) else { return };
+        let Some(chunk) = job.round.chunks.get_mut(next).filter(|chunk| chunk.segment == segment) else { return };
         // An outage of the bucket ends, so a later merge may try again.
         let is_outage = self.segments.is_evicted(segment) && matches!(got, Err(StorageError::Io { .. }));
-        let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == piece.end - piece.at) else {
+        let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == chunk.end - chunk.at) else {
             return self.merge_abort((!is_outage).then_some(segment));
         };
-        piece.bytes = bytes;
+        chunk.bytes = bytes;
         job.round.read += 1;
         self.merge_read();
     }
@@ -580,7 +580,7 @@ impl Journal {
         let Some(bytes) = bytes else { return self.merge_abort((!again).then_some(range.segment)) };
         let Some(keys) = compacting.keys.take() else { return self.merge_abort(None) };
         let work = if compacting.is_noting() {
-            Work::CompactNote(CompactNote { keys, name, range, bytes, until: compacting.until() })
+            Work::CompactIndex(CompactIndex { keys, name, range, bytes, until: compacting.until() })
         } else {
             let Some(mut writer) = job.writer.take() else { return self.merge_abort(None) };
             writer.index_terms_of(self.state.indexed(std::iter::once(range.partition)));
@@ -589,13 +589,13 @@ impl Journal {
         self.effects.push_back(Effect::Work(work));
     }
 
-    pub(in crate::journal) fn compaction_noted(&mut self, done: CompactNoted) {
+    pub(in crate::journal) fn compaction_indexed(&mut self, done: CompactIndexed) {
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
         compacting.keys = Some(done.keys);
         job.stage = Stage::Looking;
         if done.outcome.is_err() {
-            self.figures.corrupt_reads += 1;
+            self.stats.corrupt_reads += 1;
             return self.merge_abort(Some(done.source));
         }
         self.merge_collect();
@@ -615,7 +615,7 @@ impl Journal {
         let MergeCopied { writer, parts, rotten } = done;
         job.writer = Some(writer);
         if rotten.is_some() {
-            self.figures.corrupt_reads += 1;
+            self.stats.corrupt_reads += 1;
             return self.merge_abort(rotten);
         }
         if parts.is_empty() {
@@ -630,7 +630,7 @@ impl Journal {
         let at = job.written;
         job.written += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let name = BlobName { shard: self.config.shard, kind: BlobKind::Segment, number: job.number };
-        self.start_blob(BlobUse::MergePut, BlobOp::PutPiece { name, at, parts, is_last });
+        self.start_blob(BlobUse::MergePut, BlobOp::PutChunk { name, at, parts, is_last });
     }
 
     pub(in crate::journal) fn merge_put_done(&mut self, outcome: Result<(), StorageError>) {
@@ -725,7 +725,7 @@ impl Journal {
             self.merge.exclude(number);
             let name = self.merge_name(number).to_string();
             let why = "a merge cannot read the records".to_owned();
-            self.segments.note_damage(number, Corrupt { name, at: 0, why });
+            self.segments.track_damage(number, Corrupt { name, at: 0, why });
         }
         let name = self.merge_name(job.number);
         self.delete_blob(name);

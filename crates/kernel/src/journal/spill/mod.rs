@@ -43,7 +43,7 @@ use crate::journal::read::cold::BlobUse;
 use crate::log::partition::RunRef;
 use crate::log::trim::max_timestamp_ms;
 use crate::segments::checkpoint::LoadedCheckpoints;
-use crate::segments::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+use crate::segments::plan::{PartitionChunk, PlannedBatch, SegmentPlan};
 use crate::segments::work::{CheckpointPlan, Work, WorkDone};
 use crate::state::capture::Captured;
 use bytes::Bytes;
@@ -109,7 +109,7 @@ struct Job {
     is_base: bool,
     /// The capture cursor.
     from: Option<(PartitionId, Offset)>,
-    pieces: Vec<PartitionPiece>,
+    chunks: Vec<PartitionChunk>,
     captured_bytes: u64,
     /// The captured batches that are large enough for lending and for the cache.
     larges: Vec<LargeBatch>,
@@ -289,7 +289,7 @@ impl Journal {
             requested,
             is_base,
             from: Some((PartitionId(0), Offset(0))),
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             captured_bytes: 0,
             larges: Vec::new(),
             taken: Vec::new(),
@@ -368,14 +368,14 @@ impl Journal {
                 let origin = self.tail.origin(entry);
                 let name = self.tail.shared_name(entry);
                 let batch = PlannedBatch { name, bytes, base_offset, last_delta, max_timestamp_ms, origin };
-                match job.pieces.last_mut() {
-                    Some(piece) if piece.partition == partition.id => piece.batches.push(batch),
+                match job.chunks.last_mut() {
+                    Some(chunk) if chunk.partition == partition.id => chunk.batches.push(batch),
                     _ => {
                         // Allocate once, because growing would copy megabytes within one slice.
                         let count = partition.tail.partition_point(|entry| self.tail.lsn(entry) <= cut);
                         let mut batches = Vec::with_capacity(count);
                         batches.push(batch);
-                        job.pieces.push(PartitionPiece { partition: partition.id, batches });
+                        job.chunks.push(PartitionChunk { partition: partition.id, batches });
                     }
                 }
             }
@@ -389,17 +389,17 @@ impl Journal {
     fn build_segment(&mut self, lent: BTreeMap<(PartitionId, Offset), BlockLocation>) {
         let Some(job) = &mut self.spill.job else { return };
         job.needs = job.cut.max(self.state.placement_lsn);
-        if job.pieces.is_empty() {
+        if job.chunks.is_empty() {
             job.stage = Stage::WaitingDurable;
             return self.spill_step();
         }
         job.stage = Stage::BuildingSegment;
-        let pieces = std::mem::take(&mut job.pieces);
+        let chunks = std::mem::take(&mut job.chunks);
         let number = self.spill.take_segment_number();
         let shard = self.config.shard;
         let shared_bytes_min = self.config.shared_bytes_min;
-        let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
-        let plan = SegmentPlan { shard, epoch: self.epoch, number, pieces, lent, shared_bytes_min, indexed };
+        let indexed = self.state.indexed(chunks.iter().map(|chunk| chunk.partition));
+        let plan = SegmentPlan { shard, epoch: self.epoch, number, chunks, lent, shared_bytes_min, indexed };
         self.effects.push_back(Effect::Work(Work::BuildSegment(plan)));
     }
 
@@ -434,7 +434,7 @@ impl Journal {
         let done = match done {
             WorkDone::MergeCopied(copied) => return self.merge_copied(copied),
             WorkDone::MergeFinished(finished) => return self.merge_finished(finished),
-            WorkDone::CompactNoted(noted) => return self.compaction_noted(noted),
+            WorkDone::CompactIndexed(indexed) => return self.compaction_indexed(indexed),
             WorkDone::CompactCopied(copied) => return self.compaction_copied(copied),
             done => done,
         };
@@ -469,7 +469,7 @@ impl Journal {
 
     pub(super) fn spill_put_done(&mut self, now: Now, outcome: Result<(), StorageError>) {
         if let Err(error) = outcome {
-            self.figures.spill_failures += 1;
+            self.stats.spill_failures += 1;
             self.abandon_name();
             self.spill.no_space = matches!(error, StorageError::NoSpace { .. });
             if self.spill.no_space {
@@ -541,10 +541,10 @@ impl Journal {
         job.parts = Vec::new();
         job.larges.sort_unstable_by_key(|large| Reverse(large.frame));
         spill.chain.push(job.checkpoint);
-        self.figures.checkpoints += 1;
+        self.stats.checkpoints += 1;
         self.effects.push_back(Effect::Wal(WalOp::Trim { below: job.cut.next() }));
         if let Some(index) = job.index.take() {
-            self.figures.spills += 1;
+            self.stats.spills += 1;
             job.runs = run_refs(&index);
             self.segments.insert(index);
         }
@@ -553,9 +553,9 @@ impl Journal {
         }
         if let Some(merged) = &mut job.merged {
             match merged.compacted {
-                None => self.figures.merges += 1,
+                None => self.stats.merges += 1,
                 Some((id, row)) => {
-                    self.figures.compactions += 1;
+                    self.stats.compactions += 1;
                     self.compaction.put(id, row);
                 }
             }

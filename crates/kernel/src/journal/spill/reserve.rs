@@ -73,8 +73,8 @@ fn dead_bytes(usage: &Usage) -> u64 {
 }
 
 impl Journal {
-    /// One and a half tails. The worst spill is a full tail plus an eighth of notes. The remainder lets a merge copy
-    /// the live part of a typical half-tail segment.
+    /// One and a half tails. The worst spill is a full tail plus an eighth of key-value pairs. The remainder lets a
+    /// merge copy the live part of a typical half-tail segment.
     fn reserve_bytes(&self) -> u64 {
         self.config.tail_bytes_max / 2 * 3
     }
@@ -137,7 +137,7 @@ impl Journal {
     fn begin_use(&mut self, now: Now) {
         self.spill.reserve.is = ReserveState::InUse;
         self.spill.reserve.look = true;
-        self.figures.reserve_uses += 1;
+        self.stats.reserve_uses += 1;
         self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::ReserveRetry);
         self.start_blob(BlobUse::UseReserve, BlobOp::UseReserve { shard: self.config.shard });
     }

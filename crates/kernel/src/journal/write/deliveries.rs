@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Deliveries that wait for durability, grouped by holder.
+//! Deliveries that wait for durability, grouped by connection.
 //!
 //! Owns: the frame that a delivery waits for, and the delivery's bytes.
 //! Must not know: why the delivery was decided.
@@ -7,7 +7,7 @@
 //! A just-published record is in the open frame, whose bytes can be shared only after it closes. Its delivery gets the
 //! bytes at that point, which is always before it may leave.
 
-use crate::api::demand::record_price;
+use crate::api::demand::record_memory_bytes;
 use crate::api::effect::Effect;
 use crate::api::queue::{Delivery, TakenRecord};
 use crate::api::record_meta;
@@ -15,15 +15,15 @@ use crate::api::reply::Reply;
 use crate::journal::Journal;
 use crate::log::tail::Tail;
 use bytes::Bytes;
-use model::{HolderId, Lsn, Ticket};
+use model::{ConnectionId, Lsn, RequestId};
 use std::ops::Range;
 
-/// A group of deliveries to one holder that wait for the same frame.
+/// A group of deliveries to one connection that wait for the same frame.
 #[derive(Debug)]
 pub(in crate::journal) struct PendingDelivery {
-    holder: HolderId,
-    /// For a take: its ticket and the number of records still ready.
-    take: Option<(Ticket, u64)>,
+    connection: ConnectionId,
+    /// For a take: its request id and the number of records still ready.
+    take: Option<(RequestId, u64)>,
     deliveries: Vec<Delivery>,
     /// Index and byte range of each delivery whose record is in the open frame.
     open: Vec<(usize, Range<usize>)>,
@@ -31,17 +31,17 @@ pub(in crate::journal) struct PendingDelivery {
     with_meta: Vec<usize>,
     lsn: Lsn,
     /// The fetch memory of the deliveries.
-    price: u64,
+    memory_bytes: u64,
 }
 
 impl PendingDelivery {
-    pub(in crate::journal) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> PendingDelivery {
+    pub(in crate::journal) fn new(connection: ConnectionId, take: Option<(RequestId, u64)>) -> PendingDelivery {
         let (deliveries, open, with_meta) = Default::default();
-        PendingDelivery { holder, take, deliveries, open, with_meta, lsn: Lsn(0), price: 0 }
+        PendingDelivery { connection, take, deliveries, open, with_meta, lsn: Lsn(0), memory_bytes: 0 }
     }
 
-    pub(in crate::journal) fn price(&self) -> u64 {
-        self.price
+    pub(in crate::journal) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     /// The newest frame that holds one of the records.
@@ -52,7 +52,7 @@ impl PendingDelivery {
     /// Adds a delivery. Returns true if some delivery now waits for bytes of the open frame.
     fn push(&mut self, tail: &Tail, mut delivery: Delivery, place: RecordPlace) -> bool {
         self.lsn = self.lsn.max(place.lsn);
-        self.price += record_price(place.fields.bytes());
+        self.memory_bytes += record_memory_bytes(place.fields.bytes());
         if place.has_record_meta {
             self.with_meta.push(self.deliveries.len());
         }
@@ -69,7 +69,7 @@ impl PendingDelivery {
     }
 
     pub(in crate::journal) fn effect(self) -> Effect {
-        let PendingDelivery { holder, take, mut deliveries, with_meta, .. } = self;
+        let PendingDelivery { connection, take, mut deliveries, with_meta, .. } = self;
         for at in with_meta {
             let delivery = &mut deliveries[at];
             if let Some((meta, record)) = record_meta::strip(&delivery.record) {
@@ -77,10 +77,10 @@ impl PendingDelivery {
             }
         }
         match take {
-            None => Effect::Deliver { holder, deliveries },
-            Some((ticket, ready)) => {
+            None => Effect::Deliver { connection, deliveries },
+            Some((request_id, ready)) => {
                 let taken = deliveries.pop().map(|delivery| Box::new(TakenRecord { delivery, ready }));
-                Effect::Reply { holder, ticket, reply: Reply::Taken(Ok(taken)) }
+                Effect::Reply { connection, request_id, reply: Reply::Taken(Ok(taken)) }
             }
         }
     }
@@ -97,18 +97,18 @@ impl PendingDelivery {
 #[derive(Debug, Default)]
 pub(in crate::journal) struct PendingDeliveries(Vec<(Lsn, PendingDelivery)>);
 
-/// Scan limit of that lookup. Beyond it, one drain may send a holder several groups.
+/// Scan limit of that lookup. Beyond it, one drain may send a connection several groups.
 const SCANNED_MAX: usize = 16;
 
 impl PendingDeliveries {
-    fn of(&mut self, holder: HolderId, after: Lsn) -> &mut PendingDelivery {
+    fn of(&mut self, connection: ConnectionId, after: Lsn) -> &mut PendingDelivery {
         let PendingDeliveries(pending_deliveries) = self;
         let mut known = pending_deliveries.iter().enumerate().rev().take(SCANNED_MAX);
         let known = known
-            .find(|(_, (lsn, pending_delivery))| (*lsn, pending_delivery.holder) == (after, holder))
+            .find(|(_, (lsn, pending_delivery))| (*lsn, pending_delivery.connection) == (after, connection))
             .map(|(at, _)| at);
         let at = known.unwrap_or_else(|| {
-            pending_deliveries.push((after, PendingDelivery::new(holder, None)));
+            pending_deliveries.push((after, PendingDelivery::new(connection, None)));
             pending_deliveries.len() - 1
         });
         &mut pending_deliveries[at].1
@@ -167,22 +167,22 @@ impl Journal {
         self.deliveries.sent_lsn
     }
 
-    /// Adds a delivery to its holder's group. The record's bytes may be resolved later.
-    pub(crate) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, place: RecordPlace) {
+    /// Adds a delivery to its connection's group. The record's bytes may be resolved later.
+    pub(crate) fn pack(&mut self, connection: ConnectionId, after: Lsn, delivery: Delivery, place: RecordPlace) {
         let after = if after <= self.durable_lsn() { Lsn(0) } else { after };
-        self.deliveries.has_open |= self.deliveries.filling.of(holder, after).push(&self.tail, delivery, place);
+        self.deliveries.has_open |= self.deliveries.filling.of(connection, after).push(&self.tail, delivery, place);
     }
 
     /// Answers a take.
     pub(crate) fn answer_take(
         &mut self,
-        taker: (HolderId, Ticket),
+        taker: (ConnectionId, RequestId),
         after: Lsn,
         ready: u64,
         taken: (Delivery, RecordPlace),
     ) {
-        let (holder, ticket) = taker;
-        let mut pending_delivery = PendingDelivery::new(holder, Some((ticket, ready)));
+        let (connection, request_id) = taker;
+        let mut pending_delivery = PendingDelivery::new(connection, Some((request_id, ready)));
         self.deliveries.has_open |= pending_delivery.push(&self.tail, taken.0, taken.1);
         self.send(after, pending_delivery);
     }

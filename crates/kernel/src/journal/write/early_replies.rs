@@ -5,7 +5,7 @@
 
 use crate::api::queue::Routed;
 use crate::api::reply::{Published, Reply};
-use model::{HolderId, Lsn, Ticket};
+use model::{ConnectionId, Lsn, RequestId};
 use std::collections::VecDeque;
 
 /// The success of a publish.
@@ -30,8 +30,8 @@ pub(in crate::journal) struct EarlyReply {
     /// The last change of a topic, a queue or a binding. The choice of an early reply rests on that change.
     pub after_durable: Lsn,
     pub bytes: u64,
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
     pub receipt: Receipt,
 }
 

@@ -93,9 +93,9 @@ impl Journal {
     }
 
     /// Closes the open frame if `bytes` more would exceed the size target, or if a large batch would move the body.
-    fn make_room(&mut self, bytes: usize) {
+    fn free_capacity(&mut self, bytes: usize) {
         // A group cannot foresee every copy that a feed makes. Such a group splits rather than overflows.
-        if self.is_in_group() && bytes <= self.frame_room_bytes() {
+        if self.is_in_group() && bytes <= self.frame_capacity_bytes() {
             return;
         }
         let needs_buffer = bytes >= LARGE_BYTES && self.frame.body.len() + bytes > self.frame.body.capacity();
@@ -119,7 +119,7 @@ impl Journal {
     /// When `bytes` is more than a frame holds. The caller checks that first.
     pub(crate) fn begin_group(&mut self, bytes: usize) {
         assert!(bytes <= FRAME_BODY_BYTES_MAX, "a group is bounded before it is logged");
-        self.make_room(bytes);
+        self.free_capacity(bytes);
         self.frame.group_depth += 1;
     }
 
@@ -132,7 +132,7 @@ impl Journal {
     }
 
     /// The bytes that the open frame can still take.
-    pub(crate) fn frame_room_bytes(&self) -> usize {
+    pub(crate) fn frame_capacity_bytes(&self) -> usize {
         FRAME_BODY_BYTES_MAX.saturating_sub(self.frame.body.len())
     }
 
@@ -150,7 +150,7 @@ impl Journal {
         batch: &Batch,
         place: (Offset, LeaderEpoch),
     ) -> Lsn {
-        self.make_room(entry::entry_bytes(batch.bytes().len()));
+        self.free_capacity(entry::entry_bytes(batch.bytes().len()));
         let lsn = self.tail.next();
         let entry = entry::put_append(&mut self.frame.body, partition, from, now.wall_ms, batch, place);
         let header = batch.header();
@@ -158,9 +158,9 @@ impl Journal {
         let count = header.record_count.max(0) as u64;
         let topic = self.state.partitions.get(partition).filter(|partition| partition.queue.is_none());
         if topic.is_none_or(|topic| topic.hosted.namespace != crate::api::system::NAMESPACE) {
-            self.figures.appended_batches += 1;
-            self.figures.appended_records += count;
-            self.figures.appended_bytes += header.bytes as u64;
+            self.stats.appended_batches += 1;
+            self.stats.appended_records += count;
+            self.stats.appended_bytes += header.bytes as u64;
         }
         if let Some(topic) = topic.filter(|_| !header.control()) {
             if let Some(row) = self.traffic.topic(topic.hosted.topic, topic.hosted.namespace, &topic.hosted.name) {
@@ -168,7 +168,7 @@ impl Journal {
                 row.bytes_in += header.bytes as u64;
             }
             let step = Step::of(Event::Published, self.tracer.actor);
-            self.tracer.note(topic.traced(), step, place.0.0..place.0.0 + count, None);
+            self.tracer.record(topic.traced(), step, place.0.0..place.0.0 + count, None);
         }
         self.state.apply(lsn, &entry);
         lsn
@@ -198,37 +198,37 @@ impl Journal {
     /// Appends a batch to several queues, storing it once.
     pub(crate) fn log_share(&mut self, now: Now, places: Vec<ShareTarget>, origin: Origin, batch: &Batch) -> Lsn {
         let count = places.len() as u64;
-        self.make_room(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
+        self.free_capacity(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
         let lsn = self.tail.next();
         let leader_epoch = LeaderEpoch(i32::try_from(self.epoch.0).unwrap_or(i32::MAX));
         let entry = entry::put_share(&mut self.frame.body, places, origin, now.wall_ms, batch, leader_epoch);
         let header = batch.header();
         self.frame.batches += count;
-        self.figures.appended_batches += count;
-        self.figures.appended_records += count * header.record_count.max(0) as u64;
-        self.figures.appended_bytes += header.bytes as u64;
+        self.stats.appended_batches += count;
+        self.stats.appended_records += count * header.record_count.max(0) as u64;
+        self.stats.appended_bytes += header.bytes as u64;
         self.state.apply(lsn, &entry);
         lsn
     }
 
     pub(crate) fn log(&mut self, entry: Entry) -> Lsn {
         debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");
-        self.make_room(entry::put_bytes(&entry));
+        self.free_capacity(entry::put_bytes(&entry));
         let lsn = self.tail.next();
         entry::put(&mut self.frame.body, &entry);
         self.state.apply(lsn, &entry);
         lsn
     }
 
-    /// False for a note that its own coordinator would take for the note of a newer version.
+    /// False for a key-value pair that its own coordinator would take for the pair of a newer version.
     fn is_readable(&self, entry: &Entry) -> bool {
-        let Entry::Note { which, note } = entry else { return true };
-        self.state.coordinators.get(which).is_none_or(|hosted| hosted.machine.knows(&note.key, note.value.as_deref()))
+        let Entry::KvPair { which, pair } = entry else { return true };
+        self.state.coordinators.get(which).is_none_or(|hosted| hosted.machine.knows(&pair.key, pair.value.as_deref()))
     }
 
     /// Logs an entry that has already been applied to the state.
     pub(crate) fn log_folded(&mut self, entry: &Entry) -> Lsn {
-        self.make_room(entry::put_bytes(entry));
+        self.free_capacity(entry::put_bytes(entry));
         entry::put(&mut self.frame.body, entry);
         self.tail.next()
     }
@@ -236,7 +236,7 @@ impl Journal {
     /// Logs several entries in one frame.
     pub(crate) fn log_group(&mut self, entries: Vec<Entry>) -> Lsn {
         let bytes = entries.iter().map(entry::put_bytes).sum();
-        self.make_room(bytes);
+        self.free_capacity(bytes);
         let lsn = self.tail.next();
         for entry in entries {
             debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");

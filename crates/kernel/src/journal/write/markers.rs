@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Opens and ends transactions on this shard's partitions, for the cell on this shard or on another one.
+//! Opens and ends transactions on this shard's partitions, for the home shard on this shard or on another one.
 //!
 //! Owns: the entries of both steps. Must not know: who decides a step (`shard/transactions/`).
 

@@ -13,7 +13,7 @@ use crate::log::partition::Partition;
 use bytes::Bytes;
 use model::planted::any_planted;
 use model::storage::StorageError;
-use model::{HolderId, Lsn, Offset, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, Offset, PartitionId, RequestId};
 use std::collections::VecDeque;
 
 /// A closed frame that is not durable yet.
@@ -54,19 +54,19 @@ struct Waiting {
 /// A pending effect. Publish replies are by far the most common, so they have compact variants.
 #[derive(Debug)]
 enum PendingEffect {
-    Published { holder: HolderId, ticket: Ticket, published: Published },
-    Routed { holder: HolderId, ticket: Ticket, routed: Routed },
+    Published { connection: ConnectionId, request_id: RequestId, published: Published },
+    Routed { connection: ConnectionId, request_id: RequestId, routed: Routed },
     PendingDelivery(Box<PendingDelivery>),
     Other(Box<Effect>),
 }
 
 impl PendingEffect {
-    fn price(&self) -> u64 {
+    fn memory_bytes(&self) -> u64 {
         match self {
             PendingEffect::Published { .. } | PendingEffect::Routed { .. } => 0,
-            PendingEffect::PendingDelivery(pending_delivery) => pending_delivery.price(),
+            PendingEffect::PendingDelivery(pending_delivery) => pending_delivery.memory_bytes(),
             PendingEffect::Other(effect) => match &**effect {
-                Effect::Reply { reply, .. } => reply.price(),
+                Effect::Reply { reply, .. } => reply.memory_bytes(),
                 _ => 0,
             },
         }
@@ -74,11 +74,11 @@ impl PendingEffect {
 
     fn effect(self) -> Effect {
         match self {
-            PendingEffect::Published { holder, ticket, published } => {
-                Effect::Reply { holder, ticket, reply: Reply::Published(Ok(published)) }
+            PendingEffect::Published { connection, request_id, published } => {
+                Effect::Reply { connection, request_id, reply: Reply::Published(Ok(published)) }
             }
-            PendingEffect::Routed { holder, ticket, routed } => {
-                Effect::Reply { holder, ticket, reply: Reply::Routed(Ok(routed)) }
+            PendingEffect::Routed { connection, request_id, routed } => {
+                Effect::Reply { connection, request_id, reply: Reply::Routed(Ok(routed)) }
             }
             PendingEffect::PendingDelivery(pending_delivery) => pending_delivery.effect(),
             PendingEffect::Other(effect) => *effect,
@@ -142,21 +142,27 @@ impl Journal {
     }
 
     /// Answers a publish when frame `after` is durable.
-    pub(crate) fn published_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, published: Published) {
+    pub(crate) fn published_after(
+        &mut self,
+        after: Lsn,
+        connection: ConnectionId,
+        request_id: RequestId,
+        published: Published,
+    ) {
         // A batch that was just appended is in the open frame.
         assert!(published.duplicate || after >= self.tail.next() || any_planted(), "no reply leaves before its frame");
         let waiting = &mut self.release.waiting;
         if after > self.release.durable && !self.failed && waiting.back().is_none_or(|last| last.after <= after) {
             // The common case: append without boxing.
-            waiting.push_back(Waiting { after, what: PendingEffect::Published { holder, ticket, published } });
+            waiting.push_back(Waiting { after, what: PendingEffect::Published { connection, request_id, published } });
         } else {
-            self.reply_after(after, holder, ticket, Reply::Published(Ok(published)));
+            self.reply_after(after, connection, request_id, Reply::Published(Ok(published)));
         }
     }
 
     /// Answers a routed publish once frame `after` is durable.
-    pub(crate) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
-        let what = PendingEffect::Routed { holder, ticket, routed };
+    pub(crate) fn routed_after(&mut self, after: Lsn, connection: ConnectionId, request_id: RequestId, routed: Routed) {
+        let what = PendingEffect::Routed { connection, request_id, routed };
         if after <= self.release.durable { self.let_out(after, what) } else { self.wait(after, what) }
     }
 
@@ -190,7 +196,7 @@ impl Journal {
         if self.failed {
             return self.answer_failed(what.effect());
         }
-        self.release.waiting_bytes += what.price();
+        self.release.waiting_bytes += what.memory_bytes();
         let waiting = &mut self.release.waiting;
         if waiting.back().is_none_or(|last| last.after <= after) {
             waiting.push_back(Waiting { after, what });
@@ -201,17 +207,17 @@ impl Journal {
     }
 
     fn answer_failed(&mut self, effect: Effect) {
-        if let Effect::Reply { holder, ticket, reply } = effect {
-            self.reply_now(holder, ticket, log_failed(&reply));
+        if let Effect::Reply { connection, request_id, reply } = effect {
+            self.reply_now(connection, request_id, log_failed(&reply));
         }
     }
 
-    pub(crate) fn reply_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, reply: Reply) {
-        self.emit_after(after, Effect::Reply { holder, ticket, reply });
+    pub(crate) fn reply_after(&mut self, after: Lsn, connection: ConnectionId, request_id: RequestId, reply: Reply) {
+        self.emit_after(after, Effect::Reply { connection, request_id, reply });
     }
 
-    pub(crate) fn reply_now(&mut self, holder: HolderId, ticket: Ticket, reply: Reply) {
-        self.effects.push_back(Effect::Reply { holder, ticket, reply });
+    pub(crate) fn reply_now(&mut self, connection: ConnectionId, request_id: RequestId, reply: Reply) {
+        self.effects.push_back(Effect::Reply { connection, request_id, reply });
     }
 
     pub(in crate::journal) fn durable(&mut self, through: Lsn) {
@@ -238,7 +244,7 @@ impl Journal {
         while self.release.waiting.front().is_some_and(|waiting| waiting.after <= through)
             && let Some(waiting) = self.release.waiting.pop_front()
         {
-            self.release.waiting_bytes -= waiting.what.price();
+            self.release.waiting_bytes -= waiting.what.memory_bytes();
             self.let_out(waiting.after, waiting.what);
         }
         self.spill_step();

@@ -19,12 +19,13 @@ use crate::tables::outbox::{Backlog, HeldReply, Key, Link, OUTBOX, Outbox, Stage
 use bytes::Bytes;
 use model::format::Format;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, Now, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, Now, RequestId, ShardId, TopicId};
 use std::any::Any;
 
 const PROBE_MS: u64 = 5_000;
-/// In a large cluster, only the links with a backlog divide a stage's room, but never fewer than this many. A 1,024th
-/// would be less than one batch. Links that fill one after another then hold at most 1 + ln(1024 / 16) = 5.2 rooms.
+/// In a large cluster, only the links with a backlog divide a stage's capacity, but never fewer than this many. A
+/// 1,024th would be less than one batch. Links that fill one after another then hold at most 1 +
+/// ln(1024 / 16) = 5.2 rooms.
 const SHARES_MIN: u64 = 16;
 /// The number of siblings that get the sums for quotas after one retention pass. The other siblings follow in turn.
 const REPORTS_A_PASS: u64 = 64;
@@ -45,7 +46,7 @@ impl Journal {
     }
 
     fn log_outbox(&mut self, key: Key, value: Option<Bytes>) -> Lsn {
-        self.log(Entry::Note { which: OUTBOX, note: key.note(value) })
+        self.log(Entry::KvPair { which: OUTBOX, pair: key.pair(value) })
     }
 
     /// The other shards.
@@ -78,12 +79,12 @@ impl Journal {
         backlogs.iter().any(|(link, found)| is_full(found) && matches(*link, found))
     }
 
-    pub(crate) fn has_outbox_room(&self, link: Link) -> bool {
+    pub(crate) fn has_outbox_capacity(&self, link: Link) -> bool {
         !self.any_full_link(|full, _| full == link)
     }
 
     /// True if every link of this stage has room.
-    pub(crate) fn has_stage_room(&self, stage: Stage) -> bool {
+    pub(crate) fn has_stage_capacity(&self, stage: Stage) -> bool {
         !self.any_full_link(|full, _| full.stage == stage)
     }
 
@@ -92,7 +93,8 @@ impl Journal {
         self.any_full_link(|link, backlog| !backlog.is_stalled && link.stage != Stage::Transaction)
     }
 
-    /// Logs a transfer, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
+    /// Logs a transfer, which leaves once its frame is durable.
+    /// The caller has checked [`Journal::has_outbox_capacity`].
     pub(crate) fn send_transfer(&mut self, sibling: ShardId, transfer: &Transfer) -> Lsn {
         let stage = transfer.stage();
         let bytes = transfer.encode();
@@ -172,7 +174,7 @@ impl Journal {
     }
 
     fn drop_confirmed(&mut self, link: Link) {
-        while self.has_room_for_notes()
+        while self.has_capacity_for_pairs()
             && let Some(backlog) = self.outbox().backlogs.get(&link)
             && let Some((number, _)) = backlog.transfers.range(..=backlog.confirmed).next()
         {
@@ -200,7 +202,7 @@ impl Journal {
         self.log_outbox(Key::Feeds(topic), is_on.then_some(Bytes::from_static(&[1])));
     }
 
-    /// The siblings that must know whether a topic feeds this cell.
+    /// The siblings that must know whether a topic feeds this home shard.
     ///
     /// The previous version tells no shard that gets a partition later. Its format therefore needs every sibling.
     pub(crate) fn subscribers(&self, topic: &Topic) -> Vec<ShardId> {
@@ -240,7 +242,7 @@ impl Journal {
         &mut self,
         after: Lsn,
         siblings: Vec<ShardId>,
-        reply: (HolderId, Ticket, Reply),
+        reply: (ConnectionId, RequestId, Reply),
     ) {
         let outbox = self.outbox_mut();
         let number = if planted(Bug::BoundBeforeOwnersKnow) { 0 } else { outbox.number_last };
@@ -259,9 +261,9 @@ impl Journal {
             while let Some(held) = line.pop_front_if(|held| {
                 self.failed || siblings.iter().all(|sibling| self.is_confirmed(link(sibling), held.number))
             }) {
-                let (holder, ticket, reply) = held.reply;
+                let (connection, request_id, reply) = held.reply;
                 let reply = if self.failed { log_failed(&reply) } else { reply };
-                self.reply_after(held.after, holder, ticket, reply);
+                self.reply_after(held.after, connection, request_id, reply);
             }
         }
         lines.retain(|_, line| !line.is_empty());

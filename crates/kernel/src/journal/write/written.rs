@@ -23,24 +23,30 @@ use crate::api::reply::log_failed;
 use crate::journal::Journal;
 use crate::log::partition::Partition;
 use model::planted::{Bug, any_planted, planted};
-use model::{HolderId, Lsn, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, PartitionId, RequestId};
 
 /// A disk of 500 MB/s syncs this much in an eighth of a second.
 const UNSYNCED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 impl Journal {
     /// Answers a publish of `bytes` once the open frame is written. That frame must hold the publish's last record.
-    pub(crate) fn reply_when_written(&mut self, frame: Lsn, to: (HolderId, Ticket), receipt: Receipt, bytes: usize) {
+    pub(crate) fn reply_when_written(
+        &mut self,
+        frame: Lsn,
+        to: (ConnectionId, RequestId),
+        receipt: Receipt,
+        bytes: usize,
+    ) {
         assert!(frame == self.tail.next() && !self.frame.is_empty(), "no reply leaves before its frame");
-        let (holder, ticket) = to;
+        let (connection, request_id) = to;
         if self.failed {
-            return self.reply_now(holder, ticket, log_failed(&receipt.reply()));
+            return self.reply_now(connection, request_id, log_failed(&receipt.reply()));
         }
         let state = &self.state;
         let after_durable = state.placement_lsn.max(state.topics.last_lsn).max(state.queue_names.last_lsn);
         let after_durable = after_durable.max(state.routes.last_lsn);
         let bytes = bytes as u64;
-        self.written.waiting.push_back(EarlyReply { frame, after_durable, bytes, holder, ticket, receipt });
+        self.written.waiting.push_back(EarlyReply { frame, after_durable, bytes, connection, request_id, receipt });
     }
 
     /// True if the open frame must go to the WAL although a sync runs. During a write, the frame gathers more records.
@@ -80,7 +86,7 @@ impl Journal {
     }
 
     fn let_out_early(&mut self, reply: EarlyReply) {
-        let EarlyReply { frame, bytes, holder, ticket, receipt, .. } = reply;
+        let EarlyReply { frame, bytes, connection, request_id, receipt, .. } = reply;
         if frame > self.durable_lsn() {
             assert!(frame <= self.written.written || any_planted(), "no early reply leaves before its write");
             self.wake_readers_through(frame);
@@ -89,9 +95,9 @@ impl Journal {
                 Some((last, sum)) if *last == frame => *sum += bytes,
                 _ => self.written.unsynced.push_back((frame, bytes)),
             }
-            self.figures.early_acks += 1;
+            self.stats.early_acks += 1;
         }
-        self.effects.push_back(Effect::Reply { holder, ticket, reply: receipt.reply() });
+        self.effects.push_back(Effect::Reply { connection, request_id, reply: receipt.reply() });
     }
 
     /// A session trusts a pending watch, and would miss an acknowledged record. After a wake, the session reads again.
@@ -132,8 +138,8 @@ impl Journal {
 
     /// The outcome of a publish without a reply is unknown after a failure of the WAL.
     pub(super) fn fail_early(&mut self) {
-        for EarlyReply { holder, ticket, receipt, .. } in std::mem::take(&mut self.written.waiting) {
-            self.reply_now(holder, ticket, log_failed(&receipt.reply()));
+        for EarlyReply { connection, request_id, receipt, .. } in std::mem::take(&mut self.written.waiting) {
+            self.reply_now(connection, request_id, log_failed(&receipt.reply()));
         }
     }
 }
@@ -151,8 +157,8 @@ mod tests {
         let journal = system.members[0].shard.journal_mut();
         let frame = journal.tail.next();
         let receipt = Receipt::Routed(Routed { queues: 1, refused: 0 });
-        let holder = HolderId(1);
-        let ticket = Ticket(1);
-        journal.let_out_early(EarlyReply { frame, after_durable: Lsn(0), bytes: 1, holder, ticket, receipt });
+        let connection = ConnectionId(1);
+        let request_id = RequestId(1);
+        journal.let_out_early(EarlyReply { frame, after_durable: Lsn(0), bytes: 1, connection, request_id, receipt });
     }
 }

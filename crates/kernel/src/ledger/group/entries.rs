@@ -25,7 +25,7 @@ pub struct Entry {
     pub stamp: u64,
     /// The end of the latest lease or delay, or 0.
     pub until_ms: u64,
-    /// The hash of the latest lease's attempt id or of its holder, or 0.
+    /// The hash of the latest lease's attempt id or of its connection, or 0.
     pub attempt: u64,
     /// The time of the first counted delivery, or 0. Only a queue's ledger keeps this time.
     pub first_ms: u64,

@@ -152,8 +152,8 @@ impl Pair {
             is_rival && (other_at < at || other.until_ms > self.now_ms)
         };
         let is_leased = |other: &&Plain| !other.is_settled && other.stamp != 0 && other.until_ms > self.now_ms;
-        let has_room = self.plain.iter().filter(is_leased).count() < self.leased_max.unwrap_or(usize::MAX);
-        has_room && !own.is_settled && own.until_ms <= self.now_ms && !self.plain.iter().enumerate().any(blocks)
+        let has_capacity = self.plain.iter().filter(is_leased).count() < self.leased_max.unwrap_or(usize::MAX);
+        has_capacity && !own.is_settled && own.until_ms <= self.now_ms && !self.plain.iter().enumerate().any(blocks)
     }
 
     fn lease(&mut self, order: Order, count: usize, until_ms: u64) {

@@ -13,8 +13,8 @@
 //!
 //! A batch also ends early where fetch memory runs out, or before a record in a distant part of the disk.
 
-use crate::ledger::queue::consumers::{ConsumerId, room_bytes};
-use crate::ledger::queue::lane::Lane;
+use crate::ledger::queue::consumers::{ConsumerId, available_bytes};
+use crate::ledger::queue::lane::PriorityLane;
 use crate::ledger::queue::ledger::{Grant, LEASES_MAX, Ledger, Meta, Overflow, RecordLookup, Records, Step};
 use crate::ledger::queue::order::{Order, Supply};
 use crate::ledger::queue::outcome::{Outcome, SettleReason};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The size of a batch, as [`room_bytes`] counts. A larger record forms a batch alone.
+/// The size of a batch, as [`available_bytes`] counts. A larger record forms a batch alone.
 pub const BATCH_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// One step scans or discards this many records, and then lets other queues run.
 const WORK_MAX: usize = 4_096;
@@ -68,7 +68,7 @@ pub(super) struct Batcher {
 }
 
 /// The surroundings of one step.
-struct Turn<'a> {
+struct StepContext<'a> {
     now: Now,
     records: &'a dyn Records,
     shared: &'a dyn Fn(ConsumerId) -> Option<SharedCredit>,
@@ -117,7 +117,7 @@ impl Ledger {
         shared: &dyn Fn(ConsumerId) -> Option<SharedCredit>,
         out: &mut Vec<Outcome>,
     ) -> Option<Step> {
-        let mut turn = Turn { now, records, shared, out, work_left: WORK_MAX };
+        let mut turn = StepContext { now, records, shared, out, work_left: WORK_MAX };
         loop {
             if let Some(step) = self.first_step(now) {
                 return Some(step);
@@ -145,7 +145,7 @@ impl Ledger {
         out: &mut Vec<Outcome>,
     ) -> Option<(u8, u64, Meta)> {
         // The records in memory bound this scan.
-        let mut turn = Turn { now, records, shared: &|_| None, out, work_left: usize::MAX };
+        let mut turn = StepContext { now, records, shared: &|_| None, out, work_left: usize::MAX };
         loop {
             match self.next_record(&mut turn) {
                 Continue(found) => return found,
@@ -165,7 +165,7 @@ impl Ledger {
 
     /// The chains of keys, if the ledger keeps any. Such a ledger has one lane.
     #[inline]
-    pub(super) fn order(&mut self) -> Option<(&mut Order, &mut Lane)> {
+    pub(super) fn order(&mut self) -> Option<(&mut Order, &mut PriorityLane)> {
         Some((self.busy.as_mut()?.arranged.as_mut()?.order.as_mut()?, &mut self.lanes.last_mut()?.1))
     }
 
@@ -182,7 +182,7 @@ impl Ledger {
     }
 
     /// Offers the ready records to each consumer with credit, in the order of the rotation.
-    fn offer(&mut self, turn: &mut Turn<'_>) -> ControlFlow<Halt> {
+    fn offer(&mut self, turn: &mut StepContext<'_>) -> ControlFlow<Halt> {
         let Some(first) = self.turn() else { return Continue(()) };
         self.offer_to(first, turn)?;
         if self.batcher(first).is_none() || self.settings().single_active {
@@ -192,7 +192,7 @@ impl Ledger {
         others.into_iter().try_for_each(|other| self.offer_to(other, turn))
     }
 
-    fn offer_to(&mut self, consumer: ConsumerId, turn: &mut Turn<'_>) -> ControlFlow<Halt> {
+    fn offer_to(&mut self, consumer: ConsumerId, turn: &mut StepContext<'_>) -> ControlFlow<Halt> {
         if let Some(batching) = self.batcher(consumer).map(|batcher| batcher.batching) {
             return self.offer_batch(consumer, batching, turn);
         }
@@ -215,7 +215,7 @@ impl Ledger {
     }
 
     /// The one record that may leave next.
-    fn next_record(&mut self, turn: &mut Turn<'_>) -> ControlFlow<Halt, Option<(u8, u64, Meta)>> {
+    fn next_record(&mut self, turn: &mut StepContext<'_>) -> ControlFlow<Halt, Option<(u8, u64, Meta)>> {
         let next = match self.settings().order_by_key {
             true => self.scan_for(1, turn)?.map(|offset| (0, offset)),
             false => self.ready_keys().next(),
@@ -231,7 +231,7 @@ impl Ledger {
     }
 
     /// Settles a key that has no record.
-    fn look(&mut self, lane: u8, key: u64, turn: &mut Turn<'_>) -> ControlFlow<Halt, Meta> {
+    fn look(&mut self, lane: u8, key: u64, turn: &mut StepContext<'_>) -> ControlFlow<Halt, Meta> {
         match turn.records.look(lane, key) {
             RecordLookup::Known(meta) => Continue(meta),
             RecordLookup::Cold => {
@@ -247,7 +247,7 @@ impl Ledger {
     }
 
     /// Scans until the free chains hold `goal` records, or until no record is left. Returns the first free record.
-    fn scan_for(&mut self, goal: u64, turn: &mut Turn<'_>) -> ControlFlow<Halt, Option<u64>> {
+    fn scan_for(&mut self, goal: u64, turn: &mut StepContext<'_>) -> ControlFlow<Halt, Option<u64>> {
         self.busy().arranged.get_or_insert_default().order.get_or_insert_default();
         let Some((order, lane)) = self.order() else { return Continue(None) };
         let mut first = order.first_free(lane, turn.now.wall_ms);
@@ -263,7 +263,7 @@ impl Ledger {
             self.look(0, offset, turn)?;
             let Some((order, lane)) = self.order() else { break };
             lane.pass_before(offset);
-            if order.note_scanned(offset, turn.records.key_hash(offset), lane) {
+            if order.track_scanned(offset, turn.records.key_hash(offset), lane) {
                 first = order.first_free(lane, turn.now.wall_ms);
                 count += u64::from(first.is_some());
             }
@@ -276,7 +276,7 @@ impl Ledger {
     }
 
     /// The size of a full batch, and the records that the consumer's credit allows now.
-    fn batch_limits(&self, consumer: ConsumerId, batching: Batching, turn: &Turn<'_>) -> Option<(u64, u64)> {
+    fn batch_limits(&self, consumer: ConsumerId, batching: Batching, turn: &StepContext<'_>) -> Option<(u64, u64)> {
         let busy = self.busy.as_ref()?;
         let known = busy.consumers.get(consumer)?;
         let size = u64::from(batching.records.get()).min(self.settings().records_max.unwrap_or(u64::MAX)).max(1);
@@ -287,7 +287,12 @@ impl Ledger {
         }))
     }
 
-    fn offer_batch(&mut self, consumer: ConsumerId, batching: Batching, turn: &mut Turn<'_>) -> ControlFlow<Halt> {
+    fn offer_batch(
+        &mut self,
+        consumer: ConsumerId,
+        batching: Batching,
+        turn: &mut StepContext<'_>,
+    ) -> ControlFlow<Halt> {
         let Some((size, credit)) = self.batch_limits(consumer, batching, turn) else { return Continue(()) };
         let (first, supply) = match self.settings().order_by_key {
             true => {
@@ -307,7 +312,7 @@ impl Ledger {
         let mut due_us = batcher.since_us.get_or_insert(now.mono_us).saturating_add(u64::from(batching.wait_ms) * 1000);
         let each_bytes = depth.ready_bytes / depth.ready.max(1);
         let is_full = count >= size
-            || (count + 1) * (each_bytes + u64::from(room_bytes(0))) > BATCH_BYTES_MAX
+            || (count + 1) * (each_bytes + u64::from(available_bytes(0))) > BATCH_BYTES_MAX
             || (credit >= size && (supply.has_more || self.is_over(depth.ready + 1, depth.ready_bytes + each_bytes)));
         // A record that has waited for a busy consumer does not wait a second time.
         if !is_full && credit >= size {
@@ -331,11 +336,11 @@ impl Ledger {
         Continue(())
     }
 
-    fn send_batch(&mut self, consumer: ConsumerId, count: usize, turn: &mut Turn<'_>) -> ControlFlow<Halt> {
+    fn send_batch(&mut self, consumer: ConsumerId, count: usize, turn: &mut StepContext<'_>) -> ControlFlow<Halt> {
         let chosen = self.choose_batch(count, turn)?;
         let mut batch = Vec::with_capacity(chosen.len());
         for (lane, key, meta) in chosen.iter().copied() {
-            // The price is that of the last lookup.
+            // The memory charge is that of the last lookup.
             turn.records.look(lane, key);
             if !turn.records.pay(Some(consumer)) {
                 break;
@@ -352,7 +357,7 @@ impl Ledger {
     }
 
     /// The records of the next batch, which are all in memory.
-    fn choose_batch(&mut self, count: usize, turn: &mut Turn<'_>) -> ControlFlow<Halt, Vec<(u8, u64, Meta)>> {
+    fn choose_batch(&mut self, count: usize, turn: &mut StepContext<'_>) -> ControlFlow<Halt, Vec<(u8, u64, Meta)>> {
         let keys: Vec<(u8, u64)> = match self.order() {
             Some((order, lane)) => order.gather(lane, count).into_iter().map(|offset| (0, offset)).collect(),
             None => self.ready_keys().take(count).take_while(|(lane, key)| self.can_deliver(*lane, *key)).collect(),
@@ -376,7 +381,7 @@ impl Ledger {
                 }
                 continue;
             }
-            bytes += u64::from(room_bytes(meta.bytes));
+            bytes += u64::from(available_bytes(meta.bytes));
             if bytes > BATCH_BYTES_MAX && !chosen.is_empty() {
                 break;
             }
@@ -385,14 +390,19 @@ impl Ledger {
         if has_expired { Break(Halt::Again) } else { Continue(chosen) }
     }
 
-    fn discard_ready(&mut self, (lane, key, meta): (u8, u64, Meta), why: SettleReason, turn: &mut Turn<'_>) -> Halt {
+    fn discard_ready(
+        &mut self,
+        (lane, key, meta): (u8, u64, Meta),
+        why: SettleReason,
+        turn: &mut StepContext<'_>,
+    ) -> Halt {
         turn.work_left = turn.work_left.saturating_sub(1);
         self.lane_mut(lane).pass_before(key);
         if self.discard(lane, key, meta.bytes, why, turn.out) { Halt::Again } else { Halt::Stalled }
     }
 
     /// Applies the TTL and the length limits to the first ready record, whether or not its key is free.
-    fn tend_head(&mut self, turn: &mut Turn<'_>) -> ControlFlow<Halt> {
+    fn tend_head(&mut self, turn: &mut StepContext<'_>) -> ControlFlow<Halt> {
         let Some((lane, key)) = self.ready_keys().next() else { return Continue(()) };
         let meta = match self.order().and_then(|(order, _)| order.head).filter(|(known, _)| *known == key) {
             Some((_, meta)) => meta,

@@ -13,7 +13,7 @@
 
 use crate::collections::small_map::SmallMap;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::HolderId;
+use model::ConnectionId;
 use model::planted::{Bug, planted};
 use std::cmp::Reverse;
 
@@ -21,11 +21,11 @@ use std::cmp::Reverse;
 pub const CONSUMERS_MAX: usize = 100_000;
 
 /// Approximate protocol overhead of one delivery.
-const ROOM_OVERHEAD_BYTES: u32 = 256;
+const CAPACITY_OVERHEAD_BYTES: u32 = 256;
 
 /// The byte credit that delivering a record of this size uses.
-pub fn room_bytes(bytes: u32) -> u32 {
-    bytes.saturating_add(ROOM_OVERHEAD_BYTES)
+pub fn available_bytes(bytes: u32) -> u32 {
+    bytes.saturating_add(CAPACITY_OVERHEAD_BYTES)
 }
 
 /// Identifies a consumer of a ledger. The caller chooses the id and never reuses it.
@@ -36,7 +36,7 @@ pub struct ConsumerId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Attach {
     pub consumer: ConsumerId,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub priority: i32,
     /// Records are settled on delivery.
     pub no_ack: bool,
@@ -46,8 +46,8 @@ pub struct Attach {
     pub records_max: Option<u32>,
     /// Prefetch limit in bytes, which the last record may exceed. `None` is unlimited.
     pub bytes_max: Option<u64>,
-    /// Send-buffer credit as counted by [`room_bytes`], which the last record may exceed. `None` is unlimited.
-    pub room_bytes: Option<u64>,
+    /// Send-buffer credit as counted by [`available_bytes`], which the last record may exceed. `None` is unlimited.
+    pub available_bytes: Option<u64>,
 }
 
 /// Why a consumer is refused.
@@ -80,7 +80,10 @@ impl Consumer {
         let by_credit = attach.no_ack
             || (attach.records_max.is_none_or(|max| self.leases < max)
                 && attach.bytes_max.is_none_or(|max| self.lease_bytes < max));
-        !self.paused && self.starving.is_none() && by_credit && attach.room_bytes.is_none_or(|room| room > 0)
+        !self.paused
+            && self.starving.is_none()
+            && by_credit
+            && attach.available_bytes.is_none_or(|capacity| capacity > 0)
     }
 }
 
@@ -108,8 +111,8 @@ impl Consumers {
         self.by_id.get(&id)
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (ConsumerId, HolderId)> {
-        self.by_id.iter().map(|(id, consumer)| (*id, consumer.attach.holder))
+    pub(super) fn all(&self) -> impl Iterator<Item = (ConsumerId, ConnectionId)> {
+        self.by_id.iter().map(|(id, consumer)| (*id, consumer.attach.connection))
     }
 
     pub(super) fn attached(&self) -> impl Iterator<Item = (&Attach, u32)> {
@@ -120,8 +123,8 @@ impl Consumers {
         self.active
     }
 
-    pub(super) fn of(&self, holder: HolderId) -> Vec<ConsumerId> {
-        let own = self.by_id.values().filter(|consumer| consumer.attach.holder == holder);
+    pub(super) fn of(&self, connection: ConnectionId) -> Vec<ConsumerId> {
+        let own = self.by_id.values().filter(|consumer| consumer.attach.connection == connection);
         own.map(|consumer| consumer.attach.consumer).collect()
     }
 
@@ -217,10 +220,10 @@ impl Consumers {
             consumer.leases += 1;
             consumer.lease_bytes += u64::from(bytes);
         }
-        if let Some(room) = &mut consumer.attach.room_bytes {
-            let used = u64::from(room_bytes(bytes));
-            consumer.overdrawn_bytes += used.saturating_sub(*room);
-            *room = room.saturating_sub(used);
+        if let Some(capacity) = &mut consumer.attach.available_bytes {
+            let used = u64::from(available_bytes(bytes));
+            consumer.overdrawn_bytes += used.saturating_sub(*capacity);
+            *capacity = capacity.saturating_sub(used);
         }
         if let Some(turn) = consumer.turn {
             let place = (Reverse(consumer.attach.priority), turn);
@@ -245,11 +248,12 @@ impl Consumers {
         }
     }
 
-    pub(super) fn add_room(&mut self, id: ConsumerId, bytes: u64) {
+    pub(super) fn add_capacity(&mut self, id: ConsumerId, bytes: u64) {
         if let Some(consumer) = self.by_id.get_mut(&id) {
             let repaid = bytes.min(consumer.overdrawn_bytes);
             consumer.overdrawn_bytes -= repaid;
-            consumer.attach.room_bytes = consumer.attach.room_bytes.map(|room| room.saturating_add(bytes - repaid));
+            consumer.attach.available_bytes =
+                consumer.attach.available_bytes.map(|capacity| capacity.saturating_add(bytes - repaid));
             self.line_up(id);
         }
     }
@@ -299,8 +303,8 @@ impl Consumers {
         let turn = |(place, id): (&(Reverse<i32>, u64), &ConsumerId)| {
             self.by_id.get(id).is_some_and(|consumer| consumer.turn == Some(place.1))
         };
-        let standing = self.by_id.values().filter(|consumer| consumer.turn.is_some()).count();
-        if standing != self.row.len() || !self.row.iter().all(turn) {
+        let remaining = self.by_id.values().filter(|consumer| consumer.turn.is_some()).count();
+        if remaining != self.row.len() || !self.row.iter().all(turn) {
             return Err("the rotation does not match the consumers".into());
         }
         match self.active {

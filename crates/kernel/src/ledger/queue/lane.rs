@@ -23,16 +23,16 @@ use crate::ledger::queue::consumers::ConsumerId;
 use crate::ledger::queue::keys::KeySet;
 use crate::ledger::queue::outcome::SettleReason;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::HolderId;
+use model::ConnectionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum LeaseOwner {
     /// A consumer. The lease lasts until it is settled or released, even if the consumer is detached.
-    Consumer(ConsumerId, HolderId),
-    /// A holder that took the record directly.
-    Taken(HolderId),
+    Consumer(ConsumerId, ConnectionId),
+    /// A connection that took the record directly.
+    Taken(ConnectionId),
     /// The ledger itself, while the shard dead-letters the record.
     Leaving(SettleReason),
 }
@@ -47,7 +47,7 @@ pub(super) struct Lease {
 
 /// The key states of one priority.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
-pub(super) struct Lane {
+pub(super) struct PriorityLane {
     pub(super) floor: u64,
     pub(super) end: u64,
     /// Total size of the unsettled records.
@@ -78,7 +78,7 @@ pub(super) struct KeyStates {
     pub(super) held_bytes: u64,
 }
 
-impl Lane {
+impl PriorityLane {
     pub(super) fn busy(&mut self) -> &mut KeyStates {
         self.busy.get_or_insert_default()
     }
@@ -121,7 +121,8 @@ impl Lane {
         Some(self.busy.as_ref().map_or(from, |busy| busy.settled.next_out(from))).filter(|key| *key < self.end)
     }
 
-    /// Moves the frontier past the ready keys below `key`, which stay ready. [`Lane::take`] may then take `key`.
+    /// Moves the frontier past the ready keys below `key`, which stay ready.
+    /// [`PriorityLane::take`] may then take `key`.
     pub(super) fn pass_before(&mut self, key: u64) {
         while self.frontier < key
             && let Some(ready) = self.ready_from(self.frontier).filter(|ready| *ready < key)
@@ -319,7 +320,7 @@ impl Lane {
     }
 }
 
-impl Lane {
+impl PriorityLane {
     /// Checks the invariants.
     pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         if self.floor > self.frontier || self.frontier > self.end {

@@ -33,10 +33,10 @@ use crate::api::extension;
 use crate::collections::small_map::SmallMap;
 use crate::ledger::queue::arranged::Arranged;
 use crate::ledger::queue::consumers::{Attach, AttachError, ConsumerId, Consumers};
-use crate::ledger::queue::lane::{Lane, Lease, LeaseOwner};
+use crate::ledger::queue::lane::{Lease, LeaseOwner, PriorityLane};
 use crate::ledger::queue::outcome::{Outcome, SettleReason, push_settled};
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -203,7 +203,7 @@ pub struct Handle {
 pub struct Grant {
     /// `None` for a take.
     pub consumer: Option<ConsumerId>,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     pub handle: Handle,
     pub bytes: u32,
     /// The record is already settled and needs no acknowledgement.
@@ -227,7 +227,7 @@ pub enum Step {
     },
     /// A lease has exceeded the acknowledgement timeout. Reported once per lease.
     Late {
-        holder: HolderId,
+        connection: ConnectionId,
         consumer: Option<ConsumerId>,
         handle: Handle,
     },
@@ -241,7 +241,7 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Starving {
     pub consumer: ConsumerId,
-    pub holder: HolderId,
+    pub connection: ConnectionId,
     /// An estimate of the memory for the ready records that the consumer's credit allows.
     pub wanted_bytes: u64,
 }
@@ -265,7 +265,7 @@ pub enum SettleError {
     /// The record is settled or never existed.
     Unknown,
     /// The record has a newer lease.
-    NotHolder,
+    NotLeaseHolder,
     /// The lease was released, and the record is not leased now.
     Expired,
 }
@@ -294,8 +294,8 @@ pub struct Depth {
 pub(super) struct ActiveState {
     pub(super) consumers: Consumers,
     pub(super) arranged: Option<Box<Arranged>>,
-    /// Number of leases per holder.
-    holders: SmallMap<HolderId, u32>,
+    /// Number of leases per connection.
+    connections: SmallMap<ConnectionId, u32>,
     /// Grant time and handle of each lease, oldest first. May include ended leases.
     by_age: VecDeque<(u64, Handle)>,
     leaving: VecDeque<(Handle, SettleReason)>,
@@ -310,7 +310,7 @@ pub struct Ledger {
     #[borsh(skip)]
     settings: Arc<Settings>,
     /// Highest priority first. Most queues have one lane.
-    pub(super) lanes: Vec<(u8, Lane)>,
+    pub(super) lanes: Vec<(u8, PriorityLane)>,
     pub(super) busy: Option<Box<ActiveState>>,
     number_next: u64,
     pub(super) wanted: Option<(u8, u64)>,
@@ -368,7 +368,7 @@ impl Ledger {
 
     /// The lane in which this key is ready.
     pub fn lane_of_ready(&self, key: u64) -> Option<u8> {
-        let is_ready = |lane: &Lane| key < lane.end && lane.ready_from(key) == Some(key);
+        let is_ready = |lane: &PriorityLane| key < lane.end && lane.ready_from(key) == Some(key);
         self.lanes.iter().find(|(_, lane)| is_ready(lane)).map(|(priority, _)| *priority)
     }
 
@@ -395,8 +395,8 @@ impl Ledger {
         self.busy.as_ref().map_or(0, |busy| busy.consumers.len())
     }
 
-    /// All consumers with their holders.
-    pub fn consumers(&self) -> impl Iterator<Item = (ConsumerId, HolderId)> {
+    /// All consumers with their connections.
+    pub fn consumers(&self) -> impl Iterator<Item = (ConsumerId, ConnectionId)> {
         self.busy.iter().flat_map(|busy| busy.consumers.all())
     }
 
@@ -421,17 +421,17 @@ impl Ledger {
         self.busy.as_ref()?.consumers.active()
     }
 
-    pub(super) fn lane(&self, priority: u8) -> Option<&Lane> {
+    pub(super) fn lane(&self, priority: u8) -> Option<&PriorityLane> {
         self.lanes.iter().find(|(known, _)| *known == priority).map(|(_, lane)| lane)
     }
 
-    pub(super) fn lane_mut(&mut self, priority: u8) -> &mut Lane {
+    pub(super) fn lane_mut(&mut self, priority: u8) -> &mut PriorityLane {
         let at = self.lanes.partition_point(|(known, _)| *known > priority);
         if self.lanes.get(at).is_none_or(|(known, _)| *known != priority) {
             if self.lanes.is_empty() {
                 self.lanes.reserve_exact(1);
             }
-            self.lanes.insert(at, (priority, Lane::default()));
+            self.lanes.insert(at, (priority, PriorityLane::default()));
         }
         &mut self.lanes[at].1
     }
@@ -532,7 +532,7 @@ impl Ledger {
         attached
     }
 
-    /// Removes a consumer. Its records stay leased to its holder.
+    /// Removes a consumer. Its records stay leased to its connection.
     pub fn detach(&mut self, consumer: ConsumerId) -> bool {
         let detached = self.busy.as_mut().is_some_and(|busy| busy.consumers.detach(consumer));
         self.rearrange();
@@ -548,9 +548,9 @@ impl Ledger {
     }
 
     /// Adds send-buffer credit to a consumer.
-    pub fn add_room(&mut self, consumer: ConsumerId, bytes: u64) {
+    pub fn add_capacity(&mut self, consumer: ConsumerId, bytes: u64) {
         if let Some(busy) = &mut self.busy {
-            busy.consumers.add_room(consumer, bytes);
+            busy.consumers.add_capacity(consumer, bytes);
         }
     }
 
@@ -578,10 +578,10 @@ impl Ledger {
         let records_max = attach.records_max.filter(|_| !attach.no_ack).map(|max| max.saturating_sub(leases));
         let count = records_max.map_or(unclaimed, |max| unclaimed.min(max.into()));
         // The ledger knows only the sizes of the values. A quarter more covers ordinary keys and headers.
-        let each_bytes = u64::from(super::room_bytes(0)) + depth.ready_bytes / depth.ready;
-        let wanted_bytes = (count * each_bytes).min(attach.room_bytes.unwrap_or(u64::MAX));
+        let each_bytes = u64::from(super::available_bytes(0)) + depth.ready_bytes / depth.ready;
+        let wanted_bytes = (count * each_bytes).min(attach.available_bytes.unwrap_or(u64::MAX));
         consumers.starve(consumer);
-        Some(Starving { consumer, holder: attach.holder, wanted_bytes: wanted_bytes + wanted_bytes / 4 })
+        Some(Starving { consumer, connection: attach.connection, wanted_bytes: wanted_bytes + wanted_bytes / 4 })
     }
 
     pub fn has_starving(&self) -> bool {
@@ -595,15 +595,15 @@ impl Ledger {
         }
     }
 
-    /// Handles a disconnect: removes the holder's consumers and requeues its leases at their original positions.
-    pub fn gone(&mut self, holder: HolderId, out: &mut Vec<Outcome>) {
+    /// Handles a disconnect: removes the connection's consumers and requeues its leases at their original positions.
+    pub fn gone(&mut self, connection: ConnectionId, out: &mut Vec<Outcome>) {
         let Some(busy) = &mut self.busy else { return };
-        for consumer in busy.consumers.of(holder) {
+        for consumer in busy.consumers.of(connection) {
             busy.consumers.detach(consumer);
         }
-        if busy.holders.contains_key(&holder) {
+        if busy.connections.contains_key(&connection) {
             let release = Release { counts: self.settings.gone_counts, due_ms: None };
-            for handle in self.held_by(holder) {
+            for handle in self.held_by(connection) {
                 self.release_lease(handle, release, out);
             }
         }
@@ -611,11 +611,11 @@ impl Ledger {
         self.shrink_if_idle();
     }
 
-    fn held_by(&self, holder: HolderId) -> Vec<Handle> {
+    fn held_by(&self, connection: ConnectionId) -> Vec<Handle> {
         let mut held = Vec::new();
         for (priority, lane) in &self.lanes {
             let leases = lane.busy.iter().flat_map(|busy| &busy.leases);
-            let own = leases.filter(|(_, lease)| lease.holder() == Some(holder));
+            let own = leases.filter(|(_, lease)| lease.connection() == Some(connection));
             held.extend(own.map(|(key, lease)| Handle { lane: *priority, key: *key, number: lease.number }));
         }
         held
@@ -736,10 +736,10 @@ impl Ledger {
             }
             self.busy().by_age.pop_front();
             match by {
-                Some(LeaseOwner::Consumer(consumer, holder)) => {
-                    return Some(Step::Late { holder, consumer: Some(consumer), handle });
+                Some(LeaseOwner::Consumer(consumer, connection)) => {
+                    return Some(Step::Late { connection, consumer: Some(consumer), handle });
                 }
-                Some(LeaseOwner::Taken(holder)) => return Some(Step::Late { holder, consumer: None, handle }),
+                Some(LeaseOwner::Taken(connection)) => return Some(Step::Late { connection, consumer: None, handle }),
                 Some(LeaseOwner::Leaving(_)) | None => {}
             }
         }
@@ -793,8 +793,8 @@ impl Ledger {
         out: &mut Vec<Outcome>,
     ) -> Option<Grant> {
         let attach = self.busy.as_ref()?.consumers.get(consumer?)?.attach;
-        let by = LeaseOwner::Consumer(attach.consumer, attach.holder);
-        let grant = self.lease_out(priority, key, bytes, attach.holder, out);
+        let by = LeaseOwner::Consumer(attach.consumer, attach.connection);
+        let grant = self.lease_out(priority, key, bytes, attach.connection, out);
         self.busy().consumers.given(attach.consumer, bytes);
         let grant = Grant { consumer, no_ack: attach.no_ack, ..grant };
         if attach.no_ack {
@@ -810,17 +810,32 @@ impl Ledger {
     pub fn pass(&mut self, bytes: u32, last: Option<ConsumerId>) -> Option<Grant> {
         let consumer = self.turn().or(last)?;
         let consumers = &mut self.busy.as_mut()?.consumers;
-        let Attach { holder, no_ack, .. } = consumers.get(consumer)?.attach;
+        let Attach { connection, no_ack, .. } = consumers.get(consumer)?.attach;
         consumers.given(consumer, bytes);
         if !no_ack {
             consumers.ended(consumer, bytes);
         }
         let handle = Handle { lane: 0, key: u64::MAX, number: 0 };
-        Some(Grant { consumer: Some(consumer), holder, handle, bytes, no_ack: true, redelivered: false, failures: 0 })
+        Some(Grant {
+            consumer: Some(consumer),
+            connection,
+            handle,
+            bytes,
+            no_ack: true,
+            redelivered: false,
+            failures: 0,
+        })
     }
 
     /// Takes a ready key, renews the delivery watermark if necessary, and builds the grant.
-    fn lease_out(&mut self, priority: u8, key: u64, bytes: u32, holder: HolderId, out: &mut Vec<Outcome>) -> Grant {
+    fn lease_out(
+        &mut self,
+        priority: u8,
+        key: u64,
+        bytes: u32,
+        connection: ConnectionId,
+        out: &mut Vec<Outcome>,
+    ) -> Grant {
         let lane = self.lane_mut(priority);
         let redelivered = lane.was_given(key);
         let failures = lane.busy.as_ref().and_then(|busy| busy.failed.get(&key)).copied().unwrap_or(0);
@@ -830,7 +845,7 @@ impl Ledger {
         self.lane_mut(priority).take(key);
         self.number_next += 1;
         let handle = Handle { lane: priority, key, number: self.number_next };
-        Grant { consumer: None, holder, handle, bytes, no_ack: false, redelivered, failures }
+        Grant { consumer: None, connection, handle, bytes, no_ack: false, redelivered, failures }
     }
 
     fn hold(&mut self, now: Now, grant: Grant, by: LeaseOwner) {
@@ -839,15 +854,15 @@ impl Ledger {
         held.leases.insert(key, Lease { by, number, bytes: grant.bytes });
         held.held_bytes += u64::from(grant.bytes);
         if let Some((order, _)) = self.order() {
-            order.note_leased(key);
+            order.track_leased(key);
         }
         let ages = self.settings.lease_ms_max.is_some();
         let busy = self.busy();
         busy.leases += 1;
         if !matches!(by, LeaseOwner::Leaving(_)) {
-            match busy.holders.get_mut(&grant.holder) {
+            match busy.connections.get_mut(&grant.connection) {
                 Some(count) => *count += 1,
-                None => busy.holders.insert(grant.holder, 1),
+                None => busy.connections.insert(grant.connection, 1),
             }
             if ages {
                 busy.by_age.push_back((now.mono_us, grant.handle));
@@ -867,20 +882,20 @@ impl Ledger {
         if let LeaseOwner::Consumer(consumer, _) = lease.by {
             busy.consumers.ended(consumer, lease.bytes);
         }
-        match lease.holder() {
+        match lease.connection() {
             None => busy.leaving_count -= 1,
-            Some(holder) => match busy.holders.get_mut(&holder) {
+            Some(connection) => match busy.connections.get_mut(&connection) {
                 Some(count) if *count > 1 => *count -= 1,
-                _ => drop(busy.holders.remove(&holder)),
+                _ => drop(busy.connections.remove(&connection)),
             },
         }
     }
 
-    /// Gives the head directly to a holder, bypassing the consumers.
+    /// Gives the head directly to a connection, bypassing the consumers.
     pub fn take(
         &mut self,
         now: Now,
-        holder: HolderId,
+        connection: ConnectionId,
         no_ack: bool,
         records: &dyn Records,
         out: &mut Vec<Outcome>,
@@ -909,8 +924,8 @@ impl Ledger {
             if !records.pay(None) {
                 return Taken::Unpaid;
             }
-            let by = LeaseOwner::Taken(holder);
-            let grant = self.lease_out(priority, key, meta.bytes, holder, out);
+            let by = LeaseOwner::Taken(connection);
+            let grant = self.lease_out(priority, key, meta.bytes, connection, out);
             let grant = Grant { no_ack, ..grant };
             match no_ack {
                 true => self.settle(priority, key, meta.bytes, SettleReason::Acked, out),
@@ -934,27 +949,27 @@ impl Ledger {
         let busy = lane.busy.as_ref();
         match busy.and_then(|busy| busy.leases.get(&handle.key)) {
             Some(lease) if lease.number == handle.number => Ok(*lease),
-            Some(_) => Err(SettleError::NotHolder),
+            Some(_) => Err(SettleError::NotLeaseHolder),
             None if handle.key < lane.floor => Err(SettleError::Unknown),
             None if busy.is_some_and(|busy| busy.settled.contains(handle.key)) => Err(SettleError::Unknown),
             None => Err(SettleError::Expired),
         }
     }
 
-    /// Looks up a holder's lease. The ledger's own dead-letter leases do not count.
+    /// Looks up a connection's lease. The ledger's own dead-letter leases do not count.
     fn held(&self, handle: Handle) -> Result<Lease, SettleError> {
         let lease = self.lease(handle)?;
-        if lease.holder().is_none() { Err(SettleError::NotHolder) } else { Ok(lease) }
+        if lease.connection().is_none() { Err(SettleError::NotLeaseHolder) } else { Ok(lease) }
     }
 
-    /// True if a holder still has this lease.
+    /// True if a connection still has this lease.
     pub fn is_held(&self, handle: Handle) -> bool {
         self.held(handle).is_ok()
     }
 
-    /// True if `holder` has this lease.
-    pub fn is_held_by(&self, handle: Handle, holder: HolderId) -> bool {
-        self.lease(handle).is_ok_and(|lease| lease.holder() == Some(holder))
+    /// True if `connection` has this lease.
+    pub fn is_held_by(&self, handle: Handle, connection: ConnectionId) -> bool {
+        self.lease(handle).is_ok_and(|lease| lease.connection() == Some(connection))
     }
 
     /// Settles a leased record as processed.
@@ -977,8 +992,8 @@ impl Ledger {
         let Handle { lane, key, .. } = handle;
         let Ok(lease) = self.lease(handle) else { return };
         if release.counts && self.settings.counts_failures {
-            let failed = |lane: &Lane| lane.busy.as_ref().map_or(0, |busy| busy.failed.len());
-            let is_known = |lane: &Lane| lane.busy.as_ref().is_some_and(|busy| busy.failed.contains_key(&key));
+            let failed = |lane: &PriorityLane| lane.busy.as_ref().map_or(0, |busy| busy.failed.len());
+            let is_known = |lane: &PriorityLane| lane.busy.as_ref().is_some_and(|busy| busy.failed.contains_key(&key));
             if self.lane(lane).is_some_and(is_known)
                 || self.lanes.iter().map(|(_, lane)| failed(lane)).sum::<usize>() < FAILED_MAX
             {
@@ -1002,7 +1017,7 @@ impl Ledger {
                 lane.give_back(key);
                 self.ended(&lease);
                 if let Some((order, lane)) = self.order() {
-                    order.note_released(key, lane);
+                    order.track_released(key, lane);
                 }
             }
         }
@@ -1057,7 +1072,7 @@ impl Ledger {
         let by = LeaseOwner::Leaving(why);
         let grant = Grant {
             consumer: None,
-            holder: HolderId(0),
+            connection: ConnectionId(0),
             handle,
             bytes,
             no_ack: false,
@@ -1078,7 +1093,7 @@ impl Ledger {
     /// Settles a record whose dead letter is in the same frame or was dropped.
     pub fn left(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.lease(handle)?;
-        let LeaseOwner::Leaving(why) = lease.by else { return Err(SettleError::NotHolder) };
+        let LeaseOwner::Leaving(why) = lease.by else { return Err(SettleError::NotLeaseHolder) };
         self.settle(handle.lane, handle.key, lease.bytes, why, out);
         self.shrink_if_idle();
         Ok(())
@@ -1100,7 +1115,7 @@ impl Ledger {
 
     /// The lane in which this key is marked as received.
     pub fn lane_of_received(&self, key: u64) -> Option<u8> {
-        let has_key = |lane: &Lane| lane.busy.as_ref().is_some_and(|busy| busy.half.contains_key(&key));
+        let has_key = |lane: &PriorityLane| lane.busy.as_ref().is_some_and(|busy| busy.half.contains_key(&key));
         self.lanes.iter().find(|(_, lane)| has_key(lane)).map(|(priority, _)| *priority)
     }
 
@@ -1115,17 +1130,17 @@ impl Ledger {
     // Timed leases. Their record waits here until their deadline, so every other verb finds the record not ready.
 
     fn lane_of_unsettled(&self, key: u64) -> Option<u8> {
-        let has_key = |(priority, lane): &&(u8, Lane)| key < lane.end && !self.is_settled(*priority, key);
+        let has_key = |(priority, lane): &&(u8, PriorityLane)| key < lane.end && !self.is_settled(*priority, key);
         self.lanes.iter().find(has_key).map(|(priority, _)| *priority)
     }
 
-    /// True if the queue has a consumer, or a holder has a record.
-    pub fn has_holders(&self) -> bool {
-        self.busy.as_ref().is_some_and(|busy| !busy.consumers.is_empty() || !busy.holders.is_empty())
+    /// True if the queue has a consumer, or a connection has a record.
+    pub fn has_connections(&self) -> bool {
+        self.busy.as_ref().is_some_and(|busy| !busy.consumers.is_empty() || !busy.connections.is_empty())
             || self.received().next().is_some()
     }
 
-    /// True if a holder has the record, or the record is about to become a dead letter.
+    /// True if a connection has the record, or the record is about to become a dead letter.
     pub fn is_out(&self, key: u64) -> bool {
         let mut states = self.lanes.iter().filter_map(|(_, lane)| lane.busy.as_ref());
         states.any(|busy| busy.leases.contains_key(&key) || busy.half.contains_key(&key))
@@ -1190,14 +1205,14 @@ impl Ledger {
     /// Checks the lane invariants and the lease counters, for `invariants::ledger`.
     pub(crate) fn check_invariants(&self) -> Result<(), String> {
         let mut leases = 0;
-        let mut holders: BTreeMap<HolderId, u32> = BTreeMap::new();
+        let mut connections: BTreeMap<ConnectionId, u32> = BTreeMap::new();
         let mut leaving = 0;
         for (priority, lane) in &self.lanes {
             lane.check_invariants().map_err(|why| format!("lane {priority}: {why}"))?;
             for lease in lane.busy.iter().flat_map(|busy| busy.leases.values()) {
                 leases += 1;
-                match lease.holder() {
-                    Some(holder) => *holders.entry(holder).or_insert(0) += 1,
+                match lease.connection() {
+                    Some(connection) => *connections.entry(connection).or_insert(0) += 1,
                     None => leaving += 1,
                 }
             }
@@ -1208,7 +1223,7 @@ impl Ledger {
         let Some(busy) = &self.busy else {
             return if leases == 0 { Ok(()) } else { Err(format!("an idle ledger has {leases} leases")) };
         };
-        if (leases, leaving) != (busy.leases, busy.leaving_count) || !busy.holders.iter().eq(&holders) {
+        if (leases, leaving) != (busy.leases, busy.leaving_count) || !busy.connections.iter().eq(&connections) {
             return Err(format!("found {leases} leases and {leaving} dead letters; the counters differ"));
         }
         if let Some((order, (_, lane))) = self.arranged().and_then(|it| it.order.as_ref()).zip(self.lanes.last()) {
@@ -1231,9 +1246,9 @@ impl Ledger {
 }
 
 impl Lease {
-    pub(super) fn holder(&self) -> Option<HolderId> {
+    pub(super) fn connection(&self) -> Option<ConnectionId> {
         match self.by {
-            LeaseOwner::Consumer(_, holder) | LeaseOwner::Taken(holder) => Some(holder),
+            LeaseOwner::Consumer(_, connection) | LeaseOwner::Taken(connection) => Some(connection),
             LeaseOwner::Leaving(_) => None,
         }
     }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A ledger as mirrors need it: the home lists the unsettled keys, and the mirror takes the home's durable state.
+//! A ledger as mirrors need it: the primary lists the unsettled keys, and the mirror takes the primary's durable state.
 
-use crate::ledger::queue::lane::Lane;
+use crate::ledger::queue::lane::PriorityLane;
 use crate::ledger::queue::ledger::Ledger;
 use crate::ledger::queue::outcome::{Outcome, SettleReason};
 use std::ops::Range;
 
-impl Lane {
+impl PriorityLane {
     /// The maximal ranges of unsettled keys from `from` on.
     fn unsettled_ranges(&self, from: u64) -> impl Iterator<Item = Range<u64>> {
         let settled = self.busy.as_ref().map(|busy| &busy.settled);

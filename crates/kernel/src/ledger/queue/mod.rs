@@ -22,10 +22,10 @@ mod stored;
 mod tests;
 
 pub use arranged::{BATCH_BYTES_MAX, Batching, SharedCredit};
-pub use consumers::{Attach, AttachError, ConsumerId, room_bytes};
+pub use consumers::{Attach, AttachError, ConsumerId, available_bytes};
 pub use ledger::{
     Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError, Starving,
     Step, Taken,
 };
 pub use outcome::{Outcome, SettleReason};
-pub use peek::{RecordState, Standing};
+pub use peek::{RecordState, RecordStatus};

@@ -20,7 +20,7 @@
 //! A full chain skips its records, and a *rescan* finds them again. A stuck key therefore blocks no other key.
 //! The caller scans only for an idle consumer, so the chains are about as many as the leases.
 
-use crate::ledger::queue::lane::Lane;
+use crate::ledger::queue::lane::PriorityLane;
 use crate::ledger::queue::ledger::Meta;
 use crate::ledger::queue::outcome::Outcome;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -81,22 +81,22 @@ pub(super) struct Supply {
 }
 
 impl Chain {
-    fn has_room(&self, known_count: usize) -> bool {
+    fn has_capacity(&self, known_count: usize) -> bool {
         self.records.len() < if known_count < KNOWN_MAX { CHAIN_RECORDS_MAX } else { CHAIN_RECORDS_MIN }
     }
 
     /// True if the rescan of this number has passed none of the chain's skipped records.
-    fn follows(&self, rescan: &Rescan, number: u64) -> bool {
+    fn continues(&self, rescan: &Rescan, number: u64) -> bool {
         self.full_in != number && self.skipped_from.is_some_and(|from| from >= rescan.from)
     }
 }
 
 impl Order {
     /// The lowest record that may be delivered now.
-    pub(super) fn first_free(&mut self, lane: &Lane, now_ms: u64) -> Option<u64> {
+    pub(super) fn first_free(&mut self, lane: &PriorityLane, now_ms: u64) -> Option<u64> {
         while let Some((_, offset)) = self.asleep.first().copied().filter(|(due_ms, _)| *due_ms <= now_ms) {
             self.asleep.pop_first();
-            self.note_released(offset, lane);
+            self.track_released(offset, lane);
         }
         loop {
             let offset = *self.free.first_key_value()?.0;
@@ -111,7 +111,7 @@ impl Order {
     }
 
     /// Counts the records of the free chains, up to about `goal`. Asks for a rescan where that would add records.
-    pub(super) fn supply(&mut self, lane: &Lane, goal: u64) -> Supply {
+    pub(super) fn supply(&mut self, lane: &PriorityLane, goal: u64) -> Supply {
         let mut supply = Supply::default();
         let mut short = Vec::new();
         for (_, key) in self.free.iter().filter(|(offset, _)| lane.is_ready(**offset)) {
@@ -121,7 +121,7 @@ impl Order {
                 return supply;
             }
             match chain.skipped_from {
-                Some(_) if chain.has_room(self.known.len()) => short.push(*key),
+                Some(_) if chain.has_capacity(self.known.len()) => short.push(*key),
                 Some(_) => supply.has_more = true,
                 None => {}
             }
@@ -131,7 +131,7 @@ impl Order {
     }
 
     /// The lowest records of the free chains, ascending. Each chain gives a prefix.
-    pub(super) fn gather(&self, lane: &Lane, count_max: usize) -> Vec<u64> {
+    pub(super) fn gather(&self, lane: &PriorityLane, count_max: usize) -> Vec<u64> {
         let firsts = self.free.iter().filter(|(offset, _)| lane.is_ready(**offset)).take(count_max);
         let mut next: BinaryHeap<_> = firsts.map(|(offset, key)| Reverse((*offset, *key, 0))).collect();
         let mut gathered = Vec::new();
@@ -147,8 +147,8 @@ impl Order {
         gathered
     }
 
-    /// The record whose key the caller must pass to [`Order::note_scanned`]. `None` if nothing is left to find.
-    pub(super) fn next_to_scan(&mut self, lane: &Lane) -> Option<u64> {
+    /// The record whose key the caller must pass to [`Order::track_scanned`]. `None` if nothing is left to find.
+    pub(super) fn next_to_scan(&mut self, lane: &PriorityLane) -> Option<u64> {
         loop {
             if self.rescan.is_none() && !self.starved.is_empty() {
                 self.begin_rescan();
@@ -166,15 +166,15 @@ impl Order {
     }
 
     /// Takes the key of the record that [`Order::next_to_scan`] has named. Returns true if a free chain has grown.
-    pub(super) fn note_scanned(&mut self, offset: u64, key: u64, lane: &Lane) -> bool {
+    pub(super) fn track_scanned(&mut self, offset: u64, key: u64, lane: &PriorityLane) -> bool {
         let chain = self.chains.entry(key).or_default();
-        let has_room = chain.has_room(self.known.len());
+        let has_capacity = chain.has_capacity(self.known.len());
         if let Some(rescan) = &mut self.rescan {
             rescan.at = offset + 1;
-            if !chain.follows(rescan, self.rescan_count) {
+            if !chain.continues(rescan, self.rescan_count) {
                 return false;
             }
-            if !has_room {
+            if !has_capacity {
                 (chain.skipped_from, chain.full_in) = (Some(offset), self.rescan_count);
                 self.starved.remove(&key);
                 if key == rescan.key {
@@ -189,7 +189,7 @@ impl Order {
             if chain.skipped_from.is_some() {
                 return false;
             }
-            if !has_room {
+            if !has_capacity {
                 chain.skipped_from = Some(offset);
                 self.skipping.insert(key);
                 return false;
@@ -199,7 +199,7 @@ impl Order {
         self.known.insert(offset, key);
         let first = chain.records[0];
         if lane.is_leased(offset) {
-            self.note_leased(offset);
+            self.track_leased(offset);
         } else if first == offset {
             self.free.insert(offset, key);
         }
@@ -217,7 +217,7 @@ impl Order {
         let Order { chains, starved, skipping, end, rescan_count, .. } = self;
         skipping.retain(|key| {
             let Some(chain) = chains.get_mut(key) else { return false };
-            if !chain.follows(&rescan, *rescan_count) {
+            if !chain.continues(&rescan, *rescan_count) {
                 return true;
             }
             chain.skipped_from = chain.skipped_from.map(|from| from.max(rescan.at)).filter(|from| from < end);
@@ -233,29 +233,29 @@ impl Order {
     }
 
     /// Blocks the record's chain.
-    pub(super) fn note_leased(&mut self, offset: u64) {
+    pub(super) fn track_leased(&mut self, offset: u64) {
         let Some(chain) = self.known.get(&offset).and_then(|key| self.chains.get_mut(key)) else { return };
         chain.given = chain.given.max(chain.records.partition_point(|earlier| *earlier <= offset));
         self.free.remove(&chain.records[0]);
     }
 
     /// The record's lease or wait has ended, and the record stays unsettled.
-    pub(super) fn note_released(&mut self, offset: u64, lane: &Lane) {
+    pub(super) fn track_released(&mut self, offset: u64, lane: &PriorityLane) {
         if let Some(key) = self.known.get(&offset).copied() {
             self.reconsider(key, lane);
         }
     }
 
     /// Follows an outcome that the lane has applied.
-    pub(super) fn follow(&mut self, outcome: &Outcome, lane: &Lane) {
+    pub(super) fn follow(&mut self, outcome: &Outcome, lane: &PriorityLane) {
         match outcome {
             Outcome::Settled { ranges, .. } => ranges.iter().for_each(|(first, end)| self.forget(*first, *end, lane)),
-            Outcome::Later { key: offset, .. } => self.note_released(*offset, lane),
+            Outcome::Later { key: offset, .. } => self.track_released(*offset, lane),
             Outcome::Appended { .. } | Outcome::Failed { .. } | Outcome::Granted { .. } | Outcome::Half { .. } => {}
         }
     }
 
-    fn forget(&mut self, first: u64, end: u64, lane: &Lane) {
+    fn forget(&mut self, first: u64, end: u64, lane: &PriorityLane) {
         while let Some((offset, key)) = self.known.range(first..end).next().map(|(offset, key)| (*offset, *key)) {
             self.known.remove(&offset);
             self.free.remove(&offset);
@@ -270,7 +270,7 @@ impl Order {
     }
 
     /// Frees a chain whose last lease has ended.
-    fn reconsider(&mut self, key: u64, lane: &Lane) {
+    fn reconsider(&mut self, key: u64, lane: &PriorityLane) {
         let Some(chain) = self.chains.get_mut(&key) else { return };
         // Leases usually end from the front, so a search from the back ends at once.
         if chain.records.range(..chain.given).rev().any(|offset| lane.is_leased(*offset)) {
@@ -284,7 +284,7 @@ impl Order {
         }
     }
 
-    pub(super) fn check_invariants(&self, lane: &Lane) -> Result<(), String> {
+    pub(super) fn check_invariants(&self, lane: &PriorityLane) -> Result<(), String> {
         if self.chains.values().map(|chain| chain.records.len()).sum::<usize>() != self.known.len() {
             return Err("the chains differ from the known records".into());
         }

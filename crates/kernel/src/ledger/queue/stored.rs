@@ -16,7 +16,7 @@
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
-use crate::ledger::queue::lane::{KeyStates, Lane};
+use crate::ledger::queue::lane::{KeyStates, PriorityLane};
 use crate::ledger::queue::ledger::{Ledger, Settings};
 use model::varint::write_u64;
 use std::collections::BTreeMap;
@@ -34,7 +34,11 @@ fn put_keys<T>(out: &mut Vec<u8>, keys: &BTreeMap<u64, T>, mut put: impl FnMut(&
 }
 
 /// Reads ascending keys within `floor..end`.
-fn read_keys<T>(fields: &mut Fields<'_>, lane: &Lane, mut read: impl FnMut(&mut Fields<'_>) -> T) -> BTreeMap<u64, T> {
+fn read_keys<T>(
+    fields: &mut Fields<'_>,
+    lane: &PriorityLane,
+    mut read: impl FnMut(&mut Fields<'_>) -> T,
+) -> BTreeMap<u64, T> {
     let mut keys = BTreeMap::new();
     let mut before = 0u64;
     for number in 0..fields.count(2) {
@@ -114,7 +118,7 @@ fn read_ledger(settings: Arc<Settings>, keys: &Range<u64>, fields: &mut Fields<'
         if fields.failed() {
             break;
         }
-        let mut lane = Lane { floor, frontier: floor, end, ..Lane::default() };
+        let mut lane = PriorityLane { floor, frontier: floor, end, ..PriorityLane::default() };
         (lane.bytes, lane.granted) = (fields.varint(), fields.varint());
         let mut busy = KeyStates::default();
         let mut before = floor;

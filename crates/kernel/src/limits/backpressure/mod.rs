@@ -11,11 +11,12 @@
 //! Parked commands leave in FIFO order. Beyond half of the tail limit, their senders must pause (`senders.rs`). Only a
 //! sender that cannot pause is refused, with a retry delay. Acknowledged data is never dropped.
 //!
-//! A publish with a deadline (`limits/overload.rs`) leaves the line at that time, and is refused. Such publishes have a
-//! room of their own before their senders pause, because a paused sender's next publish would wait in its socket.
+//! A publish with a deadline (`limits/overload.rs`) leaves the wait queue at that time, and is refused. Such publishes
+//! have a room of their own before their senders pause, because a paused sender's next publish
+//! would wait in its socket.
 //!
-//! Queue changes also wait for space. The holder's later commands wait behind them, because they may depend on the
-//! change. Requests to coordinators wait only for the extra room of notes, and so pass the parked records.
+//! Queue changes also wait for space. The connection's later commands wait behind them, because they may depend on the
+//! change. Requests to coordinators wait only for the extra room of key-value pairs, and so pass the parked records.
 
 mod senders;
 
@@ -28,7 +29,7 @@ use crate::api::queue::QueueError;
 use crate::api::reply::Reply;
 use crate::mirror::MirrorError;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::{HolderId, Now, PartitionId, ShardId, Ticket};
+use model::{ConnectionId, Now, PartitionId, RequestId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The topic setting that limits a wait, in milliseconds. -1 waits without a limit, and 0 never waits.
@@ -64,7 +65,7 @@ fn parked_bytes(command: &Command) -> u64 {
     batch_bytes(command).unwrap_or(input_bytes) as u64 + PARKED_OVERHEAD_BYTES
 }
 
-/// The records of one holder that stay in order among each other.
+/// The records of one connection that stay in order among each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub enum Stream {
     Partition(PartitionId),
@@ -112,7 +113,7 @@ impl Refusal {
             Refusal::Stalled => {
                 ("memory.tail_bytes_max", "the records are refused: they must reach a shard that does not answer")
             }
-            // A quota and the failure of the log have their own lines.
+            // A quota and the failure of the log have their own wait queues.
             Refusal::Full(_) | Refusal::LogFailed => return,
         };
         ctx.refused(format_args!("shard {shard}"), setting, outcome);
@@ -151,11 +152,11 @@ impl Refusal {
             Command::Route(_) => Reply::Routed(Err(error)),
             Command::Move(_) => Reply::Moved(Err(error)),
             Command::Atomic(_) => Reply::Committed(Err(error)),
-            Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),
+            Command::DeclareExchange(_) => Reply::Exchange(Err(error)),
             Command::DeclareQueue(_) => Reply::Queue(Err(error)),
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(error)),
             Command::Browse(_) => Reply::Browsed(Err(error)),
-            Command::Survey(_) => Reply::Surveyed(Err(error)),
+            Command::DescribeQueues(_) => Reply::QueuesDescribed(Err(error)),
             _ => Reply::Done(Err(error)),
         }
     }
@@ -165,12 +166,12 @@ impl Refusal {
 #[derive(Debug)]
 pub struct Parked {
     pub ctx: Ctx,
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     pub command: Command,
     /// The monotonic time at which the command is refused.
     pub deadline_us: Option<u64>,
     due_us: u64,
-    /// Ascends in the line.
+    /// Ascends in the wait queue.
     number: u64,
 }
 
@@ -180,7 +181,7 @@ pub struct Admission {
     pub tail_bytes_max: u64,
     parked: VecDeque<Parked>,
     /// The requests to coordinators, which leave before all other parked commands.
-    notes: VecDeque<Parked>,
+    coordinator_requests: VecDeque<Parked>,
     parked_bytes: u64,
     parked_count: u64,
     /// The deadline and the number of each command that has a deadline.
@@ -190,7 +191,7 @@ pub struct Admission {
     pub senders: Senders,
 }
 
-/// The admission verdict on a publish.
+/// The admission validation result on a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admit {
     Now,
@@ -204,11 +205,11 @@ pub enum Admit {
 
 impl Admission {
     pub fn new(tail_bytes_max: u64) -> Admission {
-        let (parked, notes, deadlines, senders) = Default::default();
+        let (parked, coordinator_requests, deadlines, senders) = Default::default();
         Admission {
             tail_bytes_max,
             parked,
-            notes,
+            coordinator_requests,
             parked_bytes: 0,
             parked_count: 0,
             deadlines,
@@ -231,41 +232,55 @@ impl Admission {
     }
 
     /// Decides whether to admit, park or reject a publish.
-    pub fn decide(&self, now: Now, holder: HolderId, tail_bytes: u64, frame_bytes: u64, batch_bytes: usize) -> Admit {
+    pub fn decide(
+        &self,
+        now: Now,
+        connection: ConnectionId,
+        tail_bytes: u64,
+        frame_bytes: u64,
+        batch_bytes: usize,
+    ) -> Admit {
         let delay_us = self.delay_us(tail_bytes);
         let fits = self.fits(tail_bytes, frame_bytes);
         if fits && delay_us == 0 && self.is_empty() {
             return Admit::Now;
         }
-        if !self.may_park(holder, batch_bytes) {
+        if !self.may_park(connection, batch_bytes) {
             return Admit::Refuse { retry_after_ms: DELAY_MS_MAX as u32 };
         }
         Admit::Park(fits.then_some(now.mono_us + delay_us))
     }
 
-    /// False if the holder cannot pause, and the line has no room for such a holder's command.
-    pub fn may_park(&self, holder: HolderId, bytes: usize) -> bool {
-        self.senders.is_paced(holder) || self.has_unpaced_room(bytes as u64 + PARKED_OVERHEAD_BYTES)
+    /// False if the connection cannot pause, and the wait queue has no room for such a connection's command.
+    pub fn may_park(&self, connection: ConnectionId, bytes: usize) -> bool {
+        self.senders.is_paced(connection) || self.has_unpaced_capacity(bytes as u64 + PARKED_OVERHEAD_BYTES)
     }
 
     /// The first command may have any size, or a large message could never be stored.
-    fn has_unpaced_room(&self, bytes: u64) -> bool {
+    fn has_unpaced_capacity(&self, bytes: u64) -> bool {
         let used_bytes = self.senders.unpaced_bytes();
         used_bytes == 0 || used_bytes + bytes <= (self.tail_bytes_max / 2).max(UNPACED_BYTES_MIN)
     }
 
-    /// True if the line can fill the next spill by itself, so that further senders should pause.
+    /// True if the wait queue can fill the next spill by itself, so that further senders should pause.
     pub fn is_long(&self) -> bool {
         self.parked_bytes > self.tail_bytes_max / 2
     }
 
     /// True while the senders of commands with a deadline need not pause.
-    pub fn has_deadline_room(&self) -> bool {
+    pub fn has_deadline_capacity(&self) -> bool {
         self.deadline_bytes <= (self.tail_bytes_max / 2).max(UNPACED_BYTES_MIN)
     }
 
     /// Appends a command to the FIFO. Only a command with records may have a deadline.
-    pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>, deadline_us: Option<u64>) {
+    pub fn park(
+        &mut self,
+        ctx: Ctx,
+        request_id: RequestId,
+        command: Command,
+        due_us: Option<u64>,
+        deadline_us: Option<u64>,
+    ) {
         self.parked_count += 1;
         let number = self.parked_count;
         if let Some(deadline_us) = deadline_us {
@@ -273,9 +288,10 @@ impl Admission {
             self.deadline_bytes += parked_bytes(&command);
         }
         self.parked_bytes += parked_bytes(&command);
-        self.senders.count(ctx.holder, &command);
-        let line = if let Command::Coordinator { .. } = command { &mut self.notes } else { &mut self.parked };
-        line.push_back(Parked { ctx, ticket, command, deadline_us, due_us: due_us.unwrap_or(0), number });
+        self.senders.count(ctx.connection, &command);
+        let wait_queue =
+            if let Command::Coordinator { .. } = command { &mut self.coordinator_requests } else { &mut self.parked };
+        wait_queue.push_back(Parked { ctx, request_id, command, deadline_us, due_us: due_us.unwrap_or(0), number });
     }
 
     /// The earliest time at which a command is refused.
@@ -289,12 +305,13 @@ impl Admission {
         self.take_at(self.parked.binary_search_by_key(number, |parked| parked.number).ok()?)
     }
 
-    /// Removes a holder's barrier that no command of that holder precedes any more.
-    pub fn take_lone_barrier(&mut self, holder: HolderId) -> Option<Parked> {
-        if !self.senders.is_paused(holder) || self.senders.share(holder).bytes != PARKED_OVERHEAD_BYTES {
+    /// Removes a connection's barrier that no command of that connection precedes any more.
+    pub fn take_lone_barrier(&mut self, connection: ConnectionId) -> Option<Parked> {
+        if !self.senders.is_paused(connection) || self.senders.share(connection).bytes != PARKED_OVERHEAD_BYTES {
             return None;
         }
-        let is_barrier = |parked: &Parked| parked.ctx.holder == holder && matches!(parked.command, Command::Barrier);
+        let is_barrier =
+            |parked: &Parked| parked.ctx.connection == connection && matches!(parked.command, Command::Barrier);
         self.take_at(self.parked.iter().rposition(is_barrier)?)
     }
 
@@ -306,7 +323,7 @@ impl Admission {
 
     /// The parked command that leaves next.
     pub fn front(&self) -> Option<&Parked> {
-        self.notes.front().or(self.parked.front())
+        self.coordinator_requests.front().or(self.parked.front())
     }
 
     /// Removes the next command if its deadline has passed.
@@ -317,7 +334,7 @@ impl Admission {
 
     /// Removes the next command regardless of its deadline.
     pub fn take(&mut self) -> Option<Parked> {
-        let parked = self.notes.pop_front().or_else(|| self.parked.pop_front())?;
+        let parked = self.coordinator_requests.pop_front().or_else(|| self.parked.pop_front())?;
         self.uncount(&parked);
         Some(parked)
     }
@@ -329,33 +346,35 @@ impl Admission {
             self.deadlines.remove(&(deadline_us, parked.number));
             self.deadline_bytes -= parked_bytes(&parked.command);
         }
-        self.senders.uncount(parked.ctx.holder, &parked.command);
+        self.senders.uncount(parked.ctx.connection, &parked.command);
     }
 
-    /// True if this holder has parked a command that changes or uses queues and topics.
-    pub fn has_asked(&self, holder: HolderId) -> bool {
-        self.senders.share(holder).change_count > 0
+    /// True if this connection has parked a command that changes or uses queues and topics.
+    pub fn has_asked(&self, connection: ConnectionId) -> bool {
+        self.senders.share(connection).change_count > 0
     }
 
     /// True if a request to a coordinator is parked.
-    pub fn has_notes(&self) -> bool {
-        !self.notes.is_empty()
+    pub fn has_pairs(&self) -> bool {
+        !self.coordinator_requests.is_empty()
     }
 
-    /// Removes a disconnected holder's parked commands. Its records stay, unless they exceed the bound for senders
+    /// Removes a disconnected connection's parked commands. Its records stay, unless they exceed the bound for senders
     /// that cannot pause.
-    pub fn leave(&mut self, holder: HolderId) -> Vec<Parked> {
-        let share = self.senders.share(holder);
-        let keeps_records = share.bytes == 0 || !self.senders.is_paced(holder) || self.has_unpaced_room(share.bytes);
-        self.senders.leave(holder);
+    pub fn leave(&mut self, connection: ConnectionId) -> Vec<Parked> {
+        let share = self.senders.share(connection);
+        let keeps_records =
+            share.bytes == 0 || !self.senders.is_paced(connection) || self.has_unpaced_capacity(share.bytes);
+        self.senders.leave(connection);
         let mut removed = Vec::new();
-        if keeps_records && share.change_count + share.note_count == 0 {
+        if keeps_records && share.change_count + share.pair_count == 0 {
             return removed;
         }
-        for line in [&mut self.notes, &mut self.parked] {
-            for parked in std::mem::take(line) {
-                let stays = parked.ctx.holder != holder || (keeps_records && batch_bytes(&parked.command).is_some());
-                if stays { line.push_back(parked) } else { removed.push(parked) }
+        for wait_queue in [&mut self.coordinator_requests, &mut self.parked] {
+            for parked in std::mem::take(wait_queue) {
+                let stays =
+                    parked.ctx.connection != connection || (keeps_records && batch_bytes(&parked.command).is_some());
+                if stays { wait_queue.push_back(parked) } else { removed.push(parked) }
             }
         }
         removed.iter().for_each(|parked| self.uncount(parked));
@@ -368,7 +387,7 @@ impl Admission {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.parked.is_empty() && self.notes.is_empty()
+        self.parked.is_empty() && self.coordinator_requests.is_empty()
     }
 }
 
@@ -387,9 +406,9 @@ mod tests {
     fn a_full_tail_takes_nothing_and_an_empty_one_anything() {
         let admission = Admission::new(1000);
         let now = Now::default();
-        let holder = HolderId(1);
-        assert_eq!(admission.decide(now, holder, 0, 5000, 10), Admit::Now);
-        assert_eq!(admission.decide(now, holder, 900, 200, 10), Admit::Park(None));
-        assert_eq!(admission.decide(now, holder, 900, 200, 16 * 1024 * 1024), Admit::Park(None));
+        let connection = ConnectionId(1);
+        assert_eq!(admission.decide(now, connection, 0, 5000, 10), Admit::Now);
+        assert_eq!(admission.decide(now, connection, 900, 200, 10), Admit::Park(None));
+        assert_eq!(admission.decide(now, connection, 900, 200, 16 * 1024 * 1024), Admit::Park(None));
     }
 }

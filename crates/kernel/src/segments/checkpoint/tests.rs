@@ -149,7 +149,7 @@ fn a_checkpoint_of_a_newer_version_is_rejected_not_skipped() {
 }
 
 #[test]
-fn a_checkpoint_of_many_pieces_is_read_whole() {
+fn a_checkpoint_of_many_chunks_is_read_whole() {
     let mut blobs = TestBlobs::default();
     let mut word = 1u64;
     let objects: Vec<(ObjectKey, Option<Vec<u8>>)> = (0..24_000u32)

@@ -32,7 +32,7 @@ pub enum Work {
     },
     MergeCopy(MergeCopy),
     MergeFinish(Box<SegmentWriter>),
-    CompactNote(CompactNote),
+    CompactIndex(CompactIndex),
     CompactCopy(CompactCopy),
     /// A record scan. A client waits for it, so the driver must not queue it behind spill work.
     Scan(Scan),
@@ -53,14 +53,14 @@ pub enum WorkDone {
     },
     MergeCopied(MergeCopied),
     MergeFinished(MergeFinished),
-    CompactNoted(CompactNoted),
+    CompactIndexed(CompactIndexed),
     CompactCopied(CompactCopied),
     Scanned(Scanned),
 }
 
 /// Input of compaction pass 1: blocks whose keys to index.
 #[derive(Debug)]
-pub struct CompactNote {
+pub struct CompactIndex {
     pub keys: Box<Keys>,
     /// The source file.
     pub name: BlobName,
@@ -72,7 +72,7 @@ pub struct CompactNote {
 
 /// Result of compaction pass 1.
 #[derive(Debug)]
-pub struct CompactNoted {
+pub struct CompactIndexed {
     pub keys: Box<Keys>,
     pub source: u64,
     /// An error excludes the partition from compaction.
@@ -107,7 +107,7 @@ pub struct MergeCopy {
     pub shard: ShardId,
     /// Sorted by partition and offset.
     pub steps: Vec<MergeStep>,
-    pub pieces: Vec<MergePiece>,
+    pub chunks: Vec<MergeChunk>,
 }
 
 /// The next records of a partition.
@@ -121,7 +121,7 @@ pub struct MergeStep {
 impl MergeStep {
     pub fn partition(&self) -> PartitionId {
         match &self.from {
-            MergeFrom::Piece(range, _) => range.partition,
+            MergeFrom::Chunk(range, _) => range.partition,
             MergeFrom::Shared(repeat) => repeat.partition,
         }
     }
@@ -130,8 +130,8 @@ impl MergeStep {
 /// The source of a merge step.
 #[derive(Debug)]
 pub enum MergeFrom {
-    /// Blocks of one run, and the index of the piece that holds their bytes.
-    Piece(BlockRange, usize),
+    /// Blocks of one run, and the index of the chunk that holds their bytes.
+    Chunk(BlockRange, usize),
     /// A reference to a shared run.
     Shared(Repeat),
 }
@@ -148,7 +148,7 @@ pub struct Repeat {
 
 /// The bytes of one read from a source.
 #[derive(Debug)]
-pub struct MergePiece {
+pub struct MergeChunk {
     pub segment: u64,
     /// The segment file or a WAL slot.
     pub file: BlobName,
@@ -211,7 +211,7 @@ impl Work {
                 let (parts, index) = writer.finish();
                 WorkDone::MergeFinished(MergeFinished { parts, index })
             }
-            Work::CompactNote(note) => WorkDone::CompactNoted(compact_note(note)),
+            Work::CompactIndex(indexing) => WorkDone::CompactIndexed(compact_index(indexing)),
             Work::CompactCopy(copy) => WorkDone::CompactCopied(compact_copy(copy)),
             Work::Scan(look) => WorkDone::Scanned(look.run()),
         }
@@ -220,29 +220,29 @@ impl Work {
 
 fn build_segment(mut plan: SegmentPlan) -> WorkDone {
     let name = BlobName { shard: plan.shard, kind: BlobKind::Segment, number: plan.number };
-    plan.pieces.sort_unstable_by_key(|piece| (piece.partition, piece.batches.first().map(|batch| batch.base_offset)));
+    plan.chunks.sort_unstable_by_key(|chunk| (chunk.partition, chunk.batches.first().map(|batch| batch.base_offset)));
     let sharing = Sharing::of(&plan);
-    let mut stretches = sharing.stretches.into_iter().peekable();
+    let mut ranges = sharing.ranges.into_iter().peekable();
     let mut writer = SegmentWriter::new(name, plan.epoch);
     writer.index_terms_of(std::mem::take(&mut plan.indexed));
-    for (number, piece) in plan.pieces.iter().enumerate() {
+    for (number, chunk) in plan.chunks.iter().enumerate() {
         writer.end_run();
         let mut at = 0;
-        while at < piece.batches.len() {
-            let own_end = stretches
+        while at < chunk.batches.len() {
+            let own_end = ranges
                 .peek()
-                .filter(|next| next.piece == number)
-                .map_or(piece.batches.len(), |next| next.batches.start);
-            write(&mut writer, piece.partition, &piece.batches[at..own_end], |batch| {
-                plan.lent.get(&(piece.partition, batch.base_offset)).copied()
+                .filter(|next| next.chunk == number)
+                .map_or(chunk.batches.len(), |next| next.batches.start);
+            write(&mut writer, chunk.partition, &chunk.batches[at..own_end], |batch| {
+                plan.lent.get(&(chunk.partition, batch.base_offset)).copied()
             });
             at = own_end;
-            if let Some(stretch) = stretches.next_if(|next| next.piece == number) {
-                at = stretch.batches.end;
-                let first = &piece.batches[stretch.batches.start];
-                let last = &piece.batches[at - 1];
+            if let Some(range) = ranges.next_if(|next| next.chunk == number) {
+                at = range.batches.end;
+                let first = &chunk.batches[range.batches.start];
+                let last = &chunk.batches[at - 1];
                 let offsets = (first.base_offset, last.last_offset());
-                writer.push_again(piece.partition, offsets, (stretch.run, stretch.skipped));
+                writer.push_again(chunk.partition, offsets, (range.run, range.skipped));
             }
         }
     }
@@ -284,22 +284,22 @@ fn write(
 }
 
 fn merge_copy(copy: MergeCopy) -> MergeCopied {
-    let MergeCopy { mut writer, shard, steps, pieces } = copy;
+    let MergeCopy { mut writer, shard, steps, chunks } = copy;
     let mut rotten = None;
     for step in &steps {
         if !step.joined {
             writer.end_run();
         }
-        let (range, piece) = match &step.from {
-            MergeFrom::Piece(range, piece) => (range, piece),
+        let (range, chunk) = match &step.from {
+            MergeFrom::Chunk(range, chunk) => (range, chunk),
             MergeFrom::Shared(repeat) => {
                 writer.push_again(repeat.partition, repeat.offsets, repeat.shared);
                 continue;
             }
         };
         let name = range.file(shard);
-        let from = (range.at() - pieces[*piece].at) as usize;
-        let bytes = pieces[*piece].bytes.slice(from..from + range.bytes() as usize);
+        let from = (range.at() - chunks[*chunk].at) as usize;
+        let bytes = chunks[*chunk].bytes.slice(from..from + range.bytes() as usize);
         if copy_blocks(&mut writer, name, range, &bytes).is_err() {
             rotten = Some(range.segment);
             break;
@@ -324,10 +324,10 @@ fn push(writer: &mut SegmentWriter, partition: PartitionId, batch: &Bytes, heade
     writer.push(partition, batch, header.base_offset, last_offset, max_timestamp_ms);
 }
 
-fn compact_note(note: CompactNote) -> CompactNoted {
-    let CompactNote { mut keys, name, range, bytes, until } = note;
-    let outcome = keys.note(name, &range, &bytes, until);
-    CompactNoted { keys, source: range.segment, outcome }
+fn compact_index(stored: CompactIndex) -> CompactIndexed {
+    let CompactIndex { mut keys, name, range, bytes, until } = stored;
+    let outcome = keys.index_keys(name, &range, &bytes, until);
+    CompactIndexed { keys, source: range.segment, outcome }
 }
 
 fn compact_copy(copy: CompactCopy) -> CompactCopied {

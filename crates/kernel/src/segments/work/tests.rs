@@ -6,7 +6,7 @@ use crate::api::error::OpenError;
 use crate::api::origin::Origin;
 use crate::log::partition::RunRef;
 use crate::log::read;
-use crate::segments::plan::PartitionPiece;
+use crate::segments::plan::PartitionChunk;
 use crate::segments::segment_index;
 use crate::segments::test_blobs::TestBlobs;
 use model::batch::{Header, NewRecord, Numbering, build, patch};
@@ -38,7 +38,7 @@ fn batch(base_offset: u64, records: usize, value_bytes: usize) -> PlannedBatch {
 }
 
 fn plan(partitions: &[u64], batches: u64) -> SegmentPlan {
-    let piece = |partition: &u64| PartitionPiece {
+    let chunk = |partition: &u64| PartitionChunk {
         partition: PartitionId(*partition),
         batches: (0..batches).map(|number| batch(number * 3, 3, 200)).collect(),
     };
@@ -46,7 +46,7 @@ fn plan(partitions: &[u64], batches: u64) -> SegmentPlan {
         shard: NAME.shard,
         epoch: ShardEpoch(2),
         number: 4,
-        pieces: partitions.iter().map(piece).collect(),
+        chunks: partitions.iter().map(chunk).collect(),
         lent: BTreeMap::new(),
         shared_bytes_min: 1,
         indexed: Default::default(),

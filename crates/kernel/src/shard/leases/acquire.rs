@@ -23,7 +23,7 @@ use crate::ledger::queue::SettleReason;
 use crate::telemetry::trace::{Event, Step};
 use model::batch::Record;
 use model::partitioner::stable_hash;
-use model::{HolderId, PartitionId, Ticket};
+use model::{ConnectionId, PartitionId, RequestId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -43,16 +43,16 @@ enum Unleased {
 }
 
 impl LeaseOps<'_> {
-    pub(in crate::shard) fn acquire(&mut self, ctx: &Ctx, ticket: Ticket, mut acquire: Box<Acquire>) {
+    pub(in crate::shard) fn acquire(&mut self, ctx: &Ctx, request_id: RequestId, mut acquire: Box<Acquire>) {
         match self.open_sources(ctx, &mut acquire) {
             Ok(ids) => {
                 let until_us = self.now.mono_us_after_ms(acquire.wait_ms);
                 let task = Task::Acquire(acquire, ids);
-                self.start(Job { holder: ctx.holder, ticket, until_us, unreadable: BTreeSet::new(), task });
+                self.start(Job { connection: ctx.connection, request_id, until_us, unreadable: BTreeSet::new(), task });
             }
             Err(error) => {
                 let after = self.journal.state().placement_lsn;
-                self.journal.reply_after(after, ctx.holder, ticket, Reply::Acquired(Err(error)));
+                self.journal.reply_after(after, ctx.connection, request_id, Reply::Acquired(Err(error)));
             }
         }
     }
@@ -63,7 +63,7 @@ impl LeaseOps<'_> {
         if acquire.form != Form::Records && *acquire.group == *QUEUE_GROUP {
             return Err(LeaseError::Unsupported);
         }
-        if acquire.ends_with_holder && acquire.attempt.is_some() {
+        if acquire.ends_with_connection && acquire.attempt.is_some() {
             return Err(LeaseError::Invalid);
         }
         let mut ids = Vec::new();
@@ -94,7 +94,7 @@ impl LeaseOps<'_> {
             if live.queue.settings.consumers_only {
                 return Err(LeaseError::Unsupported);
             }
-            if live.ledger.has_holders() { Err(LeaseError::HasConsumers) } else { Ok(()) }
+            if live.ledger.has_connections() { Err(LeaseError::HasConsumers) } else { Ok(()) }
         })
     }
 
@@ -116,10 +116,10 @@ impl LeaseOps<'_> {
 
     pub(super) fn acquire_turn(
         &mut self,
-        (holder, acquire): (HolderId, &Acquire),
+        (connection, acquire): (ConnectionId, &Acquire),
         ids: &[PartitionId],
         unreadable: &BTreeSet<PartitionId>,
-        (until_us, price_max): (u64, u64),
+        (until_us, memory_bytes_max): (u64, u64),
     ) -> Result<Reply, Wait> {
         let mut targets = self.targets(acquire, ids);
         if targets.is_empty() {
@@ -132,14 +132,14 @@ impl LeaseOps<'_> {
         let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
         let attempt = match &acquire.attempt {
             Some(id) if !id.is_empty() => stable_hash(id).max(1),
-            None if acquire.ends_with_holder => lease_holders::mark(holder),
+            None if acquire.ends_with_connection => lease_holders::mark(connection),
             _ => 0,
         };
-        let mut reply = Filling::new(acquire, stamp, attempt, price_max);
+        let mut reply = Filling::new(acquire, stamp, attempt, memory_bytes_max);
         self.fill(&mut reply, &targets).map_err(Wait::Stalled)?;
-        // Only a repeated attempt can exceed the price, and such an attempt has changed nothing.
-        if reply.price > price_max {
-            return Err(Wait::Memory { bytes: reply.price });
+        // Only a repeated attempt can exceed the memory charge, and such an attempt has changed nothing.
+        if reply.memory_bytes > memory_bytes_max {
+            return Err(Wait::Memory { bytes: reply.memory_bytes });
         }
         if reply.count == 0 && reply.lacking_bytes > 0 {
             let portion_bytes = PORTION_BYTES_MAX.min(reply.lacking_bytes * u64::from(acquire.records_max));
@@ -159,7 +159,7 @@ impl LeaseOps<'_> {
         };
         let backlog = ids.iter().copied().filter_map(backlog).sum();
         let acquired = reply.finish(backlog);
-        let step = Step { event: Event::Delivered, holder, group: Some(&acquire.group) };
+        let step = Step { event: Event::Delivered, connection, group: Some(&acquire.group) };
         for leased in &acquired.records {
             let partition = leased.receipt.partition;
             let offset = leased.receipt.offset.0;
@@ -179,8 +179,8 @@ impl LeaseOps<'_> {
                 self.journal.trace(leased.partition, step, range.first.0..range.first.0 + u64::from(range.count), None);
             }
         }
-        if acquire.ends_with_holder {
-            self.note_holder(holder, &acquired);
+        if acquire.ends_with_connection {
+            self.track_lease_holder(connection, &acquired);
         }
         Ok(Reply::Acquired(Ok(acquired)))
     }
@@ -201,13 +201,13 @@ impl LeaseOps<'_> {
 
     /// Fills the reply. Stalls only before the first new lease.
     fn fill(&mut self, reply: &mut Filling<'_>, targets: &[Target<'_>]) -> Result<(), Stall> {
-        if reply.attempt != 0 && !reply.acquire.ends_with_holder && reply.acquire.records_max > 0 {
+        if reply.attempt != 0 && !reply.acquire.ends_with_connection && reply.acquire.records_max > 0 {
             targets.iter().try_for_each(|target| self.repeat_attempt(reply, *target))?;
             if reply.count > 0 {
                 return Ok(());
             }
         }
-        if !self.journal.has_room_for_consumers() {
+        if !self.journal.has_capacity_for_consumers() {
             return Err(Stall::Yield);
         }
         for target in targets {

@@ -16,8 +16,8 @@ use crate::api::origin::Origin;
 use crate::ledger::group::{Log, Slot};
 use crate::ledger::queue::SettleReason;
 use crate::log::partition::Partition;
-use crate::shard::queues::{GivenUp, Handover, Screened};
-use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::shard::queues::{GivenUp, Handover, Validation};
+use crate::tables::outbox::{Link, PAIR_BYTES, Stage, Transfer};
 use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record};
@@ -31,7 +31,7 @@ const SETTLE_BYTES: usize = 2_048;
 
 /// A topic's partition that receives dead letters.
 #[derive(Clone, Copy)]
-struct Place {
+struct DeadLetterPartition {
     shard: ShardId,
     partition: PartitionId,
 }
@@ -61,7 +61,7 @@ impl LeaseOps<'_> {
             self.settle_dead(id, group, offset, why);
             return Ok(true);
         }
-        if !self.journal.has_room_for_consumers() {
+        if !self.journal.has_capacity_for_consumers() {
             return Err(Stall::Yield);
         }
         // The letter's frame has room for this record alone.
@@ -92,7 +92,7 @@ impl LeaseOps<'_> {
         };
         let handover = match to {
             Some(&DeadLetterTarget::Partition { shard, partition }) => {
-                self.hand_to_partition(namespace, Place { shard, partition }, batch)
+                self.hand_to_partition(namespace, DeadLetterPartition { shard, partition }, batch)
             }
             Some(DeadLetterTarget::Queue { .. }) if !is_queued => Handover::Refused,
             Some(DeadLetterTarget::Queue { name, .. }) => hand_over(batch, Some(name)),
@@ -118,17 +118,17 @@ impl LeaseOps<'_> {
         }
     }
 
-    fn hand_to_partition(&mut self, namespace: NamespaceId, to: Place, batch: Batch) -> Handover {
+    fn hand_to_partition(&mut self, namespace: NamespaceId, to: DeadLetterPartition, batch: Batch) -> Handover {
         if !self.accepts(namespace, to, &batch) {
             return Handover::Refused;
         }
         if to.shard == self.journal.config().shard {
             let mut queues = self.queues.with(self.journal);
-            match queues.screen_append(self.now, &publish(to, batch.clone())) {
-                Screened::Passes => {}
-                Screened::Waits | Screened::Unavailable => return Handover::AwaitsVerdict,
-                Screened::Invalid(topic, flaws) => {
-                    queues.drop_invalid(to.partition, &topic, &flaws);
+            match queues.validate_append(self.now, &publish(to, batch.clone())) {
+                Validation::Passes => {}
+                Validation::Waits | Validation::Unavailable => return Handover::AwaitsVerdict,
+                Validation::Invalid(topic, violations) => {
+                    queues.drop_invalid(to.partition, &topic, &violations);
                     self.journal.begin_group(SETTLE_BYTES);
                     return Handover::Begun;
                 }
@@ -138,15 +138,15 @@ impl LeaseOps<'_> {
         Handover::Begun
     }
 
-    fn accepts(&mut self, namespace: NamespaceId, to: Place, batch: &Batch) -> bool {
+    fn accepts(&mut self, namespace: NamespaceId, to: DeadLetterPartition, batch: &Batch) -> bool {
         if self.journal.takes_no_publishes()
-            || !self.journal.has_room_for_notes()
+            || !self.journal.has_capacity_for_pairs()
             || batch.bytes().len() > BATCH_BYTES_MAX
         {
             return false;
         }
         if to.shard != self.journal.config().shard {
-            return self.journal.has_outbox_room(Link { sibling: to.shard, stage: Stage::Publish });
+            return self.journal.has_outbox_capacity(Link { sibling: to.shard, stage: Stage::Publish });
         }
         let can_feed = self.queues.with(self.journal).can_feed(self.now, &publish(to, batch.clone()));
         can_feed
@@ -160,9 +160,9 @@ impl LeaseOps<'_> {
     }
 
     /// Logs an accepted dead letter and keeps its frame open, with `SETTLE_BYTES` of room, until `end_group`.
-    fn send_and_begin_group(&mut self, namespace: NamespaceId, to: Place, batch: Batch) {
+    fn send_and_begin_group(&mut self, namespace: NamespaceId, to: DeadLetterPartition, batch: Batch) {
         let Some(partition) = self.partition(to.partition).filter(|_| to.shard == self.journal.config().shard) else {
-            self.journal.begin_group(batch.bytes().len() + NOTE_BYTES + SETTLE_BYTES);
+            self.journal.begin_group(batch.bytes().len() + PAIR_BYTES + SETTLE_BYTES);
             self.journal.send_transfer(to.shard, &Transfer::Publish { namespace, partition: to.partition, batch });
             return;
         };
@@ -174,7 +174,7 @@ impl LeaseOps<'_> {
     }
 }
 
-fn publish(to: Place, batch: Batch) -> Publish {
+fn publish(to: DeadLetterPartition, batch: Batch) -> Publish {
     let origin = Origin::of_stored(batch.header());
     Publish {
         partition: to.partition,
@@ -184,7 +184,7 @@ fn publish(to: Place, batch: Batch) -> Publish {
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     }
 }
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The reply that a poll's turn is filling, as single records or as stored batches.
 //!
-//! Owns: the limits and the price of a reply. Must not know: which record of a ledger is next.
+//! Owns: the limits and the memory charge of a reply. Must not know: which record of a ledger is next.
 
 use super::reader::Reader;
-use crate::api::demand::record_price;
+use crate::api::demand::record_memory_bytes;
 use crate::api::find::StoredRecord;
 use crate::api::lease::{Acquire, Acquired, Form, Leased, LeasedBatches, LeasedRange, Receipt, Source};
 use crate::ledger::group::Entry;
@@ -35,11 +35,11 @@ pub(super) struct Filling<'a> {
     pub count: usize,
     bytes: usize,
     /// The fetch memory of the reply, and the most that the reply may take.
-    pub price: u64,
-    price_max: u64,
+    pub memory_bytes: u64,
+    memory_bytes_max: u64,
     /// The reply takes no more records. For a probe, a record is ready.
     pub is_full: bool,
-    /// The price of a ready record that found no memory, or 0.
+    /// The memory charge of a ready record that found no memory, or 0.
     pub lacking_bytes: u64,
 }
 
@@ -52,9 +52,21 @@ struct Batched {
 }
 
 impl<'a> Filling<'a> {
-    pub(super) fn new(acquire: &'a Acquire, stamp: u64, attempt: u64, price_max: u64) -> Filling<'a> {
-        let (records, batches, count, bytes, price, is_full, lacking_bytes) = Default::default();
-        Filling { acquire, stamp, attempt, records, batches, count, bytes, price, price_max, is_full, lacking_bytes }
+    pub(super) fn new(acquire: &'a Acquire, stamp: u64, attempt: u64, memory_bytes_max: u64) -> Filling<'a> {
+        let (records, batches, count, bytes, memory_bytes, is_full, lacking_bytes) = Default::default();
+        Filling {
+            acquire,
+            stamp,
+            attempt,
+            records,
+            batches,
+            count,
+            bytes,
+            memory_bytes,
+            memory_bytes_max,
+            is_full,
+            lacking_bytes,
+        }
     }
 
     /// True if the reply can take the record that `reader` has just found. Otherwise the reply becomes full.
@@ -67,13 +79,13 @@ impl<'a> Filling<'a> {
     ) -> bool {
         let added_bytes = self.added_bytes(id, reader, stored);
         let bytes_max = BYTES_MAX.min(self.acquire.bytes_max as usize);
-        let has_room = added_bytes.is_none_or(|bytes| self.bytes + bytes <= bytes_max && !self.has_enough());
-        let may_join = has_room && !self.must_be_alone(deliveries);
-        let price = added_bytes.map_or(0, record_price);
+        let has_capacity = added_bytes.is_none_or(|bytes| self.bytes + bytes <= bytes_max && !self.has_enough());
+        let may_join = has_capacity && !self.must_be_alone(deliveries);
+        let memory_bytes = added_bytes.map_or(0, record_memory_bytes);
         if self.acquire.records_max == 0 || (self.count > 0 && !may_join) {
             self.is_full = true;
-        } else if self.price + price > self.price_max {
-            (self.is_full, self.lacking_bytes) = (true, price);
+        } else if self.memory_bytes + memory_bytes > self.memory_bytes_max {
+            (self.is_full, self.lacking_bytes) = (true, memory_bytes);
         }
         !self.is_full
     }
@@ -82,7 +94,7 @@ impl<'a> Filling<'a> {
     pub(super) fn push(&mut self, target: Target<'_>, reader: &Reader<'_>, stored: StoredRecord, entry: Entry) {
         let added_bytes = self.added_bytes(target.id, reader, &stored);
         self.bytes += added_bytes.unwrap_or(0);
-        self.price += added_bytes.map_or(0, record_price);
+        self.memory_bytes += added_bytes.map_or(0, record_memory_bytes);
         self.count += 1;
         let arrival_ms = reader.arrival_ms(&stored);
         let StoredRecord { offset, timestamp_ms, origin, record } = stored;
@@ -115,7 +127,7 @@ impl<'a> Filling<'a> {
                         .by_first_offset
                         .extend(reader.header().map(|header| header.base_offset).zip(reader.batch()));
                 }
-                batched.note(offset, deliveries);
+                batched.track(offset, deliveries);
                 let goes_on =
                     fills_batch && reader.header().is_some_and(|header| offset.plus(1) < header.next_offset());
                 (self.has_enough() && !goes_on) || self.count >= BATCHED_RECORDS_MAX
@@ -153,7 +165,7 @@ impl<'a> Filling<'a> {
 }
 
 impl Batched {
-    fn note(&mut self, offset: Offset, deliveries: u32) {
+    fn track(&mut self, offset: Offset, deliveries: u32) {
         match self.ranges.last_mut() {
             Some(last) if last.first.plus(last.count.into()) == offset && last.deliveries == deliveries => {
                 last.count += 1

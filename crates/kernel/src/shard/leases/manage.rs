@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Creates, resets, deletes and describes groups' ledgers.
 //!
-//! Owns: the start of a new ledger, and the figures for operators. Must not know: polls or receipts.
+//! Owns: the start of a new ledger, and the stats for operators. Must not know: polls or receipts.
 
 use super::{LeaseOps, may_use, owner};
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::{Command, Ctx};
 use crate::api::lease::{
-    ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, QUEUE_GROUP, Start, unscoped,
+    ITEMS_MAX, LeaseError, LeaseStats, LedgerAction, LedgerStats, Manage, QUEUE_GROUP, Start, unscoped,
 };
 use crate::api::reply::Reply;
 use crate::auth::Action;
@@ -15,11 +15,11 @@ use crate::format::v1::entry::Entry;
 use crate::ledger::group::{Delta, GroupLedger, Summary};
 use crate::log::partition::Partition;
 use crate::state::ledgers::LEDGER_BYTES;
-use model::{Lsn, Offset, PartitionId, Ticket};
+use model::{Lsn, Offset, PartitionId, RequestId};
 use std::sync::Arc;
 
 impl LeaseOps<'_> {
-    pub(in crate::shard) fn manage(&mut self, ctx: &Ctx, ticket: Ticket, manage: &Manage) {
+    pub(in crate::shard) fn manage(&mut self, ctx: &Ctx, request_id: RequestId, manage: &Manage) {
         let changed = self.select(ctx, manage).and_then(|ids| {
             ids.iter().try_for_each(|id| self.change_ledger(ctx, *id, manage))?;
             Ok(ids)
@@ -27,12 +27,12 @@ impl LeaseOps<'_> {
         let state = self.journal.state();
         let deleted = state.placement_lsn.max(state.ledgers.deleted_lsn);
         let after = changed.iter().flatten().map(|id| self.partition_lsn(*id)).fold(deleted, Lsn::max);
-        let figures = changed.map(|ids| self.describe(ctx, manage, &ids));
-        let reply = Reply::Ledgers(figures);
+        let stats = changed.map(|ids| self.describe(ctx, manage, &ids));
+        let reply = Reply::Ledgers(stats);
         if let LedgerAction::Describe { .. } | LedgerAction::Inspect { .. } = manage.action {
-            self.journal.report_after(after, (ctx, ticket), reply, || Command::Ledgers(Box::new(manage.clone())));
+            self.journal.report_after(after, (ctx, request_id), reply, || Command::Ledgers(Box::new(manage.clone())));
         } else {
-            self.journal.reply_after(after, ctx.holder, ticket, reply);
+            self.journal.reply_after(after, ctx.connection, request_id, reply);
         }
     }
 
@@ -97,12 +97,12 @@ impl LeaseOps<'_> {
         if partition.queue.is_some() != (**group == *QUEUE_GROUP) {
             return Err(LeaseError::Unsupported);
         }
-        if !self.journal.has_room_for_consumers() {
+        if !self.journal.has_capacity_for_consumers() {
             return Err(LeaseError::Overloaded);
         }
         if !exists {
-            let room = self.journal.ledger_room(ctx.principal.clone(), Some(&Payer::of(ctx)));
-            room.check(format_args!("group {}", unscoped(group).0), LEDGER_BYTES).map_err(LeaseError::Full)?;
+            let capacity = self.journal.ledger_capacity(ctx.principal.clone(), Some(&Account::of(ctx)));
+            capacity.check(format_args!("group {}", unscoped(group).0), LEDGER_BYTES).map_err(LeaseError::Full)?;
         }
         // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
         let frontier = first_offset(partition, start).0;
@@ -115,7 +115,7 @@ impl LeaseOps<'_> {
         Ok(())
     }
 
-    fn describe(&self, ctx: &Ctx, manage: &Manage, ids: &[PartitionId]) -> Vec<LedgerFigures> {
+    fn describe(&self, ctx: &Ctx, manage: &Manage, ids: &[PartitionId]) -> Vec<LedgerStats> {
         let mut leases_left = match manage.action {
             LedgerAction::Describe { leases_max } => ITEMS_MAX.min(leases_max as usize),
             _ => 0,
@@ -128,16 +128,16 @@ impl LeaseOps<'_> {
         for partition in ids.iter().filter_map(|id| self.partition(*id)) {
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.iter());
             for (group, hosted) in ledgers.filter(|(group, _)| is_listed(group)) {
-                let mut figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
+                let mut stats = stats(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
                 let sites = self.journal.state().sites();
-                let frontier = figures.frontier.min(figures.end);
-                let gap_count = figures.end.0 - frontier.0 - sites.offsets_between(partition.id, frontier, figures.end);
-                figures.backlog = figures.backlog.saturating_sub(gap_count);
+                let frontier = stats.frontier.min(stats.end);
+                let gap_count = stats.end.0 - frontier.0 - sites.offsets_between(partition.id, frontier, stats.end);
+                stats.backlog = stats.backlog.saturating_sub(gap_count);
                 if let LedgerAction::Inspect { offset, key } = manage.action {
-                    figures.record = Some(hosted.ledger.progress(offset.0, key, self.now.wall_ms));
+                    stats.record = Some(hosted.ledger.progress(offset.0, key, self.now.wall_ms));
                 }
-                leases_left -= figures.leases.len();
-                all.push(figures);
+                leases_left -= stats.leases.len();
+                all.push(stats);
             }
         }
         all
@@ -157,13 +157,7 @@ fn first_offset(partition: &Partition, start: Start) -> Offset {
     }
 }
 
-fn figures(
-    partition: &Partition,
-    group: &Arc<str>,
-    ledger: &GroupLedger,
-    now_ms: u64,
-    leases_max: usize,
-) -> LedgerFigures {
+fn stats(partition: &Partition, group: &Arc<str>, ledger: &GroupLedger, now_ms: u64, leases_max: usize) -> LedgerStats {
     let mut leased = 0;
     let mut retried = 0;
     let mut leases = Vec::new();
@@ -172,17 +166,13 @@ fn figures(
         leased += u64::from(is_held);
         retried += u64::from(entry.deliveries > u32::from(is_held && entry.stamp != 0));
         if is_held && leases.len() < leases_max {
-            leases.push(LeaseFigures {
-                offset: Offset(*offset),
-                deliveries: entry.deliveries,
-                until_ms: entry.until_ms,
-            });
+            leases.push(LeaseStats { offset: Offset(*offset), deliveries: entry.deliveries, until_ms: entry.until_ms });
         }
     }
     // The ledger learns late of the records that have left a queue in another way.
     let depth = partition.queue.as_ref().map(|live| live.ledger.depth());
     let stored_count = depth.map_or(u64::MAX, |depth| depth.ready + depth.held);
-    LedgerFigures {
+    LedgerStats {
         group: group.clone(),
         source: owner(partition).1.clone(),
         partition: partition.id,

@@ -42,7 +42,7 @@ use crate::shard::queues::{LeaseChanges, Queues};
 use crate::state::ledgers::ENTRY_BYTES;
 use crate::telemetry::refusal::Requester;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId};
 use reader::{BatchCache, Reader, Stall};
 use std::sync::Arc;
 use waiting::{Job, Task, Wait, Waiting};
@@ -55,7 +55,7 @@ const TURN_STEPS_MAX: usize = 4_096;
 pub(super) struct Leases {
     waiting: Waiting,
     cache: BatchCache,
-    holders: lease_holders::Holders,
+    lease_holders: lease_holders::LeaseHolders,
 }
 
 /// The leases with a borrowed journal and queues, at one instant of the queue clock.
@@ -68,7 +68,7 @@ pub(super) struct LeaseOps<'a> {
 }
 
 impl Leases {
-    /// Gives a turn to the commands whose dead letters wait for a verdict.
+    /// Gives a turn to the commands whose dead letters wait for a validation result.
     pub(super) fn wake_validated(&mut self) {
         self.waiting.wake_validated();
     }
@@ -76,7 +76,7 @@ impl Leases {
     pub(super) fn new(bytes_max: usize) -> Leases {
         let waiting = Waiting::new(bytes_max / 3 * 2);
         let cache = BatchCache::new(bytes_max / 3);
-        Leases { waiting, cache, holders: lease_holders::Holders::new() }
+        Leases { waiting, cache, lease_holders: lease_holders::LeaseHolders::new() }
     }
 
     pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -89,7 +89,7 @@ impl Leases {
 
     /// The time of the next turn, in monotonic microseconds.
     pub(super) fn poll_timeout(&self, journal: &Journal) -> Option<u64> {
-        if self.waiting.has_turns() && journal.has_room_for_consumers() {
+        if self.waiting.has_turns() && journal.has_capacity_for_consumers() {
             return Some(0);
         }
         self.waiting.first_deadline().map(|(deadline_us, _)| deadline_us)
@@ -129,12 +129,12 @@ impl LeaseOps<'_> {
     }
 
     fn may_continue(&self) -> bool {
-        self.steps_left > 0 && self.journal.has_room_for_consumers()
+        self.steps_left > 0 && self.journal.has_capacity_for_consumers()
     }
 
-    /// Answers a holder's waiting polls without records: all polls, or only the polls with this number.
-    pub(super) fn cancel(&mut self, holder: HolderId, poll: Option<u64>) {
-        for number in self.leases.waiting.polls_of(holder, poll) {
+    /// Answers a connection's waiting polls without records: all polls, or only the polls with this number.
+    pub(super) fn cancel(&mut self, connection: ConnectionId, poll: Option<u64>) {
+        for number in self.leases.waiting.polls_of(connection, poll) {
             if let Some(job) = self.leases.waiting.take(number) {
                 self.leases.waiting.hand_over(&job);
                 self.give_up(job, None);
@@ -170,10 +170,10 @@ impl LeaseOps<'_> {
     }
 
     /// Resumes a poll whose memory is reserved. The poll may have ended meanwhile.
-    pub(super) fn feed(&mut self, holder: HolderId, ticket: Ticket, number: u64) {
+    pub(super) fn feed(&mut self, connection: ConnectionId, request_id: RequestId, number: u64) {
         match self.leases.waiting.take(number) {
             Some(job) => self.turn(number, job),
-            None => self.journal.end_reservation_for(holder, ticket),
+            None => self.journal.end_reservation_for(connection, request_id),
         }
     }
 
@@ -196,8 +196,8 @@ impl LeaseOps<'_> {
         self.prepare_queues(&job.task);
         let turned = match &mut job.task {
             Task::Acquire(acquire, ids) => {
-                let price_max = self.journal.price_max(job.holder, job.ticket);
-                self.acquire_turn((job.holder, acquire), ids, &job.unreadable, (job.until_us, price_max))
+                let memory_bytes_max = self.journal.memory_bytes_max(job.connection, job.request_id);
+                self.acquire_turn((job.connection, acquire), ids, &job.unreadable, (job.until_us, memory_bytes_max))
             }
             Task::Resolve(resolve, results) => self.resolve_turn(resolve, results, &job.unreadable),
         };
@@ -206,17 +206,19 @@ impl LeaseOps<'_> {
         }
         match turned {
             Ok(reply) => {
-                self.journal.spend_spare(reply.price());
+                self.journal.spend_spare(reply.memory_bytes());
                 self.answer(&job, reply);
             }
             Err(_) if self.now.mono_us >= job.overdue_us() => {
-                let error = (!self.journal.has_room_for_consumers()).then_some(LeaseError::Overloaded);
+                let error = (!self.journal.has_capacity_for_consumers()).then_some(LeaseError::Overloaded);
                 self.give_up(job, error);
             }
-            Err(wait) if self.leases.waiting.has_room_for(&job) && self.start_read(wait) => {
+            Err(wait) if self.leases.waiting.has_capacity_for(&job) && self.start_read(wait) => {
                 match wait {
-                    Wait::Memory { bytes } => self.journal.demand(job.holder, bytes, Starved::Poll(job.ticket, number)),
-                    Wait::Idle { .. } => self.journal.end_reservation_for(job.holder, job.ticket),
+                    Wait::Memory { bytes } => {
+                        self.journal.demand(job.connection, bytes, Starved::Poll(job.request_id, number))
+                    }
+                    Wait::Idle { .. } => self.journal.end_reservation_for(job.connection, job.request_id),
                     Wait::Stalled(_) => {}
                 }
                 self.leases.waiting.park(number, job, wait);
@@ -265,7 +267,7 @@ impl LeaseOps<'_> {
             Task::Acquire(acquire, ids) => ids.iter().map(|id| self.ledger_lsn(*id, &acquire.group)).max(),
             Task::Resolve(resolve, _) => resolve.partitions().map(|id| self.partition_lsn(id)).max(),
         };
-        self.journal.reply_after(after.unwrap_or_default(), job.holder, job.ticket, reply);
+        self.journal.reply_after(after.unwrap_or_default(), job.connection, job.request_id, reply);
     }
 
     fn ledger_lsn(&self, id: PartitionId, group: &str) -> Lsn {
@@ -316,15 +318,19 @@ impl LeaseOps<'_> {
     fn ledger_entries_max(&self, id: PartitionId, group: &str) -> usize {
         let Some(hosted) = self.ledger(id, group) else { return 1 };
         let known = hosted.ledger.entries().len();
-        let user = hosted.payer.as_ref().and_then(|payer| payer.user.as_deref());
+        let user = hosted.account.as_ref().and_then(|account| account.user.as_deref());
         // Unchecked: this only measures memory, and decides no right.
-        let room = self.journal.ledger_room(Principal::System, hosted.payer.as_ref());
-        if known > 0 && room.bytes() < ENTRY_BYTES {
+        let capacity = self.journal.ledger_capacity(Principal::System, hosted.account.as_ref());
+        if known > 0 && capacity.bytes() < ENTRY_BYTES {
             let (group, _) = unscoped(group);
             let outcome = "the group gets no further messages until its members settle some";
-            Requester { user, ..Requester::default() }.refused(format_args!("group {group}"), room.setting(), outcome);
+            Requester { user, ..Requester::default() }.refused(
+                format_args!("group {group}"),
+                capacity.setting(),
+                outcome,
+            );
         }
-        known.saturating_add((room.bytes() / ENTRY_BYTES) as usize).max(1)
+        known.saturating_add((capacity.bytes() / ENTRY_BYTES) as usize).max(1)
     }
 
     /// Makes the checks that all lease commands share.

@@ -3,7 +3,7 @@
 //!
 //! Owns: the waiting commands across a planned move. Must not know: how the state travels.
 
-use super::lease_holders::Holders;
+use super::lease_holders::LeaseHolders;
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, Leases};
@@ -14,20 +14,20 @@ use borsh::{BorshDeserialize, BorshSerialize};
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(in crate::shard) struct MovedLeases {
     jobs: Vec<Job>,
-    holders: Holders,
+    lease_holders: LeaseHolders,
 }
 
 impl Leases {
     pub(in crate::shard) fn hand_over(&self) -> MovedLeases {
-        let Leases { waiting, holders, cache: _ } = self;
-        MovedLeases { jobs: waiting.jobs().cloned().collect(), holders: holders.clone() }
+        let Leases { waiting, lease_holders, cache: _ } = self;
+        MovedLeases { jobs: waiting.jobs().cloned().collect(), lease_holders: lease_holders.clone() }
     }
 }
 
 impl LeaseOps<'_> {
     /// Each command gets a turn, in which the command finds its place again.
-    pub(in crate::shard) fn take_over(&mut self, arrival: Arrival, MovedLeases { jobs, holders }: MovedLeases) {
-        self.leases.holders = holders;
+    pub(in crate::shard) fn take_over(&mut self, arrival: Arrival, MovedLeases { jobs, lease_holders }: MovedLeases) {
+        self.leases.lease_holders = lease_holders;
         for mut job in jobs {
             job.until_us = arrival.mono_us(job.until_us);
             if self.compile_filter(&mut job.task) {

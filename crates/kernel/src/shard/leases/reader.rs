@@ -18,7 +18,7 @@ use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Records};
 use model::compression::Compression;
 use model::planted::{Bug, planted};
-use model::{HolderId, Offset, PartitionId};
+use model::{ConnectionId, Offset, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Estimated memory of a span without its records.
@@ -33,7 +33,7 @@ pub(super) enum Stall {
     Cold(PartitionId, u64),
     /// The turn's budget is used up, or the log has no room.
     Yield,
-    /// A dead letter waits for the verdict of its topic's check.
+    /// A dead letter waits for the validation result of its topic's check.
     Verdict,
 }
 
@@ -85,12 +85,12 @@ impl BatchCache {
 
     /// Stores the result of the read for `offset`. Returns false if the read failed before that offset.
     pub(super) fn put_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) -> bool {
-        self.make_room(checked.bytes());
+        self.free_capacity(checked.bytes());
         let mut from = range.blocks.first().map_or(offset, |block| block.first_offset.0.min(offset));
-        for piece in &checked.pieces {
-            for batch in Walk::of(&piece.bytes) {
+        for chunk in &checked.chunks {
+            for batch in Walk::of(&chunk.bytes) {
                 let Ok((pos, header)) = batch else { return from > offset };
-                let content = Content::of(header, piece.bytes.slice(pos..pos + header.bytes));
+                let content = Content::of(header, chunk.bytes.slice(pos..pos + header.bytes));
                 self.put(range.partition, from, Span { end: header.next_offset().0, content });
                 from = header.next_offset().0;
             }
@@ -109,7 +109,7 @@ impl BatchCache {
         }
     }
 
-    fn make_room(&mut self, bytes: usize) {
+    fn free_capacity(&mut self, bytes: usize) {
         while self.bytes + bytes > self.bytes_max
             && let Some(oldest) = self.by_age.pop_front()
         {
@@ -187,7 +187,8 @@ impl<'a> Reader<'a> {
     /// Like [`Log::at`], but ignores an exhausted budget.
     pub(super) fn find(&mut self, offset: u64) -> Result<Slot, Stall> {
         if let Some(live) = self.source.queue.filter(|live| live.ledger.is_done(offset)) {
-            let next = live.ledger.unsettled_from(HolderId(0), offset).map_or(u64::MAX, |(grant, _)| grant.handle.key);
+            let next =
+                live.ledger.unsettled_from(ConnectionId(0), offset).map_or(u64::MAX, |(grant, _)| grant.handle.key);
             return Ok(Slot::Gap { end: next.min(self.end()).max(offset + 1) });
         }
         if let Some(gap) = self.source.released.and_then(|released| released.gap_at(Offset(offset))) {
@@ -277,7 +278,7 @@ impl<'a> Reader<'a> {
         let inflated = |records| Content::Inflated(*header, batch.clone(), records);
         let content = batch::inflate(batch, header).map_or(Content::Nothing, inflated);
         self.spend(content.bytes());
-        self.cache.make_room(content.bytes());
+        self.cache.free_capacity(content.bytes());
         let span = Span { end: span.end, content };
         self.cache.put(self.source.id, from, span.clone());
         Ok(span)

@@ -14,13 +14,13 @@ use crate::api::reply::Reply;
 use crate::auth::Action;
 use crate::ledger::queue::SettleReason;
 use crate::telemetry::trace::{Event, Step};
-use model::{Offset, PartitionId, Ticket};
+use model::{Offset, PartitionId, RequestId};
 use std::collections::BTreeSet;
 
 impl LeaseOps<'_> {
-    pub(in crate::shard) fn resolve(&mut self, ctx: &Ctx, ticket: Ticket, mut resolve: Box<Resolve>) {
+    pub(in crate::shard) fn resolve(&mut self, ctx: &Ctx, request_id: RequestId, mut resolve: Box<Resolve>) {
         if let Err(error) = self.may_resolve(ctx, &resolve) {
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Resolved(Err(error)));
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Resolved(Err(error)));
         }
         for (how, _) in &mut resolve.runs {
             if let Resolution::Reject(Some(to)) = how {
@@ -28,7 +28,13 @@ impl LeaseOps<'_> {
             }
         }
         let task = Task::Resolve(resolve, Vec::new());
-        self.start(Job { holder: ctx.holder, ticket, until_us: self.now.mono_us, unreadable: BTreeSet::new(), task });
+        self.start(Job {
+            connection: ctx.connection,
+            request_id,
+            until_us: self.now.mono_us,
+            unreadable: BTreeSet::new(),
+            task,
+        });
     }
 
     fn may_resolve(&self, ctx: &Ctx, resolve: &Resolve) -> Result<(), LeaseError> {
@@ -45,7 +51,7 @@ impl LeaseOps<'_> {
         unreadable: &BTreeSet<PartitionId>,
     ) -> Result<Reply, Wait> {
         let extends = resolve.runs.iter().any(|(how, _)| matches!(how, Resolution::Extend { .. }));
-        if extends && !self.journal.has_room_for_consumers() {
+        if extends && !self.journal.has_capacity_for_consumers() {
             return Err(Wait::Stalled(Stall::Yield));
         }
         if resolve.is_whole && results.is_empty() && !self.are_running(resolve) {
@@ -74,7 +80,7 @@ impl LeaseOps<'_> {
         Ok(Reply::Resolved(Ok(std::mem::take(results))))
     }
 
-    /// Notes the receipts that had an effect. Neighbouring offsets share one note.
+    /// Notes the receipts that had an effect. Neighbouring offsets share one key-value pair.
     fn trace_resolved(&mut self, resolve: &Resolve, mut results: &[Result<(), ReceiptError>]) {
         if !self.journal.tracer.is_on {
             return;
@@ -88,7 +94,7 @@ impl LeaseOps<'_> {
                 Resolution::Reject(_) => Event::Rejected,
                 Resolution::Extend { .. } => continue,
             };
-            let step = Step { event, holder: self.journal.tracer.actor, group: Some(&resolve.group) };
+            let step = Step { event, connection: self.journal.tracer.actor, group: Some(&resolve.group) };
             let done = receipts.iter().zip(own).filter(|(_, result)| result.is_ok());
             let mut done = done.map(|(receipt, _)| (receipt.partition, receipt.offset.0)).peekable();
             while let Some((partition, first)) = done.next() {

@@ -3,16 +3,16 @@
 //!
 //! Owns: the waiting commands, their deadlines, and the order of their turns. Must not know: what a turn does.
 //!
-//! An idle poll stands in the line of each of its ledgers. A woken ledger gives its oldest poll a turn. Unless that
-//! poll finds nothing, the ledger wakes again, so one record never stirs a thousand polls.
+//! An idle poll stands in the wait queue of each of its ledgers. A woken ledger gives its oldest poll a turn. Unless
+//! that poll finds nothing, the ledger wakes again, so one record never stirs a thousand polls.
 //!
-//! Bounds: `bytes_max` for all commands, and an eighth of that for one holder's commands. More are refused.
+//! Bounds: `bytes_max` for all commands, and an eighth of that for one connection's commands. More are refused.
 
 use crate::api::lease::{Acquire, Resolve, Resolved};
 use crate::shard::leases::reader::Stall;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{HolderId, PartitionId, Ticket};
+use model::{ConnectionId, PartitionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ type LedgerKey = (PartitionId, Arc<str>);
 /// A command in progress.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Job {
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
     /// The end of the wait for records, in monotonic microseconds.
     pub until_us: u64,
     /// The partitions in which a read has failed for this command.
@@ -78,7 +78,7 @@ pub(super) enum Wait {
         until_us: u64,
     },
     Stalled(Stall),
-    /// The holder's driver reserves this much fetch memory.
+    /// The connection's driver reserves this much fetch memory.
     Memory {
         bytes: u64,
     },
@@ -97,7 +97,7 @@ pub(super) struct Waiting {
     parked: BTreeMap<u64, Parked>,
     number_next: u64,
     deadlines: BTreeSet<(u64, u64)>,
-    lines: BTreeMap<LedgerKey, BTreeSet<u64>>,
+    wait_queues: BTreeMap<LedgerKey, BTreeSet<u64>>,
     woken: BTreeSet<LedgerKey>,
     /// Woken ledgers take turns in a circle, which continues after this ledger.
     served: Option<LedgerKey>,
@@ -105,8 +105,8 @@ pub(super) struct Waiting {
     reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
     yielded: BTreeSet<u64>,
     unvalidated: BTreeSet<u64>,
-    polls: BTreeSet<(HolderId, u64, u64)>,
-    holder_bytes: BTreeMap<HolderId, usize>,
+    polls: BTreeSet<(ConnectionId, u64, u64)>,
+    connection_bytes: BTreeMap<ConnectionId, usize>,
     bytes: usize,
     pub(super) bytes_max: usize,
 }
@@ -129,8 +129,8 @@ impl Waiting {
         self.parked.iter().filter(|(_, parked)| matches(&parked.job)).map(|(number, _)| *number).collect()
     }
 
-    pub(super) fn has_room_for(&self, job: &Job) -> bool {
-        let own = self.holder_bytes.get(&job.holder).copied().unwrap_or(0);
+    pub(super) fn has_capacity_for(&self, job: &Job) -> bool {
+        let own = self.connection_bytes.get(&job.connection).copied().unwrap_or(0);
         self.bytes + job.bytes() <= self.bytes_max && own + job.bytes() <= self.bytes_max / 8
     }
 
@@ -143,7 +143,7 @@ impl Waiting {
         match wait {
             Wait::Idle { .. } => {
                 for key in job.ledgers() {
-                    self.lines.entry(key).or_default().insert(number);
+                    self.wait_queues.entry(key).or_default().insert(number);
                 }
             }
             Wait::Stalled(Stall::Cold(id, offset)) => {
@@ -161,16 +161,16 @@ impl Waiting {
         }
         let deadline_us = if let Wait::Idle { until_us } = wait { until_us } else { job.overdue_us() };
         self.deadlines.insert((deadline_us, number));
-        self.polls.extend(job.poll().map(|poll| (job.holder, poll, number)));
+        self.polls.extend(job.poll().map(|poll| (job.connection, poll, number)));
         self.bytes += job.bytes();
-        *self.holder_bytes.entry(job.holder).or_default() += job.bytes();
+        *self.connection_bytes.entry(job.connection).or_default() += job.bytes();
         self.parked.insert(number, Parked { job, wait, deadline_us });
     }
 
     pub(super) fn take(&mut self, number: u64) -> Option<Job> {
         let Parked { job, wait, deadline_us } = self.parked.remove(&number)?;
         match wait {
-            Wait::Idle { .. } => job.ledgers().iter().for_each(|key| self.leave_line(key, number)),
+            Wait::Idle { .. } => job.ledgers().iter().for_each(|key| self.leave_wait_queue(key, number)),
             Wait::Stalled(Stall::Cold(id, offset)) => {
                 if let Some(readers) = self.reads.get_mut(&(id, offset)) {
                     readers.remove(&number);
@@ -186,37 +186,38 @@ impl Waiting {
         }
         self.deadlines.remove(&(deadline_us, number));
         if let Some(poll) = job.poll() {
-            self.polls.remove(&(job.holder, poll, number));
+            self.polls.remove(&(job.connection, poll, number));
         }
         self.bytes -= job.bytes();
-        let own = self.holder_bytes.remove(&job.holder).map_or(0, |own| own - job.bytes());
-        self.holder_bytes.extend((own > 0).then_some((job.holder, own)));
+        let own = self.connection_bytes.remove(&job.connection).map_or(0, |own| own - job.bytes());
+        self.connection_bytes.extend((own > 0).then_some((job.connection, own)));
         Some(job)
     }
 
-    fn leave_line(&mut self, key: &LedgerKey, number: u64) {
-        if let Some(line) = self.lines.get_mut(key)
-            && line.remove(&number)
-            && line.is_empty()
+    fn leave_wait_queue(&mut self, key: &LedgerKey, number: u64) {
+        if let Some(wait_queue) = self.wait_queues.get_mut(key)
+            && wait_queue.remove(&number)
+            && wait_queue.is_empty()
         {
-            self.lines.remove(key);
+            self.wait_queues.remove(key);
             self.woken.remove(key);
         }
     }
 
     pub(super) fn wake(&mut self, key: LedgerKey) {
-        if self.lines.contains_key(&key) {
+        if self.wait_queues.contains_key(&key) {
             self.woken.insert(key);
         }
     }
 
-    /// Wakes the lines that a poll has left. The next poll in each line takes over the records, timer and watch.
+    /// Wakes the wait queues that a poll has left.
+    /// The next poll in each wait queue takes over the records, timer and watch.
     pub(super) fn hand_over(&mut self, job: &Job) {
         job.ledgers().into_iter().for_each(|key| self.wake(key));
     }
 
     pub(super) fn wake_partition(&mut self, id: PartitionId) {
-        let keys = self.lines.range((id, Arc::default())..).map(|(key, _)| key);
+        let keys = self.wait_queues.range((id, Arc::default())..).map(|(key, _)| key);
         self.woken.extend(keys.take_while(|(partition, _)| *partition == id).cloned());
     }
 
@@ -225,7 +226,7 @@ impl Waiting {
         let after = self.served.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let key = self.woken.range((after, Bound::Unbounded)).next().or(self.woken.first())?.clone();
         self.woken.remove(&key);
-        self.lines.get(self.served.insert(key))?.first().copied()
+        self.wait_queues.get(self.served.insert(key))?.first().copied()
     }
 
     pub(super) fn wake_validated(&mut self) {
@@ -257,9 +258,9 @@ impl Waiting {
         self.reads.remove(&(id, offset)).unwrap_or_default()
     }
 
-    /// A holder's polls: all of them, or only the polls with this number.
-    pub(super) fn polls_of(&self, holder: HolderId, poll: Option<u64>) -> Vec<u64> {
-        let range = (holder, poll.unwrap_or(0), 0)..=(holder, poll.unwrap_or(u64::MAX), u64::MAX);
+    /// A connection's polls: all of them, or only the polls with this number.
+    pub(super) fn polls_of(&self, connection: ConnectionId, poll: Option<u64>) -> Vec<u64> {
+        let range = (connection, poll.unwrap_or(0), 0)..=(connection, poll.unwrap_or(u64::MAX), u64::MAX);
         self.polls.range(range).map(|(.., number)| *number).collect()
     }
 }

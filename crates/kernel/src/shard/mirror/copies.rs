@@ -5,7 +5,7 @@
 //!
 //! A copied batch meets every rule of a client's batch. The position takes the place of a producer's sequence.
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::check::Rejection;
 use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::PublishError;
@@ -19,21 +19,21 @@ use crate::log::partition::Partition;
 use crate::mirror::copies::{Answer, Append, Error, Request, Source};
 use crate::mirror::{self, SiteRole};
 use crate::shard::queues::Queues;
-use crate::tables::account_usage::Holdings;
+use crate::tables::account_usage::AccountUsage;
 use crate::tables::copy_positions::{COPY_POSITIONS, CopyPositions, Key, ROW_BYTES};
 use model::batch::{self, Keys};
 use model::planted::{Bug, planted};
-use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, Ticket};
+use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, RequestId};
 
-/// An upper bound on the frame bytes of a position and of its payer, whose name has at most 255 bytes.
-const NOTES_BYTES: usize = entry_bytes(48) + entry_bytes(304);
+/// An upper bound on the frame bytes of a position and of its account, whose name has at most 255 bytes.
+const PAIRS_BYTES: usize = entry_bytes(48) + entry_bytes(304);
 
 /// Carries out a request. Every answer waits until the positions are durable.
 pub(super) fn handle(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,
-    (ctx, ticket): (&Ctx, Ticket),
+    (ctx, request_id): (&Ctx, RequestId),
     request: &Request,
 ) {
     let answer = match request {
@@ -46,7 +46,7 @@ pub(super) fn handle(
         }
     };
     let after = journal.coordinator_depends_on(COPY_POSITIONS, Lsn(0)).max(journal.state().placement_lsn);
-    journal.reply_after(after, ctx.holder, ticket, reply(answer));
+    journal.reply_after(after, ctx.connection, request_id, reply(answer));
 }
 
 fn reply(answer: Result<Answer, Error>) -> Reply {
@@ -59,7 +59,7 @@ pub(in crate::shard) fn rejected(why: Box<Rejection>) -> Reply {
 }
 
 /// A copy's batch as a publish for the topic's check. `None` for a batch that is out of line, and for other commands.
-pub(in crate::shard) fn to_screen(journal: &Journal, command: &Command) -> Option<Command> {
+pub(in crate::shard) fn to_validate(journal: &Journal, command: &Command) -> Option<Command> {
     let Command::Mirror(request) = command else { return None };
     let mirror::Request::Copy(Request::Append(request)) = &**request else { return None };
     let key = key_of(journal.state().partitions.get(request.partition)?, request.source);
@@ -72,7 +72,7 @@ fn target<'a>(journal: &'a Journal, ctx: &Ctx, id: PartitionId) -> Result<&'a Pa
         return Err(Error::Refused(PublishError::Denied));
     }
     // A mirror's positions lag behind, so a mirror does not tell them either.
-    if journal.state().site_role(partition.hosted.namespace) != SiteRole::Home || partition.hosted.is_mirror {
+    if journal.state().site_role(partition.hosted.namespace) != SiteRole::Primary || partition.hosted.is_mirror {
         return Err(Error::Refused(PublishError::NotOwner));
     }
     Ok(partition)
@@ -94,18 +94,18 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
         return Err(Error::Position { stored: position.unwrap_or_default() });
     }
     if position.is_none() {
-        let room = journal.coordinator_room(ctx, COPY_POSITIONS);
-        let bytes = Holdings::price(&key.0, ROW_BYTES);
+        let capacity = journal.coordinator_capacity(ctx, COPY_POSITIONS);
+        let bytes = AccountUsage::memory_bytes(&key.0, ROW_BYTES);
         let object = format_args!("the position of a copy into topic {}", partition.hosted.name);
-        room.check(object, bytes).map_err(|full| Error::Refused(PublishError::Full(full)))?;
+        capacity.check(object, bytes).map_err(|full| Error::Refused(PublishError::Full(full)))?;
     }
     let log_position = |journal: &mut Journal| {
         if planted(Bug::CopyPositionApart) {
             journal.close_frame();
         }
-        journal.log(Entry::Note { which: COPY_POSITIONS, note: key.note(request.to) });
+        journal.log(Entry::KvPair { which: COPY_POSITIONS, pair: key.pair(request.to) });
         if position.is_none() {
-            journal.charge_note(COPY_POSITIONS, &key.0, &Payer::of(ctx));
+            journal.charge_pair(COPY_POSITIONS, &key.0, &Account::of(ctx));
         }
     };
     let Some(publish) = request.publish() else {
@@ -114,10 +114,10 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
     };
     let place = decide(journal, partition, ctx, &publish).map_err(Error::Refused)?;
     if !queues.with(journal).can_feed(now, &publish) {
-        journal.note_refusal(Refusal::Stalled);
+        journal.track_refusal(Refusal::Stalled);
         return Err(Error::Refused(PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS }));
     }
-    queues.with(journal).append_and_feed_with(now, &publish, place, NOTES_BYTES, log_position);
+    queues.with(journal).append_and_feed_with(now, &publish, place, PAIRS_BYTES, log_position);
     Ok(())
 }
 

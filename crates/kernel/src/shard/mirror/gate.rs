@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The one place where a namespace that is not at home refuses its clients.
+//! The one place where a namespace that is not primary refuses its clients.
 //!
 //! Owns: which commands such a namespace still serves. Must not know: any protocol.
 //!
@@ -15,13 +15,13 @@ use crate::api::transaction;
 use crate::auth::{ACCESS, Principal};
 use crate::mirror::SiteRole;
 use crate::mirror::table::Scope;
-use model::Ticket;
+use model::RequestId;
 use model::planted::{Bug, planted};
 
 impl Shard {
     #[inline]
     pub(in crate::shard) fn is_turned_away(&self, ctx: &Ctx, command: &Command) -> bool {
-        self.journal.state().site_role(ctx.namespace) != SiteRole::Home && !self.is_served_away(ctx, command)
+        self.journal.state().site_role(ctx.namespace) != SiteRole::Primary && !self.is_served_away(ctx, command)
     }
 
     #[cold]
@@ -34,7 +34,7 @@ impl Shard {
             | Command::Find(_)
             | Command::Peek(_)
             | Command::Browse(_)
-            | Command::Survey(_)
+            | Command::DescribeQueues(_)
             | Command::Cancel { .. }
             | Command::CancelPoll { .. }
             | Command::Credit(_)
@@ -50,7 +50,8 @@ impl Shard {
             Command::Transaction(request) => matches!(**request, transaction::Request::List(_)),
             Command::Coordinator { which, input } => {
                 let machine = state.coordinators.get(which).map(|hosted| &hosted.machine);
-                // The broker's services follow a whole cell in the name of any one of the cell's namespaces.
+                // The broker's services follow a whole home shard in the name of any one of the
+                // home shard's namespaces.
                 let is_broker = matches!(ctx.principal, Principal::System);
                 *which == ACCESS
                     || machine.is_none_or(|machine| {
@@ -73,9 +74,9 @@ impl Shard {
             | Command::CoordinatorIn { .. }
             | Command::Acquire(_)
             | Command::Resolve(_)
-            | Command::DeclareRoutedTopic(_)
-            | Command::AlterRoutedTopic(_)
-            | Command::DeleteRoutedTopic { .. }
+            | Command::DeclareExchange(_)
+            | Command::AlterExchange(_)
+            | Command::DeleteExchange { .. }
             | Command::DeclareQueue(_)
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
@@ -94,14 +95,14 @@ impl Shard {
 
     /// The refusal follows the frame of the role, and so every answer to a record that the shard has accepted.
     #[cold]
-    pub(in crate::shard) fn turn_away(&mut self, ctx: &Ctx, ticket: Ticket, command: &Command) {
+    pub(in crate::shard) fn turn_away(&mut self, ctx: &Ctx, request_id: RequestId, command: &Command) {
         let Some(reply) = Reply::not_owner(command) else { return };
         if let Command::Publish(publish) = command {
-            self.producers.note_refusal(self.journal.state(), publish);
+            self.producers.track_refusal(self.journal.state(), publish);
         }
         let state = self.journal.state();
         let why = state.site_role(ctx.namespace).refusal().unwrap_or_default();
         ctx.refused("the vhost", "site role", format_args!("refused: {why}"));
-        self.journal.reply_after(state.topics.last_lsn, ctx.holder, ticket, reply);
+        self.journal.reply_after(state.topics.last_lsn, ctx.connection, request_id, reply);
     }
 }

@@ -15,7 +15,7 @@ use crate::mirror::kept::Label;
 use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, MIRROR_SETTING, ROWS_MAX, Request};
 use crate::mirror::table::{Scope, visible};
 use crate::mirror::{MirrorError, SiteRole};
-use model::{Lsn, NamespaceId, Now, PartitionId, Ticket, TopicId};
+use model::{Lsn, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
 /// The way in which a request that has passed gets its answer.
@@ -31,36 +31,44 @@ enum Outcome {
 }
 
 impl Shard {
-    pub(super) fn handle_logs(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
-        let outcome = self.decide_logs(now, ctx, ticket, &request);
+    pub(super) fn handle_logs(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, request: Request) {
+        let outcome = self.decide_logs(now, ctx, request_id, &request);
         let applied = self.journal.state().applied;
         match outcome {
             Ok(Outcome::Report(answer, after)) => {
-                self.journal.report_after(after, (ctx, ticket), answer.reply(), || request.command());
+                self.journal.report_after(after, (ctx, request_id), answer.reply(), || request.command());
             }
-            Ok(Outcome::Logged(answer)) => self.journal.reply_after(applied, ctx.holder, ticket, answer.reply()),
+            Ok(Outcome::Logged(answer)) => {
+                self.journal.reply_after(applied, ctx.connection, request_id, answer.reply())
+            }
             Ok(Outcome::Placed) => {
-                self.placements().reply_when_shown(ctx.namespace, (ctx.holder, ticket, Answer::Done.reply()));
+                self.placements().reply_when_shown(ctx.namespace, (ctx.connection, request_id, Answer::Done.reply()));
             }
             Ok(Outcome::Waits) => {}
-            Err(failure) => self.journal.reply_after(applied, ctx.holder, ticket, failure.reply()),
+            Err(failure) => self.journal.reply_after(applied, ctx.connection, request_id, failure.reply()),
         }
     }
 
-    fn decide_logs(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: &Request) -> Result<Outcome, Failure> {
+    fn decide_logs(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        request_id: RequestId,
+        request: &Request,
+    ) -> Result<Outcome, Failure> {
         check_rights(ctx, request)?;
         let namespace = ctx.namespace;
         let catalog_lsn = self.journal.state().topics.last_lsn;
         Ok(match request {
-            Request::Standing => Outcome::Report(self.standing(namespace), catalog_lsn),
-            Request::SetStanding { seen, to, gap_offsets } => {
-                self.set_standing(now, (ctx, ticket), (*seen, *to), *gap_offsets)?;
+            Request::SiteStatus => Outcome::Report(self.site_status(namespace), catalog_lsn),
+            Request::SetSiteStatus { seen, to, gap_offsets } => {
+                self.set_site_status(now, (ctx, request_id), (*seen, *to), *gap_offsets)?;
                 Outcome::Waits
             }
             Request::Ends { since, after } => self.ends(namespace, *since, *after),
             Request::Align { term, partitions } => {
                 self.check_mirror(namespace, Some(*term))?;
-                self.check_log_room(self.journal.has_room_for_notes())?;
+                self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
                 let aligned = partitions.iter().map(|(id, source)| {
                     self.check_partition(namespace, *id)?;
                     self.align(now, *id, source)
@@ -72,7 +80,7 @@ impl Shard {
                 let topic = self.topic_in(namespace, *topic)?;
                 // A repeat finds the partition replaced.
                 if let Some(index) = topic.partitions.iter().position(|at| at.partition == *partition) {
-                    self.check_log_room(self.journal.has_room_for_notes())?;
+                    self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
                     ctx.audit(format_args!("topic {}, partition {index}", topic.name), "set aside for a fresh copy");
                     let why = if *has_orphans { KeptFor::Orphans } else { KeptFor::Recopy };
                     self.placements().replace_partition(now, &topic, index, why);
@@ -99,12 +107,12 @@ impl Shard {
                 Outcome::Placed
             }
             Request::PromoteTopic { topic, gap_offsets } => {
-                self.check_home(namespace)?;
+                self.check_primary(namespace)?;
                 let name = self.topic_in(namespace, *topic)?.name.clone();
                 if !ctx.allows(Resource::Namespace, Action::Alter) && !ctx.may_topic(&name, Action::AlterSettings) {
                     return Err(MirrorError::Denied.into());
                 }
-                self.promote_topic(now, (ctx, ticket), *topic, *gap_offsets)?;
+                self.promote_topic(now, (ctx, request_id), *topic, *gap_offsets)?;
                 Outcome::Waits
             }
             Request::Orphans { after } => {
@@ -115,7 +123,7 @@ impl Shard {
                 let found = self.journal.state().partitions.get(*partition);
                 let found = found.filter(|it| it.queue.is_none() && visible(it.hosted.namespace) == namespace);
                 let object = found.map(|it| format!("topic {}, partition {}", it.hosted.name, it.index));
-                self.check_log_room(self.journal.has_room_for_consumers())?;
+                self.check_log_capacity(self.journal.has_capacity_for_consumers())?;
                 ctx.audit(object.ok_or(Error::NotFound)?, "released the orphans");
                 self.forget_orphans(*partition);
                 Outcome::Logged(Answer::Done)
@@ -157,7 +165,7 @@ impl Shard {
     }
 
     fn put_single_topic(&mut self, now: Now, ctx: &Ctx, mut wanted: DeclareTopic) -> Result<(), Failure> {
-        self.check_home(ctx.namespace)?;
+        self.check_primary(ctx.namespace)?;
         let before = self.journal.state().topics.catalog.named(ctx.namespace, &wanted.name).cloned();
         if !ctx.may_topic(&wanted.name, if before.is_some() { Action::AlterSettings } else { Action::Create }) {
             return Err(MirrorError::Denied.into());
@@ -177,21 +185,21 @@ impl Shard {
             stored.sort();
             wanted.settings.stored = stored.into();
         }
-        self.check_log_room(self.journal.has_room())?;
+        self.check_log_capacity(self.journal.has_capacity())?;
         let owner = before.map_or_else(|| ctx.user().cloned(), |before| before.owner.clone());
         Ok(self.placements().put_mirrored_topic(now, ctx, (&wanted, owner), None)?)
     }
 
     fn restore_topic(&mut self, now: Now, ctx: &Ctx, id: TopicId, name: Option<Arc<str>>) -> Result<(), Failure> {
-        self.check_home(ctx.namespace)?;
+        self.check_primary(ctx.namespace)?;
         let kept = self.topic_in(NamespaceId(!ctx.namespace.0), id)?;
         let name = name.or_else(|| Some(Label::of(&kept.name)?.name.into())).ok_or(Error::NotFound)?;
         let partition_count = kept.partitions.len() as u32;
         let settings = kept.settings.clone();
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
-        self.check_log_room(self.journal.has_room())?;
+        self.check_log_capacity(self.journal.has_capacity())?;
         self.placements().put_mirrored_topic(now, ctx, (&wanted, kept.owner.clone()), None)?;
-        let term = self.journal.state().sites().standing(ctx.namespace).term;
+        let term = self.journal.state().sites().site_status(ctx.namespace).term;
         self.placements().raise_epochs(ctx.namespace, term);
         self.coordinators().handle_new_topic(now, ctx.namespace, &name);
         Ok(())
@@ -206,15 +214,15 @@ impl Shard {
         partition.filter(|partition| partition.hosted.namespace == namespace).map(drop).ok_or(Error::NotFound)
     }
 
-    fn check_home(&self, namespace: NamespaceId) -> Result<(), Error> {
-        let standing = self.journal.state().sites().standing(namespace);
-        if standing.role == SiteRole::Home { Ok(()) } else { Err(Error::Standing(standing)) }
+    fn check_primary(&self, namespace: NamespaceId) -> Result<(), Error> {
+        let site_status = self.journal.state().sites().site_status(namespace);
+        if site_status.role == SiteRole::Primary { Ok(()) } else { Err(Error::SiteStatus(site_status)) }
     }
 
     fn check_mirror(&self, namespace: NamespaceId, term: Option<u64>) -> Result<(), Error> {
-        let standing = self.journal.state().sites().standing(namespace);
-        let is_mirror = standing.role == SiteRole::Mirror && term.is_none_or(|term| term == standing.term);
-        if is_mirror { Ok(()) } else { Err(Error::Standing(standing)) }
+        let site_status = self.journal.state().sites().site_status(namespace);
+        let is_mirror = site_status.role == SiteRole::Mirror && term.is_none_or(|term| term == site_status.term);
+        if is_mirror { Ok(()) } else { Err(Error::SiteStatus(site_status)) }
     }
 
     /// True from the start of a single topic's promotion until the topic is an ordinary topic.
@@ -239,7 +247,7 @@ impl Shard {
             self.check_mirror(namespace, Some(term))?;
             return self.check_partition(namespace, append.partition);
         }
-        self.check_home(namespace)?;
+        self.check_primary(namespace)?;
         self.check_partition(namespace, append.partition)?;
         let hosted = self.journal.state().partitions.get(append.partition).map(|partition| &partition.hosted);
         let is_mirror = hosted.is_some_and(|hosted| hosted.is_mirror && !self.is_promoting(namespace, hosted.topic));
@@ -253,8 +261,8 @@ fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
         // These requests may concern a single topic, and ask about that topic.
         Request::Append { .. } | Request::PutTopic { .. } | Request::PromoteTopic { .. } => true,
         Request::Align { .. } | Request::Recopy { .. } => ctx.principal.has_every_right(),
-        Request::Standing
-        | Request::SetStanding { .. }
+        Request::SiteStatus
+        | Request::SetSiteStatus { .. }
         | Request::Ends { .. }
         | Request::Orphans { .. }
         | Request::ForgetOrphans { .. }

@@ -18,7 +18,7 @@ use crate::journal::Journal;
 use crate::limits::backpressure::DELAY_MS_MAX;
 use crate::mirror::{self, Answer, MirrorError, Request};
 use model::format::Format;
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 
 /// The volatile state of a shard's mirrors.
 #[derive(Debug)]
@@ -75,16 +75,16 @@ impl Shard {
         self.placements().hide_topic(now, topic, why);
     }
 
-    fn check_log_room(&self, has_room: bool) -> Result<(), MirrorError> {
-        match has_room {
+    fn check_log_capacity(&self, has_capacity: bool) -> Result<(), MirrorError> {
+        match has_capacity {
             true => Ok(()),
-            false if self.journal.note_no_room() => Err(MirrorError::StorageFull),
+            false if self.journal.track_no_capacity() => Err(MirrorError::StorageFull),
             false => Err(MirrorError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }),
         }
     }
 
     #[inline(never)]
-    pub(super) fn handle_mirror(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
+    pub(super) fn handle_mirror(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, request: Request) {
         let error = if self.journal.has_failed() {
             MirrorError::LogFailed
         } else if !self.journal.config().format.allows(Format::V4) {
@@ -92,12 +92,12 @@ impl Shard {
         } else {
             match request {
                 Request::Copy(request) => {
-                    return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, ticket), &request);
+                    return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, request_id), &request);
                 }
-                Request::State(request) => return self.follows(now).handle(ctx, ticket, request),
-                Request::Logs(request) => return self.handle_logs(now, ctx, ticket, request),
+                Request::State(request) => return self.replication(now).handle(ctx, request_id, request),
+                Request::Logs(request) => return self.handle_logs(now, ctx, request_id, request),
             }
         };
-        self.journal.reply_now(ctx.holder, ticket, Reply::Mirror(Err(error)));
+        self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(error)));
     }
 }

@@ -7,7 +7,7 @@ use super::Shard;
 use crate::format::v1::entry::Entry;
 use crate::log::partition::Partition;
 use crate::mirror::kept::Label;
-use crate::mirror::logs::{KEPT_MS, KeptFor, Orphans, ROWS_MAX, Stretch};
+use crate::mirror::logs::{KEPT_MS, KeptFor, OrphanRange, Orphans, ROWS_MAX};
 use crate::mirror::table::{History, SITES, Scope, visible};
 use crate::telemetry::drops::DropReason;
 use model::{NamespaceId, Now, PartitionId, TopicId};
@@ -17,8 +17,9 @@ const SWEEP_MS: u64 = 60_000;
 impl Shard {
     pub(super) fn orphans(&self, namespace: NamespaceId, after: Option<PartitionId>) -> Vec<Orphans> {
         let state = self.journal.state();
-        let noted = state.sites().histories().filter(|(_, history)| !history.orphans.is_empty()).map(|(id, _)| id);
-        let mut ids: Vec<PartitionId> = noted.chain(self.partitions_in(Scope::of(NamespaceId(!namespace.0)))).collect();
+        let recorded = state.sites().histories().filter(|(_, history)| !history.orphans.is_empty()).map(|(id, _)| id);
+        let mut ids: Vec<PartitionId> =
+            recorded.chain(self.partitions_in(Scope::of(NamespaceId(!namespace.0)))).collect();
         ids.sort_unstable();
         ids.dedup();
         let mut rows = Vec::new();
@@ -34,20 +35,20 @@ impl Shard {
         let hosted = &partition.hosted;
         let label = Label::of(&hosted.name).filter(|_| hosted.namespace.is_hidden());
         let history = self.journal.state().sites().history(partition.id);
-        let mut stretches = history.map_or_else(Vec::new, |history| history.orphans.clone());
-        if stretches.is_empty() && label.is_some_and(|label| label.why == KeptFor::Orphans) {
-            // The new home has never had this partition.
-            stretches.push(Stretch { from: partition.start, to: partition.next, aborted: Vec::new() });
+        let mut ranges = history.map_or_else(Vec::new, |history| history.orphans.clone());
+        if ranges.is_empty() && label.is_some_and(|label| label.why == KeptFor::Orphans) {
+            // The new primary has never had this partition.
+            ranges.push(OrphanRange { from: partition.start, to: partition.next, aborted: Vec::new() });
         }
         let id = partition.id;
         let start = partition.start;
         let kept = label.map(|_| hosted.topic);
         let topic = label.map_or_else(|| hosted.name.clone(), |label| label.name.into());
         let index = partition.index + label.map_or(0, |label| label.first_index);
-        stretches.into_iter().filter(move |stretch| stretch.to > start).map(move |mut stretch| {
-            stretch.from = stretch.from.max(start);
-            stretch.aborted.iter_mut().for_each(|(_, first)| *first = start.max(*first));
-            Orphans { partition: id, topic: topic.clone(), index, kept, stretch }
+        ranges.into_iter().filter(move |range| range.to > start).map(move |mut range| {
+            range.from = range.from.max(start);
+            range.aborted.iter_mut().for_each(|(_, first)| *first = start.max(*first));
+            Orphans { partition: id, topic: topic.clone(), index, kept, range }
         })
     }
 
@@ -57,7 +58,7 @@ impl Shard {
         }
     }
 
-    /// Deletes the kept topics whose time is over, and the notes of deleted objects.
+    /// Deletes the kept topics whose time is over, and the key-value pairs of deleted objects.
     #[cold]
     pub(in crate::shard) fn sweep_mirrors(&mut self, now: Now) {
         if now.mono_us < self.mirrors.sweep_us {
@@ -66,24 +67,24 @@ impl Shard {
         self.mirrors.sweep_us = now.mono_us_after_ms(SWEEP_MS);
         let sites = self.journal.state().sites().clone();
         for (scope, order) in sites.orders() {
-            if !self.journal.has_room_for_consumers() {
+            if !self.journal.has_capacity_for_consumers() {
                 return;
             }
             let state = self.journal.state();
             // The tables may be older than the namespace.
             let access = &state.published_access;
             let is_deleted =
-                scope.namespace.0 < access.namespace_next() && access.cells().get(scope.namespace).is_none();
+                scope.namespace.0 < access.namespace_next() && access.home_shards().get(scope.namespace).is_none();
             let has_topic = state.topics.get(scope.topic).is_some() || state.hosted.contains_key(&scope.topic);
             if scope.topic == TopicId::NONE {
                 self.expire_kept(now, scope.namespace, is_deleted);
             }
             if is_deleted || (scope.topic != TopicId::NONE && order.is_settled && !has_topic) {
-                self.journal.log(Entry::Note { which: SITES, note: scope.note(None) });
+                self.journal.log(Entry::KvPair { which: SITES, pair: scope.pair(None) });
             }
         }
         for (id, history) in sites.histories() {
-            if self.journal.has_room_for_consumers() {
+            if self.journal.has_capacity_for_consumers() {
                 self.sweep_history(id, history);
             }
         }

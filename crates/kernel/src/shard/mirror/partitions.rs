@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! 1. A partition stays dense. Empty batches cover the offsets without a batch.
-//! 2. Nothing is truncated. Orphans stay where they are, inside the new home's gap.
+//! 2. Nothing is truncated. Orphans stay where they are, inside the new primary's gap.
 //! 3. The lists of open and aborted transactions follow from the batches, exactly as at the source.
 
 use super::Shard;
@@ -16,8 +16,8 @@ use crate::format::v1::history::{ABORTED_MAX, GAPS_MAX};
 use crate::log::lineage::{self, Fork};
 use crate::log::partition::Partition;
 use crate::log::transactions::Change;
-use crate::mirror::Standing;
-use crate::mirror::logs::{Aligned, Append, Appended, Divergence, Error, Gap, Lineage, Stretch};
+use crate::mirror::SiteStatus;
+use crate::mirror::logs::{Aligned, Append, Appended, Divergence, Error, Gap, Lineage, OrphanRange};
 use crate::mirror::table::{History, Promotion, SITES, Scope};
 use model::batch::{Batch, EMPTY_OFFSETS_MAX, Marker};
 use model::planted::{Bug, planted};
@@ -25,8 +25,8 @@ use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, To
 
 /// One append covers at most this many offsets, which takes 4,096 empty batches.
 const APPEND_OFFSETS_MAX: u64 = 1 << 42;
-/// A partition keeps this many stretches of orphans in place. With one more, the partition is set aside.
-const STRETCHES_MAX: usize = 8;
+/// A partition keeps this many ranges of orphans in place. With one more, the partition is set aside.
+const RANGES_MAX: usize = 8;
 
 impl Shard {
     /// This shard's partitions of a scope, without the partitions that are set aside.
@@ -58,12 +58,12 @@ impl Shard {
         History { topic: partition.hosted.topic, index: partition.index, ..known }
     }
 
-    /// Stores a history that has changed. A history without content needs no note.
+    /// Stores a history that has changed. A history without content needs no key-value pair.
     pub(super) fn log_history(&mut self, id: PartitionId, history: &History) {
-        let is_empty = history.gaps.is_empty() && history.orphans.is_empty() && history.heard_ms == 0;
+        let is_empty = history.gaps.is_empty() && history.orphans.is_empty() && history.last_seen_ms == 0;
         let history = (!is_empty).then_some(history);
         if self.journal.state().sites().history(id) != history {
-            self.journal.log(Entry::Note { which: SITES, note: History::note(id, history) });
+            self.journal.log(Entry::KvPair { which: SITES, pair: History::pair(id, history) });
         }
     }
 
@@ -87,14 +87,20 @@ impl Shard {
     }
 
     /// Prepares a partition for clients. A repeat changes nothing.
-    pub(super) fn promote_partition(&mut self, now: Now, id: PartitionId, standing: Standing, promotion: Promotion) {
+    pub(super) fn promote_partition(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        site_status: SiteStatus,
+        promotion: Promotion,
+    ) {
         let Ok(partition) = self.partition(id) else { return };
         let mut history = self.history_of(partition);
         let from = partition.next;
         // The gaps that the mirror has not reached belong to a history that ends here.
         history.gaps.retain(|gap| gap.to <= from);
-        history.heard_ms = 0;
-        let is_own = |gap: &Gap| (gap.term, gap.site) == (standing.term, standing.home);
+        history.last_seen_ms = 0;
+        let is_own = |gap: &Gap| (gap.term, gap.site) == (site_status.term, site_status.primary);
         if let (Promotion::Forced { gap_offsets }, false) = (promotion, history.gaps.iter().any(is_own))
             && !planted(Bug::PromotedWithoutGap)
         {
@@ -103,14 +109,14 @@ impl Shard {
             aborted.sort_unstable_by_key(|(_, first)| *first);
             aborted.truncate(ABORTED_MAX);
             let to = from.plus(gap_offsets.into());
-            history.gaps.push(Gap { term: standing.term, site: standing.home, from, to, aborted });
+            history.gaps.push(Gap { term: site_status.term, site: site_status.primary, from, to, aborted });
             history.gaps.drain(..history.gaps.len().saturating_sub(GAPS_MAX));
         }
         self.journal.begin_group(0);
         self.fill(now, id, history.gaps.last().map_or(from, |gap| gap.to), None);
         self.log_history(id, &history);
         self.journal.end_group();
-        // The markers follow the gap, because the old home may have used every offset of the gap.
+        // The markers follow the gap, because the old primary may have used every offset of the gap.
         self.abort_open(now, id);
     }
 
@@ -122,7 +128,7 @@ impl Shard {
         let tombstone_ms = partition.hosted.compaction.as_ref().map(|compaction| compaction.tombstone_ms);
         let Some(Fork { from, aborted, gap_end }) = lineage::fork(&own, source) else {
             let is_passed = own.start < own.end && own.end < source.compacted;
-            if is_passed && tombstone_ms.is_some_and(|ms| now.wall_ms.saturating_sub(history.heard_ms) >= ms) {
+            if is_passed && tombstone_ms.is_some_and(|ms| now.wall_ms.saturating_sub(history.last_seen_ms) >= ms) {
                 let has_orphans = !history.orphans.is_empty();
                 return Ok(Aligned::Recopy { why: Divergence::MissedTombstones, has_orphans });
             }
@@ -134,12 +140,12 @@ impl Shard {
         // The source has never heard of these transactions, or has aborted them too.
         self.abort_open(now, id);
         let end = self.end_of(id);
-        history.orphans.retain(|stretch| stretch.from != from);
+        history.orphans.retain(|range| range.from != from);
         if from < end && !planted(Bug::OrphansDiscarded) {
-            history.orphans.push(Stretch { from, to: end, aborted });
+            history.orphans.push(OrphanRange { from, to: end, aborted });
         }
         let has_orphans = !history.orphans.is_empty();
-        let aligned = match gap_end.filter(|gap_end| end <= *gap_end && history.orphans.len() <= STRETCHES_MAX) {
+        let aligned = match gap_end.filter(|gap_end| end <= *gap_end && history.orphans.len() <= RANGES_MAX) {
             None => Aligned::Recopy { why: Divergence::Offsets, has_orphans },
             Some(_) if tombstone_ms.is_some() => Aligned::Recopy { why: Divergence::CompactedOrphans, has_orphans },
             Some(next) => {
@@ -186,7 +192,7 @@ impl Shard {
         self.fill(now, id, append.next, append.foreign.map(|_| own_epoch));
         self.follow_start(id, append.start);
         if append.foreign.is_none() {
-            self.note_heard(now, id);
+            self.mark_seen(now, id);
         }
         Ok(Appended { next: self.end_of(id), skipped_count })
     }
@@ -210,12 +216,12 @@ impl Shard {
     }
 
     /// Notes now and then that a compacted partition still follows its source.
-    fn note_heard(&mut self, now: Now, id: PartitionId) {
+    fn mark_seen(&mut self, now: Now, id: PartitionId) {
         let Ok(partition) = self.partition(id) else { return };
         let Some(compaction) = &partition.hosted.compaction else { return };
-        let heard_ms = self.journal.state().sites().history(id).map_or(0, |history| history.heard_ms);
-        if now.wall_ms.saturating_sub(heard_ms) >= (compaction.tombstone_ms / 8).max(1_000) {
-            self.log_history(id, &History { heard_ms: now.wall_ms, ..self.history_of(partition) });
+        let last_seen_ms = self.journal.state().sites().history(id).map_or(0, |history| history.last_seen_ms);
+        if now.wall_ms.saturating_sub(last_seen_ms) >= (compaction.tombstone_ms / 8).max(1_000) {
+            self.log_history(id, &History { last_seen_ms: now.wall_ms, ..self.history_of(partition) });
         }
     }
 }

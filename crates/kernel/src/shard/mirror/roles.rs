@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Changes the role of a namespace on all shards, and promotes single mirror topics.
 //!
-//! Owns: the steps of a change, in the cell and on the other shards. Must not know: why a site changes its role.
+//! Owns: the steps of a change, in the home shard and on the other shards. Must not know: why a site changes its role.
 //!
 //! ```text
-//! cell   log the unsettled order -> work -> ask -> work -> ask -> work -> log the settled order -> ask -> reply
-//! other  log the order; on a question: work -> confirm, once everything is durable
+//! home shard   log the unsettled order -> work -> ask -> work -> ask -> work -> log the settled order -> ask -> reply
+//! other  log the order; on a request: work -> confirm, once everything is durable
 //! work   abort open transactions, append gaps, feed owed records, and wait until the outbox has delivered
 //! ```
-//! A shard treats an unsettled order as [`SiteRole::Stopped`]. Two questions empty all outboxes, because the longest
-//! chain of transfers is: a dead letter to another shard, its feed to the cell, and a copy for another shard.
+//! A shard treats an unsettled order as [`SiteRole::Stopped`]. Two requests empty all outboxes, because the longest
+//! chain of transfers is: a dead letter to another shard, its feed to the home shard, and a copy for another shard.
 //!
 //! Invariants:
 //! 1. No shard takes a client's record or a link's record while another shard may still have work.
-//! 2. All work is idempotent. After a restart or a move, the cell begins an unsettled order again.
+//! 2. All work is idempotent. After a restart or a move, the home shard begins an unsettled order again.
 //!
 //! Bounds: one drain promotes `SLICE_PARTITIONS` partitions. A reply waits `WAIT_MS_MAX`, and the change goes on.
 
@@ -25,8 +25,8 @@ use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::mirror::logs::{Answer, Error, GAP_OFFSETS, Gap};
 use crate::mirror::table::{History, Order, Promotion, SITES, Scope};
-use crate::mirror::{MirrorError, SiteRole, Standing};
-use model::{HolderId, NamespaceId, Now, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
+use crate::mirror::{MirrorError, SiteRole, SiteStatus};
+use model::{ConnectionId, NamespaceId, Now, PartitionId, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::BTreeMap;
 
 const SLICE_PARTITIONS: usize = 2_048;
@@ -38,18 +38,18 @@ const WAITERS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Roles {
     changes: BTreeMap<Scope, Change>,
-    duties: BTreeMap<Scope, Duty>,
+    pending_orders: BTreeMap<Scope, PendingOrder>,
     /// Some work has another slice.
     wants_turn: bool,
 }
 
-/// A cell's progress with its order.
+/// A home shard's progress with its order.
 #[derive(Debug)]
 struct Change {
     steps: &'static [Step],
     work: Work,
     /// Each with its deadline in monotonic microseconds, the earliest first.
-    waiters: Vec<(u64, HolderId, Ticket)>,
+    waiters: Vec<(u64, ConnectionId, RequestId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,10 +66,10 @@ const UNSETTLED_STEPS: &[Step] = {
 };
 const SETTLED_STEPS: &[Step] = &[Step::Ask, Step::AwaitHosts];
 
-/// A cell's question that this shard has yet to answer.
+/// A home shard's request that this shard has yet to answer.
 #[derive(Debug)]
-struct Duty {
-    cell: ShardId,
+struct PendingOrder {
+    home_shard: ShardId,
     asked: (ShardEpoch, u64),
     work: Work,
 }
@@ -92,14 +92,14 @@ impl Change {
 impl Roles {
     pub(in crate::shard) fn new(journal: &Journal) -> Roles {
         let orders = journal.state().sites().orders();
-        let open = orders.filter(|(_, order)| order.cell == journal.config().shard && !order.is_settled);
+        let open = orders.filter(|(_, order)| order.home_shard == journal.config().shard && !order.is_settled);
         let changes: BTreeMap<_, _> = open.map(|(scope, order)| (scope, Change::of(&order))).collect();
-        Roles { wants_turn: !changes.is_empty(), changes, duties: BTreeMap::new() }
+        Roles { wants_turn: !changes.is_empty(), changes, pending_orders: BTreeMap::new() }
     }
 
     #[inline]
     pub(in crate::shard) fn is_idle(&self) -> bool {
-        self.changes.is_empty() && self.duties.is_empty()
+        self.changes.is_empty() && self.pending_orders.is_empty()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
@@ -108,57 +108,57 @@ impl Roles {
     }
 }
 
-// The cell's side.
+// The home shard's side.
 impl Shard {
-    pub(super) fn standing(&self, namespace: NamespaceId) -> Answer {
+    pub(super) fn site_status(&self, namespace: NamespaceId) -> Answer {
         let order = self.journal.state().sites().order(Scope::of(namespace));
-        Answer::Standing {
-            standing: order.map(|order| order.standing).unwrap_or_default(),
+        Answer::SiteStatus {
+            site_status: order.map(|order| order.site_status).unwrap_or_default(),
             is_settled: order.is_none_or(|order| order.is_settled),
             producer_prefix: self.journal.config().producer_prefix,
         }
     }
 
-    pub(super) fn set_standing(
+    pub(super) fn set_site_status(
         &mut self,
         now: Now,
-        (ctx, ticket): (&Ctx, Ticket),
-        (seen, to): (Standing, Standing),
+        (ctx, request_id): (&Ctx, RequestId),
+        (seen, to): (SiteStatus, SiteStatus),
         gap_offsets: Option<u32>,
     ) -> Result<(), Failure> {
         let scope = Scope::of(ctx.namespace);
         let before =
             self.journal.state().sites().order(scope).unwrap_or(Order { is_settled: true, ..Order::default() });
-        let standing = before.standing;
-        if standing != to {
-            if standing != seen || !standing.may_become(to) {
-                return Err(Error::Standing(standing).into());
+        let site_status = before.site_status;
+        if site_status != to {
+            if site_status != seen || !site_status.may_become(to) {
+                return Err(Error::SiteStatus(site_status).into());
             }
             if before.promotion.is_some() && !before.is_settled && to.role != SiteRole::Mirror {
                 return Err(Error::Unsettled.into());
             }
-            self.check_log_room(self.journal.has_room_for_consumers())?;
-            let is_promotion = (standing.role, to.role) == (SiteRole::Mirror, SiteRole::Home);
+            self.check_log_capacity(self.journal.has_capacity_for_consumers())?;
+            let is_promotion = (site_status.role, to.role) == (SiteRole::Mirror, SiteRole::Primary);
             let promotion = is_promotion.then(|| promotion_with(gap_offsets));
-            let has_served = standing.role == SiteRole::Home || !before.is_settled;
-            let is_settled = !is_promotion && (to.role == SiteRole::Home || !has_served);
+            let has_served = site_status.role == SiteRole::Primary || !before.is_settled;
+            let is_settled = !is_promotion && (to.role == SiteRole::Primary || !has_served);
             let how = if matches!(promotion, Some(Promotion::Forced { .. })) { ", by force" } else { "" };
-            ctx.audit("the vhost", format_args!("got the role {} in term {}{how}", to.role.word(), to.term));
-            // A home that wins against another home must also win over that home's clients.
-            if is_settled && to.role == SiteRole::Home && (1..to.term).contains(&standing.term) {
+            ctx.audit("the vhost", format_args!("got the role {} in term {}{how}", to.role.as_str(), to.term));
+            // A primary that wins against another primary must also win over that primary's clients.
+            if is_settled && to.role == SiteRole::Primary && (1..to.term).contains(&site_status.term) {
                 self.placements().raise_epochs(ctx.namespace, to.term);
             }
-            let cell = self.journal.config().shard;
+            let home_shard = self.journal.config().shard;
             let number = next_number(now, Some(before));
-            self.give_order(now, scope, Order { standing: to, cell, number, promotion, is_settled });
+            self.give_order(now, scope, Order { site_status: to, home_shard, number, promotion, is_settled });
         }
-        self.await_order(now, scope, (ctx.holder, ticket))
+        self.await_order(now, scope, (ctx.connection, request_id))
     }
 
     pub(super) fn promote_topic(
         &mut self,
         now: Now,
-        (ctx, ticket): (&Ctx, Ticket),
+        (ctx, request_id): (&Ctx, RequestId),
         topic: TopicId,
         gap_offsets: Option<u32>,
     ) -> Result<(), Failure> {
@@ -167,21 +167,21 @@ impl Shard {
         let found = state.topics.get(topic).filter(|found| found.is_mirror()).cloned();
         let before = state.sites().order(scope);
         if let Some(found) = found.filter(|_| before.is_none_or(|order| order.is_settled)) {
-            self.check_log_room(self.journal.has_room_for_notes())?;
+            self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
             ctx.audit(format_args!("topic {}", found.name), "promoted");
-            let cell = self.journal.config().shard;
+            let home_shard = self.journal.config().shard;
             let promotion = Some(promotion_with(gap_offsets));
             let number = next_number(now, before);
-            self.give_order(now, scope, Order { cell, number, promotion, ..Order::default() });
+            self.give_order(now, scope, Order { home_shard, number, promotion, ..Order::default() });
         }
-        self.await_order(now, scope, (ctx.holder, ticket))
+        self.await_order(now, scope, (ctx.connection, request_id))
     }
 
-    /// Replaces the scope's order. The senders of the earlier order learn of the new standing.
+    /// Replaces the scope's order. The senders of the earlier order learn of the new site status.
     fn give_order(&mut self, now: Now, scope: Scope, order: Order) {
         self.publish_order(now, scope, order);
         if let Some(before) = self.mirrors.roles.changes.insert(scope, Change::of(&order)) {
-            self.answer_waiters(before.waiters, &Failure::from(Error::Standing(order.standing)).reply());
+            self.answer_waiters(before.waiters, &Failure::from(Error::SiteStatus(order.site_status)).reply());
         }
     }
 
@@ -191,29 +191,34 @@ impl Shard {
         self.placements().catalog_changed(Vec::new());
     }
 
-    fn await_order(&mut self, now: Now, scope: Scope, (holder, ticket): (HolderId, Ticket)) -> Result<(), Failure> {
+    fn await_order(
+        &mut self,
+        now: Now,
+        scope: Scope,
+        (connection, request_id): (ConnectionId, RequestId),
+    ) -> Result<(), Failure> {
         let Some(order) = self.journal.state().sites().order(scope) else {
-            self.answer_obeyed(scope, (holder, ticket));
+            self.answer_obeyed(scope, (connection, request_id));
             return Ok(());
         };
         let change = self.mirrors.roles.changes.entry(scope).or_insert_with(|| Change::of(&order));
         if change.waiters.len() >= WAITERS_MAX {
             return Err(Error::Unconfirmed.into());
         }
-        change.waiters.push((now.mono_us_after_ms(WAIT_MS_MAX), holder, ticket));
+        change.waiters.push((now.mono_us_after_ms(WAIT_MS_MAX), connection, request_id));
         Ok(())
     }
 
-    fn answer_obeyed(&mut self, scope: Scope, (holder, ticket): (HolderId, Ticket)) {
-        let answer = if scope.topic == TopicId::NONE { self.standing(scope.namespace) } else { Answer::Done };
-        self.placements().reply_when_shown(scope.namespace, (holder, ticket, answer.reply()));
+    fn answer_obeyed(&mut self, scope: Scope, (connection, request_id): (ConnectionId, RequestId)) {
+        let answer = if scope.topic == TopicId::NONE { self.site_status(scope.namespace) } else { Answer::Done };
+        self.placements().reply_when_shown(scope.namespace, (connection, request_id, answer.reply()));
     }
 
-    fn answer_waiters(&mut self, waiters: Vec<(u64, HolderId, Ticket)>, reply: &Reply) {
+    fn answer_waiters(&mut self, waiters: Vec<(u64, ConnectionId, RequestId)>, reply: &Reply) {
         let after = self.journal.state().topics.last_lsn;
-        waiters
-            .into_iter()
-            .for_each(|(_, holder, ticket)| self.journal.reply_after(after, holder, ticket, reply.clone()));
+        waiters.into_iter().for_each(|(_, connection, request_id)| {
+            self.journal.reply_after(after, connection, request_id, reply.clone())
+        });
     }
 
     /// Answers every waiting request with "in doubt", because the shard is about to stop.
@@ -234,18 +239,21 @@ impl Shard {
                 (change.steps, change.work) = (rest, Work::default());
             }
             if change.steps.is_empty() {
-                change.waiters.into_iter().for_each(|(_, holder, ticket)| self.answer_obeyed(scope, (holder, ticket)));
+                change
+                    .waiters
+                    .into_iter()
+                    .for_each(|(_, connection, request_id)| self.answer_obeyed(scope, (connection, request_id)));
                 continue;
             }
             let overdue = change.waiters.extract_if(.., |(until_us, ..)| *until_us <= now.mono_us).collect();
             self.answer_waiters(overdue, &Failure::from(Error::Unconfirmed).reply());
             self.mirrors.roles.changes.insert(scope, change);
         }
-        for (scope, mut duty) in std::mem::take(&mut self.mirrors.roles.duties) {
-            if self.work(now, scope, &mut duty.work) {
-                self.confirm_order(scope, &duty);
+        for (scope, mut pending_order) in std::mem::take(&mut self.mirrors.roles.pending_orders) {
+            if self.work(now, scope, &mut pending_order.work) {
+                self.confirm_order(scope, &pending_order);
             } else {
-                self.mirrors.roles.duties.insert(scope, duty);
+                self.mirrors.roles.pending_orders.insert(scope, pending_order);
             }
         }
     }
@@ -256,7 +264,7 @@ impl Shard {
             Step::Work => return self.work(now, scope, work),
             Step::Ask => self.placements().ask_hosts(scope),
             Step::AwaitHosts => return !self.placements().awaits_hosts(scope),
-            Step::Settle if !self.journal.has_room_for_consumers() => return false,
+            Step::Settle if !self.journal.has_capacity_for_consumers() => return false,
             Step::Settle => self.settle_order(now, scope),
         }
         true
@@ -267,11 +275,11 @@ impl Shard {
         if scope.topic != TopicId::NONE {
             self.placements().promote_topic(scope.topic);
         } else if order.promotion.is_some() {
-            self.placements().raise_epochs(scope.namespace, order.standing.term);
+            self.placements().raise_epochs(scope.namespace, order.site_status.term);
         }
         let is_forced = scope.topic == TopicId::NONE && matches!(order.promotion, Some(Promotion::Forced { .. }));
-        let fork = is_forced.then(|| self.follows(now).fork(scope.namespace));
-        // A second fork after a crash would know nothing of the old home's queues.
+        let fork = is_forced.then(|| self.replication(now).fork(scope.namespace));
+        // A second fork after a crash would know nothing of the old primary's queues.
         self.journal.begin_group(0);
         if let Some(fork) = fork {
             self.journal.log(fork);
@@ -287,7 +295,7 @@ impl Shard {
         (scope, asked): (Scope, (ShardEpoch, u64)),
         histories: &[(PartitionId, History)],
     ) {
-        if !self.journal.has_failed() && self.placements().note_obeyed(from, scope, asked) {
+        if !self.journal.has_failed() && self.placements().track_obeyed(from, scope, asked) {
             histories.iter().for_each(|(id, history)| self.log_history(*id, history));
         }
     }
@@ -295,17 +303,17 @@ impl Shard {
 
 // The side of every shard.
 impl Shard {
-    /// After a start, tells the coordinators which namespaces are not at home.
+    /// After a start, tells the coordinators which namespaces are not primary.
     pub(in crate::shard) fn repeat_rests(&mut self, now: Now) {
         let state = self.journal.state();
         let namespaces =
             state.sites().orders().filter(|(scope, _)| scope.topic == TopicId::NONE).map(|it| it.0.namespace);
-        for namespace in namespaces.filter(|id| state.site_role(*id) != SiteRole::Home).collect::<Vec<_>>() {
-            self.coordinators().set_resting(now, namespace, true);
+        for namespace in namespaces.filter(|id| state.site_role(*id) != SiteRole::Primary).collect::<Vec<_>>() {
+            self.coordinators().set_suspended(now, namespace, true);
         }
     }
 
-    /// Takes a cell's order. A repeat or an older order changes nothing.
+    /// Takes a home shard's order. A repeat or an older order changes nothing.
     pub(in crate::shard) fn handle_order(
         &mut self,
         now: Now,
@@ -317,42 +325,45 @@ impl Shard {
         }
         let rank = |order: Order| (order.number, order.is_settled);
         if self.journal.state().sites().order(scope).map(rank) < Some(rank(order)) {
-            self.mirrors.roles.duties.remove(&scope);
+            self.mirrors.roles.pending_orders.remove(&scope);
             self.log_order(now, scope, order);
         }
-        let is_newer = |duty: &Duty| asked.is_some_and(|asked| duty.asked < asked);
-        if let Some(asked) = asked.filter(|_| self.mirrors.roles.duties.get(&scope).is_none_or(is_newer)) {
-            self.mirrors.roles.duties.insert(scope, Duty { cell: order.cell, asked, work: Work::default() });
+        let is_newer = |pending_order: &PendingOrder| asked.is_some_and(|asked| pending_order.asked < asked);
+        if let Some(asked) = asked.filter(|_| self.mirrors.roles.pending_orders.get(&scope).is_none_or(is_newer)) {
+            self.mirrors
+                .roles
+                .pending_orders
+                .insert(scope, PendingOrder { home_shard: order.home_shard, asked, work: Work::default() });
         }
     }
 
     fn log_order(&mut self, now: Now, scope: Scope, order: Order) {
         let before = self.journal.state().site_role(scope.namespace);
-        if before == SiteRole::Home {
+        if before == SiteRole::Primary {
             // A wide publish that has begun must reach all its queues.
             self.end_fanouts(now);
-            // The coordinators go first, because their last acts need a home.
-            if scope.topic == TopicId::NONE && !(order.is_settled && order.standing.role == SiteRole::Home) {
-                self.coordinators().set_resting(now, scope.namespace, true);
+            // The coordinators go first, because their last inline commands need a primary.
+            if scope.topic == TopicId::NONE && !(order.is_settled && order.site_status.role == SiteRole::Primary) {
+                self.coordinators().set_suspended(now, scope.namespace, true);
                 self.queues().shorten_copies(now, 0);
             }
         }
-        self.journal.log(Entry::Note { which: SITES, note: scope.note(Some(&order)) });
+        self.journal.log(Entry::KvPair { which: SITES, pair: scope.pair(Some(&order)) });
         if self.journal.state().site_role(scope.namespace) != before {
             self.role_changed(now, scope.namespace, before, &order);
         }
     }
 
-    /// Follows each change of the role that this shard obeys. `order.cell` tells whether this shard is the cell.
+    /// Follows each change of the role that this shard obeys. `order.cell` tells whether this shard is the home shard.
     fn role_changed(&mut self, now: Now, namespace: NamespaceId, before: SiteRole, _order: &Order) {
-        if self.journal.state().site_role(namespace) == SiteRole::Home {
-            self.follows(now).wake_queues(namespace);
-            self.coordinators().set_resting(now, namespace, false);
+        if self.journal.state().site_role(namespace) == SiteRole::Primary {
+            self.replication(now).wake_queues(namespace);
+            self.coordinators().set_suspended(now, namespace, false);
         }
-        if before == SiteRole::Home {
+        if before == SiteRole::Primary {
             self.leases(now).turn_away(namespace);
             for waiting in self.joins.take_of(namespace) {
-                self.turn_away(&waiting.ctx, waiting.ticket, &crate::Command::Publish(waiting.publish));
+                self.turn_away(&waiting.ctx, waiting.request_id, &crate::Command::Publish(waiting.publish));
             }
         }
     }
@@ -364,17 +375,17 @@ impl Shard {
         };
         let is_namespace = scope.topic == TopicId::NONE;
         if is_namespace && !self.transactions(now).abort_all(scope.namespace) {
-            self.mirrors.roles.wants_turn |= self.journal.has_room_for_consumers();
+            self.mirrors.roles.wants_turn |= self.journal.has_capacity_for_consumers();
             return false;
         }
         if let Some(promotion) = order.promotion {
             let unvisited = work.unvisited.get_or_insert_with(|| self.partitions_in(scope).collect());
             for _ in 0..SLICE_PARTITIONS {
-                let Some(id) = unvisited.pop_if(|_| self.journal.has_room_for_notes()) else { break };
-                self.promote_partition(now, id, order.standing, promotion);
+                let Some(id) = unvisited.pop_if(|_| self.journal.has_capacity_for_pairs()) else { break };
+                self.promote_partition(now, id, order.site_status, promotion);
             }
             if !unvisited.is_empty() {
-                self.mirrors.roles.wants_turn |= self.journal.has_room_for_notes();
+                self.mirrors.roles.wants_turn |= self.journal.has_capacity_for_pairs();
                 return false;
             }
         }
@@ -384,8 +395,9 @@ impl Shard {
     /// True once the bound queues have every committed record, and the other shards have taken every transfer.
     fn has_drained(&self, scope: Scope, work: &mut Work) -> bool {
         let state = self.journal.state();
-        let owes =
-            |id| state.partitions.get(id).is_some_and(|it| it.owed_from().is_some_and(|at| at < it.decided_stable()));
+        let owes = |id| {
+            state.partitions.get(id).is_some_and(|it| it.pending_feed_from().is_some_and(|at| at < it.decided_stable()))
+        };
         if work.transfer_last.is_none() && state.transactions.bytes > 0 && self.partitions_in(scope).any(owes) {
             return false;
         }
@@ -393,7 +405,7 @@ impl Shard {
         self.journal.outbox().backlogs.keys().all(|link| self.journal.is_confirmed(*link, number))
     }
 
-    fn confirm_order(&mut self, scope: Scope, duty: &Duty) {
+    fn confirm_order(&mut self, scope: Scope, pending_order: &PendingOrder) {
         let state = self.journal.state();
         let is_promoting = state.sites().order(scope).is_some_and(|it| it.promotion.is_some() && !it.is_settled);
         let copy = |id| {
@@ -402,12 +414,12 @@ impl Shard {
             Some((id, History { topic: history.topic, index: history.index, gaps, ..History::default() }))
         };
         let histories = if is_promoting { self.partitions_in(scope).filter_map(copy).collect() } else { Vec::new() };
-        let message = ShardMessage::Obeyed { scope, asked: duty.asked, histories };
-        self.journal.emit_after(state.applied, Effect::Send { shard: duty.cell, message });
+        let message = ShardMessage::Obeyed { scope, asked: pending_order.asked, histories };
+        self.journal.emit_after(state.applied, Effect::Send { shard: pending_order.home_shard, message });
     }
 }
 
-/// The clock keeps a number above those of the orders that the cell has lost, to a sweep or to a salvage.
+/// The clock keeps a number above those of the orders that the home shard has lost, to a sweep or to a salvage.
 fn next_number(now: Now, before: Option<Order>) -> u64 {
     before.map_or(0, |before| before.number + 1).max(now.wall_ms)
 }

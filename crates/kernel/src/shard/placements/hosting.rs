@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The side of a shard that hosts partitions of other cells: creates and drops them as their homes order.
+//! The side of a shard that hosts partitions of other home shards: creates and drops them as their homes order.
 //!
 //! Owns: how far each home's orders have arrived. Must not know: why a home has chosen this shard.
 //!

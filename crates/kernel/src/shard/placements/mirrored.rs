@@ -20,7 +20,7 @@ use crate::mirror::table::visible;
 use crate::routing::{Binding, Destination};
 use crate::state::routes::RouteChange;
 use crate::telemetry::refusal::{Requester, Values};
-use model::{HolderId, NamespaceId, Now, PartitionId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
 impl PlacementOps<'_> {
@@ -50,9 +50,9 @@ impl PlacementOps<'_> {
         if !surplus.is_empty() && displaced.is_none() {
             return Err(Error::Alter(AlterError::Fewer { current: (present.len() + surplus.len()) as u32 }));
         }
-        let prefers_cell = self.belongs_beside_queues(ctx.namespace, &wanted.name, &wanted.settings)
+        let prefers_home_shard = self.belongs_beside_queues(ctx.namespace, &wanted.name, &wanted.settings)
             && before.as_ref().is_none_or(|before| before.is_beside_queues(self.journal.config().shard));
-        let choice = self.choice(ctx.namespace, state.partition_next, prefers_cell);
+        let choice = self.choice(ctx.namespace, state.partition_next, prefers_home_shard);
         let topic =
             home_shard::decide_mirrored(&state.topics, &choice, ctx, present, wanted).map_err(Error::Declare)?;
         let topic = Arc::new(Topic { owner, ..topic });
@@ -60,8 +60,9 @@ impl PlacementOps<'_> {
             return Ok(());
         }
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
-        let room = self.journal.check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more);
-        room.map_err(|full| Error::Declare(DeclareError::Full(full)))?;
+        let capacity =
+            self.journal.check_capacity(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more);
+        capacity.map_err(|full| Error::Declare(DeclareError::Full(full)))?;
 
         let values = Values::between(before.as_deref().into_iter().flat_map(shown), shown(&topic));
         ctx.audit_values(format_args!("topic {}", topic.name), "mirrored", &values);
@@ -177,7 +178,11 @@ impl PlacementOps<'_> {
     }
 
     /// Replies once every change of the namespace's topics so far is durable on all shards, and the catalog shows it.
-    pub(in crate::shard) fn reply_when_shown(&mut self, namespace: NamespaceId, reply: (HolderId, Ticket, Reply)) {
+    pub(in crate::shard) fn reply_when_shown(
+        &mut self,
+        namespace: NamespaceId,
+        reply: (ConnectionId, RequestId, Reply),
+    ) {
         self.placements.until_shown.push((namespace, reply));
         self.placements.catalog_changed = true;
     }

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Creates, changes and deletes topics across the shards that own their partitions.
 //!
-//! Owns: the home's side: pending confirmations, and publishing the catalog. A topic's *home* is its namespace's cell.
-//! `hosting.rs` has the side of a partition's owner, and `siblings.rs` repairs lost messages.
+//! Owns: the home's side: pending confirmations, and publishing the catalog. A topic's *home* is its namespace's home
+//! shard. `hosting.rs` has the side of a partition's owner, and `siblings.rs` repairs lost messages.
 //! Must not know: how messages travel. They arrive in order, or one side restarts, or the driver sends `Resync`.
 //!
 //! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
 //! durable. Until then heads see the old topic. A message leaves only once its cause is durable, so a crash never
 //! revokes something that a sibling acted on.
 //!
-//! Placements are idempotent and need no outbox. When either side starts, the cell sends the sibling its topics
+//! Placements are idempotent and need no outbox. When either side starts, the home shard sends the sibling its topics
 //! (`Reconcile`). The sibling creates missing partitions, updates settings and drops unlisted partitions.
 //!
 //! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
@@ -25,7 +25,7 @@ use crate::api::error::{AlterError, DeclareError, DeleteError, flaw};
 use crate::api::lease::Source;
 use crate::api::reply::{Altered, Declared, Reply, log_failed};
 use crate::api::system;
-use crate::auth::home_shards::Cells;
+use crate::auth::home_shards::HomeShards;
 use crate::catalog::choice::Choice;
 use crate::catalog::pools::ShardTable;
 use crate::catalog::{Catalog, Topic, home_shard};
@@ -42,7 +42,7 @@ use crate::telemetry::refusal::Values;
 use hosting::Home;
 use model::format::Format;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, NamespaceId, PartitionId, RequestId, ShardId, TopicId};
 use siblings::CatchUp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct Placements {
     /// The namespace rows that the meta shard announced last.
-    cells: Cells,
+    home_shards: HomeShards,
     shards: ShardTable,
     has_greeted: bool,
     homes: BTreeMap<ShardId, Home>,
@@ -62,10 +62,10 @@ pub(super) struct Placements {
     pending: BTreeMap<TopicId, Pending>,
     /// The end of this drain must publish the catalog, followed by the replies in `after_catalog`.
     catalog_changed: bool,
-    after_catalog: Vec<(HolderId, Ticket, Reply)>,
+    after_catalog: Vec<(ConnectionId, RequestId, Reply)>,
     /// The replies that wait for every pending topic of their namespace.
-    until_shown: Vec<(NamespaceId, (HolderId, Ticket, Reply))>,
-    questions: BTreeMap<Scope, orders::Question>,
+    until_shown: Vec<(NamespaceId, (ConnectionId, RequestId, Reply))>,
+    requests: BTreeMap<Scope, orders::OrderCheck>,
 }
 
 #[derive(Debug)]
@@ -74,7 +74,7 @@ struct Pending {
     visible: Option<Arc<Topic>>,
     /// The number of the `Place` that each sibling must still confirm.
     unconfirmed: BTreeMap<ShardId, u64>,
-    replies: Vec<(HolderId, Ticket, Reply)>,
+    replies: Vec<(ConnectionId, RequestId, Reply)>,
 }
 
 /// The placements with a borrowed journal.
@@ -86,7 +86,7 @@ pub(super) struct PlacementOps<'a> {
 impl Placements {
     pub(super) fn new(shard_count: u32) -> Placements {
         Placements {
-            cells: Cells::default(),
+            home_shards: HomeShards::default(),
             shards: ShardTable::new(shard_count),
             has_greeted: false,
             homes: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl Placements {
             catalog_changed: false,
             after_catalog: Vec::new(),
             until_shown: Vec::new(),
-            questions: BTreeMap::new(),
+            requests: BTreeMap::new(),
         }
     }
 
@@ -105,12 +105,12 @@ impl Placements {
     }
 
     /// A sibling has confirmed subscriptions, for which its placements may have waited.
-    pub(super) fn note_subscribed(&mut self, shard: ShardId) {
-        self.catch_up.note_confirmation(shard);
+    pub(super) fn track_subscribed(&mut self, shard: ShardId) {
+        self.catch_up.track_confirmation(shard);
     }
 
-    pub(super) fn cell_of(&self, namespace: NamespaceId) -> Option<ShardId> {
-        self.cells.get(namespace)
+    pub(super) fn home_shard_of(&self, namespace: NamespaceId) -> Option<ShardId> {
+        self.home_shards.get(namespace)
     }
 
     /// True until every owner has confirmed the topic's latest change.
@@ -129,7 +129,7 @@ impl PlacementOps<'_> {
         match command.owner() {
             Owner::Addressee => !(self.journal.config().is_in_bucket && self.awaits_placement(command)),
             Owner::Meta => self.journal.config().shard == ShardId::META,
-            Owner::Cell => self.placements.cells.get(ctx.namespace) == Some(self.journal.config().shard),
+            Owner::Cell => self.placements.home_shards.get(ctx.namespace) == Some(self.journal.config().shard),
         }
     }
 
@@ -156,30 +156,30 @@ impl PlacementOps<'_> {
         self.journal.config().shard == ShardId::META
     }
 
-    pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
-        if let Err(error) = self.try_declare(ctx, ticket, declare) {
+    pub(super) fn declare_topic(&mut self, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) {
+        if let Err(error) = self.try_declare(ctx, request_id, declare) {
             // A client may use the topic as soon as it gets `Exists`, so the topic must be visible first.
             let existing =
                 self.journal.state().topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
             let existing = existing.filter(|_| error == DeclareError::Exists);
-            self.reply_with_topic(existing, ctx.holder, ticket, Reply::Declared(Err(error)));
+            self.reply_with_topic(existing, ctx.connection, request_id, Reply::Declared(Err(error)));
         }
     }
 
     /// Sends a reply once the heads' catalog shows the topic state that the reply reflects.
-    fn reply_with_topic(&mut self, id: Option<TopicId>, holder: HolderId, ticket: Ticket, reply: Reply) {
+    fn reply_with_topic(&mut self, id: Option<TopicId>, connection: ConnectionId, request_id: RequestId, reply: Reply) {
         if self.journal.has_failed() {
-            self.journal.reply_now(holder, ticket, reply);
+            self.journal.reply_now(connection, request_id, reply);
         } else if let Some(pending) = id.and_then(|id| self.placements.pending.get_mut(&id)) {
-            pending.replies.push((holder, ticket, reply));
+            pending.replies.push((connection, request_id, reply));
         } else if self.placements.catalog_changed {
-            self.placements.after_catalog.push((holder, ticket, reply));
+            self.placements.after_catalog.push((connection, request_id, reply));
         } else {
-            self.journal.reply_after(self.journal.state().topics.last_lsn, holder, ticket, reply);
+            self.journal.reply_after(self.journal.state().topics.last_lsn, connection, request_id, reply);
         }
     }
 
-    fn try_declare(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) -> Result<(), DeclareError> {
+    fn try_declare(&mut self, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) -> Result<(), DeclareError> {
         if self.journal.has_failed() {
             return Err(DeclareError::LogFailed);
         }
@@ -196,23 +196,28 @@ impl PlacementOps<'_> {
         let topic = Arc::new(home_shard::decide_declare(topics, &choice, ctx, declare)?);
         self.check_ack(None, &topic).map_err(DeclareError::Setting)?;
         self.journal
-            .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
+            .check_capacity(
+                ctx,
+                format_args!("topic {}", topic.name),
+                topic.owner.as_ref(),
+                Footprint::of_topic(&topic),
+            )
             .map_err(DeclareError::Full)?;
         let declared = Declared { topic: topic.id, partition_count: declare.partition_count };
         let reply = Reply::Declared(Ok(declared));
         if declare.validate_only {
-            self.journal.reply_after(self.journal.state().topics.last_lsn, ctx.holder, ticket, reply);
+            self.journal.reply_after(self.journal.state().topics.last_lsn, ctx.connection, request_id, reply);
             return Ok(());
         }
-        if !self.journal.has_room() {
-            return Err(match self.journal.note_no_room() {
+        if !self.journal.has_capacity() {
+            return Err(match self.journal.track_no_capacity() {
                 true => DeclareError::StorageFull,
                 false => DeclareError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
         ctx.audit_values(format_args!("topic {}", topic.name), "created", &Values::between(None, shown(&topic)));
         let rows = rows_of(&topic, self.journal.config().shard);
-        self.put_topic(None, topic, rows, Some((ctx.holder, ticket, reply)));
+        self.put_topic(None, topic, rows, Some((ctx.connection, request_id, reply)));
         Ok(())
     }
 
@@ -230,19 +235,20 @@ impl PlacementOps<'_> {
         }
     }
 
-    fn choice(&self, namespace: NamespaceId, partition_next: u64, prefers_cell: bool) -> Choice<'_> {
-        let standing = self.journal.state().sites().standing(namespace);
+    fn choice(&self, namespace: NamespaceId, partition_next: u64, prefers_home_shard: bool) -> Choice<'_> {
+        let site_status = self.journal.state().sites().site_status(namespace);
         Choice {
-            epoch_base: if standing.role == SiteRole::Home { lineage::epoch_base(standing.term) } else { 0 },
+            epoch_base: if site_status.role == SiteRole::Primary { lineage::epoch_base(site_status.term) } else { 0 },
             shards: &self.placements.shards,
-            cell: self.journal.config().shard,
+            home_shard: self.journal.config().shard,
             partition_next,
-            prefers_cell: prefers_cell || !self.may_spread(),
+            prefers_home_shard: prefers_home_shard || !self.may_spread(),
             has_pools: self.journal.config().format.allows(Format::V4),
         }
     }
 
-    /// True if a topic is known to exchange records with queues. In the cell, such a topic saves the outbox's write.
+    /// True if a topic is known to exchange records with queues.
+    /// In the home shard, such a topic saves the outbox's write.
     fn belongs_beside_queues(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> bool {
         let state = self.journal.state();
         settings.is_queue
@@ -251,39 +257,40 @@ impl PlacementOps<'_> {
             || state.coordinators.values().any(|hosted| hosted.machine.awaits_topic(namespace, name))
     }
 
-    pub(super) fn alter_topic(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) {
-        if let Err(error) = self.try_alter(ctx, ticket, alter) {
+    pub(super) fn alter_topic(&mut self, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) {
+        if let Err(error) = self.try_alter(ctx, request_id, alter) {
             // A client rereads the topic after `Changed`, so the change must be visible first.
             let changed = (error == AlterError::Changed).then_some(alter.topic);
-            self.reply_with_topic(changed, ctx.holder, ticket, Reply::Altered(Err(error)));
+            self.reply_with_topic(changed, ctx.connection, request_id, Reply::Altered(Err(error)));
         }
     }
 
-    fn try_alter(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) -> Result<(), AlterError> {
+    fn try_alter(&mut self, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) -> Result<(), AlterError> {
         if self.journal.has_failed() {
             return Err(AlterError::LogFailed);
         }
         let topics = &self.journal.state().topics;
         let next = self.journal.state().partition_next;
         let before = topics.get(alter.topic).cloned();
-        let prefers_cell = before.as_ref().is_some_and(|topic| {
+        let prefers_home_shard = before.as_ref().is_some_and(|topic| {
             topic.is_beside_queues(self.journal.config().shard)
                 && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings)
         });
-        let topic = home_shard::decide_alter(topics, &self.choice(ctx.namespace, next, prefers_cell), ctx, alter)?;
+        let topic =
+            home_shard::decide_alter(topics, &self.choice(ctx.namespace, next, prefers_home_shard), ctx, alter)?;
         self.check_ack(before.as_deref(), &topic).map_err(AlterError::Setting)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
         self.journal
-            .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more)
+            .check_capacity(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more)
             .map_err(AlterError::Full)?;
         let reply = Reply::Altered(Ok(Altered { topic: topic.id, partition_count: alter.partition_count }));
         let is_same = before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &topic));
         if alter.validate_only || is_same {
-            self.reply_with_topic(Some(topic.id), ctx.holder, ticket, reply);
+            self.reply_with_topic(Some(topic.id), ctx.connection, request_id, reply);
             return Ok(());
         }
-        if !self.journal.has_room() {
-            return Err(match self.journal.note_no_room() {
+        if !self.journal.has_capacity() {
+            return Err(match self.journal.track_no_capacity() {
                 true => AlterError::StorageFull,
                 false => AlterError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
@@ -294,7 +301,7 @@ impl PlacementOps<'_> {
             ctx.audit_values(format_args!("topic {}", topic.name), change, &values);
         }
         let rows = self.missing_rows(&topic);
-        self.put_topic(before, topic, rows, Some((ctx.holder, ticket, reply)));
+        self.put_topic(before, topic, rows, Some((ctx.connection, request_id, reply)));
         Ok(())
     }
 
@@ -305,7 +312,7 @@ impl PlacementOps<'_> {
         before: Option<Arc<Topic>>,
         topic: Arc<Topic>,
         rows: Vec<HostedRow>,
-        reply: Option<(HolderId, Ticket, Reply)>,
+        reply: Option<(ConnectionId, RequestId, Reply)>,
     ) {
         let others = topic.owners_beside(self.journal.config().shard);
         self.subscribe_new_owners(before.as_deref(), &topic, &others);
@@ -338,7 +345,8 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// Subscribes the cell to a topic on the shards that get their first partition of the topic, if bindings need that.
+    /// Subscribes the home shard to a topic on the shards that get their first partition of the topic,
+    /// if bindings need that.
     fn subscribe_new_owners(&mut self, before: Option<&Topic>, topic: &Topic, owners: &[ShardId]) {
         let old = before.map_or_else(Vec::new, |before| before.owners_beside(self.journal.config().shard));
         let new: Vec<ShardId> = owners.iter().copied().filter(|shard| old.binary_search(shard).is_err()).collect();
@@ -348,7 +356,7 @@ impl PlacementOps<'_> {
         if self.journal.outbox().feeds(topic.id) {
             self.journal.send_subscription(topic.id, true, &new);
         } else if old.is_empty() && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings) {
-            // A pool takes the topic out of the cell, where its bindings needed no subscription.
+            // A pool takes the topic out of the home shard, where its bindings needed no subscription.
             self.journal.subscribe(topic, true);
         } else {
             return;
@@ -374,7 +382,7 @@ impl PlacementOps<'_> {
         rows
     }
 
-    pub(super) fn delete_topic(&mut self, ctx: &Ctx, ticket: Ticket, id: TopicId) {
+    pub(super) fn delete_topic(&mut self, ctx: &Ctx, request_id: RequestId, id: TopicId) {
         let decided = if self.journal.has_failed() {
             Err(DeleteError::LogFailed)
         } else {
@@ -384,15 +392,15 @@ impl PlacementOps<'_> {
             Ok(topic) => topic,
             Err(error) => {
                 let after = if self.journal.has_failed() { Lsn(0) } else { self.journal.state().topics.last_lsn };
-                return self.journal.reply_after(after, ctx.holder, ticket, Reply::Deleted(Err(error)));
+                return self.journal.reply_after(after, ctx.connection, request_id, Reply::Deleted(Err(error)));
             }
         };
         ctx.audit(format_args!("topic {}", topic.name), "deleted");
-        self.remove_topic(id, Some((ctx.holder, ticket, Reply::Deleted(Ok(())))));
+        self.remove_topic(id, Some((ctx.connection, request_id, Reply::Deleted(Ok(())))));
     }
 
     /// Deletes a topic with its partitions on all shards. The reply follows the catalog.
-    pub(super) fn remove_topic(&mut self, id: TopicId, reply: Option<(HolderId, Ticket, Reply)>) {
+    pub(super) fn remove_topic(&mut self, id: TopicId, reply: Option<(ConnectionId, RequestId, Reply)>) {
         let Some(topic) = self.journal.state().topics.get(id).cloned() else { return };
         let mut entries = vec![Entry::TopicDelete(id)];
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
@@ -416,7 +424,7 @@ impl PlacementOps<'_> {
     }
 
     /// Schedules a catalog update, followed by these replies.
-    pub(super) fn catalog_changed(&mut self, replies: Vec<(HolderId, Ticket, Reply)>) {
+    pub(super) fn catalog_changed(&mut self, replies: Vec<(ConnectionId, RequestId, Reply)>) {
         self.placements.catalog_changed = true;
         self.placements.after_catalog.extend(replies);
     }
@@ -430,7 +438,7 @@ impl PlacementOps<'_> {
             return;
         }
         self.release_shown();
-        self.announce_cells();
+        self.announce_home_shards();
         let after = self.journal.state().topics.last_lsn;
         let mut catalog: Catalog = self.journal.state().topics.catalog.clone();
         for (id, pending) in &self.placements.pending {
@@ -443,21 +451,24 @@ impl PlacementOps<'_> {
         if self.placements.has_greeted {
             self.journal.emit_after(after, Effect::Catalog(catalog));
         }
-        for (holder, ticket, reply) in std::mem::take(&mut self.placements.after_catalog) {
-            self.journal.reply_after(after, holder, ticket, reply);
+        for (connection, request_id, reply) in std::mem::take(&mut self.placements.after_catalog) {
+            self.journal.reply_after(after, connection, request_id, reply);
         }
     }
 
     /// Sends changed namespace rows from the meta shard to every sibling, ahead of the catalog that shows the rows to
     /// heads.
-    fn announce_cells(&mut self) {
-        let cells = self.journal.state().topics.catalog.access.cells();
-        if self.journal.config().shard != ShardId::META || cells.is_clone_of(&self.placements.cells) {
+    fn announce_home_shards(&mut self) {
+        let home_shards = self.journal.state().topics.catalog.access.home_shards();
+        if self.journal.config().shard != ShardId::META || home_shards.is_clone_of(&self.placements.home_shards) {
             return;
         }
-        self.placements.cells = cells.clone();
+        self.placements.home_shards = home_shards.clone();
         for shard in (1..self.journal.config().shard_count).map(ShardId) {
-            let message = ShardMessage::Cells { epoch: self.journal.epoch(), cells: self.placements.cells.clone() };
+            let message = ShardMessage::HomeShards {
+                epoch: self.journal.epoch(),
+                home_shards: self.placements.home_shards.clone(),
+            };
             self.journal.emit_after(self.journal.state().topics.last_lsn, Effect::Send { shard, message });
         }
     }
@@ -470,7 +481,7 @@ impl PlacementOps<'_> {
             return;
         }
         match message {
-            ShardMessage::Cells { cells, .. } => self.placements.cells = cells,
+            ShardMessage::HomeShards { home_shards, .. } => self.placements.home_shards = home_shards,
             ShardMessage::Reconcile { topics, partition_next, .. } => self.reconcile(from, partition_next, &topics),
             ShardMessage::Place { epoch, number, topic } => {
                 self.place(from, &topic);
@@ -519,8 +530,8 @@ impl PlacementOps<'_> {
         let replies = pending.into_values().flat_map(|pending| pending.replies);
         let replies = replies.chain(self.placements.until_shown.drain(..).map(|(_, reply)| reply));
         let replies: Vec<_> = replies.chain(std::mem::take(&mut self.placements.after_catalog)).collect();
-        for (holder, ticket, reply) in replies {
-            self.journal.reply_now(holder, ticket, log_failed(&reply));
+        for (connection, request_id, reply) in replies {
+            self.journal.reply_now(connection, request_id, log_failed(&reply));
         }
     }
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Carries a cell's orders about roles to the other shards, and collects their confirmations.
+//! Carries a home shard's orders about roles to the other shards, and collects their confirmations.
 //!
-//! Owns: the open questions. Must not know: what a shard does before it confirms (`shard/mirror/roles.rs`).
+//! Owns: the open requests. Must not know: what a shard does before it confirms (`shard/mirror/roles.rs`).
 //!
-//! Invariant: an order reaches a shard before every partition that is placed later. A question follows every partition
+//! Invariant: an order reaches a shard before every partition that is placed later. A request follows every partition
 //! that was placed earlier.
 
 use super::PlacementOps;
@@ -12,9 +12,9 @@ use crate::mirror::table::Scope;
 use model::{ShardEpoch, ShardId};
 use std::collections::BTreeSet;
 
-/// A question whether the shards obey an order.
+/// A request whether the shards obey an order.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct OrderCheck {
     number: u64,
     unconfirmed: BTreeSet<ShardId>,
 }
@@ -22,7 +22,7 @@ pub(super) struct Question {
 impl PlacementOps<'_> {
     /// Tells every sibling of the scope's present order. Any sibling may get a partition later.
     pub(in crate::shard) fn announce_order(&mut self, scope: Scope) {
-        self.placements.questions.remove(&scope);
+        self.placements.requests.remove(&scope);
         for shard in self.journal.other_shards() {
             self.send_order_if_current(shard, scope, None);
         }
@@ -39,53 +39,53 @@ impl PlacementOps<'_> {
             self.send_order_if_current(*shard, scope, Some(number));
         }
         if !unconfirmed.is_empty() {
-            self.placements.questions.insert(scope, Question { number, unconfirmed });
+            self.placements.requests.insert(scope, OrderCheck { number, unconfirmed });
         }
     }
 
     pub(in crate::shard) fn awaits_hosts(&self, scope: Scope) -> bool {
-        self.placements.questions.contains_key(&scope)
+        self.placements.requests.contains_key(&scope)
     }
 
-    /// Takes a sibling's confirmation. Returns false for the answer to an earlier question.
-    pub(in crate::shard) fn note_obeyed(&mut self, from: ShardId, scope: Scope, asked: (ShardEpoch, u64)) -> bool {
+    /// Takes a sibling's confirmation. Returns false for the answer to an earlier request.
+    pub(in crate::shard) fn track_obeyed(&mut self, from: ShardId, scope: Scope, asked: (ShardEpoch, u64)) -> bool {
         let epoch = self.journal.epoch();
-        let question = self.placements.questions.get_mut(&scope);
-        let Some(question) = question.filter(|question| (epoch, question.number) == asked) else { return false };
-        question.unconfirmed.remove(&from);
-        if question.unconfirmed.is_empty() {
-            self.placements.questions.remove(&scope);
+        let request = self.placements.requests.get_mut(&scope);
+        let Some(request) = request.filter(|request| (epoch, request.number) == asked) else { return false };
+        request.unconfirmed.remove(&from);
+        if request.unconfirmed.is_empty() {
+            self.placements.requests.remove(&scope);
         }
         true
     }
 
-    /// Repeats this cell's orders for a sibling that catches up.
+    /// Repeats this home shard's orders for a sibling that catches up.
     pub(super) fn repeat_orders(&mut self, shard: ShardId) {
         let own = self.journal.config().shard;
-        let orders = self.journal.state().sites().orders().filter(|(_, order)| order.cell == own);
+        let orders = self.journal.state().sites().orders().filter(|(_, order)| order.home_shard == own);
         let scopes: Vec<Scope> = orders.map(|(scope, _)| scope).collect();
         scopes.into_iter().for_each(|scope| self.send_order(shard, scope, None));
     }
 
-    pub(super) fn repeat_questions(&mut self, shard: ShardId) {
-        let open = self.placements.questions.iter().filter(|(_, question)| question.unconfirmed.contains(&shard));
-        let open: Vec<(Scope, u64)> = open.map(|(scope, question)| (*scope, question.number)).collect();
+    pub(super) fn repeat_requests(&mut self, shard: ShardId) {
+        let open = self.placements.requests.iter().filter(|(_, request)| request.unconfirmed.contains(&shard));
+        let open: Vec<(Scope, u64)> = open.map(|(scope, request)| (*scope, request.number)).collect();
         open.into_iter().for_each(|(scope, number)| self.send_order(shard, scope, Some(number)));
     }
 
-    fn send_order_if_current(&mut self, shard: ShardId, scope: Scope, question: Option<u64>) {
+    fn send_order_if_current(&mut self, shard: ShardId, scope: Scope, request: Option<u64>) {
         match self.placements.catch_up.is_current(shard) {
-            true => self.send_order(shard, scope, question),
+            true => self.send_order(shard, scope, request),
             false => self.placements.catch_up.is_due = true,
         }
     }
 
-    fn send_order(&mut self, shard: ShardId, scope: Scope, question: Option<u64>) {
+    fn send_order(&mut self, shard: ShardId, scope: Scope, request: Option<u64>) {
         let state = self.journal.state();
         let Some(order) = state.sites().order(scope) else { return };
-        let message = ShardMessage::Obey { epoch: self.journal.epoch(), scope, order, question };
-        // A question must not overtake a `Reconcile`, which also waits for the queues.
-        let after = question.map_or(state.topics.last_lsn, |_| state.topics.last_lsn.max(state.queue_names.last_lsn));
+        let message = ShardMessage::Obey { epoch: self.journal.epoch(), scope, order, request };
+        // A request must not overtake a `Reconcile`, which also waits for the queues.
+        let after = request.map_or(state.topics.last_lsn, |_| state.topics.last_lsn.max(state.queue_names.last_lsn));
         self.journal.emit_after(after, Effect::Send { shard, message });
     }
 }

@@ -7,7 +7,7 @@
 //! Every other sibling catches up at the end of a drain, with a `Reconcile` and the unconfirmed `Place` messages.
 //!
 //! Invariant: a partition of a subscribed topic reaches a shard only after that shard has stored the subscription.
-//! No record can therefore enter an added shard and miss a binding, and growth needs no agreement between cells.
+//! No record can therefore enter an added shard and miss a binding, and growth needs no agreement between home shards.
 
 use super::PlacementOps;
 use crate::api::effect::{Effect, ShardMessage};
@@ -43,7 +43,7 @@ impl CatchUp {
         self.subscribing.insert(shard, number);
     }
 
-    pub(super) fn note_confirmation(&mut self, shard: ShardId) {
+    pub(super) fn track_confirmation(&mut self, shard: ShardId) {
         self.is_due |= self.subscribing.contains_key(&shard);
     }
 }
@@ -57,7 +57,7 @@ impl PlacementOps<'_> {
         self.placements.has_greeted = true;
         self.show_shards();
         self.placements.catalog_changed = true;
-        self.announce_cells();
+        self.announce_home_shards();
         // After a start, nobody knows which of the unconfirmed subscriptions belong to a new partition.
         for shard in self.journal.unconfirmed_siblings(Stage::Subscribe) {
             self.placements.catch_up.await_subscription(shard, self.journal.last_transfer());
@@ -102,8 +102,8 @@ impl PlacementOps<'_> {
         if self.is_meta() {
             let topics = &self.journal.state().topics;
             let after = topics.last_lsn;
-            let cells = topics.catalog.access.cells().clone();
-            let message = ShardMessage::Cells { epoch: self.journal.epoch(), cells };
+            let home_shards = topics.catalog.access.home_shards().clone();
+            let message = ShardMessage::HomeShards { epoch: self.journal.epoch(), home_shards };
             self.journal.emit_after(after, Effect::Send { shard, message });
         }
         self.journal.resend_transfers(shard);
@@ -111,8 +111,8 @@ impl PlacementOps<'_> {
         self.placements.catch_up.is_due = true;
     }
 
-    /// True if this cell may place partitions on other shards. The previous format knows only the meta shard as a home,
-    /// and its readers would drop the meta shard's partitions on any other `Reconcile`.
+    /// True if this home shard may place partitions on other shards. The previous format knows only the meta shard as a
+    /// home, and its readers would drop the meta shard's partitions on any other `Reconcile`.
     pub(super) fn may_spread(&self) -> bool {
         self.is_meta() || self.journal.config().format.allows(Format::V4)
     }
@@ -164,6 +164,6 @@ impl PlacementOps<'_> {
         // Queues draw from the same ids as partitions.
         let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
         messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
-        self.repeat_questions(shard);
+        self.repeat_requests(shard);
     }
 }

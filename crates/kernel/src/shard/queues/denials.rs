@@ -9,14 +9,14 @@
 //! publish is the user's own message, so every denial that would refuse the publish now stops it.
 
 use crate::api::command::Ctx;
-use crate::api::queue::{DeadLetter, Denied, Queue, QueueError, RoutedTopic, RoutedTopicSettings, VOLATILE_FROM};
+use crate::api::queue::{DeadLetter, Denied, Exchange, ExchangeSettings, Queue, QueueError, VOLATILE_FROM};
 use crate::auth::{Access, Action, Principal, Resource, Sender};
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
 use crate::state::routes::RouteChange;
 use crate::telemetry::refusal::Requester;
 use bytes::Bytes;
-use model::{HolderId, NamespaceId, PartitionId};
+use model::{ConnectionId, NamespaceId, PartitionId};
 use std::sync::Arc;
 
 impl QueueOps<'_> {
@@ -40,8 +40,8 @@ impl QueueOps<'_> {
                     }
                 }
                 if self.is_alternate_denied(namespace, source) {
-                    let settings = Arc::new(RoutedTopicSettings { alternate: None, ..(*source.settings).clone() });
-                    denied.push(RouteChange::Put(namespace, Arc::new(RoutedTopic { settings, ..(**source).clone() })));
+                    let settings = Arc::new(ExchangeSettings { alternate: None, ..(*source.settings).clone() });
+                    denied.push(RouteChange::Put(namespace, Arc::new(Exchange { settings, ..(**source).clone() })));
                 }
             }
         }
@@ -139,8 +139,8 @@ impl QueueOps<'_> {
             || destination.is_some_and(|destination| !maker.may(destination, Action::Write))
     }
 
-    /// Asks the questions of the topic's declaration again.
-    fn is_alternate_denied(&self, namespace: NamespaceId, source: &RoutedTopic) -> bool {
+    /// Asks the requests of the topic's declaration again.
+    fn is_alternate_denied(&self, namespace: NamespaceId, source: &Exchange) -> bool {
         let Some(alternate) = &source.settings.alternate else { return false };
         self.under_denials(namespace, source.owner.as_ref()).is_some_and(|maker| {
             self.may_use_topic(&maker, &source.name, Action::Read).is_err()
@@ -153,7 +153,7 @@ impl QueueOps<'_> {
     }
 }
 
-/// The context of a user without a connection, for questions only.
+/// The context of a user without a connection, for requests only.
 pub(super) fn absent(principal: Principal, namespace: NamespaceId) -> Ctx {
-    Ctx { principal, namespace, holder: HolderId(0) }
+    Ctx { principal, namespace, connection: ConnectionId(0) }
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The changes that a mirror makes to its queues, and their waking at a promotion.
 //!
-//! Owns: the volatile bookkeeping around those changes. Must not know: why the home has made a change.
+//! Owns: the volatile bookkeeping around those changes. Must not know: why the primary has made a change.
 //!
-//! No change here counts a drop or deletes a topic with its last binding: the home has decided those.
+//! No change here counts a drop or deletes a topic with its last binding: the primary has decided those.
 
 use crate::api::effect::Effect;
 use crate::api::lease::QUEUE_GROUP;
@@ -25,7 +25,7 @@ impl QueueOps<'_> {
         self.queues.clock.at(now)
     }
 
-    /// Creates a durable queue whose name no durable queue has. `None` if the cell has too many queues.
+    /// Creates a durable queue whose name no durable queue has. `None` if the home shard has too many queues.
     pub(in crate::shard) fn create_mirrored(&mut self, namespace: NamespaceId, queue: Queue) -> Option<PartitionId> {
         if let Some(volatile) = self.queue_id(namespace, &queue.name).filter(|id| id.0 >= VOLATILE_FROM) {
             self.remove_queue(volatile);
@@ -83,7 +83,7 @@ impl QueueOps<'_> {
         self.count(id);
     }
 
-    /// Ends the bookkeeping of a queue under its name. Returns the entries that delete its notes.
+    /// Ends the bookkeeping of a queue under its name. Returns the entries that delete its key-value pairs.
     fn leave_name(&mut self, id: PartitionId) -> Vec<Entry> {
         self.clear_volatile_state(id);
         self.unregister_interval(id);
@@ -96,10 +96,10 @@ impl QueueOps<'_> {
         self.journal.state().lineages().has(Key::Received(id)).then(|| Key::Received(id).removal())
     }
 
-    /// A former home may still have consumers, pending dead letters and cached records.
+    /// A former primary may still have consumers, pending dead letters and cached records.
     fn clear_volatile_state(&mut self, id: PartitionId) {
         self.log_decided(id);
-        self.queues.pieces.remove(id);
+        self.queues.chunks.remove(id);
         self.queues.leaving.remove(id);
         let consumers = self.queue(id).into_iter().flat_map(|live| live.ledger.consumers());
         for (number, _) in consumers.collect::<Vec<_>>() {
@@ -108,17 +108,17 @@ impl QueueOps<'_> {
             }
             if let Some(gone) = self.queues.consumer_table.leave(number) {
                 let notice = Notice::ConsumerGone(gone.consumer);
-                self.journal.emit_after(self.queue_lsn(id), Effect::Notice { holder: gone.holder, notice });
+                self.journal.emit_after(self.queue_lsn(id), Effect::Notice { connection: gone.connection, notice });
             }
         }
     }
 
-    /// Restarts the timers of these queues, and marks the records that the former home may have delivered.
+    /// Restarts the timers of these queues, and marks the records that the former primary may have delivered.
     pub(in crate::shard) fn wake_mirrored(&mut self, now: Now, ids: &[PartitionId]) {
         ids.iter().for_each(|id| self.start_queue(now, *id));
     }
 
-    /// Subscribes the cell to a spread topic that has got a binding or an alternate.
+    /// Subscribes the home shard to a spread topic that has got a binding or an alternate.
     pub(in crate::shard) fn subscribe_mirrored(&mut self, namespace: NamespaceId, name: &Arc<str>) {
         let topic = self.journal.state().topics.catalog.named(namespace, name);
         let spread = topic.filter(|topic| !topic.is_beside_queues(self.journal.config().shard)).cloned();

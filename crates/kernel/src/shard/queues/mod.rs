@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Executes queue commands in the namespace's cell.
+//! Executes queue commands in the namespace's home shard.
 //!
 //! Owns: queue lookup, creation and deletion, and all state of volatile queues.
 //! Must not know: any protocol, or how a ledger decides.
@@ -31,7 +31,7 @@ pub(super) use deliver::consume::Taker;
 pub(super) use deliver::dead_letters::{GivenUp, Handover};
 pub(super) use deliver::leased::LeaseChanges;
 pub(super) use moving::MovedQueues;
-pub(super) use publish::copies::Screened;
+pub(super) use publish::copies::Validation;
 
 use crate::api::command::{Command, Ctx, Origin};
 use crate::api::config::{ShardConfig, UsagePart};
@@ -61,7 +61,7 @@ use hashbrown::HashMap;
 use model::batch::Batch;
 use model::format::Format;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId};
 use publish::delays::Intervals;
 use publish::fanout::Fanouts;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -72,7 +72,7 @@ use store::records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords
 use store::scratch::Scratch;
 use store::volatile_capacity::OwnerBytes;
 
-/// Maximum queues in a cell. At the limit, declares fail until queues are deleted.
+/// Maximum queues in a home shard. At the limit, declares fail until queues are deleted.
 const QUEUES_MAX: usize = 4_000_000;
 /// Maximum name length.
 const NAME_BYTES_MAX: usize = 255;
@@ -99,7 +99,7 @@ pub(super) struct Queues {
     payloads: Payloads,
     pub(super) fanouts: Fanouts,
     scratch: Scratch,
-    owed: feed::pending::OwedFeeds,
+    pending_feed: feed::pending::PendingFeeds,
     consumer_table: ConsumerTable,
     /// Queues scheduled for a dispatch turn.
     turns: VecDeque<PartitionId>,
@@ -109,7 +109,7 @@ pub(super) struct Queues {
     /// The existing delay interval queues (`publish/delays.rs`).
     intervals: Intervals,
     /// Cached records for queues whose next records are on disk.
-    pieces: ColdRecordCache,
+    chunks: ColdRecordCache,
     /// Queues with a disk read in flight.
     reading: BTreeSet<PartitionId>,
     /// Queues whose cached records belong to a move, each until a monotonic time (`deliver/moves.rs`).
@@ -125,9 +125,9 @@ pub(super) struct Queues {
     leaving: DeadLetterBacklog,
     /// Publishes that full queues rejected and that must be dead-lettered.
     refused: VecDeque<(PartitionId, Batch, Origin)>,
-    /// Such publishes that wait for a verdict.
+    /// Such publishes that wait for a validation result.
     unvalidated: VecDeque<(PartitionId, Batch, Origin)>,
-    /// The queues whose next dead letter, and the partitions whose owed records, wait for a verdict.
+    /// The queues whose next dead letter, and the partitions whose owed records, wait for a validation result.
     awaiting_verdicts: BTreeSet<PartitionId>,
     clock: Clock,
     /// The route cache.
@@ -155,8 +155,8 @@ impl Queues {
         volatile.or_else(|| state.queue_named(namespace, name))
     }
 
-    pub(super) fn has_consumer(&self, holder: HolderId, consumer: ConsumerId) -> bool {
-        self.consumer_table.of(holder, consumer).is_some()
+    pub(super) fn has_consumer(&self, connection: ConnectionId, consumer: ConsumerId) -> bool {
+        self.consumer_table.of(connection, consumer).is_some()
     }
 
     /// A queue has a turn that it can take now, a fan-out has another slice, or owed records are ready.
@@ -164,7 +164,7 @@ impl Queues {
         let has_volatile = || self.turns.iter().any(|id| id.0 >= VOLATILE_FROM);
         (self.turns.len() + self.postponed.len() > 0 && (can_deliver(journal) || has_volatile()))
             || !self.fanouts.is_empty()
-            || Queues::has_owed_work(journal)
+            || Queues::has_pending_feeds(journal)
     }
 
     /// The memory that counts against `ShardConfig::volatile_bytes_max`, on all shards of the node.
@@ -174,7 +174,7 @@ impl Queues {
 
     /// Whether the volatile queue `id` may take `need_bytes` of a memory of `bytes_max`.
     #[inline]
-    fn has_volatile_room(&mut self, now: Now, id: PartitionId, need_bytes: u64, bytes_max: u64) -> bool {
+    fn has_volatile_capacity(&mut self, now: Now, id: PartitionId, need_bytes: u64, bytes_max: u64) -> bool {
         let Some(free_bytes) = bytes_max.checked_sub(self.volatile_memory_bytes() + need_bytes) else { return false };
         free_bytes >= bytes_max / 8
             || self.volatile.get(&id).is_some_and(|queue| {
@@ -205,40 +205,42 @@ type Outcome<T> = Result<(T, Lsn), QueueError>;
 
 impl QueueOps<'_> {
     /// Carries out a command that has passed admission.
-    pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
         let now = self.queues.clock.at(now);
         self.catch_up_for(now, ctx, &command);
         match command {
-            Command::Route(route) => self.route(now, ctx, ticket, &route),
-            Command::Atomic(atomic) => self.commit(now, ctx, ticket, &atomic),
+            Command::Route(route) => self.route(now, ctx, request_id, &route),
+            Command::Atomic(atomic) => self.commit(now, ctx, request_id, &atomic),
             Command::Move(request) => {
                 let moved = self.move_records(now, ctx, &request);
-                self.answer(ctx, ticket, moved, Reply::Moved);
+                self.answer(ctx, request_id, moved, Reply::Moved);
             }
             Command::Consume(consume) => {
                 let attached = self.consume(now, ctx, &consume);
-                self.answer(ctx, ticket, attached, Reply::Done);
+                self.answer(ctx, request_id, attached, Reply::Done);
             }
             Command::Cancel { consumer, .. } => {
                 let cancelled = self.cancel(now, ctx, consumer);
-                self.answer(ctx, ticket, cancelled, Reply::Done);
+                self.answer(ctx, request_id, cancelled, Reply::Done);
             }
             Command::Credit(credit) => self.credit(ctx, credit),
-            Command::Take { queue, no_ack } => self.take(now, ctx, ticket, &queue, no_ack),
-            Command::Browse(browse) => self.browse(now, ctx, ticket, &browse),
-            Command::Peek(peek) => self.peek(now, ctx, ticket, &peek),
+            Command::Take { queue, no_ack } => self.take(now, ctx, request_id, &queue, no_ack),
+            Command::Browse(browse) => self.browse(now, ctx, request_id, &browse),
+            Command::Peek(peek) => self.peek(now, ctx, request_id, &peek),
             Command::Settle(settle) => self.settle_leases(ctx, &settle),
-            Command::Survey(survey) => self.survey(now, ctx, ticket, &survey),
+            Command::DescribeQueues(query) => self.describe_queues(now, ctx, request_id, &query),
             Command::Handshake(handshake) => {
                 let received = self.handshake(ctx, &handshake);
-                self.answer(ctx, ticket, received, Reply::Received);
+                self.answer(ctx, request_id, received, Reply::Received);
             }
             command => {
                 let owners = self.spread_source(ctx, &command).map(|topic| self.journal.subscribers(&topic));
                 let (reply, after) = self.change_and_subscribe(now, ctx, command);
                 match owners {
-                    Some(owners) => self.journal.reply_when_subscribed(after, owners, (ctx.holder, ticket, reply)),
-                    None => self.journal.reply_after(after, ctx.holder, ticket, reply),
+                    Some(owners) => {
+                        self.journal.reply_when_subscribed(after, owners, (ctx.connection, request_id, reply))
+                    }
+                    None => self.journal.reply_after(after, ctx.connection, request_id, reply),
                 }
             }
         }
@@ -251,9 +253,9 @@ impl QueueOps<'_> {
                 let declared = self.declare_queue(now, ctx, declare);
                 return self.reply_to(declared, Reply::Queue);
             }
-            Command::DeclareRoutedTopic(declare) => {
-                let declared = self.declare_routed_topic(ctx, declare);
-                return self.reply_to(declared, Reply::RoutedTopic);
+            Command::DeclareExchange(declare) => {
+                let declared = self.declare_exchange(ctx, declare);
+                return self.reply_to(declared, Reply::Exchange);
             }
             Command::AlterQueue(alter) => self.alter_queue(ctx, alter),
             Command::DeleteQueue { name, if_unused, if_empty } => {
@@ -261,8 +263,8 @@ impl QueueOps<'_> {
             }
             Command::Purge { queue } => self.purge(now, ctx, &queue),
             Command::Recall(recall) => self.recall(now, ctx, &recall),
-            Command::AlterRoutedTopic(alter) => self.alter_routed_topic(ctx, alter),
-            Command::DeleteRoutedTopic { name, if_unused } => self.delete_routed_topic(ctx, &name, if_unused),
+            Command::AlterExchange(alter) => self.alter_exchange(ctx, alter),
+            Command::DeleteExchange { name, if_unused } => self.delete_exchange(ctx, &name, if_unused),
             Command::Bind(bind) => self.bind(ctx, bind),
             Command::Unbind(unbind) => self.unbind(ctx, &unbind),
             _ => Err(QueueError::Unsupported),
@@ -270,9 +272,15 @@ impl QueueOps<'_> {
         self.reply_to(done, Reply::Done)
     }
 
-    fn answer<T>(&mut self, ctx: &Ctx, ticket: Ticket, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) {
+    fn answer<T>(
+        &mut self,
+        ctx: &Ctx,
+        request_id: RequestId,
+        outcome: Outcome<T>,
+        reply: fn(Result<T, QueueError>) -> Reply,
+    ) {
         let (reply, after) = self.reply_to(outcome, reply);
-        self.journal.reply_after(after, ctx.holder, ticket, reply);
+        self.journal.reply_after(after, ctx.connection, request_id, reply);
     }
 
     fn reply_to<T>(&self, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) -> (Reply, Lsn) {
@@ -348,17 +356,17 @@ impl QueueOps<'_> {
 
     /// Like `queue_for_change`, with the queue's records and consumers.
     fn queue_with_records(&mut self, id: PartitionId) -> Option<QueueWithRecords<'_>> {
-        let Queues { volatile, consumer_table, pieces, .. } = &mut *self.queues;
+        let Queues { volatile, consumer_table, chunks, .. } = &mut *self.queues;
         if id.0 >= VOLATILE_FROM {
             let VolatileQueue { live, held } = &mut **volatile.get_mut(&id)?;
             return Some(QueueWithRecords {
                 live,
-                queue_records: QueueRecords::volatile(held, pieces.get(id)),
+                queue_records: QueueRecords::volatile(held, chunks.get(id)),
                 consumer_table,
             });
         }
         let (live, records) = self.journal.queue_with_records(id)?;
-        let queue_records = QueueRecords::logged(records, pieces.get(id));
+        let queue_records = QueueRecords::logged(records, chunks.get(id));
         Some(QueueWithRecords { live, queue_records, consumer_table })
     }
 
@@ -384,7 +392,7 @@ impl QueueOps<'_> {
     fn unlocked_queue(&self, ctx: &Ctx, name: &str) -> Result<PartitionId, QueueError> {
         let id = self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         match self.queue(id).map(|live| live.queue.settings.life) {
-            Some(Lifetime::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
+            Some(Lifetime::Connection(connection)) if connection != ctx.connection => Err(QueueError::Locked),
             Some(Lifetime::Volatile)
                 if name.starts_with(crate::api::browse::TAP_PREFIX) && ctx.principal.is_client() =>
             {
@@ -395,17 +403,18 @@ impl QueueOps<'_> {
     }
 
     /// Checks that there is space for a small metadata record.
-    fn has_room_for_queues(&self) -> Result<(), QueueError> {
-        // An act cannot wait for a spill, so the act shares the extra room of its coordinator's notes.
-        match self.journal.has_room() || (self.journal.is_in_group() && self.journal.has_room_for_notes()) {
+    fn has_capacity_for_queues(&self) -> Result<(), QueueError> {
+        // An inline command cannot wait for a spill, so the inline command shares the extra room of its
+        // coordinator's key-value pairs.
+        match self.journal.has_capacity() || (self.journal.is_in_group() && self.journal.has_capacity_for_pairs()) {
             true => Ok(()),
-            false if self.journal.note_no_room() => Err(QueueError::StorageFull),
+            false if self.journal.track_no_capacity() => Err(QueueError::StorageFull),
             false => Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) }),
         }
     }
 
     fn has_memory_for(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), QueueError> {
-        self.journal.check_room(ctx, object, ctx.user(), more).map_err(QueueError::Full)
+        self.journal.check_capacity(ctx, object, ctx.user(), more).map_err(QueueError::Full)
     }
 
     // Creating and deleting queues.
@@ -479,7 +488,7 @@ impl QueueOps<'_> {
         }
         let settings = self.journal.intern_settings(settings);
         let (queue, lsn) = if settings.life == Lifetime::Durable {
-            self.has_room_for_queues()?;
+            self.has_capacity_for_queues()?;
             let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings, owner });
             let lsn = self.journal.log(Entry::QueuePut { namespace, queue: queue.clone() });
             (queue, lsn)
@@ -488,8 +497,8 @@ impl QueueOps<'_> {
             let queues = &mut *self.queues;
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
-            if let Lifetime::Holder(holder) = settings.life {
-                queues.consumer_table.holder(holder).owned.insert(id, ());
+            if let Lifetime::Connection(connection) = settings.life {
+                queues.consumer_table.connection(connection).owned.insert(id, ());
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
             let queue = Arc::new(Queue { id, name, settings, owner });
@@ -530,12 +539,12 @@ impl QueueOps<'_> {
         let before = Footprint::of_queue(&name, &seen);
         let after = Footprint::of_queue(&name, &settings);
         self.journal
-            .check_room(ctx, format_args!("queue {name}"), owner.as_ref(), after.beyond(before))
+            .check_capacity(ctx, format_args!("queue {name}"), owner.as_ref(), after.beyond(before))
             .map_err(QueueError::Full)?;
         let queue =
             Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings), owner: owner.clone() });
         let lsn = if id.0 < VOLATILE_FROM {
-            self.has_room_for_queues()?;
+            self.has_capacity_for_queues()?;
             self.journal.log(Entry::QueuePut { namespace, queue })
         } else {
             self.queues.refusing.put(&queue);
@@ -564,7 +573,7 @@ impl QueueOps<'_> {
             return Err(QueueError::NotEmpty);
         }
         // An exclusive queue is its connection's private state, and some clients make one for each call.
-        let is_private = matches!(live.queue.settings.life, Lifetime::Holder(_));
+        let is_private = matches!(live.queue.settings.life, Lifetime::Connection(_));
         let (ready, lsn) = self.remove_queue(id);
         if !is_private {
             ctx.audit(format_args!("queue {name}"), format_args!("deleted with {ready} ready messages"));
@@ -607,8 +616,8 @@ impl QueueOps<'_> {
             if let Some(names) = self.queues.volatile_names.get_mut(&namespace) {
                 names.remove(&queue.name);
             }
-            if let Lifetime::Holder(holder) = queue.settings.life {
-                self.queues.consumer_table.disown(holder, id);
+            if let Lifetime::Connection(connection) = queue.settings.life {
+                self.queues.consumer_table.disown(connection, id);
             }
             self.journal.unbind_queue(id, Vec::new())
         } else {
@@ -620,12 +629,12 @@ impl QueueOps<'_> {
             self.journal.unbind_queue(id, entries)
         };
         self.queues.totals.churn.deleted += 1;
-        self.queues.pieces.remove(id);
+        self.queues.chunks.remove(id);
         self.queues.leaving.remove(id);
         for consumer_entry in consumer_table {
             if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_entry) {
                 let notice = Notice::ConsumerGone(consumer_entry.consumer);
-                self.journal.emit_after(lsn, Effect::Notice { holder: consumer_entry.holder, notice });
+                self.journal.emit_after(lsn, Effect::Notice { connection: consumer_entry.connection, notice });
             }
         }
         (ready, lsn)
@@ -656,5 +665,5 @@ fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), Queue
 
 /// The deliveries of durable queues are logged, so their consumers get records only while the log has room.
 fn can_deliver(journal: &Journal) -> bool {
-    !journal.has_failed() && journal.has_room_for_consumers()
+    !journal.has_failed() && journal.has_capacity_for_consumers()
 }

@@ -5,7 +5,7 @@
 
 use crate::api::command::Origin;
 use crate::api::live_state::Arrival;
-use crate::api::queue::{Queue, RoutedTopic};
+use crate::api::queue::{Exchange, Queue};
 use crate::ledger::live_queue::LiveQueue;
 use crate::ledger::queue::Ledger;
 use crate::limits::footprint::Footprint;
@@ -33,7 +33,7 @@ pub(in crate::shard) struct MovedQueues {
     volatile: Vec<(NamespaceId, Queue, MovedRecords)>,
     volatile_next: u64,
     ledgers: Vec<MovedLedger>,
-    routed_topics: Vec<(NamespaceId, Arc<RoutedTopic>)>,
+    exchanges: Vec<(NamespaceId, Arc<Exchange>)>,
     bindings: Vec<Arc<Binding>>,
     consumers: MovedConsumers,
     leaving: DeadLetterBacklog,
@@ -99,10 +99,10 @@ impl QueueOps<'_> {
             owner_bytes: _,
             payloads: _,
             scratch: _,
-            owed: _,
+            pending_feed: _,
             intervals: _,
             totals: _,
-            // Every carried queue gets a turn, which asks for its reads, memory and verdicts again.
+            // Every carried queue gets a turn, which asks for its reads, memory and validation results again.
             turns: _,
             postponed: _,
             reading: _,
@@ -110,7 +110,7 @@ impl QueueOps<'_> {
             reservations: _,
             awaiting_verdicts: _,
             // Caches, and work that has ended by now.
-            pieces: _,
+            chunks: _,
             moving: _,
             granted: _,
             destinations: _,
@@ -133,14 +133,14 @@ impl QueueOps<'_> {
         let state = self.journal.state();
         let durable = state.partitions.ids_from(PartitionId(0)).filter_map(|id| self.queue(id));
         let durable = durable.filter(|live| live.ledger.has_live_state() && !planted(Bug::MoveForgetsLeases));
-        let (routed_topics, bindings) = state.routes.volatile();
+        let (exchanges, bindings) = state.routes.volatile();
         let queues = MovedQueues {
             queue_ms: clock.at(now).wall_ms,
             batches,
             volatile: moved,
             volatile_next: *volatile_next,
             ledgers: durable.chain(volatile.iter().map(|queue| &queue.live)).map(MovedLedger::of).collect(),
-            routed_topics,
+            exchanges,
             bindings,
             consumers: consumer_table.hand_over(),
             leaving: leaving.clone(),
@@ -157,7 +157,7 @@ impl QueueOps<'_> {
             volatile,
             volatile_next,
             ledgers,
-            routed_topics,
+            exchanges,
             bindings,
             consumers,
             leaving,
@@ -182,8 +182,8 @@ impl QueueOps<'_> {
             live.expires |= expires;
             self.count(queue);
         }
-        let routed_topics = routed_topics.into_iter().map(|(namespace, topic)| RouteChange::Put(namespace, topic));
-        for change in routed_topics.chain(bindings.into_iter().map(RouteChange::Bind)) {
+        let exchanges = exchanges.into_iter().map(|(namespace, topic)| RouteChange::Put(namespace, topic));
+        for change in exchanges.chain(bindings.into_iter().map(RouteChange::Bind)) {
             self.journal.change_routes(vec![change]);
         }
         scratch_numbers

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The questions that a publish, a binding and a dead-letter target put to the decision function.
+//! The requests that a publish, a binding and a dead-letter target put to the decision function.
 //!
 //! Owns: the choice of the resource for each path. Must not know: rules or their precedence.
 
@@ -50,7 +50,7 @@ impl QueueOps<'_> {
         self.may_use_key(ctx, resource, (source, filter), Action::Read)
     }
 
-    /// Authorizes the routed topic at the end of a binding. A converting binding may need only some keys.
+    /// Authorizes the exchange at the end of a binding. A converting binding may need only some keys.
     pub(super) fn may_bind_to(&self, ctx: &Ctx, topic: &Arc<str>, arguments: &Arguments) -> Result<(), QueueError> {
         let Some(filter) = self.converted_keys(arguments) else { return self.may_use_topic(ctx, topic, Action::Write) };
         let resource = Resource::EveryKey { namespace: ctx.namespace, topic, filter: &filter };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Commands on routed topics and bindings, and the routing of a publish.
+//! Commands on exchanges and bindings, and the routing of a publish.
 //!
 //! Owns: the checks and their order, and cascading deletes.
 //! Must not know: how a route is computed (`routing/`), or what a queue does with a record.
@@ -9,8 +9,8 @@
 
 use crate::api::command::Ctx;
 use crate::api::queue::{
-    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Lifetime, QueueError, RoutedTopic,
-    RoutedTopicSettings,
+    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareExchange, Declared, Exchange, ExchangeSettings, Lifetime,
+    QueueError,
 };
 use crate::auth::{Action, Principal};
 use crate::limits::footprint::Footprint;
@@ -23,8 +23,8 @@ use std::sync::Arc;
 
 /// Maximum opaque bytes that a head may store with a topic or a binding.
 const STORED_BYTES_MAX: usize = 128 * 1024;
-/// Maximum routed topics in a cell, over all namespaces. At the limit, declares fail until some are deleted.
-const ROUTED_TOPICS_MAX: usize = 1_000_000;
+/// Maximum exchanges in a home shard, over all namespaces. At the limit, declares fail until some are deleted.
+const EXCHANGES_MAX: usize = 1_000_000;
 
 /// The publisher of a record.
 #[derive(Clone, Copy, Debug)]
@@ -40,27 +40,23 @@ impl QueueOps<'_> {
         if self.journal.has_failed() { Err(QueueError::LogFailed) } else { Ok(()) }
     }
 
-    fn routed_topic_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
+    fn exchange_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<Exchange>, QueueError> {
         self.journal.state().routes.named(ctx.namespace, name).cloned().ok_or(QueueError::NoTopic)
     }
 
-    /// Looks up a routed topic. A partitioned topic without routing state appears as a pattern topic with no bindings.
-    fn routed_topic_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
-        self.routed_topic_named(ctx, name).or_else(|missing| {
+    /// Looks up an exchange. A partitioned topic without routing state appears as a pattern topic with no bindings.
+    fn exchange_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<Exchange>, QueueError> {
+        self.exchange_named(ctx, name).or_else(|missing| {
             let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
             let topic = topic.filter(|topic| topic.routed_log().is_some()).ok_or(missing)?;
-            let settings = Arc::new(RoutedTopicSettings::plain(Kind::Pattern));
-            Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings, owner: ctx.user().cloned() }))
+            let settings = Arc::new(ExchangeSettings::plain(Kind::Pattern));
+            Ok(Arc::new(Exchange { id: topic.id, name: topic.name.clone(), settings, owner: ctx.user().cloned() }))
         })
     }
 
-    pub(super) fn declare_routed_topic(
-        &mut self,
-        ctx: &Ctx,
-        declare: DeclareRoutedTopic,
-    ) -> Outcome<Declared<RoutedTopic>> {
+    pub(super) fn declare_exchange(&mut self, ctx: &Ctx, declare: DeclareExchange) -> Outcome<Declared<Exchange>> {
         self.decides()?;
-        let DeclareRoutedTopic { id, name, settings, by_policy, is_given } = declare;
+        let DeclareExchange { id, name, settings, by_policy, is_given } = declare;
         if name.is_empty() {
             return Err(QueueError::Unsupported);
         }
@@ -70,17 +66,17 @@ impl QueueOps<'_> {
             None => self.may_look_up_topic(ctx, &name)?,
         }
         let declared = |object, existed| Declared { object, existed, ready: 0, consumers: 0 };
-        let settings = match (self.routed_topic_named(ctx, &name), settings) {
-            (Ok(routed_topic), _) => {
+        let settings = match (self.exchange_named(ctx, &name), settings) {
+            (Ok(exchange), _) => {
                 let routes = &self.journal.state().routes;
-                let consumers = routes.router().bindings_from(routed_topic.id) as u64;
-                return Ok((Declared { consumers, ..declared(routed_topic, true) }, routes.last_lsn));
+                let consumers = routes.router().bindings_from(exchange.id) as u64;
+                return Ok((Declared { consumers, ..declared(exchange, true) }, routes.last_lsn));
             }
             // A partitioned topic stays hidden from a user who may not describe it.
             (Err(missing), None) if !ctx.allows_topic(&name, Action::Describe) => return Err(missing),
             (Err(_), None) => {
                 let after = self.journal.state().routes.last_lsn.max(self.journal.state().topics.last_lsn);
-                return Ok((declared(self.routed_topic_or_log(ctx, &name)?, true), after));
+                return Ok((declared(self.exchange_or_log(ctx, &name)?, true), after));
             }
             (Err(_), Some(settings)) => settings,
         };
@@ -97,66 +93,57 @@ impl QueueOps<'_> {
         if id == TopicId::NONE || self.journal.state().routes.get(id).is_some() {
             return Err(QueueError::Unsupported);
         }
-        if self.journal.state().routes.len() >= ROUTED_TOPICS_MAX {
+        if self.journal.state().routes.len() >= EXCHANGES_MAX {
             ctx.refused(format_args!("exchange {name}"), "exchanges of a shard", "refused: too many exchanges");
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         // A namespace has few given topics, and its first consumer may need them.
-        if settings.life == Lifetime::Durable && !(is_given && self.journal.has_room_for_consumers()) {
-            self.has_room_for_queues()?;
+        if settings.life == Lifetime::Durable && !(is_given && self.journal.has_capacity_for_consumers()) {
+            self.has_capacity_for_queues()?;
         }
-        let routed_topic =
-            Arc::new(RoutedTopic { id, name, settings, owner: ctx.user().filter(|_| !is_given).cloned() });
+        let exchange = Arc::new(Exchange { id, name, settings, owner: ctx.user().filter(|_| !is_given).cloned() });
         if !is_given {
-            self.has_memory_for(
-                ctx,
-                format_args!("exchange {}", routed_topic.name),
-                Footprint::of_routed_topic(&routed_topic),
-            )?;
+            self.has_memory_for(ctx, format_args!("exchange {}", exchange.name), Footprint::of_exchange(&exchange))?;
         }
-        if routed_topic.settings.life == Lifetime::Durable && !is_given {
-            ctx.audit_public(format_args!("exchange {}", routed_topic.name), "created");
+        if exchange.settings.life == Lifetime::Durable && !is_given {
+            ctx.audit_public(format_args!("exchange {}", exchange.name), "created");
         }
-        let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
-        Ok((declared(routed_topic, false), lsn))
+        let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, exchange.clone())]);
+        Ok((declared(exchange, false), lsn))
     }
 
-    pub(super) fn alter_routed_topic(&mut self, ctx: &Ctx, alter: Alter<RoutedTopicSettings>) -> Outcome<u64> {
+    pub(super) fn alter_exchange(&mut self, ctx: &Ctx, alter: Alter<ExchangeSettings>) -> Outcome<u64> {
         self.decides()?;
         let Alter { name, seen, settings } = alter;
         self.may_use_topic(ctx, &name, Action::AlterSettings)?;
         if settings.life != seen.life {
             return Err(QueueError::Unsupported);
         }
-        let routed_topic = self
-            .journal
-            .state()
-            .routes
-            .named(ctx.namespace, &name)
-            .filter(|routed_topic| routed_topic.settings == seen);
-        let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.journal.state().routes.last_lsn)) };
-        self.has_room_for_queues()?;
-        let before = Footprint::of_routed_topic(&routed_topic);
-        let routed_topic = Arc::new(RoutedTopic { settings, ..RoutedTopic::clone(&routed_topic) });
-        let more = Footprint::of_routed_topic(&routed_topic).beyond(before);
+        let exchange =
+            self.journal.state().routes.named(ctx.namespace, &name).filter(|exchange| exchange.settings == seen);
+        let Some(exchange) = exchange.cloned() else { return Ok((0, self.journal.state().routes.last_lsn)) };
+        self.has_capacity_for_queues()?;
+        let before = Footprint::of_exchange(&exchange);
+        let exchange = Arc::new(Exchange { settings, ..Exchange::clone(&exchange) });
+        let more = Footprint::of_exchange(&exchange).beyond(before);
         self.journal
-            .check_room(ctx, format_args!("exchange {}", routed_topic.name), routed_topic.owner.as_ref(), more)
+            .check_capacity(ctx, format_args!("exchange {}", exchange.name), exchange.owner.as_ref(), more)
             .map_err(QueueError::Full)?;
-        Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
+        Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, exchange)])))
     }
 
-    pub(super) fn delete_routed_topic(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
+    pub(super) fn delete_exchange(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
         self.decides()?;
         if name.is_empty() {
             return Err(QueueError::Unsupported);
         }
         self.may_use_topic(ctx, name, Action::Delete)?;
-        let routed_topic = self.routed_topic_named(ctx, name)?;
-        if if_unused && self.journal.state().routes.router().bindings_from(routed_topic.id) > 0 {
+        let exchange = self.exchange_named(ctx, name)?;
+        if if_unused && self.journal.state().routes.router().bindings_from(exchange.id) > 0 {
             return Err(QueueError::InUse);
         }
         ctx.audit(format_args!("exchange {name}"), "deleted");
-        Ok((0, self.journal.change_routes(self.deletes(routed_topic.id))))
+        Ok((0, self.journal.change_routes(self.deletes(exchange.id))))
     }
 
     /// The deletion of a topic and the auto-deletes that it triggers.
@@ -179,11 +166,11 @@ impl QueueOps<'_> {
             return Err(QueueError::Unsupported);
         }
         for name in [&bind.source].into_iter().chain(named) {
-            if self.routed_topic_named(ctx, name).is_err() {
-                self.has_room_for_queues()?;
-                let routed_topic = self.routed_topic_or_log(ctx, name)?;
-                self.has_memory_for(ctx, format_args!("exchange {name}"), Footprint::of_routed_topic(&routed_topic))?;
-                self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
+            if self.exchange_named(ctx, name).is_err() {
+                self.has_capacity_for_queues()?;
+                let exchange = self.exchange_or_log(ctx, name)?;
+                self.has_memory_for(ctx, format_args!("exchange {name}"), Footprint::of_exchange(&exchange))?;
+                self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, exchange)]);
             }
         }
         let router = self.journal.state().routes.router();
@@ -193,7 +180,7 @@ impl QueueOps<'_> {
         let number = router.number_next();
         let is_durable = self.journal.state().routes.binding_survives(source.id, destination);
         if is_durable {
-            self.has_room_for_queues()?;
+            self.has_capacity_for_queues()?;
         }
         let target = bind.destination.clone();
         let user = ctx.user().cloned();
@@ -231,7 +218,7 @@ impl QueueOps<'_> {
     }
 
     /// Resolves and authorizes a binding's source and destination.
-    fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<RoutedTopic>, Destination), QueueError> {
+    fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<Exchange>, Destination), QueueError> {
         self.decides()?;
         if bind.source.is_empty() || matches!(&bind.destination, BindTo::Topic(name) if name.is_empty()) {
             return Err(QueueError::Unsupported);
@@ -246,13 +233,12 @@ impl QueueOps<'_> {
             }),
             BindTo::Topic(name) => {
                 self.may_bind_to(ctx, name, &bind.arguments)?;
-                let topic =
-                    self.routed_topic_or_log(ctx, name).map_err(|_| QueueError::Bind(BindError::NoDestination))?;
+                let topic = self.exchange_or_log(ctx, name).map_err(|_| QueueError::Bind(BindError::NoDestination))?;
                 Destination::Topic(topic.id)
             }
         };
         self.may_bind_from(ctx, &bind.source, &bind.key)?;
-        Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
+        Ok((self.exchange_or_log(ctx, &bind.source)?, destination))
     }
 
     /// The queues and logs that receive a record, sorted and unique.
@@ -275,13 +261,12 @@ impl QueueOps<'_> {
                 queues.dedup();
             }
             queues
-        } else if let Some(routed_topic) = self.journal.state().routes.named(namespace, topic) {
-            if routed_topic.settings.internal
-                && matches!(by, Publisher::Client(ctx) if ctx.principal != Principal::System)
+        } else if let Some(exchange) = self.journal.state().routes.named(namespace, topic) {
+            if exchange.settings.internal && matches!(by, Publisher::Client(ctx) if ctx.principal != Principal::System)
             {
                 return Err(QueueError::Unsupported);
             }
-            let topic = routed_topic.id;
+            let topic = exchange.id;
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             self.route_set(topic, &keys, attributes.unwrap_or(&Attributes::default()))?.queues.to_vec()
         } else {

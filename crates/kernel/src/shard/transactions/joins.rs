@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The batches that wait on a partition's owner until the cell has joined the partition to their transaction.
+//! The batches that wait on a partition's owner until the home shard has joined the partition to their transaction.
 //!
-//! Owns: the waiting batches and their deadlines. Must not know: how the cell decides, or how a batch is appended.
+//! Owns: the waiting batches and their deadlines. Must not know:
+//! how the home shard decides, or how a batch is appended.
 //!
 //! ```text
-//! owner  the first batch waits -> ShardMessage::Join ->  cell  one frame { joined, Step::Open in the outbox }
+//! owner  the first batch waits -> ShardMessage::Join ->  home shard  one frame { joined, Step::Open in the outbox }
 //! owner  takes the step, and appends the batch       <-        or ShardMessage::JoinRefused
 //! ```
 //! Both messages are volatile. Only the step opens the partition, so no batch can follow its transaction's marker.
@@ -13,9 +14,9 @@
 
 use super::WAIT_MS_MAX;
 use crate::api::command::{Ctx, Publish};
-use crate::api::error::{PublishError, WriterError};
+use crate::api::error::{PublishError, TransactionalIdError};
 use crate::api::transaction::{Identity, TransactionError};
-use model::{Now, PartitionId, Ticket};
+use model::{Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
 
 /// The memory of a waiting batch beside its bytes.
@@ -25,22 +26,22 @@ const ROW_BYTES: u64 = 512;
 #[derive(Debug)]
 pub(in crate::shard) struct Waiting {
     pub ctx: Ctx,
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     pub publish: Publish,
 }
 
 /// The batches of one producer and epoch for one partition, in order.
 #[derive(Debug)]
-struct Line {
+struct JoinQueue {
     until_us: u64,
     batches: Vec<Waiting>,
 }
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Joins {
-    lines: BTreeMap<(PartitionId, Identity), Line>,
+    wait_queues: BTreeMap<(PartitionId, Identity), JoinQueue>,
     bytes: u64,
-    /// No line ends before this monotonic time.
+    /// No wait queue ends before this monotonic time.
     check_us: Option<u64>,
 }
 
@@ -54,46 +55,52 @@ fn bytes_of(publish: &Publish) -> u64 {
 
 impl Joins {
     /// True if an earlier batch of the same producer waits for the same partition.
-    pub(in crate::shard) fn has_line_for(&self, publish: &Publish) -> bool {
-        self.lines.contains_key(&key_of(publish))
+    pub(in crate::shard) fn has_wait_queue_for(&self, publish: &Publish) -> bool {
+        self.wait_queues.contains_key(&key_of(publish))
     }
 
-    pub(in crate::shard) fn has_room_for(&self, publish: &Publish, tail_bytes_max: u64) -> bool {
+    pub(in crate::shard) fn has_capacity_for(&self, publish: &Publish, tail_bytes_max: u64) -> bool {
         self.bytes == 0 || self.bytes + bytes_of(publish) <= tail_bytes_max / 4
     }
 
-    pub(in crate::shard) fn push(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: Publish) {
+    pub(in crate::shard) fn push(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: Publish) {
         let until_us = now.mono_us_after_ms(WAIT_MS_MAX);
         self.check_us.get_or_insert(until_us);
         self.bytes += bytes_of(&publish);
-        let line = self.lines.entry(key_of(&publish)).or_insert(Line { until_us, batches: Vec::new() });
-        line.batches.push(Waiting { ctx: ctx.clone(), ticket, publish });
+        let wait_queue =
+            self.wait_queues.entry(key_of(&publish)).or_insert(JoinQueue { until_us, batches: Vec::new() });
+        wait_queue.batches.push(Waiting { ctx: ctx.clone(), request_id, publish });
     }
 
-    /// Removes one line.
+    /// Removes one wait queue.
     pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: Identity) -> Vec<Waiting> {
-        let batches = self.lines.remove(&(partition, producer)).map_or_else(Vec::new, |line| line.batches);
+        let batches =
+            self.wait_queues.remove(&(partition, producer)).map_or_else(Vec::new, |wait_queue| wait_queue.batches);
         self.bytes -= batches.iter().map(|waiting| bytes_of(&waiting.publish)).sum::<u64>();
-        self.check_us.take_if(|_| self.lines.is_empty());
+        self.check_us.take_if(|_| self.wait_queues.is_empty());
         batches
     }
 
-    /// Removes the lines of a namespace.
+    /// Removes the wait queues of a namespace.
     pub(in crate::shard) fn take_of(&mut self, namespace: model::NamespaceId) -> Vec<Waiting> {
-        let lines = self.lines.iter().filter(|(_, line)| line.batches.iter().any(|it| it.ctx.namespace == namespace));
-        let keys: Vec<_> = lines.map(|(key, _)| *key).collect();
+        let wait_queues = self
+            .wait_queues
+            .iter()
+            .filter(|(_, wait_queue)| wait_queue.batches.iter().any(|it| it.ctx.namespace == namespace));
+        let keys: Vec<_> = wait_queues.map(|(key, _)| *key).collect();
         keys.into_iter().flat_map(|(partition, producer)| self.take(partition, producer)).collect()
     }
 
-    /// Removes the lines whose time ends by `now_us`.
+    /// Removes the wait queues whose time ends by `now_us`.
     pub(in crate::shard) fn take_overdue(&mut self, now_us: u64) -> Vec<Waiting> {
         if self.check_us.is_none_or(|check_us| check_us > now_us) {
             return Vec::new();
         }
-        let overdue = self.lines.iter().filter(|(_, line)| line.until_us <= now_us).map(|(key, _)| *key);
+        let overdue =
+            self.wait_queues.iter().filter(|(_, wait_queue)| wait_queue.until_us <= now_us).map(|(key, _)| *key);
         let overdue: Vec<_> = overdue.collect();
         let batches = overdue.into_iter().flat_map(|(partition, producer)| self.take(partition, producer)).collect();
-        self.check_us = self.lines.values().map(|line| line.until_us).min();
+        self.check_us = self.wait_queues.values().map(|wait_queue| wait_queue.until_us).min();
         batches
     }
 
@@ -102,21 +109,25 @@ impl Joins {
     }
 
     pub(in crate::shard) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
+        self.wait_queues.is_empty()
     }
 
-    /// The answer to a batch whose join the cell has refused.
+    /// The answer to a batch whose join the home shard has refused.
     pub(in crate::shard) fn refusal(error: TransactionError) -> PublishError {
         match error {
-            TransactionError::Writer(WriterError::Fenced) => PublishError::ProducerFenced,
-            TransactionError::Writer(WriterError::Unknown) | TransactionError::Name => PublishError::UnknownWriter,
-            TransactionError::Writer(WriterError::Denied) => PublishError::Denied,
-            TransactionError::Writer(WriterError::NotOpen | WriterError::Challenged) => PublishError::NotInTransaction,
+            TransactionError::TransactionalId(TransactionalIdError::Fenced) => PublishError::ProducerFenced,
+            TransactionError::TransactionalId(TransactionalIdError::Unknown) | TransactionError::Name => {
+                PublishError::UnknownTransactionalId
+            }
+            TransactionError::TransactionalId(TransactionalIdError::Denied) => PublishError::Denied,
+            TransactionError::TransactionalId(TransactionalIdError::NotOpen | TransactionalIdError::Challenged) => {
+                PublishError::NotInTransaction
+            }
             TransactionError::NoPartition => PublishError::NotFound,
             TransactionError::TooLarge => PublishError::Full(crate::api::error::Full::Limit),
             TransactionError::Full(full) => PublishError::Full(full),
             TransactionError::StorageFull => PublishError::StorageFull,
-            // Whatever the cell has stored, the batch itself is not appended.
+            // Whatever the home shard has stored, the batch itself is not appended.
             TransactionError::Overloaded
             | TransactionError::Unconfirmed
             | TransactionError::LogFailed

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The cell's decisions about transactions: begin, join, stage, end.
+//! The home shard's decisions about transactions: begin, join, stage, end.
 //!
 //! Owns: the frame of each decision, and the replies that wait for other shards.
 //! Must not know: any protocol, or what a coordinator stages.
 //!
 //! ```text
-//! join:  one frame { the partition's note, Step::Open here or in the outbox }
-//! end:   one frame { the outcome, the coordinators' notes, Step::End here or in the outbox } -> reply
+//! join:  one frame { the partition's key-value pair, Step::Open here or in the outbox }
+//! end:   one frame { the outcome, the coordinators' pairs, Step::End here or in the outbox } -> reply
 //! ```
 //! `maintenance.rs` has the timeouts and the lists, and `joins.rs` the side of a partition's owner.
 //!
 //! Invariants:
 //!   1. Every open entry of a partition has an open transaction here, or an end in the outbox.
-//!   2. All markers and staged notes of a transaction have one outcome, because they share one frame.
+//!   2. All markers and staged pairs of a transaction have one outcome, because they share one frame.
 //!   3. An end needs no room on a link and no declared memory.
 
 mod joins;
@@ -20,9 +20,9 @@ mod maintenance;
 
 pub(super) use joins::Joins;
 
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::{Command, Ctx};
-use crate::api::error::{CoordinatorError, WriterError};
+use crate::api::error::{CoordinatorError, TransactionalIdError};
 use crate::api::live_state::Arrival;
 use crate::api::reply::Reply;
 use crate::api::transaction::{
@@ -31,17 +31,19 @@ use crate::api::transaction::{
 use crate::auth::{Action, Resource};
 use crate::format::v1::entry::{Entry, put_bytes};
 use crate::journal::{Journal, step_bytes};
-use crate::limits::capacity::Room;
+use crate::limits::capacity::Capacity;
 use crate::shard::coordinators::CoordinatorOps;
 use crate::shard::producers::Producers;
-use crate::tables::account_usage::Holdings;
-use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
-use crate::tables::transactions::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
+use crate::tables::account_usage::AccountUsage;
+use crate::tables::outbox::{Link, PAIR_BYTES, Stage, Step, Transfer};
+use crate::tables::transactions::{
+    Cause, Ending, Joined, Key, TRANSACTIONS, TransactionMetadata, TransactionTable, TransactionalId,
+};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -49,10 +51,10 @@ use std::sync::Arc;
 const WAIT_MS_MAX: u64 = 5_000;
 /// Beyond this many waiting replies, a further reply gets that error at once.
 const HELD_MAX: usize = 10_000;
-/// The frame bytes of a note and of its payer, without the writer's and the user's name.
-const NOTE_AND_PAYER_BYTES: usize = 160;
+/// The frame bytes of a key-value pair and of its account, without the transactional id's and the user's name.
+const PAIR_AND_ACCOUNT_BYTES: usize = 160;
 
-/// The volatile state of a cell's transactions.
+/// The volatile state of a home shard's transactions.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     live: BTreeMap<ProducerId, Live>,
@@ -70,18 +72,19 @@ pub(super) struct Transactions {
     timed_out_count: u64,
 }
 
-/// The volatile part of a writer.
+/// The volatile part of a transactional id.
 ///
 /// Without `bumps`, consecutive transactions share an epoch, so a delayed request fits the next transaction too.
-/// Such a request comes from a connection that its client has abandoned. The cell therefore challenges each request of
-/// an unexpected holder once: a live client repeats the request, and a delayed copy cannot.
+/// Such a request comes from a connection that its client has abandoned. The home shard therefore challenges each
+/// request of an unexpected connection once: a live client repeats the request, and a delayed copy cannot.
 #[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct Live {
     deadline_us: u64,
-    /// The holder that may end the open transaction.
-    ender: Option<HolderId>,
-    /// The holder that may stage notes. A commit keeps the holder, because a client commits only answered requests.
-    stager: Option<HolderId>,
+    /// The connection that may end the open transaction.
+    ender: Option<ConnectionId>,
+    /// The connection that may stage key-value pairs.
+    /// A commit keeps the connection, because a client commits only answered requests.
+    stager: Option<ConnectionId>,
     /// No request of this epoch can be delayed from an earlier transaction.
     is_first_transaction: bool,
 }
@@ -92,7 +95,7 @@ struct Held {
     shards: Vec<ShardId>,
     number: u64,
     until_us: u64,
-    to: (HolderId, Ticket),
+    to: (ConnectionId, RequestId),
     producer: Identity,
 }
 
@@ -111,19 +114,19 @@ pub(super) struct TransactionOps<'a> {
     pub coordinators: CoordinatorOps<'a>,
 }
 
-fn writers(journal: &Journal) -> &Writers {
-    journal.state().machine(WRITERS).expect("every journal opens with writers")
+fn transaction_table(journal: &Journal) -> &TransactionTable {
+    journal.state().machine(TRANSACTIONS).expect("every journal opens with writers")
 }
 
 fn link(sibling: ShardId) -> Link {
     Link { sibling, stage: Stage::Transaction }
 }
 
-/// The writer's full name, if the caller may write the name.
-fn own_name(ctx: &Ctx, name: &Arc<str>) -> Result<WriterName, WriterError> {
+/// The transactional id's full name, if the caller may write the name.
+fn own_name(ctx: &Ctx, name: &Arc<str>) -> Result<TransactionalId, TransactionalIdError> {
     match ctx.may(Resource::Transaction { namespace: ctx.namespace, name }, Action::Write) {
-        true => Ok(WriterName { namespace: ctx.namespace, name: name.clone() }),
-        false => Err(WriterError::Denied),
+        true => Ok(TransactionalId { namespace: ctx.namespace, name: name.clone() }),
+        false => Err(TransactionalIdError::Denied),
     }
 }
 
@@ -132,20 +135,20 @@ impl TransactionOps<'_> {
         self.coordinators.journal
     }
 
-    fn writers(&self) -> &Writers {
-        writers(self.coordinators.journal)
+    fn transaction_table(&self) -> &TransactionTable {
+        transaction_table(self.coordinators.journal)
     }
 
-    fn is_at_home(&self, name: &WriterName) -> bool {
-        self.coordinators.journal.state().site_role(name.namespace) == crate::mirror::SiteRole::Home
+    fn is_primary(&self, name: &TransactionalId) -> bool {
+        self.coordinators.journal.state().site_role(name.namespace) == crate::mirror::SiteRole::Primary
     }
 
-    /// The last frame that changed a writer. Every reply reflects such a change, even a refusal.
+    /// The last frame that changed a transactional id. Every reply reflects such a change, even a refusal.
     fn last_lsn(&mut self) -> Lsn {
-        self.journal().coordinator_depends_on(WRITERS, Lsn(0))
+        self.journal().coordinator_depends_on(TRANSACTIONS, Lsn(0))
     }
 
-    pub(super) fn handle(&mut self, ctx: &Ctx, ticket: Ticket, request: Box<Request>) {
+    pub(super) fn handle(&mut self, ctx: &Ctx, request_id: RequestId, request: Box<Request>) {
         let done = match &*request {
             _ if self.journal().has_failed() => Err(TransactionError::LogFailed),
             Request::Begin { name, timeout_ms, seen } => self.begin(ctx, name, *timeout_ms, *seen),
@@ -155,12 +158,12 @@ impl TransactionOps<'_> {
             Request::Purge => {
                 let reply = Reply::Transaction(self.purge(ctx));
                 let after = self.last_lsn();
-                return self.journal().reply_after(after, ctx.holder, ticket, reply);
+                return self.journal().reply_after(after, ctx.connection, request_id, reply);
             }
             Request::List(selection) => {
                 let reply = Reply::Transaction(self.list(ctx, selection));
                 let after = self.last_lsn();
-                return self.journal().report_after(after, (ctx, ticket), reply, || Command::Transaction(request));
+                return self.journal().report_after(after, (ctx, request_id), reply, || Command::Transaction(request));
             }
         };
         let number = self.journal().last_transfer();
@@ -173,18 +176,22 @@ impl TransactionOps<'_> {
                     shards,
                     number,
                     until_us,
-                    to: (ctx.holder, ticket),
+                    to: (ctx.connection, request_id),
                     producer,
                 });
             }
             Err(error) => Err(error),
         };
-        self.reply((ctx.holder, ticket), result);
+        self.reply((ctx.connection, request_id), result);
     }
 
-    fn reply(&mut self, (holder, ticket): (HolderId, Ticket), result: Result<Identity, TransactionError>) {
+    fn reply(
+        &mut self,
+        (connection, request_id): (ConnectionId, RequestId),
+        result: Result<Identity, TransactionError>,
+    ) {
         let after = self.last_lsn();
-        self.journal().reply_after(after, holder, ticket, Reply::Transaction(result.map(Answer::Done)));
+        self.journal().reply_after(after, connection, request_id, Reply::Transaction(result.map(Answer::Done)));
     }
 
     fn are_confirmed(&self, shards: &[ShardId], number: u64) -> bool {
@@ -218,37 +225,43 @@ impl TransactionOps<'_> {
             return Err(TransactionError::Name);
         }
         let since_ms = self.now.wall_ms;
-        let fresh = |producer, previous| Writer { producer, timeout_ms, status: Status::Fresh, since_ms, previous };
-        let Some(writer) = self.writers().get(&name) else {
-            self.check_log_room(self.coordinators.journal.has_room_for_notes())?;
-            self.make_room_for_writer(ctx, &name)?;
+        let fresh = |producer, previous| TransactionMetadata {
+            producer,
+            timeout_ms,
+            status: Status::Fresh,
+            since_ms,
+            previous,
+        };
+        let Some(metadata) = self.transaction_table().get(&name) else {
+            self.check_log_capacity(self.coordinators.journal.has_capacity_for_pairs())?;
+            self.free_capacity_for_id(ctx, &name)?;
             let producer = self.new_identity();
             self.journal().begin_group(0);
-            let key = self.log_writer(&name, fresh(producer, None));
-            self.journal().charge_note(WRITERS, &key, &Payer::of(ctx));
+            let key = self.log_metadata(&name, fresh(producer, None));
+            self.journal().charge_pair(TRANSACTIONS, &key, &Account::of(ctx));
             self.journal().end_group();
             return Ok(self.begun(producer, Vec::new()));
         };
         // After a restart, nobody knows which shards the last transaction has reached.
         let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
         let previous = seen.map(|seen| (seen, Cause::Begin));
-        let is_repeated = seen.is_some() && seen == writer.previous.map(|(previous, _)| previous);
-        if is_repeated && !matches!(writer.status, Status::Ended(_)) {
-            return Ok(Done { producer: writer.producer, awaits });
+        let is_repeated = seen.is_some() && seen == metadata.previous.map(|(previous, _)| previous);
+        if is_repeated && !matches!(metadata.status, Status::Ended(_)) {
+            return Ok(Done { producer: metadata.producer, awaits });
         }
-        if !is_repeated && seen.is_some_and(|seen| seen != writer.producer) {
-            return Err(WriterError::Fenced.into());
+        if !is_repeated && seen.is_some_and(|seen| seen != metadata.producer) {
+            return Err(TransactionalIdError::Fenced.into());
         }
-        self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
+        self.check_log_capacity(self.coordinators.journal.has_capacity_for_consumers())?;
         if is_repeated {
             // An end or a timeout has raised the epoch, and the caller learns that epoch now.
-            if writer.previous != previous {
-                self.log_writer(&name, fresh(writer.producer, previous));
+            if metadata.previous != previous {
+                self.log_metadata(&name, fresh(metadata.producer, previous));
             }
-            return Ok(Done { producer: writer.producer, awaits });
+            return Ok(Done { producer: metadata.producer, awaits });
         }
-        let (marked, producer) = self.raise(writer.producer);
-        self.decide(&name, &writer, (marked, Marker::Abort), fresh(producer, previous));
+        let (marked, producer) = self.raise(metadata.producer);
+        self.decide(&name, &metadata, (marked, Marker::Abort), fresh(producer, previous));
         Ok(self.begun(producer, awaits))
     }
 
@@ -267,25 +280,25 @@ impl TransactionOps<'_> {
         (raised, if raised.epoch.0 == i16::MAX { self.new_identity() } else { raised })
     }
 
-    fn check_log_room(&self, has_room: bool) -> Result<(), TransactionError> {
-        match has_room {
+    fn check_log_capacity(&self, has_capacity: bool) -> Result<(), TransactionError> {
+        match has_capacity {
             true => Ok(()),
-            false if self.coordinators.journal.note_no_room() => Err(TransactionError::StorageFull),
+            false if self.coordinators.journal.track_no_capacity() => Err(TransactionError::StorageFull),
             false => Err(TransactionError::Overloaded),
         }
     }
 
-    /// Returns the note's key.
-    fn log_writer(&mut self, name: &WriterName, writer: Writer) -> Bytes {
-        let note = Key::Writer(name.clone()).note(Some(writer.encode()));
-        let key = note.key.clone();
-        self.journal().log(Entry::Note { which: WRITERS, note });
+    /// Returns the key-value pair's key.
+    fn log_metadata(&mut self, name: &TransactionalId, metadata: TransactionMetadata) -> Bytes {
+        let pair = Key::Metadata(name.clone()).pair(Some(metadata.encode()));
+        let key = pair.key.clone();
+        self.journal().log(Entry::KvPair { which: TRANSACTIONS, pair });
         key
     }
 
-    fn current(&self, name: &WriterName, producer: Identity) -> Result<Writer, WriterError> {
-        let writer = self.writers().get(name).ok_or(WriterError::Unknown)?;
-        writer.check(producer).map(|()| writer)
+    fn current(&self, name: &TransactionalId, producer: Identity) -> Result<TransactionMetadata, TransactionalIdError> {
+        let metadata = self.transaction_table().get(name).ok_or(TransactionalIdError::Unknown)?;
+        metadata.check(producer).map(|()| metadata)
     }
 
     fn live(&mut self, producer: Identity) -> &mut Live {
@@ -307,10 +320,10 @@ impl TransactionOps<'_> {
         if !partitions.iter().map(|(topic, _)| topic).all(is_writable) {
             return Err(TransactionError::NoPartition);
         }
-        let room = self.journal().coordinator_room(ctx, WRITERS);
+        let capacity = self.journal().coordinator_capacity(ctx, TRANSACTIONS);
         // Even a repeated join waits. Otherwise the next batch could overtake the previous transaction's end.
-        let awaits = self.join(&name, producer, partitions, (&Payer::of(ctx), &room))?;
-        self.live(producer).ender = Some(ctx.holder);
+        let awaits = self.join(&name, producer, partitions, (&Account::of(ctx), &capacity))?;
+        self.live(producer).ender = Some(ctx.connection);
         Ok(Done { producer, awaits })
     }
 
@@ -320,28 +333,28 @@ impl TransactionOps<'_> {
         name: &Arc<str>,
         producer: Identity,
         partition: (TopicId, u32),
-        payer: &Payer,
+        account: &Account,
     ) -> Result<(), TransactionError> {
         if self.journal().has_failed() {
             return Err(TransactionError::LogFailed);
         }
-        let name = WriterName { namespace: payer.namespace, name: name.clone() };
-        let room = self.journal().payer_room(Some(payer), WRITERS);
-        self.join(&name, producer, &[partition], (payer, &room)).map(drop)
+        let name = TransactionalId { namespace: account.namespace, name: name.clone() };
+        let capacity = self.journal().account_capacity(Some(account), TRANSACTIONS);
+        self.join(&name, producer, &[partition], (account, &capacity)).map(drop)
     }
 
     /// Opens the transaction and joins the partitions, all or none. Returns the other shards that own one of them.
     fn join(
         &mut self,
-        name: &WriterName,
+        name: &TransactionalId,
         producer: Identity,
         partitions: &[(TopicId, u32)],
-        (payer, room): (&Payer, &Room),
+        (account, capacity): (&Account, &Capacity),
     ) -> Result<Vec<ShardId>, TransactionError> {
-        if !self.is_at_home(name) {
+        if !self.is_primary(name) {
             return Err(TransactionError::NotOwner);
         }
-        let writer = self.current(name, producer)?;
+        let metadata = self.current(name, producer)?;
         let journal = &*self.coordinators.journal;
         let mut new = BTreeMap::new();
         let mut others = BTreeSet::new();
@@ -352,54 +365,65 @@ impl TransactionOps<'_> {
             }
             let placement = journal.state().topics.get(topic).and_then(|found| found.partitions.get(index as usize));
             let placement = placement.ok_or(TransactionError::NoPartition)?;
-            if !self.writers().has_joined(producer.id, placement.partition) {
+            if !self.transaction_table().has_joined(producer.id, placement.partition) {
                 new.insert(placement.partition, Joined { shard: placement.shard, topic, index });
             }
             if placement.shard != journal.config().shard {
                 others.insert(placement.shard);
             }
         }
-        if new.is_empty() && writer.status == Status::Open {
+        if new.is_empty() && metadata.status == Status::Open {
             return Ok(others.into_iter().collect());
         }
         let step = Step::Open { name: name.name.clone() };
-        let user_bytes = payer.user.as_ref().map_or(0, |user| user.len());
-        let frame_bytes = new.len() * (NOTE_AND_PAYER_BYTES + user_bytes + step_bytes(&step))
-            + (others.len() + 1) * (NOTE_BYTES + name.name.len());
+        let user_bytes = account.user.as_ref().map_or(0, |user| user.len());
+        let frame_bytes = new.len() * (PAIR_AND_ACCOUNT_BYTES + user_bytes + step_bytes(&step))
+            + (others.len() + 1) * (PAIR_BYTES + name.name.len());
         let object = format_args!("transaction {}", name.name);
-        if self.writers().joined_count(producer.id) + new.len() > PARTITIONS_MAX || frame_bytes > FRAME_BODY_BYTES_MAX {
+        if self.transaction_table().joined_count(producer.id) + new.len() > PARTITIONS_MAX
+            || frame_bytes > FRAME_BODY_BYTES_MAX
+        {
             let outcome = format_args!("refused: a transaction has at most {PARTITIONS_MAX} partitions");
-            room.principal.requester().refused(object, "partitions of a transaction", outcome);
+            capacity.principal.requester().refused(object, "partitions of a transaction", outcome);
             return Err(TransactionError::TooLarge);
         }
         // A transaction without partitions only commits offsets, which a full disk must still allow.
-        let has_room = if new.is_empty() { journal.has_room_for_consumers() } else { journal.has_room_for_notes() };
-        self.check_log_room(has_room)?;
-        if new.values().any(|joined| !journal.has_outbox_room(link(joined.shard))) {
+        let has_capacity =
+            if new.is_empty() { journal.has_capacity_for_consumers() } else { journal.has_capacity_for_pairs() };
+        self.check_log_capacity(has_capacity)?;
+        if new.values().any(|joined| !journal.has_outbox_capacity(link(joined.shard))) {
             return Err(TransactionError::Overloaded);
         }
-        let notes: Vec<_> =
-            new.iter().map(|(id, row)| Key::Joined(producer.id, *id).note(Some(row.encode()))).collect();
-        room.check(object, notes.iter().map(|note| self.price(&note.key)).sum()).map_err(TransactionError::Full)?;
+        let pairs: Vec<_> =
+            new.iter().map(|(id, row)| Key::Joined(producer.id, *id).pair(Some(row.encode()))).collect();
+        capacity
+            .check(object, pairs.iter().map(|pair| self.memory_bytes(&pair.key)).sum())
+            .map_err(TransactionError::Full)?;
 
         self.journal().begin_group(frame_bytes);
-        if writer.status != Status::Open {
-            self.log_writer(name, Writer { status: Status::Open, since_ms: self.now.wall_ms, ..writer });
-            self.transactions.set_deadline(producer.id, self.now.mono_us_after_ms(writer.timeout_ms.into()));
+        if metadata.status != Status::Open {
+            self.log_metadata(
+                name,
+                TransactionMetadata { status: Status::Open, since_ms: self.now.wall_ms, ..metadata },
+            );
+            self.transactions.set_deadline(producer.id, self.now.mono_us_after_ms(metadata.timeout_ms.into()));
         }
-        for note in notes {
-            let key = note.key.clone();
-            self.journal().log(Entry::Note { which: WRITERS, note });
-            self.journal().charge_note(WRITERS, &key, payer);
+        for pair in pairs {
+            let key = pair.key.clone();
+            self.journal().log(Entry::KvPair { which: TRANSACTIONS, pair });
+            self.journal().charge_pair(TRANSACTIONS, &key, account);
         }
         self.take_step(producer, new.into_iter(), &step);
         self.journal().end_group();
         Ok(others.into_iter().collect())
     }
 
-    /// The declared memory of the note with this key.
-    fn price(&self, key: &[u8]) -> u64 {
-        Holdings::price(key, crate::api::coordinator::Coordinator::note_bytes(self.writers(), key, &[]))
+    /// The declared memory of the key-value pair with this key.
+    fn memory_bytes(&self, key: &[u8]) -> u64 {
+        AccountUsage::memory_bytes(
+            key,
+            crate::api::coordinator::Coordinator::pair_bytes(self.transaction_table(), key, &[]),
+        )
     }
 
     /// Logs a step for the partitions on this shard, and one transfer for each other shard.
@@ -420,21 +444,21 @@ impl TransactionOps<'_> {
     /// Handles [`Command::CoordinatorIn`].
     pub(super) fn stage(
         &mut self,
-        (ctx, ticket): (&Ctx, Ticket),
-        (writer, producer): (&InTransaction, Identity),
+        (ctx, request_id): (&Ctx, RequestId),
+        (metadata, producer): (&InTransaction, Identity),
         which: u8,
         input: &Bytes,
     ) {
         let is_permitted = self.journal().coordinator(which).is_some_and(|machine| machine.permits(ctx, input));
-        let error = match is_permitted.then(|| self.open_for_notes(ctx, writer, producer)) {
+        let error = match is_permitted.then(|| self.open_for_pairs(ctx, metadata, producer)) {
             None => CoordinatorError::Denied,
             Some(Ok(())) => {
                 let now = self.now;
                 let opened = self.last_lsn();
                 self.journal().coordinator_depends_on(which, opened);
-                return self.coordinators.coordinate(now, (ctx, ticket), which, input, Some(producer.id));
+                return self.coordinators.coordinate(now, (ctx, request_id), which, input, Some(producer.id));
             }
-            Some(Err(TransactionError::Writer(error))) => CoordinatorError::Writer(error),
+            Some(Err(TransactionError::TransactionalId(error))) => CoordinatorError::TransactionalId(error),
             Some(Err(TransactionError::LogFailed)) => CoordinatorError::LogFailed,
             Some(Err(TransactionError::StorageFull)) => CoordinatorError::StorageFull,
             // A join without partitions can only lack room.
@@ -443,30 +467,30 @@ impl TransactionOps<'_> {
             }
         };
         let after = self.last_lsn();
-        self.journal().reply_after(after, ctx.holder, ticket, Reply::Coordinated(Err(error)));
+        self.journal().reply_after(after, ctx.connection, request_id, Reply::Coordinated(Err(error)));
     }
 
-    fn open_for_notes(
+    fn open_for_pairs(
         &mut self,
         ctx: &Ctx,
-        writer: &InTransaction,
+        metadata: &InTransaction,
         producer: Identity,
     ) -> Result<(), TransactionError> {
-        let name = own_name(ctx, &writer.name)?;
+        let name = own_name(ctx, &metadata.name)?;
         if self.journal().has_failed() {
             return Err(TransactionError::LogFailed);
         }
-        if writer.joins {
-            return self.join(&name, producer, &[], (&Payer::of(ctx), &Room::default())).map(drop);
+        if metadata.joins {
+            return self.join(&name, producer, &[], (&Account::of(ctx), &Capacity::default())).map(drop);
         }
         if self.current(&name, producer)?.status != Status::Open {
-            return Err(WriterError::NotOpen.into());
+            return Err(TransactionalIdError::NotOpen.into());
         }
         let live = self.live(producer);
-        let holder = Some(ctx.holder);
-        let is_expected = std::mem::replace(&mut live.stager, holder) == holder || live.ender == holder;
-        let may_be_stray = !live.is_first_transaction && !planted(Bug::StrayNotesAccepted);
-        if is_expected || !may_be_stray { Ok(()) } else { Err(WriterError::Challenged.into()) }
+        let connection = Some(ctx.connection);
+        let is_expected = std::mem::replace(&mut live.stager, connection) == connection || live.ender == connection;
+        let may_be_stray = !live.is_first_transaction && !planted(Bug::StrayPairsAccepted);
+        if is_expected || !may_be_stray { Ok(()) } else { Err(TransactionalIdError::Challenged.into()) }
     }
 
     fn end(
@@ -478,74 +502,98 @@ impl TransactionOps<'_> {
         bumps: bool,
     ) -> Result<Done, TransactionError> {
         let name = own_name(ctx, name)?;
-        let writer = self.writers().get(&name).ok_or(WriterError::Unknown)?;
-        if writer.ending(producer, marker, bumps)? == Ending::Repeats {
-            return Ok(Done { producer: writer.producer, awaits: Vec::new() });
+        let metadata = self.transaction_table().get(&name).ok_or(TransactionalIdError::Unknown)?;
+        if metadata.ending(producer, marker, bumps)? == Ending::Repeats {
+            return Ok(Done { producer: metadata.producer, awaits: Vec::new() });
         }
         let live = self.live(producer);
         let may_be_stray = !bumps && !live.is_first_transaction && !planted(Bug::StrayEndAccepted);
-        if may_be_stray && live.ender.replace(ctx.holder) != Some(ctx.holder) {
-            return Err(WriterError::Challenged.into());
+        if may_be_stray && live.ender.replace(ctx.connection) != Some(ctx.connection) {
+            return Err(TransactionalIdError::Challenged.into());
         }
-        self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
-        Ok(Done { producer: self.conclude(&name, &writer, marker, bumps), awaits: Vec::new() })
+        self.check_log_capacity(self.coordinators.journal.has_capacity_for_consumers())?;
+        Ok(Done { producer: self.conclude(&name, &metadata, marker, bumps), awaits: Vec::new() })
     }
 
     fn abort(&mut self, ctx: &Ctx, target: &Target) -> Result<Done, TransactionError> {
-        let (name, writer) = match target {
+        let (name, metadata) = match target {
             Target::Name(name) => {
                 let name = match ctx.allows(Resource::Namespace, Action::Alter) {
-                    true => WriterName { namespace: ctx.namespace, name: name.clone() },
+                    true => TransactionalId { namespace: ctx.namespace, name: name.clone() },
                     false => own_name(ctx, name)?,
                 };
-                self.writers().get(&name).map(|writer| (name, writer)).ok_or(WriterError::Unknown)?
+                self.transaction_table()
+                    .get(&name)
+                    .map(|metadata| (name, metadata))
+                    .ok_or(TransactionalIdError::Unknown)?
             }
             Target::Producer(_) if !ctx.may(Resource::Namespace, Action::Alter) => {
-                return Err(WriterError::Denied.into());
+                return Err(TransactionalIdError::Denied.into());
             }
             Target::Producer(producer) => {
-                let found = self.writers().with_id(producer.id).filter(|(name, _)| name.namespace == ctx.namespace);
-                let (name, writer) = found.ok_or(WriterError::Unknown)?;
-                if writer.previous != Some((*producer, Cause::End)) || writer.status == Status::Open {
-                    writer.check(*producer)?;
+                let found =
+                    self.transaction_table().with_id(producer.id).filter(|(name, _)| name.namespace == ctx.namespace);
+                let (name, metadata) = found.ok_or(TransactionalIdError::Unknown)?;
+                if metadata.previous != Some((*producer, Cause::End)) || metadata.status == Status::Open {
+                    metadata.check(*producer)?;
                 }
-                (name, writer)
+                (name, metadata)
             }
         };
         let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
-        match writer.status {
-            Status::Open => self.check_log_room(self.coordinators.journal.has_room_for_consumers())?,
-            Status::Ended(Marker::Abort) => return Ok(Done { producer: writer.producer, awaits }),
-            Status::Ended(Marker::Commit) | Status::Fresh => return Err(WriterError::NotOpen.into()),
+        match metadata.status {
+            Status::Open => self.check_log_capacity(self.coordinators.journal.has_capacity_for_consumers())?,
+            Status::Ended(Marker::Abort) => return Ok(Done { producer: metadata.producer, awaits }),
+            Status::Ended(Marker::Commit) | Status::Fresh => return Err(TransactionalIdError::NotOpen.into()),
         }
         ctx.audit(format_args!("transaction {}", name.name), "aborted");
-        Ok(Done { producer: self.conclude(&name, &writer, Marker::Abort, true), awaits })
+        Ok(Done { producer: self.conclude(&name, &metadata, Marker::Abort, true), awaits })
     }
 
-    /// Ends the writer's transaction. Returns the identity for the next transaction.
-    fn conclude(&mut self, name: &WriterName, writer: &Writer, marker: Marker, bumps: bool) -> Identity {
-        let (marked, producer) = if bumps { self.raise(writer.producer) } else { (writer.producer, writer.producer) };
-        let previous = if bumps { Some((writer.producer, Cause::End)) } else { writer.previous };
-        let next = Writer { producer, status: Status::Ended(marker), since_ms: self.now.wall_ms, previous, ..*writer };
-        self.decide(name, writer, (marked, marker), next);
+    /// Ends the transactional id's transaction. Returns the identity for the next transaction.
+    fn conclude(
+        &mut self,
+        name: &TransactionalId,
+        metadata: &TransactionMetadata,
+        marker: Marker,
+        bumps: bool,
+    ) -> Identity {
+        let (marked, producer) =
+            if bumps { self.raise(metadata.producer) } else { (metadata.producer, metadata.producer) };
+        let previous = if bumps { Some((metadata.producer, Cause::End)) } else { metadata.previous };
+        let next = TransactionMetadata {
+            producer,
+            status: Status::Ended(marker),
+            since_ms: self.now.wall_ms,
+            previous,
+            ..*metadata
+        };
+        self.decide(name, metadata, (marked, marker), next);
         producer
     }
 
-    /// Replaces a writer by `next`. The same frame ends the writer's open transaction, with markers under `marked`.
-    fn decide(&mut self, name: &WriterName, writer: &Writer, (marked, marker): (Identity, Marker), next: Writer) {
+    /// Replaces a transactional id by `next`.
+    /// The same frame ends the transactional id's open transaction, with markers under `marked`.
+    fn decide(
+        &mut self,
+        name: &TransactionalId,
+        metadata: &TransactionMetadata,
+        (marked, marker): (Identity, Marker),
+        next: TransactionMetadata,
+    ) {
         let now = self.now;
-        let id = writer.producer.id;
+        let id = metadata.producer.id;
         let step = Step::End(marker);
-        let joined: Vec<_> = self.writers().joined(id).collect();
-        let removal = |partition| Entry::Note { which: WRITERS, note: Key::Joined(id, partition).note(None) };
+        let joined: Vec<_> = self.transaction_table().joined(id).collect();
+        let removal = |partition| Entry::KvPair { which: TRANSACTIONS, pair: Key::Joined(id, partition).pair(None) };
         let own_bytes = joined.len() * (put_bytes(&removal(PartitionId(0))) + step_bytes(&step))
-            + NOTE_BYTES * joined.len().min(self.journal().config().shard_count as usize)
-            + NOTE_AND_PAYER_BYTES
+            + PAIR_BYTES * joined.len().min(self.journal().config().shard_count as usize)
+            + PAIR_AND_ACCOUNT_BYTES
             + name.name.len();
         let staged = self.coordinators.end_staging(now, id, marker);
 
         self.journal().begin_group(own_bytes + staged.frame_bytes());
-        self.log_writer(name, next);
+        self.log_metadata(name, next);
         self.journal().log_group(joined.iter().map(|(partition, _)| removal(*partition)).collect());
         let is_overdue = |live: &Live| live.deadline_us <= now.mono_us;
         if !(planted(Bug::TimeoutLeavesNoMarker) && self.transactions.live.get(&id).is_some_and(is_overdue)) {
@@ -559,7 +607,7 @@ impl TransactionOps<'_> {
         if marker == Marker::Commit && next.producer.id == id {
             transactions.live.insert(id, Live { stager: live.stager, ..Live::default() });
         }
-        match (writer.status, marker) {
+        match (metadata.status, marker) {
             (Status::Open, Marker::Commit) => transactions.committed_count += 1,
             (Status::Open, Marker::Abort) => transactions.aborted_count += 1,
             (Status::Fresh | Status::Ended(_), _) => {}

@@ -84,8 +84,8 @@ impl Tiering {
         if claimed.is_err() && tiering.status.borrow().has_watched {
             // A copy of a running node's directory must not serve clients before its refusal.
             node.health.starting("watching the bucket for another node");
-            let patience = Duration::from_micros(WATCH_US) + START_WAIT;
-            claimed = tiering.wait(patience, START_OUTAGE_US, |status| status.is_claimed).await;
+            let timeout = Duration::from_micros(WATCH_US) + START_WAIT;
+            claimed = tiering.wait(timeout, START_OUTAGE_US, |status| status.is_claimed).await;
         }
         match claimed {
             _ if node.failure.happened() => return Err(node.failure.wait().await),
@@ -118,14 +118,14 @@ impl Tiering {
         self.is_finishing.load(Ordering::SeqCst)
     }
 
-    async fn wait(&self, patience: Duration, outage_us: u64, is_done: fn(&Status) -> bool) -> Result<(), StoreError> {
+    async fn wait(&self, timeout: Duration, outage_us: u64, is_done: fn(&Status) -> bool) -> Result<(), StoreError> {
         let is_hopeless = |(since_us, error): &(u64, StoreError)| {
             matches!(error, StoreError::Refused(_)) || since_us + outage_us <= s3::now_us()
         };
         let mut watched = self.status.clone();
         let ends = watched.wait_for(|status| is_done(status) || status.outage.as_ref().is_some_and(is_hopeless));
         // The status below tells a success from a timeout or from the end of the thread.
-        drop(tokio::time::timeout(patience, ends).await);
+        drop(tokio::time::timeout(timeout, ends).await);
         match &*self.status.borrow() {
             status if is_done(status) => Ok(()),
             Status { outage: Some((_, error)), .. } => Err(error.clone()),

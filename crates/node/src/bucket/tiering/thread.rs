@@ -121,21 +121,21 @@ impl Running<'_> {
     }
 
     fn measure(&mut self) {
-        let figures = self.tier.figures();
+        let stats = self.tier.stats();
         let metrics = &self.node.metrics.tier;
         let now_ms = self.node.clock.now().wall_ms;
-        let backup_ms = figures.backup_ms.unwrap_or(self.started_ms);
-        metrics.local_bytes.set(figures.local_bytes);
-        metrics.evicted_bytes.set(figures.evicted_bytes);
-        metrics.backlog_bytes.set(figures.backlog_bytes);
-        metrics.lost_segments.set(figures.lost_count);
-        metrics.waited_us.set(figures.waited_us);
-        metrics.key_version.set(figures.key_version.into());
+        let backup_ms = stats.backup_ms.unwrap_or(self.started_ms);
+        metrics.local_bytes.set(stats.local_bytes);
+        metrics.evicted_bytes.set(stats.evicted_bytes);
+        metrics.backlog_bytes.set(stats.backlog_bytes);
+        metrics.lost_segments.set(stats.lost_count);
+        metrics.waited_us.set(stats.waited_us);
+        metrics.key_version.set(stats.key_version.into());
         metrics.backup_age_s.set(now_ms.saturating_sub(backup_ms) / 1_000);
         let is_behind = now_ms > backup_ms.max(self.started_ms) + self.age_ms_max;
         match (std::mem::replace(&mut self.is_behind, is_behind), is_behind) {
             (false, true) => {
-                tracing::warn!(backlog_bytes = figures.backlog_bytes, "the backup is older than tier.copy_age_max")
+                tracing::warn!(backlog_bytes = stats.backlog_bytes, "the backup is older than tier.copy_age_max")
             }
             (true, false) => tracing::info!("the backup has caught up"),
             _ => {}

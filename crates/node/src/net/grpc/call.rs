@@ -46,8 +46,8 @@ impl Call {
     /// Emits the requests that have arrived.
     ///
     /// # Errors
-    /// The client reset the stream or broke the framing, or an incomplete message exceeds `room_bytes`.
-    pub fn read<M>(&mut self, room_bytes: usize, mut emit: impl FnMut(Request<M>)) -> Result<(), Abort> {
+    /// The client reset the stream or broke the framing, or an incomplete message exceeds `available_bytes`.
+    pub fn read<M>(&mut self, available_bytes: usize, mut emit: impl FnMut(Request<M>)) -> Result<(), Abort> {
         let context = &mut Context::from_waker(&self.waker);
         let reset = match &mut self.sender {
             Some(sender) => sender.poll_reset(context),
@@ -72,7 +72,7 @@ impl Call {
                 None => return Err(Abort::Refused(Code::Internal.because("the stream ends inside a message"))),
             }
         }
-        if self.arriving_bytes() > room_bytes {
+        if self.arriving_bytes() > available_bytes {
             return Err(Abort::Refused(Code::ResourceExhausted.because("too many large messages arrive at once")));
         }
         Ok(())

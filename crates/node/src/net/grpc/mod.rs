@@ -14,7 +14,7 @@ mod server;
 use bytes::{Bytes, BytesMut};
 use contract::arguments::QueueArguments;
 use contract::grpc::Service;
-use contract::login::Question;
+use contract::login::DriverRequest;
 use contract::settings::Values;
 use contract::view::ClientView;
 use contract::{
@@ -199,8 +199,8 @@ impl<H: MachineHead<Machine: Service>> Session for Either<H> {
         self.session_mut().handle_end()
     }
 
-    fn poll_question(&mut self) -> Option<Question> {
-        self.session_mut().poll_question()
+    fn poll_driver_request(&mut self) -> Option<DriverRequest> {
+        self.session_mut().poll_driver_request()
     }
 
     fn poll_command(&mut self) -> Option<Submission> {

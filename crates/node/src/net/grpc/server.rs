@@ -46,7 +46,7 @@ const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// The library gets input in slices of this size, so no bound is exceeded by more than one slice.
 const SLICE_BYTES: usize = 16 * 1024;
 /// A slice can open a stream with every twelfth byte, before the service can ask for a login.
-const STRANGER_SLICE_BYTES: usize = 1024;
+const UNAUTHENTICATED_SLICE_BYTES: usize = 1024;
 /// The library's two frame buffers and two header tables.
 const CONNECTION_BYTES: usize = 40 * 1024;
 /// The state of a stream in the library and in this module.
@@ -76,9 +76,9 @@ pub struct Server<S: Service> {
     stall: Option<Stall>,
     /// The library has frames to write.
     is_dirty: bool,
-    /// The number of pieces that the driver has taken.
+    /// The number of chunks that the driver has taken.
     taken_count: usize,
-    /// The calls with an answer in a piece that has not left the node, each with the number of that piece.
+    /// The calls with an answer in a chunk that has not left the node, each with the number of that chunk.
     leaving: VecDeque<(usize, CallId)>,
 }
 
@@ -125,7 +125,7 @@ impl<S: Service> Server<S> {
     }
 
     pub fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
-        let slice_bytes = if self.service.is_established() { SLICE_BYTES } else { STRANGER_SLICE_BYTES };
+        let slice_bytes = if self.service.is_established() { SLICE_BYTES } else { UNAUTHENTICATED_SLICE_BYTES };
         while self.wants_input() && !self.charge.memory().is_spent() {
             match self.requests.pop_front() {
                 Some((id, request)) if self.calls.contains_key(&id) => {
@@ -138,7 +138,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Returns the frames of all ready answers as one piece, so that many calls share one write.
+    /// Returns the frames of all ready answers as one chunk, so that many calls share one write.
     pub fn poll_output(&mut self, now: Now) -> Option<Bytes> {
         while self.held_bytes() < OUTPUT_BYTES_MAX
             && let Some(Part { call: id, answer, is_last }) = self.service.poll_answer()
@@ -167,7 +167,7 @@ impl<S: Service> Server<S> {
     }
 
     pub fn handle_sent(&mut self, unsent_count: usize) {
-        while let Some((_, id)) = self.leaving.pop_front_if(|(piece, _)| *piece + unsent_count <= self.taken_count) {
+        while let Some((_, id)) = self.leaving.pop_front_if(|(chunk, _)| *chunk + unsent_count <= self.taken_count) {
             self.service.handle_delivered(id);
         }
     }
@@ -186,8 +186,8 @@ impl<S: Service> Server<S> {
         let Some(stall) = self.stall.as_mut().filter(|stall| stall.round_end_us <= now.mono_us) else { return };
         let moved_bytes = std::mem::take(&mut self.pipe.lock().moved_bytes);
         // While the broker pauses the input, the client's credit cannot arrive.
-        let is_heard = self.service.wants_input() && self.throttled_until_us <= now.mono_us;
-        let has_stalled = moved_bytes < MOVED_BYTES_MIN && is_heard;
+        let is_received = self.service.wants_input() && self.throttled_until_us <= now.mono_us;
+        let has_stalled = moved_bytes < MOVED_BYTES_MIN && is_received;
         stall.round_count = if has_stalled { stall.round_count + 1 } else { 0 };
         stall.round_end_us = now.mono_us_after_ms(ROUND_MS);
         self.expel_if_stalled(now, STALLED_ROUNDS_MAX);

@@ -78,9 +78,9 @@ impl Visit for Line {
     }
 }
 
-/// The fate of an event.
+/// The outcome of an event.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Noted {
+pub enum AuditOutcome {
     First,
     Repeat,
     /// The event concerns the writing of the broker's own records, which has its own metric.
@@ -89,16 +89,16 @@ pub enum Noted {
 
 impl Waiting {
     /// Takes an event of [`refusal::TARGET`] or [`refusal::AUDIT_TARGET`].
-    pub(super) fn note(&self, event: &Event<'_>) -> Noted {
+    pub(super) fn track(&self, event: &Event<'_>) -> AuditOutcome {
         let mut line = Line::default();
         event.record(&mut line);
         let mut entry = line.0;
         if entry.protocol.as_deref() == Some(kernel::api::system::WRITER_PROTOCOL) {
-            return Noted::Own;
+            return AuditOutcome::Own;
         }
         // The broker's housekeeping and its drops have no client.
         if entry.user.is_none() && entry.address.is_none() {
-            return Noted::First;
+            return AuditOutcome::First;
         }
         entry.result = "done".to_owned();
         if event.metadata().target() == refusal::TARGET {
@@ -191,7 +191,7 @@ impl State {
         }
     }
 
-    fn add(&mut self, mut entry: AuditEntry, at_ms: u64) -> Noted {
+    fn add(&mut self, mut entry: AuditEntry, at_ms: u64) -> AuditOutcome {
         if matches!(entry.kind.as_str(), "refusal" | "view") {
             if !self.repeats.contains_key(&entry) && !self.count_distinct(&entry) {
                 let AuditEntry { kind, result, .. } = entry;
@@ -201,12 +201,12 @@ impl State {
             if let Some(repeats) = self.repeats.get_mut(&entry) {
                 let repeats = repeats.get_or_insert(AuditEntry { first_at_ms: at_ms, ..entry });
                 (repeats.at_ms, repeats.count) = (at_ms, repeats.count + 1);
-                return Noted::Repeat;
+                return AuditOutcome::Repeat;
             }
             self.repeats.insert(entry.clone(), None);
         }
         self.push(AuditEntry { at_ms, first_at_ms: at_ms, count: 1, ..entry });
-        Noted::First
+        AuditOutcome::First
     }
 
     /// Counts a new refusal or view. False if the window has no room for that event.
@@ -214,11 +214,11 @@ impl State {
         let address = Some(entry.address.clone().unwrap_or_default());
         let limits =
             [((entry.kind.clone(), None), DISTINCT_MAX), ((entry.kind.clone(), address), ADDRESS_DISTINCT_MAX)];
-        let has_room = limits.iter().all(|(key, max)| self.distinct.get(key).is_none_or(|count| count < max));
-        if has_room {
+        let has_capacity = limits.iter().all(|(key, max)| self.distinct.get(key).is_none_or(|count| count < max));
+        if has_capacity {
             limits.into_iter().for_each(|(key, _)| *self.distinct.entry(key).or_default() += 1);
         }
-        has_room
+        has_capacity
     }
 
     fn push(&mut self, entry: AuditEntry) {

@@ -8,7 +8,7 @@
 pub mod audit;
 mod limit;
 
-use audit::Noted;
+use audit::AuditOutcome;
 use kernel::telemetry::refusal;
 use limit::{Limit, Report, WINDOW};
 use parking_lot::Mutex;
@@ -70,11 +70,11 @@ impl<S: Subscriber> Layer<S> for Limiter {
 
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let is_admitted = match event.metadata().target() {
-            refusal::AUDIT_TARGET => audit::WAITING.note(event) == Noted::First,
+            refusal::AUDIT_TARGET => audit::WAITING.track(event) == AuditOutcome::First,
             refusal::TARGET => {
                 let mut report = Report::default();
                 event.record(&mut report);
-                audit::WAITING.note(event) != Noted::Own && LIMIT.lock().admits(&report)
+                audit::WAITING.track(event) != AuditOutcome::Own && LIMIT.lock().admits(&report)
             }
             _ => return true,
         };

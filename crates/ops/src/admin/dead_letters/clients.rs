@@ -53,7 +53,7 @@ impl Admin {
 }
 
 fn redrive_of(job: Job) -> Redrive {
-    let is_loss = |word: &str| ![JobOutcome::Sent, JobOutcome::Gone].iter().any(|outcome| outcome.word() == word);
+    let is_loss = |word: &str| ![JobOutcome::Sent, JobOutcome::Gone].iter().any(|outcome| outcome.as_str() == word);
     let state = match (job.state, job.outcomes.iter().find(|(word, _)| is_loss(word))) {
         (JobState::Running, _) => RedriveState::Running,
         (JobState::Cancelled, _) => RedriveState::Cancelled,
@@ -63,7 +63,7 @@ fn redrive_of(job: Job) -> Redrive {
         }
         (JobState::Done, None) => RedriveState::Done,
     };
-    let moved_count = job.outcomes.get(JobOutcome::Sent.word()).copied().unwrap_or(0);
+    let moved_count = job.outcomes.get(JobOutcome::Sent.as_str()).copied().unwrap_or(0);
     let Job { id, to, rate, started_at_ms, expected_count, .. } = job;
     Redrive { id, state, to, rate, started_at_ms, expected_count, moved_count }
 }

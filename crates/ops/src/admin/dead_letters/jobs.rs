@@ -177,7 +177,7 @@ fn checked(kind: JobKind, new: &NewJob, by: Starter) -> Result<(Choice, u32)> {
 async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview> {
     let sample = Sample::take(source, &progress.choice, PREVIEW_COUNT_MAX, PREVIEW_US_MAX).await?;
     let mut counts = BTreeMap::new();
-    sample.letters.iter().for_each(|letter| *counts.entry(progress.fate(letter)).or_insert(0) += 1);
+    sample.letters.iter().for_each(|letter| *counts.entry(progress.outcome(letter)).or_insert(0) += 1);
     let planned =
         |((destination, outcome), count)| PlannedMessages { destination, outcome, count: sample.scaled(count) };
     let mut plan: Vec<PlannedMessages> = counts.into_iter().map(planned).collect();
@@ -200,12 +200,12 @@ async fn warnings_of(source: &Source<'_>, destination: &str, count: u64) -> Resu
         return Ok(dialect.warnings().to_vec());
     }
     let mut warnings = Vec::new();
-    if let Some(figures) = queues::figures(source.scope, destination).await? {
+    if let Some(stats) = queues::stats(source.scope, destination).await? {
         // A webhook leases the messages of its queue, and is no consumer.
-        if figures.consumer_count == 0 && !destination.starts_with("webhook.") {
+        if stats.consumer_count == 0 && !destination.starts_with("webhook.") {
             warnings.push(JobWarning::NoConsumer);
         }
-        if figures.queue.settings.ledger.records_max.is_some_and(|max| figures.depth.ready + count > max) {
+        if stats.queue.settings.ledger.records_max.is_some_and(|max| stats.depth.ready + count > max) {
             warnings.push(JobWarning::MayNotFit);
         }
     }

@@ -31,7 +31,7 @@ use super::{Admin, AdminError, ErrorKind, Result, Scope};
 use kernel::api::query::QueueMeasure;
 use kernel::auth::{Action, Resource};
 use shapes::{DeadLetters, LetterSource, LetterSources, SourceKind};
-use source::{Choice, Cursor, PIECE_MAX, Sample, Source, Store, browse};
+use source::{CHUNK_MAX, Choice, Cursor, Sample, Source, Store, browse};
 use std::collections::BTreeMap;
 
 /// A search looks at objects with these words in their names first.
@@ -135,10 +135,10 @@ impl Admin {
             && letters.len() < query.limit
             && self.host.now().mono_us < deadline_us
         {
-            let count_max = (query.limit - letters.len()).min(PIECE_MAX as usize) as u32;
-            let piece = source.read(from, &choice, count_max).await?;
-            letters.extend(piece.letters.into_iter().filter(|letter| choice.takes(letter)));
-            next = piece.next;
+            let count_max = (query.limit - letters.len()).min(CHUNK_MAX as usize) as u32;
+            let page = source.read(from, &choice, count_max).await?;
+            letters.extend(page.letters.into_iter().filter(|letter| choice.takes(letter)));
+            next = page.next;
         }
         if !letters.is_empty() {
             let noun = if query.queue.is_some() { "queue" } else { "topic" };

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A job as stored: its orders, its position, and the batch that may be under way.
 //!
-//! Owns: the fate that a job plans for a message, and the bounds of the results. Must not know: sources, or the time.
+//! Owns: the outcome that a job plans for a message, and the bounds of the results. Must not know:
+//! sources, or the time.
 
 use super::shapes::{DeadLetter, Job, JobKind, JobOutcome, JobResult, JobState, SourceKind};
-use super::source::{Choice, Cursor, Piece};
+use super::source::{Choice, Cursor, MessagePage};
 use super::store::State;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -12,7 +13,7 @@ use std::ops::Range;
 
 /// A letter that has failed after this many redrives would only fail again.
 const REDRIVES_MAX: u32 = 3;
-/// Further stretches only count. Successes get half, so that failures always find room.
+/// Further ranges only count. Successes get half, so that failures always find room.
 const RESULTS_MAX: usize = 200;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,12 +36,12 @@ pub(super) struct Progress {
     pub batch: Option<Batch>,
 }
 
-/// The chosen messages of one piece.
+/// The chosen messages of one chunk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Batch {
-    /// Stretches with their planned results.
+    /// Ranges with their planned results.
     pub plan: Vec<JobResult>,
-    /// See [`Piece::span`].
+    /// See [`MessagePage::span`].
     pub span: Option<(u32, Range<u64>)>,
     /// The dead letters in the span that the job does not take, or that have failed.
     pub kept: Vec<u64>,
@@ -48,21 +49,19 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// The planned offsets, each with its stretch.
+    /// The planned offsets, each with its range.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &JobResult)> {
-        self.plan
-            .iter()
-            .flat_map(|stretch| (stretch.offset..stretch.offset + stretch.count).map(move |at| (at, stretch)))
+        self.plan.iter().flat_map(|range| (range.offset..range.offset + range.count).map(move |at| (at, range)))
     }
 
     /// The batch without the messages that have one of the ascending results.
     pub fn rest(&self, results: &[JobResult]) -> Batch {
         let mut rest = Batch { plan: Vec::new(), ..self.clone() };
-        for (offset, stretch) in self.messages() {
+        for (offset, range) in self.messages() {
             match results.binary_search_by_key(&offset, |result| result.offset) {
                 Ok(at) if results[at].outcome.is_success() => {}
                 Ok(_) => rest.kept.push(offset),
-                Err(_) => rest.add(JobResult { offset, count: 1, ..stretch.clone() }),
+                Err(_) => rest.add(JobResult { offset, count: 1, ..range.clone() }),
             }
         }
         rest
@@ -91,7 +90,7 @@ impl State for Progress {
 
 impl Progress {
     /// The destination of a chosen message, and the result if the destination takes the message.
-    pub fn fate(&self, letter: &DeadLetter) -> (Option<String>, JobOutcome) {
+    pub fn outcome(&self, letter: &DeadLetter) -> (Option<String>, JobOutcome) {
         let outcome = match self.job.kind {
             JobKind::Discard => return (None, JobOutcome::Discarded),
             JobKind::Move => return (self.job.to.clone(), JobOutcome::Sent),
@@ -103,11 +102,11 @@ impl Progress {
         (letter.destination.clone(), outcome)
     }
 
-    /// Plans the piece up to its first `count_max` chosen messages.
-    pub fn plan(&self, piece: Piece, count_max: u32) -> Batch {
-        let mut batch = Batch { plan: Vec::new(), span: piece.span, kept: Vec::new(), next: piece.next };
+    /// Plans the chunk up to its first `count_max` chosen messages.
+    pub fn plan(&self, chunk: MessagePage, count_max: u32) -> Batch {
+        let mut batch = Batch { plan: Vec::new(), span: chunk.span, kept: Vec::new(), next: chunk.next };
         let mut count = 0;
-        for letter in piece.letters {
+        for letter in chunk.letters {
             let DeadLetter { partition, offset, .. } = letter;
             if count == count_max {
                 batch.span = batch.span.map(|(_, span)| (partition, span.start..offset));
@@ -115,7 +114,7 @@ impl Progress {
                 break;
             }
             if self.choice.takes(&letter) {
-                let (destination, outcome) = self.fate(&letter);
+                let (destination, outcome) = self.outcome(&letter);
                 batch.add(JobResult { partition, offset, count: 1, destination, outcome });
                 count += 1;
             } else if batch.span.is_some() {
@@ -130,7 +129,7 @@ impl Progress {
         let job = &mut self.job;
         for result in results {
             job.finished_count += result.count;
-            *job.outcomes.entry(result.outcome.word().to_owned()).or_default() += result.count;
+            *job.outcomes.entry(result.outcome.as_str().to_owned()).or_default() += result.count;
             let results_max = if result.outcome.is_success() { RESULTS_MAX / 2 } else { RESULTS_MAX };
             if !extend(&mut job.results, result) && job.results.len() < results_max {
                 job.results.push(result.clone());
@@ -157,7 +156,7 @@ impl Progress {
     }
 }
 
-/// Adds `more` to the last stretch, if `more` continues that stretch.
+/// Adds `more` to the last range, if `more` continues that range.
 fn extend(results: &mut [JobResult], more: &JobResult) -> bool {
     let Some(last) = results.last_mut() else { return false };
     let continues = (last.partition, last.offset + last.count, last.outcome, &last.destination)

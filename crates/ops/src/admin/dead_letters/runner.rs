@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the jobs of the cells that this node serves.
+//! Runs the jobs of the home shards that this node serves.
 //!
 //! ```text
-//! read a piece -> store the batch with a new claim -> send the batch -> store results, position and marks -> pause
+//! read a chunk -> store the batch with a new claim -> send the batch -> store results, position and marks -> pause
 //! ```
 //! Owns: the order of a step, the rate, and the response to an error. Must not know: tasks or clocks.
 //!
@@ -15,7 +15,7 @@
 use super::progress::{Batch, Progress};
 use super::sending::{Sleep, send};
 use super::shapes::JobState;
-use super::source::{PIECE_MAX, Source, Store};
+use super::source::{CHUNK_MAX, Source, Store};
 use super::store;
 use crate::Metrics;
 use crate::admin::cluster::ShardWord;
@@ -39,15 +39,16 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Returns namespace and id of the running jobs in this node's cells, and whether every such cell has answered.
+    /// Returns namespace and id of the running jobs in this node's home shards, and whether every such
+    /// home shard has answered.
     pub async fn due(&self) -> (Vec<(Arc<str>, u64)>, bool) {
         let catalog = self.host.catalog();
         let mut shards = self.served_shards();
         let mut running = BTreeSet::new();
         let mut is_complete = true;
         for (name, namespace) in catalog.access.namespaces() {
-            // One answer covers all namespaces of a cell.
-            if shards.remove(&catalog.cell(namespace.id)) {
+            // One answer covers all namespaces of a home shard.
+            if shards.remove(&catalog.home_shard(namespace.id)) {
                 match async { store::running(&Scope::system(&self.host, name)?).await }.await {
                     Ok(jobs) => running.extend(jobs),
                     Err(_) => is_complete = false,
@@ -61,18 +62,18 @@ impl Runner {
         (due, is_complete)
     }
 
-    /// Returns when the job has ended, or when another node or another site serves the job's cell.
+    /// Returns when the job has ended, or when another node or another site serves the job's home shard.
     pub async fn run(&self, namespace: &str, id: u64) {
         self.metrics.jobs_running.add(1);
         while let Ok(system) = Scope::system(&self.host, namespace)
             && self.served_shards().contains(&system.shard())
-            && is_at_home(&system)
+            && is_primary(&system)
         {
             match self.step(&system, id).await {
                 Ok(Some(pause)) => (self.sleep)(pause).await,
                 Ok(None) => break,
                 // The job goes on at the new home.
-                Err(_) if !is_at_home(&system) => break,
+                Err(_) if !is_primary(&system) => break,
                 Err(error) => {
                     self.report(&system, id, &error).await;
                     (self.sleep)(RETRY_PAUSE).await;
@@ -101,7 +102,7 @@ impl Runner {
             progress.job.error.clone_from(&text);
             is_news
         };
-        // If the cell cannot store the error, the next step meets the error again.
+        // If the home shard cannot store the error, the next step meets the error again.
         let _ = store::update(system, id, None, edit).await;
     }
 
@@ -123,10 +124,10 @@ impl Runner {
         for (at, range) in source.waiting.iter_mut().enumerate() {
             range.end = range.end.min(seen.ends.get(at).copied().unwrap_or(0));
         }
-        let count_max = (seen.job.rate / BATCHES_PER_S).clamp(1, PIECE_MAX);
+        let count_max = (seen.job.rate / BATCHES_PER_S).clamp(1, CHUNK_MAX);
         let batch = match &seen.batch {
             Some(batch) => batch.clone(),
-            None => seen.plan(source.read(seen.cursor, &seen.choice, PIECE_MAX).await?, count_max),
+            None => seen.plan(source.read(seen.cursor, &seen.choice, CHUNK_MAX).await?, count_max),
         };
         let claim = |progress: &mut Progress| {
             let is_free = progress.job.state == JobState::Running
@@ -157,13 +158,13 @@ impl Runner {
         };
         if store::update(system, id, marks, finish).await?.is_some() {
             let mut counts = self.metrics.job_messages.lock();
-            results.iter().for_each(|result| *counts.entry(result.outcome.word()).or_default() += 1);
+            results.iter().for_each(|result| *counts.entry(result.outcome.as_str()).or_default() += 1);
         }
         told?;
         let duration_us = |count: u64| count * 1_000_000 / u64::from(seen.job.rate.max(1));
         let batch_us = match results.len() as u64 {
-            // A piece without a chosen message has still cost a read and two writes.
-            0 => duration_us(PIECE_MAX.into()).min(1_000_000 / u64::from(BATCHES_PER_S)),
+            // A chunk without a chosen message has still cost a read and two writes.
+            0 => duration_us(CHUNK_MAX.into()).min(1_000_000 / u64::from(BATCHES_PER_S)),
             count => duration_us(count),
         };
         let pause_us = (began_us + batch_us).saturating_sub(self.host.now().mono_us);
@@ -171,7 +172,7 @@ impl Runner {
     }
 }
 
-fn is_at_home(scope: &Scope) -> bool {
+fn is_primary(scope: &Scope) -> bool {
     scope.catalog().site_role(scope.ctx.namespace).refusal().is_none()
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// A move that waits for the disk or for room asks again after this pause.
 const MOVE_PAUSE: Duration = Duration::from_millis(10);
-/// After this many pauses in one stretch, the job reports its trouble and repeats the batch later.
+/// After this many pauses in one range, the job reports its trouble and repeats the batch later.
 const MOVE_PAUSES_MAX: usize = 500;
 
 pub type Sleep = fn(Duration) -> Pending<'static, ()>;
@@ -40,8 +40,8 @@ pub(super) async fn send(
     is_repeated: bool,
     sleep: Sleep,
 ) -> Result<Vec<JobResult>> {
-    let (going, staying): (Vec<_>, Vec<_>) = batch.messages().partition(|(_, stretch)| stretch.outcome.is_success());
-    let planned = |(offset, stretch): &(u64, &JobResult)| (*offset, stretch.outcome);
+    let (going, staying): (Vec<_>, Vec<_>) = batch.messages().partition(|(_, range)| range.outcome.is_success());
+    let planned = |(offset, range): &(u64, &JobResult)| (*offset, range.outcome);
     let mut outcomes: BTreeMap<u64, JobOutcome> = staying.iter().map(planned).collect();
     match (&source.store, batch.plan.first()) {
         (Store::Topic { topic, dialect, .. }, Some(first)) if kind == JobKind::Redrive => {
@@ -61,16 +61,16 @@ pub(super) async fn send(
         (Store::Queue { .. }, _) => {
             for run in going.chunk_by(|(_, one), (_, other)| one.destination == other.destination) {
                 let offsets = Vec::from_iter(run.iter().map(|(offset, _)| *offset));
-                let (_, stretch) = run[0];
-                let gone = if is_repeated { stretch.outcome } else { JobOutcome::Gone };
-                let to = move_to(kind, stretch.destination.as_deref());
-                let moved = move_all(source, &offsets, to, (stretch.outcome, gone), sleep).await?;
+                let (_, range) = run[0];
+                let gone = if is_repeated { range.outcome } else { JobOutcome::Gone };
+                let to = move_to(kind, range.destination.as_deref());
+                let moved = move_all(source, &offsets, to, (range.outcome, gone), sleep).await?;
                 outcomes.extend(offsets.into_iter().zip(moved));
             }
         }
     }
-    let result = |(offset, stretch): (u64, &JobResult)| {
-        Some(JobResult { offset, count: 1, outcome: *outcomes.get(&offset)?, ..stretch.clone() })
+    let result = |(offset, range): (u64, &JobResult)| {
+        Some(JobResult { offset, count: 1, outcome: *outcomes.get(&offset)?, ..range.clone() })
     };
     Ok(batch.messages().filter_map(result).collect())
 }

@@ -147,7 +147,7 @@ impl JobOutcome {
     }
 
     /// The name in `/v1` and in the metrics.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             JobOutcome::Sent => "sent",
             JobOutcome::Discarded => "discarded",

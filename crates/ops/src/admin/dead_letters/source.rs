@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads the waiting messages of a queue or a topic, piece by piece, and changes nothing.
+//! Reads the waiting messages of a queue or a topic, chunk by chunk, and changes nothing.
 //!
 //! Owns: the order of the walk, its end, and the choice of messages. Must not know: what happens to a message.
 
@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 /// The reason of a queue's message that has never died.
 const ALIVE: &str = "";
-/// One piece has at most this many messages.
-pub(super) const PIECE_MAX: u32 = 250;
+/// One chunk has at most this many messages.
+pub(super) const CHUNK_MAX: u32 = 250;
 
 /// The next message to look at. A queue has only the partition 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,13 +44,13 @@ pub(super) struct Choice {
     pub takes_marked: bool,
 }
 
-/// Consecutive messages. The messages of a topic's piece share their partition.
+/// Consecutive messages. The messages of a topic's chunk share their partition.
 #[derive(Default)]
-pub(super) struct Piece {
+pub(super) struct MessagePage {
     pub letters: Vec<DeadLetter>,
-    /// The waiting messages that the piece passes, including those that are no dead letters.
+    /// The waiting messages that the chunk passes, including those that are no dead letters.
     pub passed_count: u64,
-    /// The partition and the offsets that the piece of a topic covers, without unreadable records.
+    /// The partition and the offsets that the chunk of a topic covers, without unreadable records.
     pub span: Option<(u32, Range<u64>)>,
     /// `None` at the end of the source.
     pub next: Option<Cursor>,
@@ -93,7 +93,7 @@ impl<'a> Source<'a> {
     pub async fn open(scope: &'a Scope, kind: SourceKind, name: &'a str) -> Result<Source<'a>> {
         if kind == SourceKind::Queue {
             let Moved { queue, end, .. } = ask_move(scope, name, Vec::new(), MoveTo::Nowhere).await??;
-            let ready_count = queues::figures(scope, name).await?.map_or(0, |figures| figures.depth.ready);
+            let ready_count = queues::stats(scope, name).await?.map_or(0, |stats| stats.depth.ready);
             let id = queue.0.to_string();
             let waiting = Vec::from_iter(std::iter::once(0..end));
             return Ok(Source { scope, name, id, waiting, store: Store::Queue { ready_count } });
@@ -131,14 +131,16 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Reads up to `count_max` messages. The piece may hold messages that the choice does not take.
-    pub async fn read(&self, from: Cursor, choice: &Choice, count_max: u32) -> Result<Piece> {
+    /// Reads up to `count_max` messages. The chunk may hold messages that the choice does not take.
+    pub async fn read(&self, from: Cursor, choice: &Choice, count_max: u32) -> Result<MessagePage> {
         let Store::Topic { topic, dialect, marks, .. } = &self.store else {
             return self.read_queue(from.offset, choice, count_max).await;
         };
         let no_marks = Marks::default();
         let marks = if choice.takes_marked { &no_marks } else { marks };
-        let Some(Cursor { partition, offset }) = self.seek(marks, from, choice) else { return Ok(Piece::default()) };
+        let Some(Cursor { partition, offset }) = self.seek(marks, from, choice) else {
+            return Ok(MessagePage::default());
+        };
         let ReadLetters { mut letters, end: read_end, next } =
             dialect.read(self.scope, topic, partition, offset, count_max).await?;
         // A read that does not advance has met an open transaction, or the end of a trimmed partition.
@@ -148,7 +150,7 @@ impl<'a> Source<'a> {
         let passed = offset..next.clamp(offset, end);
         letters.retain(|it| span.contains(&it.offset) && marks.next_open(partition, it.offset) == it.offset);
         let chosen_count = choice.offsets.iter().filter(|offset| passed.contains(offset)).count() as u64;
-        Ok(Piece {
+        Ok(MessagePage {
             letters,
             passed_count: if choice.offsets.is_empty() { marks.open_count(partition, &passed) } else { chosen_count },
             span: Some((partition, span)),
@@ -168,16 +170,16 @@ impl<'a> Source<'a> {
         })
     }
 
-    async fn read_queue(&self, from: u64, choice: &Choice, count_max: u32) -> Result<Piece> {
+    async fn read_queue(&self, from: u64, choice: &Choice, count_max: u32) -> Result<MessagePage> {
         let end = self.waiting.first().map_or(0, |range| range.end);
         let wanted = |from: u64| choice.next_offset(from).filter(|offset| *offset < end);
-        let Some(from) = wanted(from) else { return Ok(Piece::default()) };
+        let Some(from) = wanted(from) else { return Ok(MessagePage::default()) };
         let Browsed { records, next, end: present_end } = browse(self.scope, self.name, from, count_max).await?;
-        let ready = records.iter().filter(|record| record.standing.state == RecordState::Ready);
+        let ready = records.iter().filter(|record| record.status.state == RecordState::Ready);
         let mut letters: Vec<DeadLetter> = ready.map(|record| letter_of(&record.delivery)).collect();
         letters.retain(|letter| wanted(letter.offset) == Some(letter.offset));
         let next = wanted(next).filter(|_| next < present_end).map(|offset| Cursor { partition: 0, offset });
-        Ok(Piece { passed_count: letters.len() as u64, letters, span: None, next })
+        Ok(MessagePage { passed_count: letters.len() as u64, letters, span: None, next })
     }
 }
 
@@ -235,17 +237,17 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Ends after `count_max` messages, or after the piece that crosses `duration_us`.
+    /// Ends after `count_max` messages, or after the chunk that crosses `duration_us`.
     pub async fn take(source: &Source<'_>, choice: &Choice, count_max: u64, duration_us: u64) -> Result<Sample> {
         let deadline_us = source.scope.host.now().mono_us + duration_us;
         let mut letters = Vec::new();
         let mut passed_count = 0;
         let mut next = Some(Cursor::default());
         while let Some(from) = next {
-            let piece = source.read(from, choice, PIECE_MAX).await?;
-            let chosen = piece.letters.into_iter().filter(|letter| choice.takes(letter));
+            let chunk = source.read(from, choice, CHUNK_MAX).await?;
+            let chosen = chunk.letters.into_iter().filter(|letter| choice.takes(letter));
             letters.extend(chosen.map(|letter| DeadLetter { excerpt: String::new(), ..letter }));
-            (passed_count, next) = (passed_count + piece.passed_count, piece.next);
+            (passed_count, next) = (passed_count + chunk.passed_count, chunk.next);
             if passed_count >= count_max || source.scope.host.now().mono_us >= deadline_us {
                 break;
             }

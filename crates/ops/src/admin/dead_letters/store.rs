@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps jobs and marks in the cell of their namespace (`kernel::tables::jobs`), as JSON.
+//! Keeps jobs and marks in the home shard of their namespace (`kernel::tables::jobs`), as JSON.
 //!
 //! Owns: the way to the coordinator, and read-modify-write of a job. Must not know: who may see or change a job.
 
@@ -24,10 +24,10 @@ pub(super) trait State: Serialize + DeserializeOwned {
     fn set_id(&mut self, id: u64);
 }
 
-/// Stores a new job, for which `payer` pays. Returns the job's id.
-pub(super) async fn create(scope: &Scope, payer: Principal, state: &impl State) -> Result<u64> {
+/// Stores a new job, for which `account` pays. Returns the job's id.
+pub(super) async fn create(scope: &Scope, account: Principal, state: &impl State) -> Result<u64> {
     let row = Row { id: 0, version: 0, subject: state.subject().into(), state: encode(state) };
-    match ask(&scope.acting_as(payer), &Request::Put { row, marks: None }).await? {
+    match ask(&scope.acting_as(account), &Request::Put { row, marks: None }).await? {
         Answer::Stored { id } => Ok(id),
         Answer::Taken { id } => Err(AdminError::conflict(format!("job {id} already works on {}", state.subject()))),
         Answer::TooMany => Err(AdminError::conflict(format!("a namespace runs at most {RUNNING_MAX} jobs at once"))),
@@ -72,7 +72,7 @@ pub(super) async fn marks(scope: &Scope, topic: TopicId) -> Result<Marks> {
     }
 }
 
-/// The running jobs of all namespaces that share the scope's cell.
+/// The running jobs of all namespaces that share the scope's home shard.
 pub(super) async fn running(scope: &Scope) -> Result<Vec<(NamespaceId, u64)>> {
     match ask_as_broker(scope, &Request::Running).await? {
         Answer::Running(jobs) => Ok(jobs),

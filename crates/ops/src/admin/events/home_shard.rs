@@ -43,13 +43,13 @@ pub(super) async fn ask<R: Request + Send>(scope: &Scope, request: R) -> Result<
     R::answer(scope.ask(command).await?).map_err(error_of)
 }
 
-/// Visits the triggers that the scope may see. Memory holds one piece at a time.
+/// Visits the triggers that the scope may see. Memory holds one chunk at a time.
 pub(super) async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerStatus)) -> Result<()> {
     let mut next = Some(None);
     while let Some(after) = next {
-        let piece = ask(scope, ListTriggers { after }).await?;
-        next = piece.rows.last().filter(|_| piece.has_more).map(|last| Some(last.trigger.name.clone()));
-        piece.rows.into_iter().for_each(&mut visit);
+        let page = ask(scope, ListTriggers { after }).await?;
+        next = page.rows.last().filter(|_| page.has_more).map(|last| Some(last.trigger.name.clone()));
+        page.rows.into_iter().for_each(&mut visit);
     }
     Ok(())
 }
@@ -58,9 +58,9 @@ pub(super) async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerSt
 pub(super) async fn walk_webhooks(scope: &Scope, mut visit: impl FnMut(WebhookStatus)) -> Result<()> {
     let mut next = Some(None);
     while let Some(after) = next {
-        let piece = ask(scope, ListWebhooks { after }).await?;
-        next = piece.rows.last().filter(|_| piece.has_more).map(|last| Some(last.webhook.name.clone()));
-        piece.rows.into_iter().for_each(&mut visit);
+        let page = ask(scope, ListWebhooks { after }).await?;
+        next = page.rows.last().filter(|_| page.has_more).map(|last| Some(last.webhook.name.clone()));
+        page.rows.into_iter().for_each(&mut visit);
     }
     Ok(())
 }

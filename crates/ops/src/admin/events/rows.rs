@@ -7,10 +7,10 @@ use super::home_shard::{walk_triggers, walk_webhooks};
 use super::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook, WebhookAttempt, WebhookMode};
 use crate::admin::error::optional;
 use crate::admin::host::Host;
-use crate::admin::scope::surveyed;
+use crate::admin::scope::report;
 use crate::admin::{Result, Scope, topics};
 use kernel::Command;
-use kernel::api::query::Survey;
+use kernel::api::query::QueueQuery;
 use kernel::auth::Principal;
 use kernel::ledger::queue::Depth;
 use model::TopicId;
@@ -60,7 +60,7 @@ pub(super) async fn triggers(scope: &Scope, statuses: Vec<TriggerStatus>) -> Res
     let mut is_answered = true;
     for (status, dead) in statuses.into_iter().zip(depths) {
         let topic = status.cursors.topic;
-        // A shard that has let one question time out would do so for every further topic.
+        // A shard that has let one request time out would do so for every further topic.
         if is_answered && let Entry::Vacant(place) = ranges.entry(topic) {
             is_answered = stored_ranges(&scope, topic).await.map(|found| place.insert(found)).is_ok();
         }
@@ -89,15 +89,16 @@ pub(super) fn attempt(attempt: Attempt) -> WebhookAttempt {
 }
 
 fn as_broker(scope: &Scope) -> Scope {
-    // Unchecked: the coordinator has shown the caller these definitions, and the figures are part of a definition.
+    // Unchecked: the coordinator has shown the caller these definitions, and the stats are part of a definition.
     scope.acting_as(Principal::System)
 }
 
 /// A missing queue has no depth.
 async fn depths(scope: &Scope, queues: Vec<String>) -> Result<Vec<Option<Depth>>> {
-    let surveys = queues.into_iter().map(|name| Command::Survey(Survey::Queue { name: name.into() })).collect();
-    let depth = |reply| Ok(optional(surveyed(reply))?.and_then(|mut it| it.queues.pop()).map(|it| it.depth));
-    scope.ask_all(surveys).await?.into_iter().map(depth).collect()
+    let queries =
+        queues.into_iter().map(|name| Command::DescribeQueues(QueueQuery::Queue { name: name.into() })).collect();
+    let depth = |reply| Ok(optional(report(reply))?.and_then(|mut it| it.queues.pop()).map(|it| it.depth));
+    scope.ask_all(queries).await?.into_iter().map(depth).collect()
 }
 
 /// The offsets that each partition holds. A deleted topic has no partitions.
@@ -119,15 +120,15 @@ fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
 }
 
 fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth, now_ms: u64) -> Trigger {
-    let TriggerStatus { trigger, standing, cursors, replay_count, figures } = status;
-    let sum = |figure: fn(&Range<u64>, u64) -> u64| {
+    let TriggerStatus { trigger, status: current_status, cursors, replay_count, stats } = status;
+    let sum = |stat: fn(&Range<u64>, u64) -> u64| {
         let cursors = cursors.offsets.iter().copied().chain(std::iter::repeat(0));
-        ranges.map(|ranges| ranges.iter().zip(cursors).map(|(range, cursor)| figure(range, cursor)).sum::<u64>())
+        ranges.map(|ranges| ranges.iter().zip(cursors).map(|(range, cursor)| stat(range, cursor)).sum::<u64>())
     };
     // The router counts a loss only when the router reads, so a paused trigger would hide its loss.
-    let overtaken = sum(|range, cursor| range.start.saturating_sub(cursor)).filter(|_| standing.pause.is_some());
-    let (state, reason) = state(standing.pause);
-    let (last_error_ms, last_error) = figures.last_error.unzip();
+    let overtaken = sum(|range, cursor| range.start.saturating_sub(cursor)).filter(|_| current_status.pause.is_some());
+    let (state, reason) = state(current_status.pause);
+    let (last_error_ms, last_error) = stats.last_error.unzip();
     Trigger {
         name: trigger.name,
         topic: trigger.topic,
@@ -135,28 +136,35 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth
         targets: trigger.targets.into_iter().map(Into::into).collect(),
         state,
         reason,
-        owner: standing.owner.user,
+        owner: current_status.owner.user,
         backlog: sum(|range, cursor| range.end.saturating_sub(cursor.max(range.start))),
         replaying: replay_count,
-        matched: figures.matched,
-        delivered: figures.delivered,
-        dead: figures.dead,
-        lost: figures.lost + overtaken.unwrap_or(0),
-        lost_at_ms: if overtaken > Some(0) { Some(now_ms) } else { figures.lost_ms },
+        matched: stats.matched,
+        delivered: stats.delivered,
+        dead: stats.dead,
+        lost: stats.lost + overtaken.unwrap_or(0),
+        lost_at_ms: if overtaken > Some(0) { Some(now_ms) } else { stats.lost_ms },
         dead_letters: count(dead),
-        matched_at_ms: figures.matched_ms,
+        matched_at_ms: stats.matched_ms,
         last_error,
         last_error_ms,
-        created_at_ms: standing.created_ms,
-        changed_at_ms: standing.changed_ms,
+        created_at_ms: current_status.created_ms,
+        changed_at_ms: current_status.changed_ms,
     }
 }
 
 fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>) -> Webhook {
-    let WebhookStatus { webhook, standing, header_names, previous_secret_until_ms, counts, failure_streak, attempts } =
-        status;
+    let WebhookStatus {
+        webhook,
+        status: current_status,
+        header_names,
+        previous_secret_until_ms,
+        counts,
+        failure_streak,
+        attempts,
+    } = status;
     let backlog = waiting.map_or(0, count);
-    let (state, reason) = match state(standing.pause) {
+    let (state, reason) = match state(current_status.pause) {
         (DeliveryState::Running, _) if waiting.is_none() => (DeliveryState::Stopped, Some(QUEUE_MISSING.to_owned())),
         (DeliveryState::Running, _) if failure_streak > 0 && backlog > 0 => (DeliveryState::Failing, None),
         other => other,
@@ -176,7 +184,7 @@ fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>)
         previous_secret_until_ms,
         state,
         reason,
-        owner: standing.owner.user,
+        owner: current_status.owner.user,
         backlog,
         backlog_bytes: waiting.map_or(0, |depth| depth.bytes),
         dead_letters: dead.map_or(0, count),
@@ -187,8 +195,8 @@ fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>)
         took_ms: counts.took_us / 1000,
         failure_streak,
         last_attempt: attempts.into_iter().next().map(attempt),
-        created_at_ms: standing.created_ms,
-        changed_at_ms: standing.changed_ms,
+        created_at_ms: current_status.created_ms,
+        changed_at_ms: current_status.changed_ms,
     }
 }
 

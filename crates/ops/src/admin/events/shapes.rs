@@ -379,7 +379,7 @@ impl WebhookAttempt {
 
 impl DeliveryState {
     /// The name in `/v1` and in the metrics.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             DeliveryState::Stopped => "stopped",
             DeliveryState::Failing => "failing",

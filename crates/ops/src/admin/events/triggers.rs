@@ -107,7 +107,7 @@ async fn locate(scope: &Scope, name: &str, by: LocateBy) -> Result<Offsets> {
         return Err(AdminError::forbidden(format!("the user may not read the topic {name:?}")));
     }
     let topic = topics::find(scope, name)?;
-    let replies = scope.ask_shards(Offsets::questions(&topic, by).collect()).await?;
+    let replies = scope.ask_shards(Offsets::requests(&topic, by).collect()).await?;
     if let Some(Reply::Located(Err(error))) = replies.iter().find(|reply| !matches!(reply, Reply::Located(Ok(_)))) {
         return Err(error.clone().into());
     }

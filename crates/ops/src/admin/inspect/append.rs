@@ -5,7 +5,7 @@
 //! A copy keeps its origin, so a consumer of the writing protocol gets every property again.
 
 use super::scan::Source;
-use super::single::Place;
+use super::single::MessageAddress;
 use crate::admin::error::{denied, not_now};
 use crate::admin::messages::{Encoding, Published};
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
@@ -66,7 +66,7 @@ impl Admin {
     }
 
     /// Publishes a message again with the present time. Needs the rights to read and to write its topic or queue.
-    pub async fn copy_message(&self, namespace: &str, place: Place<'_>) -> Result<Published> {
+    pub async fn copy_message(&self, namespace: &str, place: MessageAddress<'_>) -> Result<Published> {
         let scope = self.enter(namespace)?;
         let (source, seen) = place.find(&scope).await?;
         let record = seen.record()?;
@@ -117,7 +117,7 @@ async fn append(
         origin,
         feeds_queues: true,
         needs_sync: false,
-        writer: None,
+        transaction: None,
     };
     let command = kernel::limits::overload::publish(publish, &topic.settings);
     let Reply::Published(published) = scope.ask_shard(place.shard, command).await? else {

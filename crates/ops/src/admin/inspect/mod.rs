@@ -27,7 +27,7 @@ mod terms;
 pub use append::{Appended, NewRecord};
 pub(super) use newest::visit_newest;
 pub use search::{Matches, Search};
-pub use single::{GroupStatus, MessageAnswer, Place, Status};
+pub use single::{GroupStatus, MessageAddress, MessageAnswer, Status};
 pub use stored::StoredMessage;
 pub use tail::{Tail, Tailed};
 pub use terms::split_terms;

@@ -32,7 +32,7 @@ pub(in crate::admin) async fn visit_newest(
             && let Ok(read) = read(scope, topic, span.partition, from, READ_BYTES_MAX).await?
             && read.next.0 > from
         {
-            for (header, bytes) in read.pieces.into_iter().flat_map(batches) {
+            for (header, bytes) in read.chunks.into_iter().flat_map(batches) {
                 let Ok(inflated) = batch::inflate(&bytes, &header) else { continue };
                 let wanted = records(&inflated, &header).filter(|(offset, _)| (from..span.end).contains(offset));
                 wanted.take_while(|_| has_time()).for_each(|(offset, record)| visit(span.partition, offset, &record));

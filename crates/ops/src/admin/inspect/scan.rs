@@ -104,9 +104,9 @@ impl Source {
         match self {
             Source::Queue(name) => found = browse(scope, name, offset, 1).await?.records.pop().map(Seen::from),
             Source::Topic(topic) => {
-                let pieces =
-                    read(scope, topic, partition, offset, 1).await?.map(|read| read.pieces).unwrap_or_default();
-                if let Some((header, bytes)) = pieces.into_iter().flat_map(batches).next()
+                let chunks =
+                    read(scope, topic, partition, offset, 1).await?.map(|read| read.chunks).unwrap_or_default();
+                if let Some((header, bytes)) = chunks.into_iter().flat_map(batches).next()
                     && let Ok(inflated) = batch::inflate(&bytes, &header)
                 {
                     let record = records(&inflated, &header).find(|(at, _)| *at == offset);
@@ -248,7 +248,7 @@ impl<'a> Scan<'a> {
                 return Ok(());
             }
         };
-        for (header, bytes) in read.pieces.into_iter().flat_map(batches) {
+        for (header, bytes) in read.chunks.into_iter().flat_map(batches) {
             self.scan_batch(&header, &bytes, span).await?;
             // A small read may inflate to gigabytes.
             let is_compressed = header.compression() != Some(model::compression::Compression::None);
@@ -354,11 +354,11 @@ pub(super) async fn read(
     }
 }
 
-/// Splits a piece, which the kernel has verified, into its batches.
-pub(super) fn batches(mut piece: Bytes) -> impl Iterator<Item = (Header, Bytes)> {
+/// Splits a chunk, which the kernel has verified, into its batches.
+pub(super) fn batches(mut chunk: Bytes) -> impl Iterator<Item = (Header, Bytes)> {
     std::iter::from_fn(move || {
-        let header = Header::read(&piece).filter(|header| header.bytes <= piece.len())?;
-        Some((header, piece.split_to(header.bytes)))
+        let header = Header::read(&chunk).filter(|header| header.bytes <= chunk.len())?;
+        Some((header, chunk.split_to(header.bytes)))
     })
 }
 

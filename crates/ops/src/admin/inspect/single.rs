@@ -26,7 +26,7 @@ const WAVE_GROUPS_MAX: usize = 64;
 
 /// The place of one message.
 #[derive(Clone, Copy, Debug)]
-pub enum Place<'a> {
+pub enum MessageAddress<'a> {
     Topic { name: &'a str, partition: u32, offset: u64 },
     Queue { name: &'a str, offset: u64 },
 }
@@ -37,7 +37,8 @@ pub struct MessageAnswer {
     /// The message.
     pub message: StoredMessage,
     /// The connection that holds a queue's message, if the caller may see that connection.
-    pub holder: Option<Connection>,
+    #[serde(rename = "holder")]
+    pub lease_holder: Option<Connection>,
     /// The visible groups that read the message's topic.
     pub groups: Vec<GroupStatus>,
     /// False if some groups did not answer, or if the namespace has more than 1,000 groups.
@@ -75,11 +76,11 @@ pub enum Status {
     Passed,
 }
 
-impl Place<'_> {
+impl MessageAddress<'_> {
     pub(super) async fn find(self, scope: &Scope) -> Result<(Source, Seen)> {
         let (source, partition, offset) = match self {
-            Place::Topic { name, partition, offset } => (Source::topic(scope, name)?, partition, offset),
-            Place::Queue { name, offset } => (Source::queue(scope, name)?, 0, offset),
+            MessageAddress::Topic { name, partition, offset } => (Source::topic(scope, name)?, partition, offset),
+            MessageAddress::Queue { name, offset } => (Source::queue(scope, name)?, 0, offset),
         };
         let seen = source.record(scope, partition, offset).await?;
         Ok((source, seen))
@@ -91,7 +92,7 @@ impl Admin {
     pub async fn message(
         &self,
         namespace: &str,
-        at: Place<'_>,
+        at: MessageAddress<'_>,
         value_bytes_max: Option<usize>,
     ) -> Result<MessageAnswer> {
         let scope = self.enter(namespace)?;
@@ -100,10 +101,10 @@ impl Admin {
             seen.show(&*self.host, &mut Decoder::new(&scope), value_bytes_max.unwrap_or(VALUE_BYTES_MAX)).await?;
         self.pay_for_answer(json_bytes(&message)).map_err(|_| AdminError::unavailable("no memory for the message"))?;
         match at {
-            Place::Topic { name, .. } => self.audit_view(namespace, format_args!("topic {name}")),
-            Place::Queue { name, .. } => self.audit_view(namespace, format_args!("queue {name}")),
+            MessageAddress::Topic { name, .. } => self.audit_view(namespace, format_args!("topic {name}")),
+            MessageAddress::Queue { name, .. } => self.audit_view(namespace, format_args!("queue {name}")),
         }
-        let holder = match message.connection_id {
+        let lease_holder = match message.connection_id {
             Some(id) => optional(self.connection(id).await)?,
             None => None,
         };
@@ -112,7 +113,7 @@ impl Admin {
             Source::Topic(topic) => statuses(&scope, &topic, &seen).await.unwrap_or((Vec::new(), false)),
             Source::Queue(_) => (Vec::new(), true),
         };
-        Ok(MessageAnswer { message, holder, groups, groups_complete })
+        Ok(MessageAnswer { message, lease_holder, groups, groups_complete })
     }
 
     /// The offset of the first record at or after a time, or else the partition's end.

@@ -10,7 +10,7 @@ use crate::admin::schemas::Decoder;
 use crate::admin::{AdminError, Fields, Result};
 use bytes::Bytes;
 use contract::cloud_event;
-use kernel::api::browse::{BrowsedRecord, Standing};
+use kernel::api::browse::{BrowsedRecord, RecordStatus};
 use kernel::api::find::ID_HEADER;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{Delivery, Lease};
@@ -62,18 +62,18 @@ pub struct StoredMessage {
 pub(super) struct Seen {
     pub partition: Option<u32>,
     pub delivery: Delivery,
-    pub standing: Option<Standing>,
+    pub status: Option<RecordStatus>,
 }
 
 impl From<BrowsedRecord> for Seen {
-    fn from(BrowsedRecord { delivery, standing }: BrowsedRecord) -> Seen {
-        Seen { partition: None, delivery, standing: Some(standing) }
+    fn from(BrowsedRecord { delivery, status }: BrowsedRecord) -> Seen {
+        Seen { partition: None, delivery, status: Some(status) }
     }
 }
 
 impl Seen {
     pub fn in_topic(partition: u32, offset: u64, record: &Record<'_>, origin: Origin) -> Seen {
-        Seen { partition: Some(partition), delivery: delivery_of(offset, record, origin), standing: None }
+        Seen { partition: Some(partition), delivery: delivery_of(offset, record, origin), status: None }
     }
 
     pub fn offset(&self) -> u64 {
@@ -130,13 +130,13 @@ impl Seen {
             headers,
             event,
             value: record.value.map(|value| Payload::new(value, Encoding::Text, value_bytes_max)),
-            state: self.standing.map(|standing| match standing.state {
+            state: self.status.map(|status| match status.state {
                 RecordState::Ready => MessageState::Ready,
                 RecordState::Leased => MessageState::Delivered,
                 RecordState::Held => MessageState::Held,
             }),
-            connection_id: self.standing.and_then(|standing| standing.holder).map(|holder| holder.0),
-            due_at_ms: self.standing.and_then(|standing| standing.due_ms),
+            connection_id: self.status.and_then(|status| status.connection).map(|connection| connection.0),
+            due_at_ms: self.status.and_then(|status| status.due_ms),
             failures: self.delivery.failures,
         })
     }
@@ -151,7 +151,7 @@ pub(super) fn delivery_of(offset: u64, record: &Record<'_>, origin: Origin) -> D
         failures: 0,
         timestamp_ms: record.timestamp_ms,
         record: Bytes::copy_from_slice(record.fields),
-        room_bytes: 0,
+        available_bytes: 0,
         origin,
         topic: None,
         deaths: None,

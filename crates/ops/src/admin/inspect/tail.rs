@@ -13,8 +13,8 @@ use super::terms::Terms;
 use crate::admin::error::optional;
 use crate::admin::{Admin, AdminError, Result, Scope};
 use kernel::api::browse::TAP_PREFIX;
-use kernel::api::query::Survey;
-use kernel::api::queue::{Bind, BindTo, DeclareQueue, Lifetime, QueueError, QueueSettings, RoutedTopicSettings};
+use kernel::api::query::QueueQuery;
+use kernel::api::queue::{Bind, BindTo, DeclareQueue, ExchangeSettings, Lifetime, QueueError, QueueSettings};
 use kernel::auth::{Action, Resource};
 use kernel::mirror::GapList;
 use kernel::routing::{Arguments, Kind};
@@ -127,8 +127,8 @@ impl Admin {
         let viewer = self.enter_routing(namespace).await?;
         // Unchecked: `tap_key` asks about the viewer's right on the exchange. The tap still counts against the viewer.
         let scope = viewer.acting_as(viewer.ctx.principal.clone().unchecked());
-        let surveyed = optional(scope.survey(Survey::Topic { name: exchange.into() }).await)?;
-        let found = surveyed.and_then(|mut surveyed| surveyed.topics.pop());
+        let report = optional(scope.describe_queues(QueueQuery::Topic { name: exchange.into() }).await)?;
+        let found = report.and_then(|mut report| report.topics.pop());
         let key = tap_key(&viewer, exchange, found.as_ref().map(|found| &*found.settings), key)?;
         let random = self.host.random_bytes().iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte));
         let token = previous.as_ref().map_or(random, |previous| previous.token);
@@ -154,7 +154,7 @@ impl Admin {
                 Ok(_) => return Err(AdminError::wrong_reply()),
                 Err(error) => return Err(error),
             };
-            let seen = Seen { partition: None, delivery: taken.delivery, standing: None };
+            let seen = Seen { partition: None, delivery: taken.delivery, status: None };
             scan.keep(&seen).await?;
             skipped += seen.offset().saturating_sub(next);
             next = seen.offset() + 1;
@@ -230,7 +230,7 @@ fn merge_by_time(messages: &mut Vec<StoredMessage>) {
 fn tap_key<'a>(
     viewer: &Scope,
     name: &str,
-    settings: Option<&RoutedTopicSettings>,
+    settings: Option<&ExchangeSettings>,
     key: Option<&'a [u8]>,
 ) -> Result<&'a [u8]> {
     let namespace = viewer.ctx.namespace;

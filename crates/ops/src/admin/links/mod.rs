@@ -22,7 +22,7 @@ mod site;
 
 pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
 pub use orphans::{OrphanSet, ReleaseOrphans, count_orphans};
-pub use rows::{SiteFigures, all_links, all_sites, links_of};
+pub use rows::{SiteStats, all_links, all_sites, links_of};
 
 use super::error::optional;
 use super::listing::{Key, Selector};
@@ -73,32 +73,32 @@ impl Admin {
             let id = u128::from_le_bytes(self.host.random_bytes()) as u64;
             ask(&scope, name, &Request::Create { id, definition, is_paused: is_paused == Some(true) }).await?;
         } else {
-            steer(&scope, name, Verb::Redefine(definition)).await?;
+            control(&scope, name, Verb::Redefine(definition)).await?;
         }
-        self.note_link(&scope, name, format_args!("{}: {change}", if created { "created" } else { "changed" }));
+        self.audit_link(&scope, name, format_args!("{}: {change}", if created { "created" } else { "changed" }));
         Ok(Saved { created })
     }
 
     /// The link keeps its position. Retention goes on at the source, and may overtake the link.
     pub async fn pause_link(&self, namespace: &str, name: &str) -> Result<()> {
-        self.steer_link(namespace, name, Verb::Pause, "paused").await
+        self.control_link(namespace, name, Verb::Pause, "paused").await
     }
 
     pub async fn resume_link(&self, namespace: &str, name: &str) -> Result<()> {
-        self.steer_link(namespace, name, Verb::Resume, "resumed").await
+        self.control_link(namespace, name, Verb::Resume, "resumed").await
     }
 
     /// Deletes no record, and changes no role: a mirror stays read-only until its promotion.
     /// The topics of an import become writable, because nothing could promote them later.
     pub async fn delete_link(&self, namespace: &str, name: &str) -> Result<()> {
         site::release_imported_topics(&self.enter_changing_links(namespace)?, name).await?;
-        self.steer_link(namespace, name, Verb::Delete, "deleted").await
+        self.control_link(namespace, name, Verb::Delete, "deleted").await
     }
 
-    async fn steer_link(&self, namespace: &str, name: &str, verb: Verb, change: &str) -> Result<()> {
+    async fn control_link(&self, namespace: &str, name: &str, verb: Verb, change: &str) -> Result<()> {
         let scope = self.enter_changing_links(namespace)?;
-        steer(&scope, name, verb).await?;
-        self.note_link(&scope, name, change);
+        control(&scope, name, verb).await?;
+        self.audit_link(&scope, name, change);
         Ok(())
     }
 
@@ -115,7 +115,7 @@ impl Admin {
     }
 
     /// Writes the audit line of a change, and lets this node's links follow the change at once.
-    fn note_link(&self, scope: &Scope, name: &str, change: impl Display) {
+    fn audit_link(&self, scope: &Scope, name: &str, change: impl Display) {
         self.trusted(&scope.name).requester().changed(format_args!("link {name}"), change);
         self.host.wake_links();
     }
@@ -136,8 +136,8 @@ async fn find(scope: &Scope, name: &str) -> Result<Shown> {
     }
 }
 
-async fn steer(scope: &Scope, name: &str, verb: Verb) -> Result<()> {
-    ask(scope, name, &Request::Steer { name: name.to_owned(), verb }).await.map(drop)
+async fn control(scope: &Scope, name: &str, verb: Verb) -> Result<()> {
+    ask(scope, name, &Request::Control { name: name.to_owned(), verb }).await.map(drop)
 }
 
 async fn ask(scope: &Scope, name: &str, request: &Request) -> Result<Answer> {

@@ -166,7 +166,7 @@ impl Admin {
         }
         failures.sort_by_key(|failure| failure.index);
         let published = (request.records.len() - failures.len()) as u64;
-        self.note_site(&scope, format_args!("published {published} orphans"));
+        self.audit_site(&scope, format_args!("published {published} orphans"));
         Ok(OrphansPublished { published, failures })
     }
 }
@@ -185,11 +185,11 @@ pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -
     let mut records = Vec::new();
     let mut bytes = 0;
     let malformed = || AdminError::conflict(format!("a batch behind offset {from} is malformed"));
-    for mut piece in read.pieces {
-        while !piece.is_empty() {
+    for mut chunk in read.chunks {
+        while !chunk.is_empty() {
             let header =
-                Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
-            let stored = piece.split_to(header.bytes);
+                Header::read(&chunk).filter(|it| (1..=chunk.len()).contains(&it.bytes)).ok_or_else(malformed)?;
+            let stored = chunk.split_to(header.bytes);
             // A packed batch may begin before the orphans, so each record counts with its own offset.
             let is_orphan = |offset| offset >= from && orphans.holds(&Header { base_offset: offset, ..header });
             for record in batch::Records::of(&batch::inflate(&stored, &header).map_err(|_| malformed())?, &header) {
@@ -348,7 +348,7 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
                 origin,
                 feeds_queues,
                 needs_sync: true,
-                writer: None,
+                transaction: None,
             };
             Ok((place.shard, Command::Publish(publish)))
         }

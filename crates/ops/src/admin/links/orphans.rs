@@ -116,7 +116,7 @@ impl Admin {
             }
         }
         let count: u64 = named.iter().map(Found::record_count).sum();
-        self.note_site(&scope, format_args!("released {count} orphans in {} sets", named.len()));
+        self.audit_site(&scope, format_args!("released {count} orphans in {} sets", named.len()));
         Ok(())
     }
 }
@@ -130,7 +130,7 @@ impl Found {
     fn id(&self) -> String {
         match self {
             Found::Topic(shard, orphans) => {
-                format!("t{}-{}-{}-{}", shard.0, orphans.partition.0, orphans.stretch.from.0, orphans.stretch.to.0)
+                format!("t{}-{}-{}-{}", shard.0, orphans.partition.0, orphans.range.from.0, orphans.range.to.0)
             }
             Found::Queue(queue) => format!("q{}-{}", queue.id.0, queue.record_count),
         }
@@ -160,7 +160,7 @@ impl Found {
 async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
     let catalog = scope.catalog();
     let mut found = Vec::new();
-    if catalog.standing(scope.ctx.namespace).term == 0 {
+    if catalog.site_status(scope.ctx.namespace).term == 0 {
         return Ok(found);
     }
     for shard in catalog.shards_of(scope.ctx.namespace).collect::<Vec<_>>() {
@@ -171,7 +171,7 @@ async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
         }
     }
     let mut from = PartitionId(0);
-    while let rows @ [.., last] = &of_cell(scope, from).await?[..] {
+    while let rows @ [.., last] = &of_home_shard(scope, from).await?[..] {
         from = PartitionId(last.id.0 + 1);
         found.extend(rows.iter().cloned().map(Found::Queue));
     }
@@ -182,13 +182,13 @@ async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
 async fn find(scope: &Scope, id: &str) -> Result<Option<Found>> {
     let numbers: Vec<u64> = id.get(1..).unwrap_or_default().split('-').map_while(|it| it.parse().ok()).collect();
     let candidates: Vec<Found> = match numbers[..] {
-        _ if scope.catalog().standing(scope.ctx.namespace).term == 0 => Vec::new(),
+        _ if scope.catalog().site_status(scope.ctx.namespace).term == 0 => Vec::new(),
         [shard, partition, _, _] if shard < scope.catalog().shard_count().max(1).into() => {
             let shard = ShardId(shard as u32);
             let after = partition.checked_sub(1).map(PartitionId);
             of_shard(scope, shard, after).await?.into_iter().map(|orphans| Found::Topic(shard, orphans)).collect()
         }
-        [queue, _] => of_cell(scope, PartitionId(queue)).await?.into_iter().map(Found::Queue).collect(),
+        [queue, _] => of_home_shard(scope, PartitionId(queue)).await?.into_iter().map(Found::Queue).collect(),
         _ => Vec::new(),
     };
     Ok(candidates.into_iter().find(|found| found.id() == id))
@@ -201,7 +201,7 @@ async fn of_shard(scope: &Scope, shard: ShardId, after: Option<PartitionId>) -> 
     }
 }
 
-async fn of_cell(scope: &Scope, from: PartitionId) -> Result<Vec<state::OrphanQueue>> {
+async fn of_home_shard(scope: &Scope, from: PartitionId) -> Result<Vec<state::OrphanQueue>> {
     match ask_state(scope, state::Request::ListOrphans { from }).await? {
         state::Answer::OrphanQueues(rows) => Ok(rows),
         _ => Err(AdminError::wrong_reply()),

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A namespace that has or had a mirror.
-pub struct SiteFigures {
+pub struct SiteStats {
     pub namespace: Arc<str>,
     pub role: SiteRole,
     pub term: u64,
@@ -23,15 +23,16 @@ pub struct SiteFigures {
 }
 
 /// Checks no right.
-pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteFigures> {
+pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteStats> {
     let catalog = host.catalog();
     let mut sites = Vec::new();
-    let standings = catalog.access.namespaces().map(|(name, namespace)| (name.clone(), catalog.standing(namespace.id)));
-    let mirrored: Vec<_> = standings.filter(|(_, standing)| *standing != mirror::Standing::default()).collect();
-    for (namespace, mirror::Standing { role, term, .. }) in mirrored {
+    let standings =
+        catalog.access.namespaces().map(|(name, namespace)| (name.clone(), catalog.site_status(namespace.id)));
+    let mirrored: Vec<_> = standings.filter(|(_, site_status)| *site_status != mirror::SiteStatus::default()).collect();
+    for (namespace, mirror::SiteStatus { role, term, .. }) in mirrored {
         let Ok(scope) = Scope::system(host, &namespace) else { continue };
         let orphan_records = count_orphans(&scope).await.ok();
-        sites.push(SiteFigures { namespace, role: role_word(role), term, orphan_records });
+        sites.push(SiteStats { namespace, role: role_word(role), term, orphan_records });
     }
     sites
 }
@@ -43,13 +44,14 @@ pub async fn links_of(scope: &Scope) -> Result<Vec<Link>> {
     Ok(found.into_iter().map(|shown| link(&catalog, &scope.name, shown)).collect())
 }
 
-/// The links of all namespaces, with one question for each cell. Checks no right.
+/// The links of all namespaces, with one request for each home shard. Checks no right.
 pub async fn all_links(host: &Arc<dyn Host>) -> Result<Vec<Link>> {
     let catalog = host.catalog();
     let mut links = Vec::new();
     let names: BTreeMap<u64, &Arc<str>> = catalog.access.namespaces().map(|(name, it)| (it.id.0, name)).collect();
-    let cells: BTreeMap<_, _> = names.iter().map(|(id, name)| (catalog.cell(NamespaceId(*id)), *name)).collect();
-    for name in cells.into_values() {
+    let home_shards: BTreeMap<_, _> =
+        names.iter().map(|(id, name)| (catalog.home_shard(NamespaceId(*id)), *name)).collect();
+    for name in home_shards.into_values() {
         let found = list(&Scope::system(host, name)?, &Request::All).await?.into_iter();
         links.extend(found.filter_map(|shown| Some(link(&catalog, names.get(&shown.namespace)?, shown))));
     }
@@ -69,10 +71,10 @@ async fn list(scope: &Scope, request: &Request) -> Result<Vec<Shown>> {
 pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
     let Shown { namespace: id, link, status: Status { report, state_ms, last_error, missed_ms } } = shown;
     let kind = &link.definition.kind;
-    let standing = matches!(kind, Kind::Mirror(_)).then(|| catalog.standing(NamespaceId(id)));
-    let direction = match standing.filter(|standing| standing.term > 0).map(|standing| standing.role) {
+    let site_status = matches!(kind, Kind::Mirror(_)).then(|| catalog.site_status(NamespaceId(id)));
+    let direction = match site_status.filter(|site_status| site_status.term > 0).map(|site_status| site_status.role) {
         Some(mirror::SiteRole::Mirror) => LinkDirection::In,
-        Some(mirror::SiteRole::Home | mirror::SiteRole::Stopped) => LinkDirection::Out,
+        Some(mirror::SiteRole::Primary | mirror::SiteRole::Stopped) => LinkDirection::Out,
         None => definitions::direction_word(kind.direction()),
     };
     let (last_error, last_error_ms) = last_error.unzip();
@@ -103,8 +105,8 @@ pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
         missed_at_ms: missed_ms,
         part_count: report.part_count,
         parts: report.parts.into_iter().map(part).collect(),
-        role: standing.map(|standing| role_word(standing.role)),
-        term: standing.map(|standing| standing.term),
+        role: site_status.map(|site_status| role_word(site_status.role)),
+        term: site_status.map(|site_status| site_status.term),
         other_site: report.other_site.map(|report::OtherSite { id, version, role, term }| OtherSite {
             id,
             version,
@@ -118,7 +120,7 @@ pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
 
 pub(super) fn role_word(role: mirror::SiteRole) -> SiteRole {
     match role {
-        mirror::SiteRole::Home => SiteRole::Home,
+        mirror::SiteRole::Primary => SiteRole::Primary,
         mirror::SiteRole::Stopped => SiteRole::Stopped,
         mirror::SiteRole::Mirror => SiteRole::Mirror,
     }

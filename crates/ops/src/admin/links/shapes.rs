@@ -64,7 +64,8 @@ pub enum LinkState {
 #[serde(rename_all = "snake_case")]
 pub enum SiteRole {
     /// The site serves clients.
-    Home,
+    #[serde(rename = "home")]
+    Primary,
     /// The site refuses clients while the home moves.
     Stopped,
     /// Only a link changes the namespace.

@@ -6,11 +6,11 @@
 
 use super::rows::role_word;
 use super::shapes::{KeptReason, KeptTopic, Link, LinkState, LinkSwitch, Promotion, Site, TopicRestoration};
-use super::{count_orphans, find, links_of, may_have_links, steer};
+use super::{control, count_orphans, find, links_of, may_have_links};
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope};
 use kernel::Reply;
 use kernel::mirror::logs::{self, KEPT_MS, KeptFor, Request};
-use kernel::mirror::{self, MirrorError, SiteId, SiteRole, Standing};
+use kernel::mirror::{self, MirrorError, SiteId, SiteRole, SiteStatus};
 use model::{ShardId, TopicId, base64};
 use service_links::definitions::{Kind, Order};
 use service_links::requests::Verb;
@@ -21,14 +21,14 @@ const SWITCH_WAIT_MS: u64 = 60_000;
 impl Admin {
     pub async fn site(&self, namespace: &str) -> Result<Site> {
         let scope = self.enter_links(namespace)?;
-        let standing = scope.catalog().standing(scope.ctx.namespace);
+        let site_status = scope.catalog().site_status(scope.ctx.namespace);
         let kept = if may_have_links(&scope) { kept(&scope).await? } else { Vec::new() };
         Ok(Site {
             namespace: scope.name.to_string(),
-            role: role_word(standing.role),
-            term: standing.term,
+            role: role_word(site_status.role),
+            term: site_status.term,
             site_id: self.site_id()?.to_string(),
-            home_site_id: (standing.term > 0).then(|| standing.home.to_string()),
+            home_site_id: (site_status.term > 0).then(|| site_status.primary.to_string()),
             orphan_records: count_orphans(&scope).await?,
             kept_topics: kept.into_iter().map(kept_topic).collect(),
         })
@@ -44,24 +44,24 @@ impl Admin {
         let is_away = switch.away == Some(true);
         let order = match shown.link.definition.kind {
             Kind::Mirror(_) => {
-                let (Standing { role, term, .. }, is_settled) = standing(&scope).await?;
+                let (SiteStatus { role, term, .. }, is_settled) = site_status(&scope).await?;
                 let order = Order::Switch { term, until_ms: self.host.now().wall_ms + SWITCH_WAIT_MS };
                 match (role, is_away) {
                     _ if term == 0 => {
                         return Err(AdminError::conflict("the sites have not met yet; see the link's status"));
                     }
-                    (SiteRole::Home, false) | (SiteRole::Mirror, true) => None,
-                    (SiteRole::Home, true) if !is_settled => return Err(moving("to")),
+                    (SiteRole::Primary, false) | (SiteRole::Mirror, true) => None,
+                    (SiteRole::Primary, true) if !is_settled => return Err(moving("to")),
                     (SiteRole::Stopped, false) => return Err(moving("away from")),
-                    (SiteRole::Mirror, false) | (SiteRole::Home | SiteRole::Stopped, true) => Some(order),
+                    (SiteRole::Mirror, false) | (SiteRole::Primary | SiteRole::Stopped, true) => Some(order),
                 }
             }
             _ if is_away => return Err(AdminError::invalid("only a mirror can move its home away")),
             _ => (!shown.link.is_finished).then_some(Order::CutOver),
         };
         if order.is_some() {
-            steer(&scope, name, Verb::Order(order)).await?;
-            self.note_link(&scope, name, if is_away { "ordered to move the home away" } else { "ordered to switch" });
+            control(&scope, name, Verb::Order(order)).await?;
+            self.audit_link(&scope, name, if is_away { "ordered to move the home away" } else { "ordered to switch" });
         }
         self.link(namespace, name).await
     }
@@ -74,8 +74,8 @@ impl Admin {
             self.promote_site(namespace, promotion).await?;
         } else if !link.is_finished {
             require_force(&promotion)?;
-            steer(&scope, name, Verb::Order(Some(Order::Promote))).await?;
-            self.note_link(&scope, name, "ordered to finish without its source");
+            control(&scope, name, Verb::Order(Some(Order::Promote))).await?;
+            self.audit_link(&scope, name, "ordered to finish without its source");
         }
         self.link(namespace, name).await
     }
@@ -88,25 +88,26 @@ impl Admin {
         mirrors.retain(|link| link.role.is_some());
         // An open order would stop this site again.
         for link in mirrors.iter().filter(|link| link.order.is_some()) {
-            steer(&scope, &link.name, Verb::Order(None)).await?;
+            control(&scope, &link.name, Verb::Order(None)).await?;
         }
-        let (seen, _) = standing(&scope).await?;
+        let (seen, _) = site_status(&scope).await?;
         let terms = mirrors.iter().filter_map(|link| link.other_site.as_ref()?.term);
-        let next = Standing { role: SiteRole::Home, term: terms.fold(seen.term, u64::max) + 1, home: self.site_id()? };
+        let next =
+            SiteStatus { role: SiteRole::Primary, term: terms.fold(seen.term, u64::max) + 1, primary: self.site_id()? };
         let is_rival = |link: &Link| link.other_site.as_ref().is_some_and(|other| other.term >= Some(seen.term));
         let is_split = mirrors.iter().any(|link| link.state == LinkState::Split && is_rival(link));
         let (to, gap_offsets) = match seen.role {
             // Nobody knows for how long the old home goes on, and offsets cost nothing.
             SiteRole::Mirror => (next, Some(logs::gap_offsets(u64::MAX))),
-            SiteRole::Home if is_split => (next, None),
+            SiteRole::Primary if is_split => (next, None),
             // The other site becomes home only after this site has become a mirror, so this site lacks nothing.
-            SiteRole::Stopped => (Standing { role: SiteRole::Home, ..seen }, None),
-            SiteRole::Home => (seen, None),
+            SiteRole::Stopped => (SiteStatus { role: SiteRole::Primary, ..seen }, None),
+            SiteRole::Primary => (seen, None),
         };
         if to != seen || seen.term > 0 {
-            ask_logs(&scope, scope.shard(), Request::SetStanding { seen, to, gap_offsets }).await?;
+            ask_logs(&scope, scope.shard(), Request::SetSiteStatus { seen, to, gap_offsets }).await?;
         }
-        self.note_site(&scope, format_args!("promoted by force: home in term {}", to.term));
+        self.audit_site(&scope, format_args!("promoted by force: home in term {}", to.term));
         self.site(namespace).await
     }
 
@@ -114,12 +115,12 @@ impl Admin {
     pub async fn restore_topic(&self, namespace: &str, id: &str, restoration: TopicRestoration) -> Result<()> {
         let scope = self.enter_changing_links(namespace)?;
         let found = find_kept(&scope, id).await?;
-        if scope.catalog().site_role(scope.ctx.namespace) != SiteRole::Home {
+        if scope.catalog().site_role(scope.ctx.namespace) != SiteRole::Primary {
             return Err(AdminError::conflict("only the home site restores a topic; run `polylog link switch` here"));
         }
         let request = Request::Restore { topic: found.topic, name: restoration.name.map(Into::into) };
         ask_logs(&scope, scope.shard(), request).await?;
-        self.note_site(&scope, format_args!("restored the kept topic {}", found.name));
+        self.audit_site(&scope, format_args!("restored the kept topic {}", found.name));
         Ok(())
     }
 
@@ -128,11 +129,11 @@ impl Admin {
         let scope = self.enter_changing_links(namespace)?;
         let found = find_kept(&scope, id).await?;
         ask_logs(&scope, scope.shard(), Request::Discard { topic: found.topic }).await?;
-        self.note_site(&scope, format_args!("discarded the kept topic {}", found.name));
+        self.audit_site(&scope, format_args!("discarded the kept topic {}", found.name));
         Ok(())
     }
 
-    pub(super) fn note_site(&self, scope: &Scope, change: impl std::fmt::Display) {
+    pub(super) fn audit_site(&self, scope: &Scope, change: impl std::fmt::Display) {
         self.trusted(&scope.name).requester().changed(format_args!("vhost {}", scope.name), change);
     }
 
@@ -145,7 +146,7 @@ impl Admin {
 /// Promotes the mirror topics that the link `name` fills.
 pub(super) async fn release_imported_topics(scope: &Scope, name: &str) -> Result<()> {
     let catalog = scope.catalog();
-    if catalog.site_role(scope.ctx.namespace) != SiteRole::Home {
+    if catalog.site_role(scope.ctx.namespace) != SiteRole::Primary {
         return Ok(());
     }
     let mut filled = Vec::new();
@@ -171,10 +172,10 @@ fn require_force(promotion: &Promotion) -> Result<()> {
     Err(AdminError::invalid("a promotion leaves behind the records that this site lacks: set force, or use a switch"))
 }
 
-/// The stored standing, and whether every shard has finished its promotion.
-async fn standing(scope: &Scope) -> Result<(Standing, bool)> {
-    match ask_logs(scope, scope.shard(), Request::Standing).await? {
-        logs::Answer::Standing { standing, is_settled, .. } => Ok((standing, is_settled)),
+/// The stored site status, and whether every shard has finished its promotion.
+async fn site_status(scope: &Scope) -> Result<(SiteStatus, bool)> {
+    match ask_logs(scope, scope.shard(), Request::SiteStatus).await? {
+        logs::Answer::SiteStatus { site_status, is_settled, .. } => Ok((site_status, is_settled)),
         _ => Err(AdminError::wrong_reply()),
     }
 }

@@ -79,8 +79,8 @@ impl SchemaRegistry {
     pub async fn walk(&self, prefix: &str, mut visit: impl FnMut(SubjectRow) -> bool) -> SchemaResult<()> {
         let mut next = Some(String::new());
         while let Some(from) = next {
-            let piece = self.ask(ListSubjects { prefix: prefix.to_owned(), from }).await?;
-            next = if piece.rows.into_iter().all(&mut visit) { piece.next } else { None };
+            let page = self.ask(ListSubjects { prefix: prefix.to_owned(), from }).await?;
+            next = if page.rows.into_iter().all(&mut visit) { page.next } else { None };
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ mod revisions;
 pub use report::{NodeSettings, Setting};
 pub use revisions::{Central, Revision, Texts, ValueChange};
 
-use super::peer_requests::Question;
+use super::peer_requests::PeerRequest;
 use super::{Admin, AdminError, ErrorKind, Result, Right, consoles, registry};
 use crate::text::nearest::nearest;
 use contract::settings::{Declaration, Scope, Value};
@@ -96,7 +96,7 @@ pub fn read_central(setting: &Declaration, text: &str) -> std::result::Result<Va
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadSettings;
 
-impl Question for ReadSettings {
+impl PeerRequest for ReadSettings {
     const NAME: &'static str = "settings";
     type Answer = NodeSettings;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The way to the coordinator of sources and jobs, in one namespace or in every cell.
+//! The way to the coordinator of sources and jobs, in one namespace or in every home shard.
 //!
 //! Owns: the translation of the coordinator's refusals. Must not know: who may see or change an object.
 
@@ -14,9 +14,9 @@ use sql_api::job::Object;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The cells of all namespaces. One request to a cell covers all namespaces of that cell.
-pub struct Cells {
-    /// One namespace of each cell.
+/// The home shards of all namespaces. One request to a home shard covers all namespaces of that home shard.
+pub struct HomeShards {
+    /// One namespace of each home shard.
     pub(super) doors: BTreeMap<ShardId, Scope>,
     names: BTreeMap<u64, Arc<str>>,
 }
@@ -24,22 +24,22 @@ pub struct Cells {
 /// A job without its statement, and the name of its namespace.
 pub type NamespacedJob = (Arc<str>, Object);
 
-impl Cells {
+impl HomeShards {
     /// Checks no right.
-    pub fn of(host: &Arc<dyn Host>) -> Cells {
+    pub fn of(host: &Arc<dyn Host>) -> HomeShards {
         let catalog = host.catalog();
         let mut doors = BTreeMap::new();
         let mut names = BTreeMap::new();
         for (name, namespace) in catalog.access.namespaces() {
             names.insert(namespace.id.0, name.clone());
-            let shard = catalog.cell(namespace.id);
+            let shard = catalog.home_shard(namespace.id);
             if !doors.contains_key(&shard)
                 && let Ok(scope) = Scope::system(host, name)
             {
                 doors.insert(shard, scope);
             }
         }
-        Cells { doors, names }
+        HomeShards { doors, names }
     }
 
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
@@ -50,10 +50,10 @@ impl Cells {
         self.names.get(&namespace)
     }
 
-    /// The jobs of all namespaces of one cell.
+    /// The jobs of all namespaces of one home shard.
     ///
     /// # Errors
-    /// `Unavailable` if the cell does not answer.
+    /// `Unavailable` if the home shard does not answer.
     pub async fn jobs(&self, shard: ShardId) -> Result<Vec<NamespacedJob>> {
         let Some(door) = self.doors.get(&shard) else { return Ok(Vec::new()) };
         let jobs = objects(door, &Request::Jobs).await?.into_iter();
@@ -71,13 +71,13 @@ pub(super) async fn objects(scope: &Scope, request: &Request) -> Result<Vec<Show
 /// Stores an object, for which the scope's user pays.
 pub(super) async fn create(scope: &Scope, name: &str, id: u64, fixed: Fixed) -> Result<()> {
     // Unchecked: `rights.rs` has asked for the rights on the object's topics.
-    let payer = scope.acting_as(scope.ctx.principal.clone().unchecked());
-    done(ask(&payer, &Request::Create { name: name.to_owned(), id, fixed }).await?)
+    let account = scope.acting_as(scope.ctx.principal.clone().unchecked());
+    done(ask(&account, &Request::Create { name: name.to_owned(), id, fixed }).await?)
 }
 
-pub(super) async fn steer(scope: &Scope, object: &Object, verb: Verb) -> Result<()> {
+pub(super) async fn control(scope: &Scope, object: &Object, verb: Verb) -> Result<()> {
     let name = Name::of(object.definition.kind, &object.name);
-    done(ask_as_broker(scope, &Request::Steer { name, id: object.id, verb }).await?)
+    done(ask_as_broker(scope, &Request::Control { name, id: object.id, verb }).await?)
 }
 
 pub(super) async fn ask_as_broker(scope: &Scope, request: &Request) -> Result<Answer> {

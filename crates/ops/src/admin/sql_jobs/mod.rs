@@ -10,7 +10,7 @@ mod home_shard;
 mod rights;
 mod workers;
 
-pub use home_shard::{Cells, NamespacedJob};
+pub use home_shard::{HomeShards, NamespacedJob};
 pub use service_sql::message::{Name, errors_topic, state_topic};
 pub use workers::SqlWorker;
 
@@ -37,7 +37,7 @@ impl Row for Object {
 
 /// A change of a job that keeps its definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Steer {
+pub enum JobAction {
     Pause,
     Resume,
     /// Discards the job's state, so that the job reads its inputs again.
@@ -144,7 +144,7 @@ impl Admin {
         }
         match optional(self.find_sql_object(&scope, &name).await)? {
             Some(known) if !known.is_orphan && known.topic_id == Some(id.0) => return Ok(located(&scope, known)),
-            Some(stale) => home_shard::steer(&scope, &stale.object, Verb::Drop).await?,
+            Some(stale) => home_shard::control(&scope, &stale.object, Verb::Drop).await?,
             None => {}
         }
         author.store_sql_object(&scope, topic, definition, Some(id)).await?;
@@ -152,7 +152,7 @@ impl Admin {
         let stored = self.find_sql_object(&scope, &name).await?;
         // A deletion of the topic just before the table was stored has not ended the table.
         if scope.catalog().by_id(&scope.ctx, id).is_none() {
-            home_shard::steer(&scope, &stored.object, Verb::Drop).await?;
+            home_shard::control(&scope, &stored.object, Verb::Drop).await?;
             return Err(AdminError::not_found("topic", topic));
         }
         Ok(located(&scope, stored))
@@ -160,19 +160,19 @@ impl Admin {
 
     /// # Errors
     /// `Forbidden` for all but the owner and administrators. `Invalid` for a source.
-    pub async fn steer_sql_job(&self, namespace: &str, name: &Name, steer: Steer) -> Result<Object> {
+    pub async fn control_sql_job(&self, namespace: &str, name: &Name, control: JobAction) -> Result<Object> {
         let scope = self.enter_as_client(namespace)?;
         let shown = self.find_own_sql_object(&scope, name).await?;
-        let (verb, change) = match steer {
+        let (verb, change) = match control {
             _ if shown.object.definition.kind == Kind::Source => {
                 return Err(AdminError::invalid(format!("{:?} is a source, and a source does not run", name.text)));
             }
             _ if shown.is_orphan => return Err(AdminError::conflict(shown.object.reason.unwrap_or_default())),
-            Steer::Pause => (Verb::Pause, "paused"),
-            Steer::Resume => (Verb::Resume, "resumed"),
-            Steer::Replay => (Verb::Replay { id: self.new_sql_id() }, "replayed"),
+            JobAction::Pause => (Verb::Pause, "paused"),
+            JobAction::Resume => (Verb::Resume, "resumed"),
+            JobAction::Replay => (Verb::Replay { id: self.new_sql_id() }, "replayed"),
         };
-        home_shard::steer(&scope, &shown.object, verb).await?;
+        home_shard::control(&scope, &shown.object, verb).await?;
         self.audit_sql(&scope, shown.object.definition.kind, &name.text, change);
         self.sql_object(namespace, name).await
     }
@@ -186,7 +186,7 @@ impl Admin {
     pub async fn drop_sql_object(&self, namespace: &str, name: &Name) -> Result<()> {
         let scope = self.enter_as_client(namespace)?;
         let Shown { object, .. } = self.find_own_sql_object(&scope, name).await?;
-        home_shard::steer(&scope, &object, Verb::Drop).await?;
+        home_shard::control(&scope, &object, Verb::Drop).await?;
         self.audit_sql(&scope, object.definition.kind, &name.text, "dropped");
         if !matches!(object.definition.kind, Kind::Sink | Kind::View) {
             return Ok(());
@@ -222,7 +222,7 @@ impl Admin {
 
     async fn find_own_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
         let shown = self.find_sql_object(scope, name).await?;
-        self.check_steering(scope, &shown).map(|()| shown)
+        self.check_control(scope, &shown).map(|()| shown)
     }
 
     /// A random id of 52 bits, which a JSON number holds exactly.

@@ -12,7 +12,7 @@
 use super::noun;
 use crate::admin::{Admin, AdminError, Result, Scope, registry};
 use kernel::auth::access::is_administrator;
-use kernel::auth::entries::Account;
+use kernel::auth::entries::UserDefinition;
 use kernel::auth::{Action, Resource};
 use service_sql::message::{OWNER_MARK, Owner, Shown, errors_topic, state_topic};
 use sql_api::job::{Definition, Kind};
@@ -79,7 +79,7 @@ impl Admin {
                 && inputs.iter().all(|input| scope.ctx.allows_topic(input, Action::Read)))
     }
 
-    pub(super) fn check_steering(&self, scope: &Scope, shown: &Shown) -> Result<()> {
+    pub(super) fn check_control(&self, scope: &Scope, shown: &Shown) -> Result<()> {
         if self.steers(shown) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Admin {
         let stored = || Ok::<_, AdminError>(self.account(&name)?.settings.get(OWNER_MARK).map(ToString::to_string));
         if stored()?.is_none() {
             let mark = format!("{:x}", self.new_sql_id());
-            let edit = |account: &mut Account| {
+            let edit = |account: &mut UserDefinition| {
                 account.settings.entry(OWNER_MARK.into()).or_insert_with(|| mark.as_str().into());
                 Ok(())
             };

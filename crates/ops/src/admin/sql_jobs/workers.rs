@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Heartbeats, and the list of workers.
 //!
-//! Owns: whose jobs a worker may run, and the walk of one heartbeat through all cells.
-//! Must not know: how a cell chooses a worker.
+//! Owns: whose jobs a worker may run, and the walk of one heartbeat through all home shards.
+//! Must not know: how a home shard chooses a worker.
 //!
 //! Invariant: a worker stops each job that an answer lacks. A heartbeat therefore fails, after reaching the other
-//! cells, if the cell of a reported job does not answer.
+//! home shards, if the home shard of a reported job does not answer.
 
-use super::home_shard::{self, Cells};
+use super::home_shard::{self, HomeShards};
 use super::is_plain_name;
 use crate::admin::grants::Worker;
 use crate::admin::listing::{Key, Row, Selector};
@@ -17,7 +17,7 @@ use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::ShardId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_sql::message::{Answer, Assigned, Beat, Heard, Reported, Request, WorkerId};
+use service_sql::message::{Answer, Assigned, Beat, Reported, Request, SeenWorker, WorkerId};
 use sql_api::job::{Assignment, Assignments, End, Heartbeat, Kind, Report};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,15 +52,15 @@ impl Admin {
     /// Lists the workers that may run the caller's jobs. A monitoring user sees all workers.
     pub async fn sql_workers(&self, query: &Query) -> Result<Page<SqlWorker>> {
         self.require(Right::Connect)?;
-        // Every heartbeat reaches the cell of the default namespace.
-        let heard =
+        // Every heartbeat reaches the home shard of the default namespace.
+        let seen_workers =
             match home_shard::ask_as_broker(&Scope::system(&self.host, DEFAULT_NAMESPACE)?, &Request::Workers).await? {
-                Answer::Workers(heard) => heard,
+                Answer::Workers(seen_workers) => seen_workers,
                 other => return Err(home_shard::error_of(other)),
             };
         let sees_all = self.has(Right::Monitor) || self.administers_sql();
         let mut selector = Selector::new(query)?;
-        for Heard { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in heard {
+        for SeenWorker { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in seen_workers {
             let name = worker.to_string();
             let user = worker.user.map(|owner| owner.name);
             if sees_all || user.as_deref().is_none_or(|user| *user == *self.user) {
@@ -82,7 +82,8 @@ impl Admin {
     /// Takes a worker's report, and returns the worker's jobs with fresh grants.
     ///
     /// # Errors
-    /// `Conflict` if another worker has taken the name. `Unavailable` if the cell of a reported job does not answer.
+    /// `Conflict` if another worker has taken the name.
+    /// `Unavailable` if the home shard of a reported job does not answer.
     pub async fn sql_heartbeat(&self, name: &str, mut heartbeat: Heartbeat) -> Result<Assignments> {
         let is_shared = !matches!(self.worker()?, Worker::Of(_));
         if !is_plain_name(&name.replace(':', "-"), NAME_BYTES_MAX) || heartbeat.jobs.len() > 2 * JOBS_MAX as usize {
@@ -104,17 +105,17 @@ impl Admin {
             keeps_tables: reaches_tables && self.host.keys().allows_tables(),
             reports: Vec::new(),
         };
-        let cells = Cells::of(&self.host);
-        let mut unasked = self.reports_by_cell(heartbeat);
+        let home_shards = HomeShards::of(&self.host);
+        let mut unasked = self.reports_by_home_shard(heartbeat);
         let mut jobs = Vec::new();
         let mut failure = None;
-        for (shard, door) in &cells.doors {
+        for (shard, door) in &home_shards.doors {
             beat.reports = unasked.remove(shard).unwrap_or_default();
             let living_count = unasked.values().flatten().filter(|report| report.end.is_none()).count();
             beat.jobs_elsewhere = (jobs.len() + living_count) as u32;
             let error = match home_shard::ask_as_broker(door, &Request::Heartbeat(beat.clone())).await {
                 Ok(Answer::Assigned(assigned)) => {
-                    jobs.extend(assigned.into_iter().filter_map(|job| self.assignment(&cells, job)));
+                    jobs.extend(assigned.into_iter().filter_map(|job| self.assignment(&home_shards, job)));
                     continue;
                 }
                 Ok(other) => home_shard::error_of(other),
@@ -133,7 +134,7 @@ impl Admin {
         for namespace in namespaces {
             let limit = self.host.catalog().access.quotas.limit(Party::Namespace, &namespace, Measure::StoredBytes);
             let (Some(bytes_max), Ok(scope)) = (limit, Scope::system(&self.host, &namespace)) else { continue };
-            // A cell that does not answer fails the heartbeat below.
+            // A home shard that does not answer fails the heartbeat below.
             let Ok(objects) = home_shard::objects(&scope, &Request::List).await else { continue };
             let tables = objects.iter().map(|shown| &shown.object).filter(|it| it.definition.kind == Kind::Table);
             let sizes = tables.clone().filter_map(|table| Some(table.status.as_ref()?.state_bytes));
@@ -147,21 +148,21 @@ impl Admin {
         }
     }
 
-    fn reports_by_cell(&self, heartbeat: Heartbeat) -> BTreeMap<ShardId, Vec<Reported>> {
+    fn reports_by_home_shard(&self, heartbeat: Heartbeat) -> BTreeMap<ShardId, Vec<Reported>> {
         let catalog = self.host.catalog();
-        let mut by_cell = BTreeMap::<_, Vec<_>>::new();
+        let mut by_home_shard = BTreeMap::<_, Vec<_>>::new();
         for report in heartbeat.jobs {
             let Some(namespace) = catalog.access.namespace(&report.namespace) else { continue };
             let reported = Reported::new(namespace.id.0, report);
-            by_cell.entry(catalog.cell(namespace.id)).or_default().push(reported);
+            by_home_shard.entry(catalog.home_shard(namespace.id)).or_default().push(reported);
         }
-        by_cell
+        by_home_shard
     }
 
     /// `None` if the namespace or the owner has just been deleted.
-    fn assignment(&self, cells: &Cells, job: Assigned) -> Option<Assignment> {
+    fn assignment(&self, home_shards: &HomeShards, job: Assigned) -> Option<Assignment> {
         let Assigned { namespace, name, id, kind, owner, address } = job;
-        let grant = self.job_grant(&owner, cells.name(namespace)?, address).ok()?;
+        let grant = self.job_grant(&owner, home_shards.name(namespace)?, address).ok()?;
         Some(Assignment { name, id, kind, grant })
     }
 }

@@ -71,7 +71,7 @@ fn mend(node: &Node, finding: &Value, more: &str) {
 }
 
 #[test]
-fn clients_of_each_protocol_show_their_software_and_their_bad_habits_to_those_who_may_see_them() {
+fn clients_of_each_protocol_show_their_software_and_their_bad_client_stats_to_those_who_may_see_them() {
     let broker = Broker::start();
     let node = &broker.node;
     broker.add_user("tenant", "management", r#"{"configure":"^own$","write":".*","read":"^own$"}"#);
@@ -104,9 +104,12 @@ fn clients_of_each_protocol_show_their_software_and_their_bad_habits_to_those_wh
 
     let connections =
         |protocol| broker.ok(&format!("GET /v1/connections?protocol={protocol}"))["connections"][0].clone();
-    let habits =
+    let client_stats =
         json!({ "acks": 0, "compression": "none", "batches": 1, "records": 3, "polls": 0, "unlimited_consumers": 0 });
-    assert_eq!((&connections("kafka")["software"], &connections("kafka")["habits"]), (&json!("till 1.2"), &habits));
+    assert_eq!(
+        (&connections("kafka")["software"], &connections("kafka")["habits"]),
+        (&json!("till 1.2"), &client_stats)
+    );
     assert_eq!(connections("rocketmq")["software"], "RocketMQ JAVA 4.9.4");
 
     let expected = [

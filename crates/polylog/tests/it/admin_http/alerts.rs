@@ -173,7 +173,7 @@ fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_i
     receiver.expect("firing group-lagging slow");
     let group = &broker.ok("GET /v1/groups")["groups"][0];
     assert!(group["lag_seconds"].as_u64() >= Some(1) && group["lag_seconds_is_minimum"] == false, "{group}");
-    assert!(broker.node.figure("polylog_group_lag_seconds") >= 1);
+    assert!(broker.node.stat("polylog_group_lag_seconds") >= 1);
     until_stored(&broker, &receiver);
     // Both users may see the group, but only one may see its topic.
     assert_eq!(broker.ok_as("reader", "GET /v1/alerts")["alerts"][0]["name"], "slow");
@@ -197,10 +197,10 @@ fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_i
     receiver.subscribe(&broker, "beat", "heartbeat", None);
     // The audit log may still write at first.
     until(|| {
-        let frames = broker.node.figure("polylog_wal_frames_total");
+        let frames = broker.node.stat("polylog_wal_frames_total");
         let beats = receiver.got("beat").len();
         until(|| receiver.got("beat").len() >= beats + 2);
-        broker.node.figure("polylog_wal_frames_total") == frames
+        broker.node.stat("polylog_wal_frames_total") == frames
     });
 }
 
@@ -233,7 +233,7 @@ fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
     receiver.expect("firing certificate-expiring 0");
     // The certificate ends on 2126-11-24.
     let today = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
-    assert!((broker.node.figure("polylog_certificate_left_days") + today).abs_diff(57_305) <= 1);
+    assert!((broker.node.stat("polylog_certificate_left_days") + today).abs_diff(57_305) <= 1);
     // The history counts traffic only from its first sample on.
     until(|| broker.ok("GET /v1/history?queue=plain&range_ms=5000")["series"]["in"][0].is_number());
     let mut kafka = Client::connect(broker.node.kafka);

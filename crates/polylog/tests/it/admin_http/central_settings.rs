@@ -22,7 +22,7 @@ fn settings(node: &Node, arguments: &str) -> u64 {
     let (code, output) = cli(node, &format!("settings {arguments} --json"));
     assert_eq!(code, 0, "{output}");
     let revision = output.parse::<Value>().unwrap()["to"].as_u64().unwrap();
-    until(|| node.figure("polylog_settings_revision") == revision);
+    until(|| node.stat("polylog_settings_revision") == revision);
     revision
 }
 
@@ -55,7 +55,7 @@ fn the_log_level_fairness_the_failure_delay_and_the_series_limit_act_at_once() {
         settings(node, &format!("set fairness={is_on}"));
         until(|| {
             client.produce("t", &[b"x"]);
-            node.figure("polylog_fairness_users") == user_count
+            node.stat("polylog_fairness_users") == user_count
         });
     }
 
@@ -64,7 +64,7 @@ fn the_log_level_fairness_the_failure_delay_and_the_series_limit_act_at_once() {
     assert_eq!(broker.status("nobody", "GET /v1/whoami"), 401);
     assert!(began.elapsed() >= Duration::from_secs(1));
     ["a", "b", "c"].into_iter().for_each(|group| commit(&mut client, group, "t", 0));
-    until(|| node.figure("polylog_kafka_group_lag_left_out") == 2);
+    until(|| node.stat("polylog_kafka_group_lag_left_out") == 2);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn limits_on_connections_act_at_once_and_timeouts_reach_open_connections() {
     let fetch = frame(12, 1, &fetch_request("t", 0));
     slow.write_all(&fetch[..10]).unwrap();
     deaf.write_all(&fetch.repeat(40)).unwrap();
-    until(|| node.figure(r#"polylog_memory_bytes{owner="fetch"}"#) > 0);
+    until(|| node.stat(r#"polylog_memory_bytes{owner="fetch"}"#) > 0);
     for name in ["connections.write_stall_ms", "connections.request_ms_max"] {
         settings(node, &format!("set {name}=200ms"));
         let began = Instant::now();
@@ -101,14 +101,14 @@ fn a_pending_value_acts_after_a_kill_unless_the_node_overrides_or_ignores_it() {
     let values = "kafka.default_partitions=3 amqp.heartbeat_ms=7s mqtt.receive_max=77 rocketmq.body_bytes_max=1KiB";
     settings(&broker.node, &format!("set {values} connections.max=900"));
     assert_eq!(shown(&broker.node, "kafka.default_partitions"), json!(["1", "default", "3"]));
-    assert_eq!((partition_count(&broker.node, "a"), broker.node.figure("polylog_settings_pending")), (1, 4));
+    assert_eq!((partition_count(&broker.node, "a"), broker.node.stat("polylog_settings_pending")), (1, 4));
 
     broker.node.kill();
     broker.node = Node::start_with(&broker.dir.data(), &[("POLYLOG_CONNECTIONS_MAX", "800")]);
     let node = &broker.node;
     assert_eq!(shown(node, "kafka.default_partitions"), json!(["3", "central", null]));
     assert_eq!(shown(node, "connections.max"), json!(["800", "environment", null]));
-    assert_eq!((partition_count(node, "b"), node.figure("polylog_settings_pending")), (3, 0));
+    assert_eq!((partition_count(node, "b"), node.stat("polylog_settings_pending")), (3, 0));
     let tune = AmqpClient::log_in(node.amqp(), "guest", "guest").1;
     assert!(matches!(&tune, Received::Method(Method::ConnectionTune(tune)) if tune.heartbeat == 7), "{tune:?}");
     let connack = MqttClient::over(mqtt_client::socket(node), 5).ask("connect id=a");
@@ -183,7 +183,7 @@ fn a_revision_reaches_three_nodes_within_two_seconds_and_a_new_node_starts_with_
     assert_eq!(code, 0, "{output}");
     let stored = Instant::now();
     for node in [&owner, &second, &third] {
-        until(|| node.figure("polylog_connections_limit") == 321);
+        until(|| node.stat("polylog_connections_limit") == 321);
     }
     assert!(stored.elapsed() < Duration::from_secs(2), "{:?}", stored.elapsed());
     assert_eq!(shown(&third, "kafka.default_partitions"), json!(["1", "default", "4"]));
@@ -191,7 +191,7 @@ fn a_revision_reaches_three_nodes_within_two_seconds_and_a_new_node_starts_with_
     owner.kill();
     let newcomer = start("d");
     assert_eq!(shown(&newcomer, "kafka.default_partitions"), json!(["4", "central", null]));
-    assert_eq!(newcomer.figure("polylog_connections_limit"), 321);
+    assert_eq!(newcomer.stat("polylog_connections_limit"), 321);
     assert_eq!(settings(&newcomer, "rollback 0"), 2);
     until(|| shown(&third, "connections.max") == json!(["auto", "default", null]));
 }

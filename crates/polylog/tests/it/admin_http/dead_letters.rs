@@ -123,7 +123,7 @@ fn a_queues_letter_returns_as_first_published_and_stays_after_three_redrives() {
     );
     assert_eq!(cli(&broker.node, "queue move dead tasks --yes").0, 0);
     assert_eq!(drain(&broker, "tasks"), ["a", "alive", "b"]);
-    assert_eq!(broker.node.figure(r#"polylog_job_messages_total{result="discarded"}"#), 1);
+    assert_eq!(broker.node.stat(r#"polylog_job_messages_total{result="discarded"}"#), 1);
 }
 
 #[test]
@@ -181,9 +181,9 @@ fn another_node_finishes_the_job_of_a_killed_node() {
     until(|| column(&broker.node, "shards", "node") == json!([0]));
     let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 100 }));
     until(|| ready(&broker, "tasks") > 0);
-    assert_eq!([&owner, &broker.node].map(|node| node.figure("polylog_jobs_running")), [1, 0]);
+    assert_eq!([&owner, &broker.node].map(|node| node.stat("polylog_jobs_running")), [1, 0]);
     owner.kill();
-    until(|| broker.node.figure(r#"polylog_job_messages_total{result="sent"}"#) > 0);
+    until(|| broker.node.stat(r#"polylog_job_messages_total{result="sent"}"#) > 0);
     assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 300 }));
     assert_eq!(drain(&broker, "tasks"), bodies);
 }
@@ -345,7 +345,7 @@ fn a_redrive_inflates_little_at_once_and_passes_an_unreadable_batch() {
 }
 
 #[test]
-fn a_job_pauses_where_nothing_matches_but_reads_whole_pieces() {
+fn a_job_pauses_where_nothing_matches_but_reads_whole_chunks() {
     let broker = Broker::start();
     lose(&broker, 0..1, 1, None);
     Client::connect(broker.node.kafka).produce("lost", &[&b"plain"[..]; 1_000]);

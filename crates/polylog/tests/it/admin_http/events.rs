@@ -44,8 +44,8 @@ fn a_user_without_a_tag_mends_a_webhook_and_no_secret_shows() {
     let attempts = ann("GET /v1/webhooks/ann/attempts");
     let outcomes: Vec<&Value> = attempts["attempts"].as_array().unwrap().iter().map(|it| &it["outcome"]).collect();
     assert_eq!(outcomes, ["delivered", "dead"]);
-    assert_eq!(broker.node.figure(r#"polylog_trigger_matches_total{vhost="/",name="ann"}"#), 1);
-    assert_eq!(broker.node.figure(r#"polylog_webhook_attempts_total{vhost="/",name="ann",outcome="failed"}"#), 1);
+    assert_eq!(broker.node.stat(r#"polylog_trigger_matches_total{vhost="/",name="ann"}"#), 1);
+    assert_eq!(broker.node.stat(r#"polylog_webhook_attempts_total{vhost="/",name="ann",outcome="failed"}"#), 1);
 
     broker.ok(r#"PUT /v1/alert-rules/webhook-failing {"duration_ms":0}"#);
     status.store(503, Ordering::SeqCst);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! History and rates: the figures, the rights, a restart, and a cluster.
+//! History and rates: the stats, the rights, a restart, and a cluster.
 
 use super::admin::Broker;
 use crate::node::cluster_members::{counts, member, until as until_equal};

@@ -34,7 +34,7 @@ fn looks_at_a_queue_spend_no_delivery() {
         assert_eq!(look(body), json!([["a", false, 1], ["b", false, 0]]));
     }
     assert_eq!(broker.ok("GET /v1/queues/q")["traffic"]["taken"], 0);
-    let _holder = hold_first(&broker);
+    let _connection = hold_first(&broker);
     assert_eq!(look(r#"{"count":5}"#), json!([["b", false, 0]]));
     assert_eq!(look(r#"{"count":5,"state":"delivered"}"#), json!([["a", true, 1]]));
     assert_eq!(broker.status("guest", r#"POST /v1/queues/q/take {"state":"delivered","settlement":"ack"}"#), 400);
@@ -58,9 +58,9 @@ fn the_head_timestamp_is_the_older_of_the_first_ready_and_the_first_delivered_me
     assert_eq!(broker.node.terminate(), 0);
     broker.node = Node::start(&broker.dir.data());
     assert_eq!(head(&broker), 1_000);
-    let holder = hold_first(&broker);
+    let connection = hold_first(&broker);
     assert_eq!(head(&broker), 1_000);
-    drop(holder);
+    drop(connection);
     until(|| broker.ok("GET /v1/queues/q")["ready"] == 3);
     for expected in [json!(2_000), Value::Null] {
         broker.ok(r#"POST /v1/queues/q/take {"settlement":"ack"}"#);

@@ -72,7 +72,7 @@ fn no_look_spends_a_delivery_limit_or_changes_the_order() {
 }
 
 #[test]
-fn a_queue_shows_each_state_and_holder_in_memory_and_on_disk() {
+fn a_queue_shows_each_state_and_connection_in_memory_and_on_disk() {
     let mut broker = Broker::start();
     broker.ok(r#"PUT /v1/queues/q {"arguments":{"x-max-priority":5}}"#);
     for (payload, priority) in [("low", 0), ("gone", 5), ("held", 4), ("last", 0)] {
@@ -81,8 +81,8 @@ fn a_queue_shows_each_state_and_holder_in_memory_and_on_disk() {
     broker.ok(r#"POST /v1/queues/q/take {"settlement":"ack"}"#);
     until(|| broker.ok("GET /v1/queues/q")["unacknowledged"] == 0);
     for _ in 0..2 {
-        let mut holder = AmqpClient::connect(broker.node.amqp());
-        holder.say(1, BasicGet { queue: "q".into(), no_ack: false });
+        let mut connection = AmqpClient::connect(broker.node.amqp());
+        connection.say(1, BasicGet { queue: "q".into(), no_ack: false });
         until(|| broker.ok("GET /v1/queues/q")["unacknowledged"] == 1);
         let found = search(&broker, json!({ "queue": "q", "limit": 1 }));
         let rows: Value = found.iter().map(|it| json!([it["offset"], it["value"]["data"], it["state"]])).collect();
@@ -190,7 +190,7 @@ fn a_search_ends_where_it_began_and_distrusts_its_cursor() {
     for terms in [json!(["key:"]), json!(["$.a"]), json!(vec!["a"; 9]), json!(["a".repeat(65_536)])] {
         assert_eq!(status(json!({ "topic": "t", "terms": terms })), 400);
     }
-    assert!(broker.node.figure("polylog_searched_bytes_total") > 0);
+    assert!(broker.node.stat("polylog_searched_bytes_total") > 0);
 }
 
 #[test]

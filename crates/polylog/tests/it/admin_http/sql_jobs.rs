@@ -124,8 +124,8 @@ fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     let running = ok(&node, "GET sql/objects/r");
     assert_eq!(json!([failed["state"], failed["reason"]]), json!(["failed", "the state is full"]));
     assert_eq!(json!([running["state"], running["restarts"], running["worker"]]), json!(["running", 0, "a"]));
-    assert_eq!(node.figure(r#"polylog_sql_job_lag{vhost="/",kind="sink",name="r"}"#), 7);
-    assert_eq!(node.figure(r#"polylog_sql_job_state{vhost="/",kind="sink",name="p",state="failed"}"#), 1);
+    assert_eq!(node.stat(r#"polylog_sql_job_lag{vhost="/",kind="sink",name="r"}"#), 7);
+    assert_eq!(node.stat(r#"polylog_sql_job_state{vhost="/",kind="sink",name="p",state="failed"}"#), 1);
     let list = cli(&node, "sql-job list").1;
     assert!(list.contains("1970-01-02") && list.contains("paused") && list.contains("the state is full"), "{list}");
 
@@ -261,7 +261,7 @@ fn objects_count_against_the_quota_of_their_owner() {
 }
 
 #[test]
-fn every_node_serves_the_jobs_of_every_cell_and_a_moved_shard_restarts_nothing() {
+fn every_node_serves_the_jobs_of_every_home_shard_and_a_moved_shard_restarts_nothing() {
     let Some(bucket) = Bucket::new() else { return };
     let dir = TestDir::new();
     let nodes = ["a", "b"].map(|name| Node::from(member(&bucket, &dir, name, 2)));

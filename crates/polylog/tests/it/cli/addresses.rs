@@ -106,12 +106,13 @@ fn an_exported_login_never_replaces_a_token_in_silence() {
 #[test]
 fn a_stranger_gets_no_token_and_its_redirect_is_not_followed() {
     let cli = Cli::new();
-    let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
-    let line = format!("user list --api {} --data-dir {}", stranger.local_addr().unwrap(), cli.dir.data().display());
+    let unauthenticated = TcpListener::bind("127.0.0.1:0").unwrap();
+    let line =
+        format!("user list --api {} --data-dir {}", unauthenticated.local_addr().unwrap(), cli.dir.data().display());
     let (target, assert_unused) = trap();
     let answer = format!("HTTP/1.1 307 Moved\r\nLocation: {target}/v1/users\r\nContent-Length: 0\r\n\r\n");
     let heard = std::thread::spawn(move || {
-        let mut stream = stranger.accept().unwrap().0;
+        let mut stream = unauthenticated.accept().unwrap().0;
         stream.set_read_timeout(Some(LONG)).unwrap();
         let head: String =
             BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();

@@ -42,7 +42,7 @@ fn sessions_appear_in_the_words_of_mqtt_and_can_be_ended() {
     assert_eq!(matching[1..], ["hall/valve $share/g/jobs/# 1"]);
     assert_eq!(words(&cli.run("mqtt share list").ok())[1..], ["$share/g/jobs/# 1 0 1 0 -"]);
     assert_eq!(words(&cli.run("mqtt status").ok())[0], "sessions 1 online, 1 offline");
-    assert_eq!(cli.node.figure(r#"polylog_mqtt_sessions{vhost="/"}"#), 2);
+    assert_eq!(cli.node.stat(r#"polylog_mqtt_sessions{vhost="/"}"#), 2);
 
     cli.run("mqtt session end hall/valve").fails(2, "with 1 message? Pass --yes");
     cli.run("mqtt session end pump nobody --yes").fails(3, "nobody");

@@ -59,8 +59,8 @@ fn users_are_created_authorized_and_disconnected() {
     assert_eq!(cli.run("vhost list --json").json()["vhosts"].as_array().unwrap().len(), 1);
     cli.run("user delete ann --yes").ok();
     assert!(!log_in("ann", "second"));
-    let mut stranger = cli.command("user list");
-    stranger.env("POLYLOG_LOGIN", "guest:wrong");
-    let refused = finish(stranger, "");
+    let mut unauthenticated = cli.command("user list");
+    unauthenticated.env("POLYLOG_LOGIN", "guest:wrong");
+    let refused = finish(unauthenticated, "");
     assert!(refused.code == 1 && refused.err.contains("POLYLOG_LOGIN"), "{}", refused.err);
 }

@@ -34,11 +34,11 @@ fn every_protocol_gets_early_replies_and_a_kill_loses_none_of_their_records() {
     ];
     let mut count = 0;
     for (protocol, send) in senders {
-        let before = node.figure(EARLY_ACKS);
+        let before = node.stat(EARLY_ACKS);
         let is_early = (0..TRIES_MAX).any(|_| {
             send();
             count += 1;
-            node.figure(EARLY_ACKS) > before
+            node.stat(EARLY_ACKS) > before
         });
         assert!(is_early, "{protocol} waits for the sync");
     }

@@ -133,7 +133,7 @@ fn metrics_use_the_names_of_rabbitmq_dashboards() {
         ("rabbitmq_global_messages_delivered_get_manual_ack_total", 1),
         ("rabbitmq_global_messages_acknowledged_total", 0),
     ] {
-        assert_eq!(node.figure(name), value, "{name}");
+        assert_eq!(node.stat(name), value, "{name}");
     }
 }
 

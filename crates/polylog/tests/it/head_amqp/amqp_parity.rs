@@ -90,7 +90,7 @@ fn tracing_copies_publishes_and_deliveries_but_no_traces() {
 }
 
 #[test]
-fn monitoring_tools_find_their_figures() {
+fn monitoring_tools_find_their_stats() {
     let (node, mut client, _dir) = start();
     assert_eq!(client.get("q"), None);
     client.publish("q", b"routed");
@@ -112,8 +112,8 @@ fn monitoring_tools_find_their_figures() {
     }
     let get = |path: &str| ask(&node, &format!("GET {path}"), GUEST).1;
     let row = &get("nodes")[0];
-    for figure in ["mem_used", "mem_limit", "disk_free", "fd_used", "fd_total", "sockets_used", "processors"] {
-        assert!(row[figure].as_u64() > Some(0), "{figure} in {row}");
+    for stat in ["mem_used", "mem_limit", "disk_free", "fd_used", "fd_total", "sockets_used", "processors"] {
+        assert!(row[stat].as_u64() > Some(0), "{stat} in {row}");
     }
     let memory = get(&format!("nodes/{}/memory", row["name"].as_str().unwrap()));
     assert!(memory["memory"]["total"]["rss"].as_u64() > Some(0), "{memory}");

@@ -114,5 +114,5 @@ fn a_stream_reads_no_faster_than_its_client() {
     let _deaf = follow(WebClient::connect(&node), "t/events?from=start&partitions=0");
     until(|| node.log().iter().any(|line| line["setting"] == "connections.write_stall_ms"));
     // Each read yields one record, and the sockets of both ends hold up to ten megabytes.
-    assert!((1..3 * COUNT / 4).contains(&node.figure("polylog_fetch_read_seconds_count")));
+    assert!((1..3 * COUNT / 4).contains(&node.stat("polylog_fetch_read_seconds_count")));
 }

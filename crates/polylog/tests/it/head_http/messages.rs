@@ -88,7 +88,7 @@ fn a_message_keeps_its_parts_and_each_refusal_has_its_status() {
     ] {
         assert_eq!(client.ask(request).error(), error, "{request:.60}");
     }
-    assert_eq!(node.figure(r#"polylog_requests_total{protocol="web",api="publish",error_code="429"}"#), 1);
+    assert_eq!(node.stat(r#"polylog_requests_total{protocol="web",api="publish",error_code="429"}"#), 1);
     assert!(administer(&node, "GET /v1/connections").to_string().contains(r#""protocol":"web""#));
 }
 

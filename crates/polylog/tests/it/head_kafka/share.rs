@@ -53,7 +53,7 @@ fn operators_see_the_lag_after_a_kill_and_reset_and_delete_an_empty_group() {
     let record = |offset| node.get(&format!("/v1/topics/t/records/{offset}")).1.parse::<Value>().unwrap();
     assert_eq!([1, 2].map(|offset| record(offset)["groups"][0]["status"].take()), ["leased", "passed"]);
     assert_eq!(shown["members"][0]["assigned"], json!({ "t": [0] }));
-    assert_eq!(node.figure("polylog_kafka_group_lag{group=\"g\",topic=\"t\"}"), 2);
+    assert_eq!(node.stat("polylog_kafka_group_lag{group=\"g\",topic=\"t\"}"), 2);
     assert!(group(&node, "list").1.contains("Stable") && group(&node, "describe g").1.contains("leased       2"));
     for refused in ["reset g --to-earliest --execute", "delete g --yes"] {
         assert!(group(&node, refused).1.contains("stop its members"), "{:?}", group(&node, refused));

@@ -100,7 +100,7 @@ fn each_signed_request_has_its_own_principal() {
     let mut answers = [(); 5].map(|()| client.next());
     answers.sort();
     assert_eq!(answers, ["1 ERR Denied", "2 OK", "3 ERR Credentials", "4 ERR Credentials", "5 OK"]);
-    assert_eq!(node.figure(r#"polylog_requests_total{protocol="line",api="NEW",error_code="1"}"#), 3);
+    assert_eq!(node.stat(r#"polylog_requests_total{protocol="line",api="NEW",error_code="1"}"#), 3);
 
     let mut kafka = KafkaClient::connect(node.kafka);
     kafka.produce("ann", &[b"first"]);

@@ -318,11 +318,11 @@ fn open_calls_of_strangers_take_little_memory_and_a_user_may_open_many_at_once()
     let (node, _dir) = start(&["", "require_login = true"]);
     let opening = |stream| frame(HEADERS, END_HEADERS, stream, &headers("Heartbeat"));
     let calls: Vec<u8> = (1..2_000).step_by(2).flat_map(opening).chain(frame(PING, 0, 0, &[0; 8])).collect();
-    let [_stranger, mut user] = [1, 0].map(|listener| {
+    let [_unauthenticated, mut user] = [1, 0].map(|listener| {
         let mut client = Client::over(socket(&node, listener), WIDE);
         client.socket.write_all(&calls).unwrap();
         while client.frame().unwrap().kind != PING {}
-        let held_bytes = node.figure("polylog_memory_bytes{owner=\"sessions\"}");
+        let held_bytes = node.stat("polylog_memory_bytes{owner=\"sessions\"}");
         assert_eq!(held_bytes < 256 * 1024, listener == 1, "{held_bytes}");
         client
     });

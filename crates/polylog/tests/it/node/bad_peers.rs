@@ -90,7 +90,7 @@ fn a_length_over_the_bound_and_a_negative_one_end_the_connection_at_once() {
         assert!(client.closed_silently(), "{length}");
     }
     // The counter rises just after the socket closes.
-    while node.figure(CLOSED_FOR_FAULT) < 4 {}
+    while node.stat(CLOSED_FOR_FAULT) < 4 {}
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn announced_lengths_are_not_allocated() {
         })
         .collect();
     // Wait until the node has read every byte.
-    while node.figure(RECEIVED) < 500 * 16 {
+    while node.stat(RECEIVED) < 500 * 16 {
         assert!(Client::connect(node.kafka).api_versions() > 0);
     }
     let growth = node.resident_bytes().saturating_sub(before);
@@ -142,10 +142,10 @@ fn ten_thousand_half_open_connections_harm_nobody() {
             client.produce("t", &[b"meanwhile"]);
         }
     }
-    while node.figure("polylog_connections_accepted_total") < count as u64 + 1 {}
+    while node.stat("polylog_connections_accepted_total") < count as u64 + 1 {}
     client.produce("t", &[b"still there"]);
     assert!(Client::connect(node.kafka).api_versions() > 0);
-    assert_eq!(node.figure("polylog_connections_evicted_total"), 0);
+    assert_eq!(node.stat("polylog_connections_evicted_total"), 0);
     let growth = node.resident_bytes().saturating_sub(before);
     let each = growth / count as u64;
     assert!(each < 32 * 1024, "{each} bytes for a half-open connection");
@@ -162,8 +162,8 @@ fn silent_connections_are_evicted_at_the_connection_limit() {
     let mut newcomer = Client::connect(node.kafka);
     assert!(newcomer.api_versions() > 0);
     talking.produce("t", &[b"unharmed"]);
-    assert!(node.figure("polylog_connections_evicted_total") >= 11);
-    assert!(node.figure("polylog_connections") <= 20);
+    assert!(node.stat("polylog_connections_evicted_total") >= 11);
+    assert!(node.stat("polylog_connections") <= 20);
 }
 
 #[test]
@@ -185,11 +185,11 @@ fn a_client_that_does_not_take_its_answers_is_ended_and_memory_stays_bounded() {
     let mut sent = 0;
     while deaf.write_all(&request).is_ok() {
         sent += 1;
-        if sent % 100 == 0 && node.figure(CLOSED_FOR_FAULT) > 0 {
+        if sent % 100 == 0 && node.stat(CLOSED_FOR_FAULT) > 0 {
             break;
         }
     }
-    while node.figure(CLOSED_FOR_FAULT) == 0 {}
+    while node.stat(CLOSED_FOR_FAULT) == 0 {}
     let growth = node.resident_bytes().saturating_sub(before);
     assert!(growth < 64 * MIB, "{} MiB", growth / MIB);
     assert_eq!(client.fetch_all("t", 0).len(), 4);
@@ -214,7 +214,7 @@ fn stalled_consumers_stay_within_the_fetch_budget_and_block_nobody() {
         client.produce_to("t", partition, &[&vec![partition as u8; 900_000]]);
         client.produce_to("t", partition, &[&vec![partition as u8; 900_000]]);
     }
-    while node.figure("polylog_tail_bytes") > 3 * MIB {
+    while node.stat("polylog_tail_bytes") > 3 * MIB {
         client.produce_to("t", 0, &[&[0; 100_000]]);
     }
     let before = node.resident_bytes();
@@ -222,10 +222,10 @@ fn stalled_consumers_stay_within_the_fetch_budget_and_block_nobody() {
     let deaf = that_send(&node, &request, DEAF);
     // 24 responses of at least 14 MB exceed 20 MiB, so some fetches must wait.
     let mut most = 0;
-    while node.figure("polylog_memory_waits_total{owner=\"fetch\"}") == 0 {
+    while node.stat("polylog_memory_waits_total{owner=\"fetch\"}") == 0 {
         most = most.max(node.resident_bytes());
     }
-    let held = node.figure("polylog_memory_bytes{owner=\"fetch\"}");
+    let held = node.stat("polylog_memory_bytes{owner=\"fetch\"}");
     assert!(held <= (20 + 16 + 2) * MIB, "{} MiB", held / MIB);
     // A client that reads its response is still served.
     let answer = client.call(12, &fetch_request_from("t", PARTITIONS, 0));
@@ -235,7 +235,7 @@ fn stalled_consumers_stay_within_the_fetch_budget_and_block_nobody() {
     let growth = most.saturating_sub(before);
     assert!(growth < 120 * MIB, "{} MiB for {DEAF} consumers that want {} MiB", growth / MIB, DEAF * 14);
     drop(deaf);
-    while node.figure("polylog_memory_bytes{owner=\"fetch\"}") > 0 {}
+    while node.stat("polylog_memory_bytes{owner=\"fetch\"}") > 0 {}
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn expired_fetches_do_not_spin_while_waiting_for_memory() {
     // Each peer requests 14 MB with a 100 ms wait and never reads.
     let request = frame(12, 1, &fetch_request_from("t", 16, 0).with_max_wait_ms(100));
     let deaf = that_send(&node, &request, DEAF);
-    let waits = || node.figure("polylog_memory_waits_total{owner=\"fetch\"}");
+    let waits = || node.stat("polylog_memory_waits_total{owner=\"fetch\"}");
     while waits() < DEAF as u64 - 2 {}
     // The idle timeout takes two seconds, during which the waiters must not spin.
     assert!(Client::connect(node.kafka).closed_silently());
@@ -282,16 +282,16 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     let mut peers = [Client::connect(node.kafka), Client::connect(node.kafka)].map(log_in);
     // Only one connection may read beyond the budget, so peers that send at the same time would wait for each other.
     for (peer, bytes) in [(0, &half[..300_000]), (1, &half[..])] {
-        let received = node.figure(RECEIVED) + bytes.len() as u64;
+        let received = node.stat(RECEIVED) + bytes.len() as u64;
         peers[peer].write_all(bytes).unwrap();
-        while node.figure(RECEIVED) < received {}
+        while node.stat(RECEIVED) < received {}
     }
-    assert_eq!(node.figure(CLOSED_FOR_FAULT), 0);
+    assert_eq!(node.stat(CLOSED_FOR_FAULT), 0);
     client.produce("t", &[b"small"]);
     // A large request waits until the stalled peers are closed, well before the 30 s grace period ends.
     client.produce("t", &[&vec![7; 900_000]]);
     // The counter rises just after the memory is released.
-    while node.figure(CLOSED_FOR_FAULT) == 0 {}
+    while node.stat(CLOSED_FOR_FAULT) == 0 {}
     drop(peers);
 }
 

@@ -87,9 +87,9 @@ fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
     let mut first = Node::from(command(&dir, "first", bucket.env(), 2));
     let mut client = Client::connect(first.kafka);
     client.make_topic("t");
-    let flush_count = first.figure("polylog_wal_flush_seconds_count");
+    let flush_count = first.stat("polylog_wal_flush_seconds_count");
     client.produce("t", &[b"one", b"two"]);
-    assert!(first.figure("polylog_wal_flush_seconds_count") > flush_count);
+    assert!(first.stat("polylog_wal_flush_seconds_count") > flush_count);
     let secret = operate(&dir, "first", &["user", "key", "create", "guest", "k"]);
     assert_eq!(first.terminate(), 0);
     let last_kind = || {
@@ -296,8 +296,8 @@ fn a_directory_with_local_data_is_not_mistaken_for_a_new_cluster() {
     assert_eq!(Node::start(&dir.path().join("local")).terminate(), 0);
     let (code, error) = refused(&command(&dir, "local", bucket.env(), 1).output().unwrap());
     assert!(code == 1 && error.contains("holds data that is not in"), "{code}: {error}");
-    let mut stranger = command(&dir, "local", bucket.env(), 1);
-    let (_, error) = refused(&stranger.env("AWS_SECRET_ACCESS_KEY", "wrong").output().unwrap());
+    let mut unauthenticated = command(&dir, "local", bucket.env(), 1);
+    let (_, error) = refused(&unauthenticated.env("AWS_SECRET_ACCESS_KEY", "wrong").output().unwrap());
     assert!(error.contains("SignatureDoesNotMatch") && !error.contains("holds data"), "{error}");
     assert!(bucket.keys("").is_empty());
 }

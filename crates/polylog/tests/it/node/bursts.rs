@@ -35,7 +35,7 @@ fn a_burst_stops_where_the_other_users_begin_to_suffer() {
     let mut burst = Burst::default();
     let mut witness = Witness::default();
     let mut round = |burst: &mut Burst, noise: f64| {
-        witness.note(latency(burst.factor) * noise, 1000.0);
+        witness.track(latency(burst.factor) * noise, 1000.0);
         let slowdown = slowdown([&mut witness].into_iter(), burst.factor > 1.0);
         burst.end_round(Load { busy: 0.3, is_parking: false, slowdown }.headroom(), 20.0, None);
     };
@@ -70,7 +70,7 @@ fn a_burst_survives_a_kill_and_an_idle_node_grants_the_ceiling() {
             let it = &get(&node, "quotas")["quotas"][0]["uses"][0];
             json!([it["limit"], it["reason"], it["used"].as_f64() > Some(30_000.0)])
         });
-        assert_eq!(node.figure(r#"polylog_quota_rates{state="bursting"}"#), 1);
+        assert_eq!(node.stat(r#"polylog_quota_rates{state="bursting"}"#), 1);
         let connection = &get(&node, "connections")["connections"][0];
         assert!(connection["in_rate"].as_f64() > Some(1.0) && connection["bytes_in_rate"].as_f64() > Some(5_000.0));
         is_over.store(true, Ordering::Relaxed);

@@ -36,7 +36,7 @@ fn a_flood_in_one_pool_leaves_the_other_pools_node_idle() {
     let load = |node: usize| placement()["nodes"][node]["load"].as_u64().unwrap();
     (0..12).for_each(|_| client.produce_to("flood", partition, &[&record]));
     until(json!(true), || json!(load(1) > 10 * load(0).max(1024)));
-    assert_eq!(shared.figure(r#"polylog_cluster_shards{served="here"}"#), 1);
+    assert_eq!(shared.stat(r#"polylog_cluster_shards{served="here"}"#), 1);
     assert!(cli(&shared, "shard plan").1.contains("No move is planned."));
 
     assert_eq!(own.terminate(), 0);

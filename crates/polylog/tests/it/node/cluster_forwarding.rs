@@ -45,7 +45,7 @@ fn two_administrators_cannot_delete_each_other() {
     must(&owner, r#"PUT users/ann {"password":"secret","tags":"administrator"}"#);
     let requests = [(&second, "DELETE users/ann", GUEST), (&third, "DELETE users/guest", ANN)];
     requests.iter().for_each(|(node, _, user)| until(json!(200), || json!(ask(node, "GET whoami", user).0)));
-    let sent = |node: &Node| node.figure(r#"polylog_forward_commands_total{direction="sent"}"#);
+    let sent = |node: &Node| node.stat(r#"polylog_forward_commands_total{direction="sent"}"#);
     let before = [sent(&second), sent(&third)];
     owner.signal("-STOP");
     let statuses = std::thread::scope(|scope| {
@@ -134,7 +134,7 @@ fn the_metrics_count_each_queue_and_each_lag_once(nodes: &[Node; 3]) {
     };
     for node in nodes {
         assert_eq!(must(node, "GET queues").as_array().unwrap().len(), 3);
-        assert!(node.figure(r#"polylog_forward_commands_total{direction="served"}"#) > 0);
+        assert!(node.stat(r#"polylog_forward_commands_total{direction="served"}"#) > 0);
     }
     assert_eq!(samples("polylog_queues").iter().sum::<u64>(), 3);
     until(json!([0]), || json!(samples("polylog_kafka_group_lag_largest")));
@@ -187,7 +187,7 @@ fn a_move_keeps_sessions_deliveries_and_volatile_queues(nodes: &[Node; 3], succe
     sessions[1].consume("consumed", true);
     let mut subscriber = MqttClient::connect(&nodes[0], "id=clean");
     assert_eq!(subscriber.ask("subscribe 1 moved:0"), "suback 1 00");
-    let kept = || nodes[1].figure(r#"polylog_shard_live_states_total{outcome="kept"}"#);
+    let kept = || nodes[1].stat(r#"polylog_shard_live_states_total{outcome="kept"}"#);
     let before = kept();
     // A stalled store makes the node refuse an order for a moment.
     until(json!(0), || json!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0));

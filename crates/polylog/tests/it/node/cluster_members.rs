@@ -60,7 +60,7 @@ fn three_nodes_share_the_shards_through_a_move_a_drain_a_restart_and_a_kill() {
     assert_eq!(column(&b, "nodes", "zone"), json!(["a", "b", "c"]));
     assert_eq!(column(&b, "nodes", "is_local"), json!([false, true, false]));
     until(json!(3), || json!(c.get("/api/nodes").1.matches(r#""running":true"#).count()));
-    assert_eq!(c.figure(r#"polylog_cluster_shards{served="elsewhere"}"#), 4);
+    assert_eq!(c.stat(r#"polylog_cluster_shards{served="elsewhere"}"#), 4);
     assert_eq!(cli(&c, "node list").1.lines().count(), 4);
     let mut client = Client::connect(c.kafka);
     client.make_topic("kept");
@@ -87,7 +87,7 @@ fn three_nodes_share_the_shards_through_a_move_a_drain_a_restart_and_a_kill() {
     let b = start("b");
     assert_eq!(column(&b, "nodes", "is_local"), json!([false, true, false]));
     until(json!([2, 2, 2]), || counts(&b, 3));
-    assert!(a.figure(r#"polylog_cluster_shard_changes_total{change="released"}"#) >= 4);
+    assert!(a.stat(r#"polylog_cluster_shard_changes_total{change="released"}"#) >= 4);
 
     a.kill();
     until(json!([0, 3, 3]), || counts(&b, 3));
@@ -112,7 +112,7 @@ fn strangers_at_the_cluster_port_are_refused_and_do_not_keep_a_member_out() {
     let _silent: Vec<_> = (0..150).map(|_| TcpStream::connect(&address).unwrap()).collect();
     let second = Node::from(member(&bucket, &dir, "b", 2));
     until(json!([1, 1]), || counts(&second, 2));
-    assert!(first.figure(r#"polylog_cluster_link_faults_total{kind="refused"}"#) > 150 - 128);
+    assert!(first.stat(r#"polylog_cluster_link_faults_total{kind="refused"}"#) > 150 - 128);
 }
 
 #[test]

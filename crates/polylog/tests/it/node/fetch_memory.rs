@@ -50,7 +50,7 @@ fn every_way_to_fetch_gets_its_message(node: &Node) {
         }
         assert!(share::take(&mut share::join(node, &name)).bytes > bytes);
     }
-    until(|| node.figure(HELD) == 0);
+    until(|| node.stat(HELD) == 0);
 }
 
 #[test]
@@ -104,10 +104,10 @@ fn a_fleet_with_a_backlog_waits_for_its_turn_and_delays_no_other_vhost() {
     // The backlog exceeds the buffers of a socket.
     let mut fleet: Vec<_> = (0..12).map(|_| MqttClient::over(crate::support::mqtt_client::socket(&node), 5)).collect();
     (0..).zip(&mut fleet).for_each(|(device, client)| client.say(&format!("connect id=d{device} durable")));
-    until(|| node.figure(WAITS) > 0);
+    until(|| node.stat(WAITS) > 0);
     bystander.publish("q", b"small");
     assert!(bystander.get("q").is_some());
-    assert!(node.figure(HELD) <= 5 * MIB, "the budget and one privileged message");
+    assert!(node.stat(HELD) <= 5 * MIB, "the budget and one privileged message");
     std::thread::scope(|scope| {
         for client in &fleet {
             let mut backlog = (&client.stream).take(MESSAGES * 1_000_000);

@@ -25,8 +25,7 @@ pub fn must(node: &Node, request: &str) -> serde_json::Value {
 
 /// Reads each shard's count of queues and of topics from the metrics.
 fn queues_and_topics(node: &Node) -> [[u64; 2]; 3] {
-    [0, 1, 2]
-        .map(|shard| ["queues", "topics"].map(|name| node.figure(&format!(r#"polylog_{name}{{shard="{shard}"}}"#))))
+    [0, 1, 2].map(|shard| ["queues", "topics"].map(|name| node.stat(&format!(r#"polylog_{name}{{shard="{shard}"}}"#))))
 }
 
 fn body(vhost: &str) -> String {
@@ -95,7 +94,7 @@ fn a_vhost_on_a_chosen_shard_spreads_its_topics_and_its_deletion_empties_every_s
     assert!(String::from_utf8_lossy(&create("--pool fast").stderr).contains("polylog shard add"));
     assert!(create("").status.success());
     let partitions =
-        |node: &Node| [0, 1, 2].map(|shard| node.figure(&format!(r#"polylog_partitions{{shard="{shard}"}}"#)));
+        |node: &Node| [0, 1, 2].map(|shard| node.stat(&format!(r#"polylog_partitions{{shard="{shard}"}}"#)));
     node.kill();
     let node = start(&dir);
     assert_eq!(partitions(&node), [1; 3]);

@@ -184,7 +184,7 @@ fn every_wrong_proof_waits_for_the_same_deadline_and_leaves_no_secret_in_the_log
     }
     assert!(is_slow(&mut || !http_admits(&node, "--token", "hunter2")));
     // Equal lines appear once, but the metrics count each closed connection.
-    until(|| node.figure("polylog_refusals_total{setting=\"protocol\"}") == 8);
+    until(|| node.stat("polylog_refusals_total{setting=\"protocol\"}") == 8);
     assert!(fs::read_to_string(&log).unwrap().contains("Authentication failed"));
     assert!(!fs::read_to_string(&log).unwrap().contains("hunter2"));
 }

@@ -72,7 +72,7 @@ fn an_unfinished_request_has_a_deadline_in_every_layer() {
         socket.read_to_end(&mut Vec::new()).unwrap();
     }
     logged.expect_line("connections.request_ms_max");
-    until(|| node.figure("polylog_connections_closed_total{reason=\"fault\"}") == count);
+    until(|| node.stat("polylog_connections_closed_total{reason=\"fault\"}") == count);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn the_default_limit_of_connections_follows_from_the_memory() {
     for (memory, limit) in [("6MiB", 1_024), ("3MiB", 512)] {
         let dir = TestDir::new();
         let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_SESSION_BYTES_MAX", memory)]);
-        assert_eq!(node.figure("polylog_connections_limit"), limit);
+        assert_eq!(node.stat("polylog_connections_limit"), limit);
     }
 }
 
@@ -169,13 +169,13 @@ fn publishes_under_the_alias_of_a_long_topic_take_turns_with_other_clients() {
 }
 
 #[test]
-fn a_slow_holder_with_an_open_command_is_evicted_while_others_wait() {
+fn a_slow_connection_with_an_open_command_is_evicted_while_others_wait() {
     let logged = Logged::start(&[("POLYLOG_MEMORY_REQUEST_BYTES_MAX", "1MiB")]);
     let node = &logged.node;
     // Every MQTT connection keeps a watch open.
     let mut slow = MqttClient::connect(node, "id=slow");
     slow.stream.write_all(&lines::encode("publish t x^2000000", 5)[..1_900_000]).unwrap();
-    until(|| node.figure("polylog_received_bytes_total{protocol=\"mqtt\"}") >= 1_900_000);
+    until(|| node.stat("polylog_received_bytes_total{protocol=\"mqtt\"}") >= 1_900_000);
     assert!(MqttClient::connect(node, "id=fast").ask("publish t x^2000000 qos=1 id=1").starts_with("puback 1"));
     assert_eq!(slow.hear(), "closed");
     logged.expect_line("memory.request_bytes_max");

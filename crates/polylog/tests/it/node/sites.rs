@@ -101,7 +101,7 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     until(|| get(&b, "topics/mistake")["partitions"][0]["end_offset"] == 2);
     run(&a, "topic delete mistake --yes", "");
     assert!(try_run(&b, "topic create early", "").1.contains("mirror"));
-    // The triggers of another vhost share their cell with the mirror.
+    // The triggers of another vhost share their home shard with the mirror.
     for (request, body) in [
         ("PUT /v1/namespaces/own", "{}"),
         ("PUT /v1/permissions/guest?namespace=own", r#"{"configure":".*","write":".*","read":".*"}"#),
@@ -152,7 +152,7 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     until(|| get(&b, "site")["orphan_records"] == 2 && get(&b, "links/dr")["state"] == "running");
     assert_eq!(statuses([&a, &b]), [200, 503]);
     fires(&b, "site-orphans");
-    assert_eq!(b.figure(r#"polylog_site_orphans{vhost="/"}"#), 2);
+    assert_eq!(b.stat(r#"polylog_site_orphans{vhost="/"}"#), 2);
     assert!(try_run(&b, "doctor", "").1.contains("polylog link orphans list"));
     assert!(try_run(&b, "link orphans republish", "").1.contains("only the home site"));
     assert!(run(&a, "link orphans republish -", &run(&b, "link orphans export", "")).contains("published 2 orphans"));
@@ -180,7 +180,7 @@ fn a_link_names_each_obstacle_and_shows_no_password() {
     fails("cannot reach 127.0.0.1:1");
     rig::http::call(Some(edge.http), "PUT /v1/alert-rules/link-broken", r#"{"duration_ms":0}"#).unwrap();
     fires(&edge, "link-broken");
-    assert_eq!(edge.figure(r#"polylog_site_link_state{vhost="/",name="up",kind="copy",state="broken"}"#), 1);
+    assert_eq!(edge.stat(r#"polylog_site_link_state{vhost="/",name="up",kind="copy",state="broken"}"#), 1);
     run(&edge, &format!("link create up --to {} --remote-tls", listener(&cloud)), "");
     fails("--remote-ca");
     run(&edge, &format!("link create up --remote-ca {} --remote-user edge7", file("ca.pem").display()), PASSWORD);

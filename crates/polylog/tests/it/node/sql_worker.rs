@@ -49,7 +49,7 @@ fn a_worker_that_appears_later_starts_restarts_and_ends_with_the_node() {
     let mut stand_in = StandIn::without_program(&[("POLYLOG_SQL_SESSIONS_MAX", "3")]);
     let (status, problem) = call(stand_in.node.http, GUEST, r#"POST /v1/sql/queries {"statement":"SELECT 1"}"#);
     assert_eq!((status, problem["detail"].as_str()), (503, Some(sql_api::NO_WORKER)));
-    assert_eq!(stand_in.node.figure("polylog_sql_worker_up"), 0);
+    assert_eq!(stand_in.node.stat("polylog_sql_worker_up"), 0);
 
     stand_in.install();
     let (first, launch) = stand_in.next_launch();
@@ -61,7 +61,7 @@ fn a_worker_that_appears_later_starts_restarts_and_ends_with_the_node() {
     let (second, relaunch) = stand_in.next_launch();
     assert_ne!(relaunch.socket, launch.socket);
     assert_eq!(
-        ["worker_up", "worker_restarts_total"].map(|it| stand_in.node.figure(&format!("polylog_sql_{it}"))),
+        ["worker_up", "worker_restarts_total"].map(|it| stand_in.node.stat(&format!("polylog_sql_{it}"))),
         [1, 1]
     );
     signal(second, "-STOP");
@@ -218,7 +218,7 @@ fn a_query_gives_each_page_once_to_its_owner_and_its_end_closes_the_socket() {
     assert_eq!(begin().0, 503);
     assert_eq!(as_ann(&format!("DELETE {}", path(&open[0].0))).0, 204);
     await_close(&mut open[0].1);
-    let count = |outcome| node.figure(&format!("polylog_sql_queries_total{{outcome=\"{outcome}\"}}"));
+    let count = |outcome| node.stat(&format!("polylog_sql_queries_total{{outcome=\"{outcome}\"}}"));
     assert_eq!(["done", "failed", "cancelled"].map(count), [1, 2, 1]);
-    assert_eq!(node.figure("polylog_sql_open_queries"), 7);
+    assert_eq!(node.stat("polylog_sql_open_queries"), 7);
 }

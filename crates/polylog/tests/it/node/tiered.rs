@@ -87,9 +87,9 @@ fn old_records_leave_the_disk_and_a_start_needs_no_bucket() {
     produce(&node, 30..55);
     let fetched = Client::connect(node.kafka).call(FETCH_VERSION, &fetch_request(TOPIC, 0));
     assert_eq!(fetched.responses[0].partitions[0].error_code, KAFKA_STORAGE_ERROR);
-    until(|| node.figure("polylog_tier_local_bytes") > 10 << 20);
+    until(|| node.stat("polylog_tier_local_bytes") > 10 << 20);
     proxy.set(Fault::None);
-    until(|| node.figure("polylog_tier_local_bytes") < 10 << 20);
+    until(|| node.stat("polylog_tier_local_bytes") < 10 << 20);
     assert_has(&node, 55);
 }
 
@@ -166,7 +166,7 @@ fn records_move_from_local_to_tiered_storage_and_from_there_back_or_on_to_a_clus
     let member = TestDir::new();
     let mut node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_TAIL_BYTES_MAX", "4MiB")]);
     let mut count = 0;
-    while node.figure("polylog_lent_slots") == 0 {
+    while node.stat("polylog_lent_slots") == 0 {
         produce(&node, count..count + 2);
         count += 2;
     }

@@ -128,8 +128,8 @@ fn both_protocols_work_over_tls_and_enforce_client_certificates() {
     known.read_exact(&mut answer).unwrap();
     assert_eq!(answer[4..], [0, 0, 0, 1], "the number of the request");
 
-    let mut stranger = connect(kafka, false);
-    let refused = stranger.write_all(&ask).and_then(|()| stranger.read_exact(&mut answer));
+    let mut unauthenticated = connect(kafka, false);
+    let refused = unauthenticated.write_all(&ask).and_then(|()| unauthenticated.read_exact(&mut answer));
     assert!(refused.is_err(), "{answer:?}");
     let mut open = TcpStream::connect(kafka).unwrap();
     open.set_read_timeout(Some(LONG)).unwrap();

@@ -40,7 +40,7 @@ fn downgrade_works_until_finalized(storage: &str, env: &[(&str, String)]) {
     }
     let mut node = Node::from(command(false));
     assert!(cli(&node, "upgrade finalize").1.contains("has format 4"));
-    assert_eq!(node.figure(r#"polylog_format{kind="allowed"}"#), 4);
+    assert_eq!(node.stat(r#"polylog_format{kind="allowed"}"#), 4);
     assert_eq!(Client::connect(node.kafka).fetch_all("kept", 0).len(), 3);
     node.kill();
     let (code, said) = refused(&command(true).output().unwrap());

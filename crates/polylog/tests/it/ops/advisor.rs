@@ -13,7 +13,7 @@ use ops::advisor::load::{NodeLoad, node_skew, oversize_partition, partition_skew
 use ops::advisor::usage::{UNUSED_MS, Usage, unused};
 use ops::advisor::{Code, Finding, Object, ObjectKind, Report, Severity};
 use ops::history::{GroupSample, Progress, Watch};
-use ops::metrics::departures::{Departure, Departures, Manner, PERIOD_MS};
+use ops::metrics::departures::{Departure, DepartureMode, Departures, PERIOD_MS};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -30,9 +30,9 @@ fn nodes(loads: &[&[u64]]) -> Option<Finding> {
 }
 
 /// A connection of ten seconds with these habits.
-fn connection(name: &str, habits: &Value) -> Connection {
+fn connection(name: &str, client_stats: &Value) -> Connection {
     let mut all = json!({ "batches": 0, "records": 0, "polls": 0, "unlimited_consumers": 0 });
-    all.as_object_mut().unwrap().extend(habits.as_object().unwrap().clone());
+    all.as_object_mut().unwrap().extend(client_stats.as_object().unwrap().clone());
     let address = json!({ "host": "10.0.0.7", "port": 1 });
     let row = json!({
         "id": 7, "node": 0, "name": "", "protocol": "kafka", "listener": "", "namespace": name, "user": name,
@@ -43,16 +43,16 @@ fn connection(name: &str, habits: &Value) -> Connection {
     serde_json::from_value(row).unwrap()
 }
 
-fn habits(name: &str, habits: &Value) -> Vec<Finding> {
-    clients::habits(&[connection(name, habits)], 10_000).collect()
+fn client_stats(name: &str, client_stats: &Value) -> Vec<Finding> {
+    clients::client_stats(&[connection(name, client_stats)], 10_000).collect()
 }
 
-fn departed(name: &str, manner: Manner, count: u64) -> Option<Finding> {
-    clients::departures(&Departed { namespace: name.into(), protocol: "mqtt".into(), user: None, manner }, count)
+fn departed(name: &str, mode: DepartureMode, count: u64) -> Option<Finding> {
+    clients::departures(&Departed { namespace: name.into(), protocol: "mqtt".into(), user: None, mode }, count)
 }
 
-fn brief() -> Manner {
-    Manner::Brief { address: "::1".parse().unwrap() }
+fn brief() -> DepartureMode {
+    DepartureMode::Brief { address: "::1".parse().unwrap() }
 }
 
 fn setup(address: &str, has_bucket: bool) -> Setup {
@@ -79,11 +79,11 @@ fn a_partition_is_hot_at_three_times_the_others_and_oversize_at_100_gib() {
     let skew = |rate, records: &[u64]| partition_skew("/", "t", rate, records);
     assert_eq!(skew(9 * MB, &[100, 300, 100]), None);
     let found = skew(9 * MB, &[100, 301, 100]).unwrap();
-    assert_eq!((found.figures["partition"], &*found.command), (1, "polylog topic alter t --partitions 6"));
+    assert_eq!((found.stats["partition"], &*found.command), (1, "polylog topic alter t --partitions 6"));
     assert_eq!([MB, MB + 1].map(|rate| skew(rate, &[9, 0]).is_some()), [false, true]);
     assert_eq!([skew(9 * MB, &[9]), skew(9 * MB, &[0, 0]), skew(9 * MB, &[])], [None, None, None]);
     assert_eq!(oversize_partition("/", "t", &[(100 << 30) - 1; 2]), None);
-    assert_eq!(oversize_partition("/", "t", &[0, 100 << 30]).unwrap().figures["partition"], 1);
+    assert_eq!(oversize_partition("/", "t", &[0, 100 << 30]).unwrap().stats["partition"], 1);
 }
 
 #[test]
@@ -131,20 +131,20 @@ fn each_habit_of_a_client_has_a_threshold() {
         (json!({}), json!({ "unlimited_consumers": 1 }), Code::UnlimitedPrefetch),
         (json!({ "polls": 100 }), json!({ "polls": 101 }), Code::Polling),
     ] {
-        assert!(habits("a", &fine).is_empty(), "{fine}");
-        assert_eq!(habits("a", &bad).iter().map(|finding| finding.code).collect::<Vec<_>>(), [code]);
+        assert!(client_stats("a", &fine).is_empty(), "{fine}");
+        assert_eq!(client_stats("a", &bad).iter().map(|finding| finding.code).collect::<Vec<_>>(), [code]);
     }
     let slow = [connection("a", &json!({ "polls": 200 }))];
-    assert_eq!([200_000, 200_001].map(|now_ms| clients::habits(&slow, now_ms).count()), [1, 0]);
-    let twins: Vec<_> = clients::habits(&[slow[0].clone(), slow[0].clone()], 10_000).collect();
-    assert_eq!((twins.len(), twins[0].figures["connections"], twins[0].figures["polls_per_s"]), (1, 2, 40));
-    let everybody = habits("<default>", &json!({ "batches": 50_000, "records": 50_000 }));
+    assert_eq!([200_000, 200_001].map(|now_ms| clients::client_stats(&slow, now_ms).count()), [1, 0]);
+    let twins: Vec<_> = clients::client_stats(&[slow[0].clone(), slow[0].clone()], 10_000).collect();
+    assert_eq!((twins.len(), twins[0].stats["connections"], twins[0].stats["polls_per_s"]), (1, 2, 40));
+    let everybody = client_stats("<default>", &json!({ "batches": 50_000, "records": 50_000 }));
     assert!(everybody[0].command.starts_with("polylog connection list"), "a client cannot choose the default quota");
 
     assert_eq!([100, 101].map(|count| departed("/", brief(), count).is_some()), [false, true]);
-    let displaced = || Manner::Displaced { client_id: "lamp".into() };
+    let displaced = || DepartureMode::Displaced { client_id: "lamp".into() };
     assert_eq!([5, 6].map(|count| departed("/", displaced(), count).is_some()), [false, true]);
-    let is_brief = |(age_ms, count)| Manner::is_brief(age_ms, count);
+    let is_brief = |(age_ms, count)| DepartureMode::is_brief(age_ms, count);
     assert_eq!([(10_000, 2), (10_001, 2), (1, 3), (1, 0)].map(is_brief), [true, false, false, false]);
 }
 
@@ -176,14 +176,14 @@ fn all_findings(name: &str) -> Vec<Finding> {
         idle_members(&group, 2, 1, (name, 1)),
         repeated_rebalances(&group, 1, 99),
         departed(name, brief(), 999),
-        departed(name, Manner::Displaced { client_id: name.into() }, 999),
+        departed(name, DepartureMode::Displaced { client_id: name.into() }, 999),
         exposure::guest(true),
         exposure::no_backup(&open),
         exposure::old_key(0, 0, 366 * 86_400_000),
         exposure::plaintext_listeners(&open).next(),
     ];
     let every = json!({ "acks": 0, "batches": 50_000, "records": 50_000, "polls": 999, "unlimited_consumers": 1 });
-    single.into_iter().map(Option::unwrap).chain(habits(name, &every)).collect()
+    single.into_iter().map(Option::unwrap).chain(client_stats(name, &every)).collect()
 }
 
 /// The arguments that a shell passes to `polylog` for each line.
@@ -246,7 +246,7 @@ fn a_report_keeps_the_heaviest_findings_of_each_code_and_puts_the_serious_first(
     other.add((500..1_000).filter_map(topic).chain(exposure::plaintext_listeners(&setup("0.0.0.0:1", true))));
     report.join(serde_json::from_value(json!(other)).unwrap());
     let advice = report.finish();
-    let sizes: Vec<u64> = advice.findings[1..].iter().map(|finding| finding.figures["stored_bytes"]).collect();
+    let sizes: Vec<u64> = advice.findings[1..].iter().map(|finding| finding.stats["stored_bytes"]).collect();
     assert_eq!((advice.findings[0].code, advice.omitted["unused_topic"]), (Code::PlaintextListener, 980));
     assert_eq!(sizes, (980..1_000).rev().collect::<Vec<_>>());
 }
@@ -259,7 +259,7 @@ fn a_frequent_offender_stays_among_many_clients_and_goes_after_two_periods() {
         namespace: NamespaceId(0),
         user: None,
         protocol: "mqtt",
-        manner: Manner::Displaced { client_id: id },
+        mode: DepartureMode::Displaced { client_id: id },
     };
     for number in 0..10_000 {
         table.count(start_ms, of(if number % 100 == 99 { "twin".to_owned() } else { number.to_string() }));
@@ -281,7 +281,7 @@ fn the_watch_follows_the_use_the_rebalances_and_the_worst_partition_of_a_group()
     assert_eq!(watch.group(0, namespace, group(1, 900, 0)), None);
     let mut at = |minute: u64, group: GroupSample<'_>| {
         let before = watch.group(minute * MINUTE_MS, namespace, group);
-        watch.note_groups(minute * MINUTE_MS, namespace, &[group]);
+        watch.track_groups(minute * MINUTE_MS, namespace, &[group]);
         let past = watch.group(minute * MINUTE_MS, namespace, group).unwrap();
         assert!(before.is_none_or(|before| before == past), "a question sees what the next sample will see");
         (past.used_ms / MINUTE_MS, past.stands_since_ms / MINUTE_MS, past.rebalances())
@@ -297,11 +297,11 @@ fn the_watch_follows_the_use_the_rebalances_and_the_worst_partition_of_a_group()
 fn the_growth_of_partitions_needs_a_minute_and_forgets_the_distant_past() {
     let mut watch = Watch::default();
     let topic = TopicId([1; 16]);
-    watch.note_ends(0, vec![(topic, vec![10, 10])]);
+    watch.track_ends(0, vec![(topic, vec![10, 10])]);
     assert_eq!([MINUTE_MS - 1, MINUTE_MS].map(|ms| watch.growth(ms, topic, &[15, 10])), [None, Some(vec![5, 0])]);
     assert_eq!(watch.growth(MINUTE_MS, topic, &[15, 10, 0]), None);
-    watch.note_ends(5 * MINUTE_MS, vec![(topic, vec![50, 10])]);
-    watch.note_ends(10 * MINUTE_MS, vec![(topic, vec![50, 90])]);
+    watch.track_ends(5 * MINUTE_MS, vec![(topic, vec![50, 10])]);
+    watch.track_ends(10 * MINUTE_MS, vec![(topic, vec![50, 90])]);
     assert_eq!(watch.growth(10 * MINUTE_MS, topic, &[50, 90]), Some(vec![0, 80]));
 }
 

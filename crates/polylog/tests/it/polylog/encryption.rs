@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Encryption at rest in all three storage modes: nothing readable, rotations, refused keys, and damaged pieces.
+//! Encryption at rest in all three storage modes: nothing readable, rotations, refused keys, and damaged chunks.
 
 use super::golden::fixture::Files;
 use crate::node::cluster_members::{cli, counts};
@@ -119,7 +119,7 @@ fn succeeds((code, text): (i32, String)) -> String {
     text
 }
 
-/// Three pieces long, and without repetitions that a compression would fold.
+/// Three chunks long, and without repetitions that a compression would fold.
 fn record(number: u64) -> Vec<u8> {
     let mut random = model::random::Random::new(number);
     (0..500).flat_map(|_| [MARKER.as_bytes(), &random.bytes()].concat()).collect()
@@ -184,7 +184,7 @@ fn a_directory_shows_nothing_and_opens_only_with_its_newest_key() {
     overflow(&site, &node);
     fs::remove_file(site.dir.data().join("encryption.keys")).unwrap();
     until(|| site.dir.data().join("encryption.keys").exists());
-    assert_eq!(node.figure("polylog_encryption_key_version"), 2);
+    assert_eq!(node.stat("polylog_encryption_key_version"), 2);
     node.kill();
     assert!(["data/history", segment].iter().all(|name| site.stored().contains_key(*name)));
     assert_eq!(site.leaks(), [""; 0]);

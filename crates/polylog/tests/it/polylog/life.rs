@@ -39,7 +39,7 @@ fn acknowledged_records_survive_a_kill_and_a_clean_stop() {
         let mut client = Client::connect(node.kafka);
         assert_eq!(client.fetch_all("t", 0), values);
         assert_eq!(client.produce("t", &[b"one more"]), values.len() as i64);
-        assert!(node.figure("polylog_segments") >= 1, "the clean stop has written a segment");
+        assert!(node.stat("polylog_segments") >= 1, "the clean stop has written a segment");
     }
 }
 
@@ -113,7 +113,7 @@ fn health_readiness_and_metrics_are_served() {
     ] {
         assert!(metrics.lines().any(|found| found == line), "{line} is not in:\n{metrics}");
     }
-    assert!(node.figure("polylog_wal_flush_seconds_count") >= 1);
+    assert!(node.stat("polylog_wal_flush_seconds_count") >= 1);
 }
 
 #[test]
@@ -129,10 +129,10 @@ fn a_spilled_log_is_read_from_segments() {
         client.produce("t", &[value]);
     }
     assert_eq!(client.fetch_all("t", 0), values);
-    assert!(node.figure("polylog_cold_read_bytes_total") > 0);
-    assert!(node.figure("polylog_block_cache_hits_total") > 0 && node.figure("polylog_block_cache_misses_total") > 0);
-    assert!(node.figure("polylog_spills_total") > 0);
-    assert!(node.figure("polylog_tail_bytes") <= 4 * 1024 * 1024);
+    assert!(node.stat("polylog_cold_read_bytes_total") > 0);
+    assert!(node.stat("polylog_block_cache_hits_total") > 0 && node.stat("polylog_block_cache_misses_total") > 0);
+    assert!(node.stat("polylog_spills_total") > 0);
+    assert!(node.stat("polylog_tail_bytes") <= 4 * 1024 * 1024);
 }
 
 /// KAFKA_STORAGE_ERROR.

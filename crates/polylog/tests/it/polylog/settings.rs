@@ -20,7 +20,7 @@ fn the_list_of_settings_is_the_one_in_the_file() {
 }
 
 #[test]
-fn the_list_as_json_has_every_fact_of_a_setting() {
+fn the_list_as_json_has_every_entry_of_a_setting() {
     let output = polylog().args(["settings", "--json"]).env("POLYLOG_KAFKA_DEFAULT_PARTITIONS", "12").output().unwrap();
     let list: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let setting = list.as_array().unwrap().iter().find(|row| row["name"] == "kafka.default_partitions").unwrap();

@@ -120,10 +120,10 @@ fn credentials_that_expire_turn_the_node_red_and_delay_a_publish_until_their_ren
     assert!(log(&dir).contains("requests to the bucket fail") && !log(&dir).contains(ECHOED_TOKEN));
 
     let page: serde_json::Value = serde_json::from_str(&node.get("/v1/node").1).unwrap();
-    for figure in ["requests/put", "failures", "sent_bytes", "received_bytes", "monthly_request_cents"] {
-        assert!(page.pointer(&format!("/storage/bucket/{figure}")).unwrap().as_u64() > Some(0), "{figure}: {page}");
+    for stat in ["requests/put", "failures", "sent_bytes", "received_bytes", "monthly_request_cents"] {
+        assert!(page.pointer(&format!("/storage/bucket/{stat}")).unwrap().as_u64() > Some(0), "{stat}: {page}");
     }
-    assert!(node.figure("polylog_bucket_monthly_cost_cents{part=\"requests\"}") > 0);
+    assert!(node.stat("polylog_bucket_monthly_cost_cents{part=\"requests\"}") > 0);
 }
 
 #[test]
@@ -152,14 +152,14 @@ fn lost_answers_and_half_bodies_lose_and_repeat_nothing() {
     proxy.set(Fault::LostAnswers);
     let mut first = Node::from(member(&dir, proxy.env()));
     produce(&first, &["one", "two"]);
-    assert!(first.figure("polylog_bucket_failures_total{kind=\"put\"}") > 0);
+    assert!(first.stat("polylog_bucket_failures_total{kind=\"put\"}") > 0);
     assert_eq!(first.terminate(), 0);
 
     proxy.set(Fault::HalfBodies);
     let second = Node::from(member(&dir, proxy.env()));
     produce(&second, &["three"]);
     assert_eq!(records(&second), ["one", "two", "three"]);
-    assert!(second.figure("polylog_bucket_failures_total{kind=\"get\"}") > 0);
+    assert!(second.stat("polylog_bucket_failures_total{kind=\"get\"}") > 0);
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn three_log_stores_outlast_the_loss_of_one_and_salvage_names_the_time_that_all_
     client.produce("t", &[b"two"]);
     until(|| stores(&node)["state"] == "degraded");
     assert!(cli(&node, "log-store status").1.contains(&format!("{endpoint} fails for node 0")));
-    assert_eq!(node.figure(r#"polylog_log_store_up{store="1"}"#), 0);
+    assert_eq!(node.stat(r#"polylog_log_store_up{store="1"}"#), 0);
     node.kill();
     let mut node = Node::from(command("node", &bucket));
     assert_eq!(Client::connect(node.kafka).fetch_all("t", 0), ["one", "two"]);

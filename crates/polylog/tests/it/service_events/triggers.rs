@@ -78,7 +78,7 @@ fn the_least_privileged_user_gets_the_committed_events_of_all_protocols_and_redr
         assert!(status < 300, "{request}: {status} {body}");
         body.parse().unwrap_or(Value::Null)
     };
-    let figure = |name: &str, expected: Value| until_equal(expected, || ann("GET /v1/triggers/t")[name].clone());
+    let stat = |name: &str, expected: Value| until_equal(expected, || ann("GET /v1/triggers/t")[name].clone());
     add_bus(&node);
     administer(&node, r#"PUT /v1/users/ann {"password":"secret"}"#);
     administer(&node, r#"POST /v1/mqtt/recordings {"filter":"devices/#","topic":"bus"}"#);
@@ -92,28 +92,28 @@ fn the_least_privileged_user_gets_the_committed_events_of_all_protocols_and_redr
     let abort = kafka.open_transaction("aborted", "bus", &[br#"{"by":0}"#]).with_committed(false);
     let commit = kafka.open_transaction("committed", "bus", &[br#"{"by":1}"#, br#"{"other":0}"#]);
     assert_eq!([kafka.call(3, &abort).error_code, kafka.call(3, &commit).error_code], [0, 0]);
-    figure("delivered", json!(1));
+    stat("delivered", json!(1));
     AmqpClient::connect(node.amqp()).publish("bus", br#"{"by":2}"#);
-    figure("delivered", json!(2));
+    stat("delivered", json!(2));
     assert_eq!(MqttClient::connect(&node, "id=d").ask(r#"publish devices/d {"by":3} qos=1 id=1"#), "puback 1");
-    figure("delivered", json!(3));
+    stat("delivered", json!(3));
     RocketMqClient::connect(&node).send("topic=bus", "TAGS=paid", r#"{"by":4}"#);
-    figure("delivered", json!(4));
+    stat("delivered", json!(4));
     let web = node.ready["web"][0]["address"].as_str().unwrap().parse().unwrap();
     let head = "POST /topics/bus HTTP/1.1\r\nHost: localhost\r\nContent-Length: 8\r\n\r\n".to_owned();
     assert_eq!(Message { head, body: br#"{"by":5}"#.into() }.send_to(web).unwrap().status(), 202);
-    figure("delivered", json!(5));
+    stat("delivered", json!(5));
     assert_eq!(take_all(&node, "out"), ["1", "2", "3", "4", "5"]);
 
     permit("^$");
-    figure("reason", json!("the owner ann lacks the right to write queue out"));
+    stat("reason", json!("the owner ann lacks the right to write queue out"));
     kafka.produce("bus", &[br#"{"by":6}"#]);
     administer(&node, "DELETE /v1/queues/out");
     permit(r"^out$|^trigger\.t$");
-    figure("dead_letters", json!(1));
+    stat("dead_letters", json!(1));
     administer(&node, "PUT /v1/queues/out {}");
     ann("POST /v1/triggers/t/redrive {}");
-    figure("delivered", json!(6));
+    stat("delivered", json!(6));
     assert_eq!(take_all(&node, "out"), ["6"]);
 
     administer(&node, "DELETE /v1/topics/bus");
@@ -150,7 +150,7 @@ fn a_move_and_the_death_of_the_owner_neither_lose_nor_repeat_a_copy() {
     add_bus(first);
     administer(first, TO_BOTH);
     produce(first, 0..150);
-    // The router leaves the first node with its cell, and returns when the second node dies.
+    // The router leaves the first node with its home shard, and returns when the second node dies.
     until(|| cli(first, &format!("shard move 0 --to {}", 1 - owner)).0 == 0);
     until_equal(json!(1 - owner), || column(second, "shards", "node")[0].clone());
     produce(second, 150..300);

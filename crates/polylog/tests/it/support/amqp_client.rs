@@ -173,9 +173,9 @@ pub fn routed_frames(exchange: &str, key: &str, properties: &Properties, body: &
     frame::put_method(&mut out, CHANNEL, &publish.into());
     let properties = frame::properties_bytes(properties);
     frame::put_header(&mut out, CHANNEL, &ContentHeader { class_id: 60, body_bytes: body.len() as u64, properties });
-    for piece in body.chunks(100_000) {
-        frame::put_body_head(&mut out, CHANNEL, piece.len() as u32);
-        out.extend_from_slice(piece);
+    for chunk in body.chunks(100_000) {
+        frame::put_body_head(&mut out, CHANNEL, chunk.len() as u32);
+        out.extend_from_slice(chunk);
         out.extend_from_slice(&[frame::END]);
     }
     out

@@ -219,7 +219,7 @@ impl Node {
     }
 
     /// Reads one value from `/metrics`. A name without labels selects the first series.
-    pub fn figure(&self, name: &str) -> u64 {
+    pub fn stat(&self, name: &str) -> u64 {
         let (_, text) = self.get("/metrics");
         let is_it = |line: &&str| {
             let series = line.rsplit_once(' ').map(|(series, _)| series);

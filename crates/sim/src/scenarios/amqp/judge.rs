@@ -27,7 +27,7 @@ struct Message {
     is_confirmed: bool,
     is_rejected: bool,
     was_seen: bool,
-    holder: Option<Link>,
+    lease_holder: Option<Link>,
     /// Never reset, because a later redelivery may only mean that the ack was lost.
     is_acknowledged: bool,
     /// The broker life in which the ack arrived.
@@ -79,11 +79,13 @@ impl Judge {
             self.doubts.push(([to; 2], format!("message {number} {doubt}, to connection {to}")));
             return Ok(());
         }
-        if let Some(holder) = message.holder {
-            self.doubts
-                .push(([to, holder], format!("message {number} came to connection {to} while {holder} holds it")));
+        if let Some(lease_holder) = message.lease_holder {
+            self.doubts.push((
+                [to, lease_holder],
+                format!("message {number} came to connection {to} while {lease_holder} holds it"),
+            ));
         }
-        (message.was_seen, message.holder) = (true, Some(to));
+        (message.was_seen, message.lease_holder) = (true, Some(to));
         if !redelivered {
             let last = self.last_new.entry((to, message.from, message.queue)).or_insert(at);
             if *last > at {
@@ -95,13 +97,13 @@ impl Judge {
     }
 
     pub fn given_back(&mut self, message: u64) {
-        self.messages[message as usize].holder = None;
+        self.messages[message as usize].lease_holder = None;
     }
 
     /// Records an ack that may not have reached the broker yet.
     pub fn acknowledged(&mut self, message: u64) {
         let message = &mut self.messages[message as usize];
-        (message.holder, message.is_acknowledged) = (None, true);
+        (message.lease_holder, message.is_acknowledged) = (None, true);
     }
 
     /// Records that an ack arrived, as proved by the reply to a later method.
@@ -113,8 +115,8 @@ impl Judge {
 
     /// Releases the messages and doubts of a closed connection.
     pub fn gone(&mut self, link: Link) {
-        for message in self.messages.iter_mut().filter(|message| message.holder == Some(link)) {
-            message.holder = None;
+        for message in self.messages.iter_mut().filter(|message| message.lease_holder == Some(link)) {
+            message.lease_holder = None;
         }
         self.doubts.retain(|(links, _)| !links.contains(&link));
     }
@@ -126,7 +128,7 @@ impl Judge {
 
     /// Releases all messages after a broker crash.
     pub fn died(&mut self) {
-        self.messages.iter_mut().for_each(|message| message.holder = None);
+        self.messages.iter_mut().for_each(|message| message.lease_holder = None);
     }
 
     /// The final check, after all queues were drained and acknowledged.

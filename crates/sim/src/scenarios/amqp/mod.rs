@@ -249,7 +249,7 @@ impl<'a> Run<'a> {
                     return Err(format!("the body of message {message} changed"));
                 }
                 self.world.sightings.saw_if(deliver.redelivered, "message delivered again");
-                self.world.clock.note(
+                self.world.clock.record(
                     47,
                     [link, message, 0],
                     format_args!("message {message} comes to connection {link}"),
@@ -396,7 +396,7 @@ impl<'a> Run<'a> {
             run.judge.end().err()
         })?;
         self.world.sightings.saw_if(self.judge.count() > 0, "message sent");
-        self.world.note_figures();
+        self.world.track_stats();
         self.judge.end()
     }
 
@@ -449,7 +449,7 @@ impl Drive for Run<'_> {
                 self.publish(producer as usize, queue, count, bytes as usize);
             }
             Step::Cut { client } => self.cut(client as usize % self.clients.len()),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }

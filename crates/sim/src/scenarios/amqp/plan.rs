@@ -5,7 +5,7 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
+use crate::scenarios::fault_steps::{Fault, FaultStep, profiles};
 use crate::scenarios::kernel::plan as kernel_plan;
 
 /// The options that a seed fixes for the whole run.
@@ -48,7 +48,7 @@ pub enum Step {
     /// The client's connection breaks.
     Cut { client: u32 },
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Generates the options and the plan for a seed.
@@ -93,8 +93,8 @@ fn draw_way(rng: &mut Rng) -> RouteKind {
 
 fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let storage = &options.storage;
-    if let Some(trouble) = storage.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = storage.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     if rng.below(100) < options.cut_percent {
         return Step::Cut { client: rng.below(8) as u32 };
@@ -106,6 +106,6 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             count: 1 + rng.magnitude(storage.records_bits) as u32,
             bytes: rng.magnitude(storage.payload_bits) as u32,
         },
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(9) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(9) }),
     }
 }

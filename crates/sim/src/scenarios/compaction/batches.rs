@@ -65,8 +65,8 @@ pub struct ReadBatch {
 ///
 /// # Errors
 /// A batch is malformed, or a record differs.
-pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<ReadBatch>, String> {
-    let mut rest = piece.clone();
+pub fn walk(chunk: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<ReadBatch>, String> {
+    let mut rest = chunk.clone();
     let mut out = Vec::new();
     while !rest.is_empty() {
         let header = Header::read(&rest).filter(|header| header.bytes <= rest.len() && header.bytes >= HEADER_BYTES);

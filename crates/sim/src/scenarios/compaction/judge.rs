@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 /// The outcome of a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum SendOutcome {
     Unknown,
     Acked,
     Refused,
@@ -35,7 +35,7 @@ struct Sent {
     partition: PartitionId,
     /// Wall-clock time of the first attempt.
     at_ms: u64,
-    fate: Fate,
+    outcome: SendOutcome,
     numbering: Numbering,
     compression: Compression,
     offset: Option<u64>,
@@ -121,8 +121,8 @@ impl Judge {
     ) {
         for content in contents {
             let content = *content;
-            let fate = Fate::Unknown;
-            let sent = Sent { content, partition, at_ms, fate, numbering, compression, offset: None };
+            let outcome = SendOutcome::Unknown;
+            let sent = Sent { content, partition, at_ms, outcome, numbering, compression, offset: None };
             self.sent.insert(content.number, sent);
         }
     }
@@ -132,7 +132,7 @@ impl Judge {
         for step in 0..u64::from(count) {
             self.stands(partition, base + step, first + step)?;
             if let Some(sent) = self.sent.get_mut(&(first + step)) {
-                sent.fate = Fate::Acked;
+                sent.outcome = SendOutcome::Acked;
             }
         }
         let place = self.places.entry(partition).or_default();
@@ -144,7 +144,7 @@ impl Judge {
     pub fn refused(&mut self, first: u64, count: u32) -> Checked {
         for number in first..first + u64::from(count) {
             if let Some(sent) = self.sent.get_mut(&number) {
-                sent.fate = Fate::Refused;
+                sent.outcome = SendOutcome::Refused;
                 if let Some(offset) = sent.offset {
                     return Err(format!("record {number} was refused but is stored at {offset}"));
                 }
@@ -163,7 +163,7 @@ impl Judge {
         if sent.partition != partition {
             return Err(format!("record {number} of partition {} is stored in {partition}", sent.partition));
         }
-        if sent.fate == Fate::Refused {
+        if sent.outcome == SendOutcome::Refused {
             return Err(format!("record {number} was refused but is stored at {offset}"));
         }
         if let Some(other) = sent.offset.filter(|other| *other != offset) {
@@ -314,8 +314,10 @@ impl Judge {
                 }
             }
             let lost_sends = self.sent.values().filter(|sent| sent.partition == *partition && sent.offset.is_none());
-            let unsure: Vec<u64> =
-                lost_sends.filter(|sent| sent.fate == Fate::Unknown).filter_map(|sent| sent.content.key).collect();
+            let unsure: Vec<u64> = lost_sends
+                .filter(|sent| sent.outcome == SendOutcome::Unknown)
+                .filter_map(|sent| sent.content.key)
+                .collect();
             for (offset, passed) in &place.passed {
                 let Some(sent) = place.at.get(offset).map(|number| &self.sent[number]) else { continue };
                 let found = self.right_to_leave(place, *offset, sent, passed, &of_key, &unsure);

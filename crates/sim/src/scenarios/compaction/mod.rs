@@ -35,7 +35,7 @@ use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use model::batch::{Numbering, sequence_plus};
 use model::compression::Compression;
-use model::{HolderId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId};
 use plan::{CleanupPolicy, Options, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,9 +87,9 @@ struct Run<'a> {
     /// Indexed by the topic's number in the plan.
     topics: BTreeMap<u32, KnownTopic>,
     partitions: BTreeMap<PartitionId, (Placement, u32)>,
-    asked: BTreeMap<Ticket, Pending>,
+    asked: BTreeMap<RequestId, Pending>,
     answer: Option<Reply>,
-    next_ticket: u64,
+    next_request_id: u64,
     next_op: Op,
     /// The last reported start and high watermark, for choosing read offsets.
     seen: BTreeMap<PartitionId, (u64, u64)>,
@@ -123,7 +123,7 @@ impl<'a> Run<'a> {
             partitions: BTreeMap::new(),
             asked: BTreeMap::new(),
             answer: None,
-            next_ticket: 1,
+            next_request_id: 1,
             next_op: 1,
             seen: BTreeMap::new(),
         }
@@ -162,16 +162,16 @@ impl<'a> Run<'a> {
             origin: Origin::VERBATIM,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        self.ask(HolderId(10 + producer as u64), placement.shard, asked, Command::Publish(publish));
+        self.ask(ConnectionId(10 + producer as u64), placement.shard, asked, Command::Publish(publish));
     }
 
-    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Pending, command: Command) {
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
-        self.asked.insert(ticket, asked);
-        self.world.process().submit(shard, &ctx(holder), ticket, command);
+    fn ask(&mut self, connection: ConnectionId, shard: ShardId, asked: Pending, command: Command) {
+        let request_id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
+        self.asked.insert(request_id, asked);
+        self.world.process().submit(shard, &ctx(connection), request_id, command);
     }
 
     // Operations.
@@ -209,7 +209,7 @@ impl<'a> Run<'a> {
                 self.ask(ADMIN, placement.shard, Pending::Trim { asked }, Command::Trim(trim));
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl<'a> Run<'a> {
         if self.producers[producer].numbered && self.producers[producer].identity.is_none() {
             if !std::mem::replace(&mut self.producers[producer].asking, true) {
                 let asked = Pending::InitProducer { producer };
-                self.ask(HolderId(10 + producer as u64), ShardId::META, asked, Command::InitProducer);
+                self.ask(ConnectionId(10 + producer as u64), ShardId::META, asked, Command::InitProducer);
             }
             return Ok(());
         }
@@ -333,8 +333,8 @@ impl<'a> Run<'a> {
 
     // Replies.
 
-    fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
-        let Some(asked) = self.asked.remove(&ticket) else {
+    fn answered(&mut self, request_id: RequestId, reply: Reply) -> Checked {
+        let Some(asked) = self.asked.remove(&request_id) else {
             return Err(format!("a reply without a request: {reply:?}"));
         };
         match (asked, reply) {
@@ -363,7 +363,7 @@ impl<'a> Run<'a> {
             (Pending::Read(asked), Reply::Read(outcome)) => match outcome {
                 Ok(read) => self.was_read(&asked, &read).map(|_| ()),
                 Err(ReadError::OutOfRange { start, high }) => {
-                    self.note_marks(&asked, start.0, high.0)?;
+                    self.track_marks(&asked, start.0, high.0)?;
                     if (start.0..=high.0).contains(&asked.from) {
                         return Err(format!("{asked:?} was reported outside the range {start}..={high}"));
                     }
@@ -464,17 +464,17 @@ impl<'a> Run<'a> {
         self.judge.refused(pending_batch.first, pending_batch.count)
     }
 
-    fn note_marks(&mut self, asked: &PendingRead, start: u64, high: u64) -> Checked {
+    fn track_marks(&mut self, asked: &PendingRead, start: u64, high: u64) -> Checked {
         let seen = self.seen.entry(asked.partition).or_default();
         *seen = (seen.0.max(start), seen.1.max(high));
         self.judge.marks(asked, start, high)
     }
 
     fn was_read(&mut self, asked: &PendingRead, read: &ReadReply) -> Result<(u64, Vec<(u64, u64)>), String> {
-        self.note_marks(asked, read.start.0, read.high.0)?;
+        self.track_marks(asked, read.start.0, read.high.0)?;
         let mut got: Vec<ReadBatch> = Vec::new();
-        for piece in &read.pieces {
-            got.extend(batches::walk(piece, |number| self.judge.content(number))?);
+        for chunk in &read.chunks {
+            got.extend(batches::walk(chunk, |number| self.judge.content(number))?);
         }
         let wall_ms = self.world.clock.now().wall_ms;
         let next = self.judge.read(asked, &got, read.start.0, read.high.0, wall_ms)?;
@@ -521,7 +521,7 @@ impl<'a> Run<'a> {
             self.drain(placement)?;
         }
         self.judge.finish()?;
-        self.world.note_figures();
+        self.world.track_stats();
         Ok(())
     }
 
@@ -647,8 +647,8 @@ impl Drive for Run<'_> {
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            if let Output::Reply { ticket, reply, .. } = output {
-                self.answered(ticket, reply)?;
+            if let Output::Reply { request_id, reply, .. } = output {
+                self.answered(request_id, reply)?;
             }
         }
         Ok(())
@@ -690,8 +690,8 @@ fn read(partition: PartitionId, from: u64, bytes_max: u32) -> Command {
     Command::Read(Read { partition, from: Offset(from), bytes_max, isolation, leader_epoch: None, watch: None })
 }
 
-const ADMIN: HolderId = HolderId(1);
+const ADMIN: ConnectionId = ConnectionId(1);
 
-fn ctx(holder: HolderId) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder }
+fn ctx(connection: ConnectionId) -> Ctx {
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection }
 }

@@ -7,7 +7,7 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::Trouble;
+use crate::scenarios::fault_steps::FaultStep;
 use kernel::api::command::Compaction;
 
 /// The options that a seed fixes for the whole run.
@@ -78,7 +78,7 @@ pub enum Step {
     },
     Checkpoint,
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Generates the options and the plan for a seed.
@@ -141,8 +141,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let topic = rng.below(u64::from(around.topics)) as u32;
     let partition = rng.below(8) as u32;
     let producer = rng.below(u64::from(around.producers)) as u32;
-    if let Some(trouble) = around.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = around.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     match rng.below(100) {
         0..55 => {
@@ -167,8 +167,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         },
         78..80 if around.trims => Step::Trim { topic, partition, percent: rng.below(90) as u32 },
         80..83 => Step::Checkpoint,
-        83..90 => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(8) }),
+        83..90 => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(8) }),
         90..92 => Step::Alter { topic, keeps: keeps(rng, around.expiry) },
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(4) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(4) }),
     }
 }

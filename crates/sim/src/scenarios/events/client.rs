@@ -12,7 +12,7 @@ use kernel::catalog::Placement;
 use kernel::log::read::Walk;
 use kernel::{Command, Reply};
 use model::batch::{Record, Records, inflate};
-use model::{Offset, ShardId, Ticket};
+use model::{Offset, RequestId, ShardId};
 
 impl Run<'_> {
     /// The partitions of a declared topic.
@@ -21,12 +21,12 @@ impl Run<'_> {
     }
 
     pub(super) fn ask(&mut self, shard: ShardId, asked: Asked, command: Command) {
-        self.tickets += 1;
-        self.asked.insert(Ticket(self.tickets), asked);
-        self.world.process().submit(shard, &CLIENT, Ticket(self.tickets), command);
+        self.request_ids += 1;
+        self.asked.insert(RequestId(self.request_ids), asked);
+        self.world.process().submit(shard, &CLIENT, RequestId(self.request_ids), command);
     }
 
-    /// Sends a command to the cell, and ignores the reply.
+    /// Sends a command to the home shard, and ignores the reply.
     pub(super) fn tell(&mut self, command: Command) {
         self.ask(ShardId::META, Asked::Ignored, command);
     }
@@ -41,10 +41,10 @@ impl Run<'_> {
         let end_us = self.world.clock.us() + SETTLE_US_MAX;
         loop {
             self.ask(shard, Asked::Awaited, command.clone());
-            let ticket = Ticket(self.tickets);
+            let request_id = RequestId(self.request_ids);
             let mut pace_us = 250;
             self.turn()?;
-            while self.asked.contains_key(&ticket) && self.world.clock.us() < end_us {
+            while self.asked.contains_key(&request_id) && self.world.clock.us() < end_us {
                 self.run_for(pace_us)?;
                 pace_us = 100_000.min(2 * pace_us);
             }
@@ -78,9 +78,9 @@ impl Run<'_> {
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             let accept = |reply| if let Reply::Read(Ok(got)) = reply { Some(got) } else { None };
             let got = self.insist(shard, &Command::Read(read), accept)?;
-            for piece in &got.pieces {
-                for (at, header) in Walk::of(piece).map_while(Result::ok) {
-                    let inner = inflate(&piece.slice(at..at + header.bytes), &header).map_err(|_| "a damaged batch")?;
+            for chunk in &got.chunks {
+                for (at, header) in Walk::of(chunk).map_while(Result::ok) {
+                    let inner = inflate(&chunk.slice(at..at + header.bytes), &header).map_err(|_| "a damaged batch")?;
                     let known_count = (numbers.len() as u64).saturating_sub(header.base_offset.0) as usize;
                     for record in Records::of(&inner, &header).map_while(Result::ok).skip(known_count) {
                         numbers.push(number_in(record.value.unwrap_or_default())?);

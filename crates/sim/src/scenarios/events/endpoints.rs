@@ -92,7 +92,7 @@ impl Endpoints {
     }
 
     /// A sender has got the 2xx for this webhook and event.
-    pub fn note_success(&mut self, about: &(String, usize)) {
+    pub fn track_success(&mut self, about: &(String, usize)) {
         self.position += 1;
         if let Some(heard) = self.heard.get_mut(about) {
             heard.first_success.get_or_insert(self.position);

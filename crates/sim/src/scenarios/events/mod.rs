@@ -30,14 +30,15 @@ use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::{Command, Ctx, Reply};
 use model::batch::build;
-use model::{HolderId, NamespaceId, ShardId, Ticket};
+use model::{ConnectionId, NamespaceId, RequestId, ShardId};
 use plan::{Colour, Options, Step};
 use service_events::definitions::{IN_FLIGHT_MAX, Kind, TIMEOUT_MS_MAX, Webhook};
 use service_events::requests::{DescribeTrigger, Offsets, PutWebhook, Replay, Request, Resume, SetPause};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-const CLIENT: Ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+const CLIENT: Ctx =
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
 const SERVICES: &[Open] = &[service_events::router::open, service_events::sender::open];
 /// Far less than the timeout of the hanging endpoint, and far more than a bucket needs for a few frames.
 const UNDELAYED_US_MAX: u64 = 30_000_000;
@@ -58,7 +59,7 @@ pub fn run(setup: &Setup) -> Outcome {
         run.end_faults()?;
         run.judge_contents()?;
         run.check_isolation()?;
-        run.world.note_figures();
+        run.world.track_stats();
         Ok(())
     })
 }
@@ -80,9 +81,9 @@ struct Run<'a> {
     endpoints: Endpoints,
     judge: Judge,
     topics: BTreeMap<&'static str, Vec<Placement>>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<RequestId, Asked>,
     answer: Option<Reply>,
-    tickets: u64,
+    request_ids: u64,
 }
 
 impl<'a> Run<'a> {
@@ -94,7 +95,7 @@ impl<'a> Run<'a> {
         let hosting = Hosting::new(setup.seed, setup.shard_count, SERVICES);
         let endpoints = Endpoints::new(setup.seed, options.failure_percent);
         let (judge, topics, asked) = Default::default();
-        Run { world, options, hosting, endpoints, judge, topics, asked, answer: None, tickets: 0 }
+        Run { world, options, hosting, endpoints, judge, topics, asked, answer: None, request_ids: 0 }
     }
 
     /// Every webhook and trigger, with the command that saves the definition.
@@ -128,7 +129,7 @@ impl<'a> Run<'a> {
     }
 
     fn declare(&mut self, command: &Command) -> Checked {
-        let is_done = |reply| matches!(reply, Reply::Queue(Ok(_)) | Reply::RoutedTopic(Ok(_)) | Reply::Done(Ok(_)));
+        let is_done = |reply| matches!(reply, Reply::Queue(Ok(_)) | Reply::Exchange(Ok(_)) | Reply::Done(Ok(_)));
         self.insist(ShardId::META, command, |reply| is_done(reply).then_some(()))
     }
 
@@ -153,7 +154,7 @@ impl<'a> Run<'a> {
             origin: stage::ORIGIN,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         self.ask(shard, Asked::Publish(numbers), Command::Publish(publish));
     }
@@ -164,8 +165,8 @@ impl<'a> Run<'a> {
         Replay { name: "replayed".into(), from }.command()
     }
 
-    fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
-        match (self.asked.remove(&ticket).ok_or_else(|| format!("a second reply: {reply:?}"))?, reply) {
+    fn answered(&mut self, request_id: RequestId, reply: Reply) -> Checked {
+        match (self.asked.remove(&request_id).ok_or_else(|| format!("a second reply: {reply:?}"))?, reply) {
             (Asked::Awaited, reply) => self.answer = Some(reply),
             (Asked::Publish(numbers), Reply::Published(Ok(_))) => {
                 self.judge.events[numbers].iter_mut().for_each(|event| event.is_confirmed = true);
@@ -191,10 +192,10 @@ impl<'a> Run<'a> {
         self.declare(&stage::small_queue())?;
         self.come_to_rest()?;
         let replay = self.replay(0);
-        let tickets = self.tickets;
+        let request_ids = self.request_ids;
         self.insist(ShardId::META, &replay, |reply| Replay::answer(reply).ok())?;
         // Each repetition of the command may have been another replay.
-        self.judge.replays.extend((tickets + 1..self.tickets).map(|_| 0));
+        self.judge.replays.extend((request_ids + 1..self.request_ids).map(|_| 0));
         self.come_to_rest()
     }
 
@@ -239,7 +240,7 @@ impl<'a> Run<'a> {
                 return Ok(Work::Open(format!("a trigger has a backlog: {status:?}")));
             }
         }
-        if self.world.figures().any(|figures| figures.outbox_bytes > 0) {
+        if self.world.stats().any(|stats| stats.outbox_bytes > 0) {
             return Ok(Work::Open("a copy is on its way to another shard".into()));
         }
         Ok(Work::None { ends })
@@ -331,7 +332,7 @@ impl Drive for Run<'_> {
                 self.hosting.open_twins(&self.world, ShardId::META, twin);
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         // A circle without an end must fail the run before the circle has used up the processor.
         let spin = self.placements("spin")[0];
@@ -342,11 +343,11 @@ impl Drive for Run<'_> {
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
             match output {
-                output if output.holder() != CLIENT.holder => self.hosting.deliver(&mut self.world, output),
-                Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
-                Output::Lost { holder, shard } => {
-                    let failed = self.world.process().take_loss(holder, shard);
-                    failed.into_iter().try_for_each(|(ticket, reply)| self.answered(ticket, reply))?;
+                output if output.connection() != CLIENT.connection => self.hosting.deliver(&mut self.world, output),
+                Output::Reply { request_id, reply, .. } => self.answered(request_id, reply)?,
+                Output::Lost { connection, shard } => {
+                    let failed = self.world.process().take_loss(connection, shard);
+                    failed.into_iter().try_for_each(|(request_id, reply)| self.answered(request_id, reply))?;
                 }
                 output => return Err(format!("unexpected {output:?}")),
             }
@@ -359,12 +360,12 @@ impl Drive for Run<'_> {
         while let Some(answer) = self.endpoints.pop_due(now_us) {
             let is_success = answer.outcome.as_ref().is_ok_and(|response| response.status < 300);
             if self.hosting.respond(&mut self.world, answer.caller, answer.outcome) && is_success {
-                self.endpoints.note_success(&answer.about);
+                self.endpoints.track_success(&answer.about);
             }
         }
         let busy = self.hosting.serve(&mut self.world)?;
         for (caller, request) in std::mem::take(&mut self.hosting.requests) {
-            self.world.clock.note(
+            self.world.clock.record(
                 47,
                 [request.body.len() as u64, 0, 0],
                 format_args!("{caller:?} posts to {}", request.url),

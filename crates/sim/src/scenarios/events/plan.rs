@@ -6,7 +6,7 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
-use crate::scenarios::fault_steps::{Fault, Trouble};
+use crate::scenarios::fault_steps::{Fault, FaultStep};
 use service_events::definitions::Mode;
 
 /// The options that a seed fixes for the whole run.
@@ -66,7 +66,7 @@ pub enum Step {
         ms: u64,
     },
     Checkpoint,
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Generates the options and the plan for a seed.
@@ -96,8 +96,8 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned<Step>>) {
 }
 
 fn draw_step(rng: &mut Rng, options: &Options) -> Step {
-    if let Some(trouble) = options.around.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = options.around.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     let which = rng.below(60) as usize;
     match rng.below(100) {
@@ -117,6 +117,6 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         80..83 => Step::DeclareTarget,
         83..87 => Step::Twins { lag_ms: rng.pick(&[0, 2, 40]), ms: rng.pick(&[100, 1_000]) },
         87..90 => Step::Checkpoint,
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(11) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(11) }),
     }
 }

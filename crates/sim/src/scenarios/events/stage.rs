@@ -12,7 +12,7 @@
 use super::plan::{Colour, Options};
 use kernel::Command;
 use kernel::api::command::{DeclareTopic, Origin, TopicSettings};
-use kernel::api::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueSettings, RoutedTopicSettings};
+use kernel::api::queue::{Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSettings, QueueSettings};
 use kernel::ledger::queue::{Overflow, Settings};
 use kernel::routing::{self, Arguments};
 use model::TopicId;
@@ -46,11 +46,11 @@ pub fn routes() -> Vec<Command> {
     let ends = [("x", "bound"), ("back", "spin")].into_iter().flat_map(|(exchange, destination)| {
         let id = TopicId([!exchange.as_bytes()[0]; 16]);
         let name = Arc::<str>::from(exchange);
-        let settings = Some(Arc::new(RoutedTopicSettings::plain(routing::Kind::Fanout)));
-        let declare = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
+        let settings = Some(Arc::new(ExchangeSettings::plain(routing::Kind::Fanout)));
+        let declare = DeclareExchange { id, name: name.clone(), settings, by_policy: false, is_given: false };
         let destination = BindTo::Queue(destination.into());
         let bind = Bind { source: name, destination, key: Arc::from([]), arguments: Arguments::default() };
-        [Command::DeclareRoutedTopic(declare), Command::Bind(bind)]
+        [Command::DeclareExchange(declare), Command::Bind(bind)]
     });
     queues.into_iter().chain([small_queue()]).chain(ends).collect()
 }

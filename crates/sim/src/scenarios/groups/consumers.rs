@@ -8,7 +8,7 @@
 //! partitions of the topic's last incarnation, also after a further crash.
 
 use super::plan::{Options, Planned, Step};
-use super::{PATIENCE_US, Uuid, group_name, name_of, text};
+use super::{TIMEOUT_US, Uuid, group_name, name_of, text};
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::history::History;
 use crate::rng::Rng;
@@ -39,7 +39,7 @@ pub fn run(setup: &Setup, mut options: Options, plan: Vec<Planned>) -> Outcome {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Note {
+enum RequestContext {
     Heartbeat { asked_us: u64 },
     Leave,
     Task(Task),
@@ -70,7 +70,7 @@ struct Member {
 struct Client {
     member: Member,
     link: Option<u64>,
-    line: RequestPipeline<Note>,
+    line: RequestPipeline<RequestContext>,
     due_us: u64,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Run<'a> {
             self.settle()?;
         }
         self.world.sightings.saw("consumer group reconciled");
-        self.world.note_figures();
+        self.world.track_stats();
         Ok(())
     }
 
@@ -157,35 +157,35 @@ impl<'a> Run<'a> {
         })
     }
 
-    fn ask<R: Request>(&mut self, client: usize, version: i16, request: &R, note: Note) {
+    fn ask<R: Request>(&mut self, client: usize, version: i16, request: &R, context: RequestContext) {
         let link = self.clients[client].link.unwrap_or_else(|| self.service.open(&self.world, client));
         self.clients[client].link = Some(link);
-        self.world.clock.note(45, [link, R::KEY as u64, 0], format_args!("client {client} asks {note:?}"));
-        let bytes = self.clients[client].line.ask(self.world.clock.us(), version, request, note);
+        self.world.clock.record(45, [link, R::KEY as u64, 0], format_args!("client {client} asks {context:?}"));
+        let bytes = self.clients[client].line.ask(self.world.clock.us(), version, request, context);
         self.service.send(&self.world, link, bytes);
     }
 
     fn work(&mut self, task: Task) {
-        let note = Note::Task(task);
+        let context = RequestContext::Task(task);
         match task {
             Task::Make => {
                 let topic = CreatableTopic::default().with_name(name_of(0)).with_replication_factor(1);
                 let topics = vec![topic.with_num_partitions(2 * self.options.partitions as i32)];
-                self.ask(ADMIN, 5, &CreateTopicsRequest::default().with_topics(topics), note);
+                self.ask(ADMIN, 5, &CreateTopicsRequest::default().with_topics(topics), context);
             }
             Task::Remove => {
-                self.ask(ADMIN, 5, &DeleteTopicsRequest::default().with_topic_names(vec![name_of(0)]), note)
+                self.ask(ADMIN, 5, &DeleteTopicsRequest::default().with_topic_names(vec![name_of(0)]), context)
             }
             Task::Grow => {
                 self.grown_count += 1;
                 let topic = CreatePartitionsTopic::default().with_name(name_of(0)).with_count(self.grown_count);
                 let request = CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(None)]);
-                self.ask(ADMIN, 3, &request, note);
+                self.ask(ADMIN, 3, &request, context);
             }
             Task::Look => {
                 let topics = Some(vec![MetadataRequestTopic::default().with_name(Some(name_of(0)))]);
                 let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false);
-                self.ask(ADMIN, 12, &request, note);
+                self.ask(ADMIN, 12, &request, context);
             }
         }
     }
@@ -199,7 +199,7 @@ impl<'a> Run<'a> {
         if let Some(away_us) = member.leaves_for_us {
             *due_us = now_us + away_us;
             member.start_afresh();
-            self.ask(client, 1, &request.with_member_epoch(-1), Note::Leave);
+            self.ask(client, 1, &request.with_member_epoch(-1), RequestContext::Leave);
             return Ok(());
         }
         let is_full = !std::mem::take(&mut member.is_in_step);
@@ -212,7 +212,7 @@ impl<'a> Run<'a> {
                 _ => request.subscribed_topic_names = Some(vec![name_of(0)]),
             }
         }
-        self.ask(client, 1, &request, Note::Heartbeat { asked_us: now_us });
+        self.ask(client, 1, &request, RequestContext::Heartbeat { asked_us: now_us });
         Ok(())
     }
 
@@ -275,7 +275,7 @@ impl<'a> Run<'a> {
 
 impl Wired for Run<'_> {
     type Step = Step;
-    type Note = Note;
+    type RequestContext = RequestContext;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -299,7 +299,7 @@ impl Wired for Run<'_> {
             Step::Renew { .. } => self.tasks.extend([Task::Remove, Task::Make]),
             Step::AddPartition { .. } => self.tasks.push_back(Task::Grow),
             Step::Cut { client, half_open } => self.cut(client as usize % count, half_open),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
             // The classic members cover records and offsets.
             _ => {}
         }
@@ -314,7 +314,7 @@ impl Wired for Run<'_> {
         self.clients.len()
     }
 
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Note>) {
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<RequestContext>) {
         let client = &mut self.clients[client];
         (client.link, &mut client.line)
     }
@@ -323,7 +323,7 @@ impl Wired for Run<'_> {
         let busy = self.hear(client)?;
         let now_us = self.world.clock.us();
         match self.clients[client].line.waiting_since_us() {
-            Some(since_us) if since_us + PATIENCE_US <= now_us => self.cut(client, false),
+            Some(since_us) if since_us + TIMEOUT_US <= now_us => self.cut(client, false),
             Some(_) => return Ok(busy),
             None if self.clients[client].due_us > now_us => return Ok(busy),
             None if client != ADMIN => self.beat(client)?,
@@ -335,11 +335,13 @@ impl Wired for Run<'_> {
         Ok(true)
     }
 
-    fn answered(&mut self, client: usize, note: Note, answer: Answer) -> Checked {
-        self.world.clock.note(46, [client as u64, 0, 0], format_args!("client {client} hears {answer:?}"));
-        match (note, answer) {
-            (Note::Heartbeat { asked_us }, Answer::Reconciled(answer)) => return self.beaten(client, asked_us, answer),
-            (Note::Task(Task::Look), Answer::Metadata(metadata)) => {
+    fn answered(&mut self, client: usize, context: RequestContext, answer: Answer) -> Checked {
+        self.world.clock.record(46, [client as u64, 0, 0], format_args!("client {client} hears {answer:?}"));
+        match (context, answer) {
+            (RequestContext::Heartbeat { asked_us }, Answer::Reconciled(answer)) => {
+                return self.beaten(client, asked_us, answer);
+            }
+            (RequestContext::Task(Task::Look), Answer::Metadata(metadata)) => {
                 let topic = &metadata.topics[0];
                 self.partitions =
                     topic.partitions.iter().map(|of| (topic.topic_id.into_bytes(), of.partition_index)).collect();
@@ -362,7 +364,7 @@ impl Wired for Run<'_> {
     }
 
     fn due_after(&self, now_us: u64) -> Option<u64> {
-        let due = |client: &Client| client.line.waiting_since_us().map_or(client.due_us, |since| since + PATIENCE_US);
+        let due = |client: &Client| client.line.waiting_since_us().map_or(client.due_us, |since| since + TIMEOUT_US);
         self.service.dues().chain(self.clients.iter().map(due)).filter(|due| *due > now_us).min()
     }
 

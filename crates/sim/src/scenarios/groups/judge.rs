@@ -31,7 +31,7 @@ pub struct Credentials {
 
 /// The facts known when a request was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct PriorFacts {
+pub struct PriorKnowledge {
     epoch: Option<u64>,
     generation: i32,
     /// The member was already fenced.
@@ -85,7 +85,7 @@ pub struct Judge {
 
 impl Group {
     /// The generation that had begun before a request, unless a change of owner has since undone that generation.
-    fn floor(&self, before: PriorFacts) -> i32 {
+    fn floor(&self, before: PriorKnowledge) -> i32 {
         before.generation.min(self.told)
     }
 }
@@ -96,12 +96,12 @@ impl Judge {
     }
 
     /// Captures the current facts, for checking a later response.
-    pub fn before(&self, who: &Credentials) -> PriorFacts {
+    pub fn before(&self, who: &Credentials) -> PriorKnowledge {
         let Some(group) = self.groups.get(&who.group) else {
-            return PriorFacts { epoch: None, generation: 0, gone: false };
+            return PriorKnowledge { epoch: None, generation: 0, gone: false };
         };
         let epoch = (!group.anchors.is_empty()).then_some(group.epoch);
-        PriorFacts { epoch, generation: group.told, gone: group.gone.contains_key(&who.member_id) }
+        PriorKnowledge { epoch, generation: group.told, gone: group.gone.contains_key(&who.member_id) }
     }
 
     /// Returns the anchor epoch if the group must exist.
@@ -122,7 +122,7 @@ impl Judge {
     ///
     /// # Errors
     /// The generation decreased.
-    pub fn joined(&mut self, who: &Credentials, before: PriorFacts) -> Checked {
+    pub fn joined(&mut self, who: &Credentials, before: PriorKnowledge) -> Checked {
         let group = self.group(who.group);
         let anchored = !group.anchors.is_empty();
         if anchored && before.epoch == Some(group.epoch) && who.generation < group.floor(before) {
@@ -152,7 +152,7 @@ impl Judge {
     ///
     /// # Errors
     /// A partition has or may have two owners.
-    pub fn synced(&mut self, who: &Credentials, before: PriorFacts, handed: Option<&Assignment>) -> Checked {
+    pub fn synced(&mut self, who: &Credentials, before: PriorKnowledge, handed: Option<&Assignment>) -> Checked {
         self.accepted(who, before, "a sync")?;
         let group = self.group(who.group);
         if !group.joined.contains(&(who.generation, who.member_id.clone())) {
@@ -210,7 +210,7 @@ impl Judge {
     ///
     /// # Errors
     /// The member should have been fenced.
-    pub fn accepted(&mut self, who: &Credentials, before: PriorFacts, what: &str) -> Checked {
+    pub fn accepted(&mut self, who: &Credentials, before: PriorKnowledge, what: &str) -> Checked {
         let group = self.group(who.group);
         if before.gone && group.gone.contains_key(&who.member_id) {
             return Err(format!(

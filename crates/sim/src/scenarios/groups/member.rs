@@ -7,8 +7,8 @@
 //! A leader assigns ranges and tags each assignment with group, generation, sync operation and recipient. A member can
 //! therefore detect a misdelivered assignment.
 
-use super::judge::{Assignment, Checked, Credentials, PriorFacts};
-use super::{Committing, Key, Note, Recalling, Run, Uuid, group_name, name_of, number, text, topic_of};
+use super::judge::{Assignment, Checked, Credentials, PriorKnowledge};
+use super::{Committing, Key, Recalling, RequestContext, Run, Uuid, group_name, name_of, number, text, topic_of};
 use crate::actors::kafka::current_marks;
 use crate::history::{Event, Op};
 use crate::rng::Rng;
@@ -336,7 +336,7 @@ impl Run<'_> {
             .collect();
         let Some(version) = self.version::<MetadataRequest>(client, 10, i16::MAX) else { return };
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
-        self.ask(client, version, &request, Note::Metadata);
+        self.ask(client, version, &request, RequestContext::Metadata);
     }
 
     pub(super) fn learnt(&mut self, client: usize, metadata: &MetadataResponse) -> Checked {
@@ -401,7 +401,7 @@ impl Run<'_> {
         } else {
             request = request.with_key(group_name(group).0);
         }
-        self.ask(client, version, &request, Note::Coordinator);
+        self.ask(client, version, &request, RequestContext::Coordinator);
     }
 
     pub(super) fn found_coordinator(&mut self, client: usize, found: &FindCoordinatorResponse) -> Checked {
@@ -448,14 +448,14 @@ impl Run<'_> {
             request = request.with_group_instance_id(who.instance.as_deref().map(text));
         }
         let before = self.judge.before(&who);
-        self.ask(client, version, &request, Note::Join { asked_us: now_us, before });
+        self.ask(client, version, &request, RequestContext::Join { asked_us: now_us, before });
     }
 
     pub(super) fn joined(
         &mut self,
         client: usize,
         asked_us: u64,
-        before: PriorFacts,
+        before: PriorKnowledge,
         joined: &JoinGroupResponse,
     ) -> Checked {
         let now_us = self.world.clock.us();
@@ -544,15 +544,15 @@ impl Run<'_> {
             }
         }
         self.clients[client].rng = rng;
-        let note = Note::Sync { before: self.judge.before(&who), who: who.clone(), asked_us: now_us };
-        self.ask(client, version, &sync_request(version, &who, assignments), note);
+        let context = RequestContext::Sync { before: self.judge.before(&who), who: who.clone(), asked_us: now_us };
+        self.ask(client, version, &sync_request(version, &who, assignments), context);
     }
 
     pub(super) fn synced(
         &mut self,
         client: usize,
         who: Credentials,
-        before: PriorFacts,
+        before: PriorKnowledge,
         asked_us: u64,
         synced: &SyncGroupResponse,
     ) -> Checked {
@@ -610,15 +610,15 @@ impl Run<'_> {
         };
         let Some(member) = self.member(client) else { return };
         let who = member.who.clone();
-        let note = Note::Heartbeat { before: self.judge.before(&who), who: who.clone(), asked_us: now_us };
-        self.ask(client, version, &heartbeat_request(version, &who), note);
+        let context = RequestContext::Heartbeat { before: self.judge.before(&who), who: who.clone(), asked_us: now_us };
+        self.ask(client, version, &heartbeat_request(version, &who), context);
     }
 
     pub(super) fn beaten(
         &mut self,
         client: usize,
         who: Credentials,
-        before: PriorFacts,
+        before: PriorKnowledge,
         asked_us: u64,
         code: i16,
     ) -> Checked {
@@ -711,7 +711,7 @@ impl Run<'_> {
         } else {
             request = request.with_member_id(text(&who.member_id));
         }
-        self.ask(client, version, &request, Note::Leave(who));
+        self.ask(client, version, &request, RequestContext::Leave(who));
     }
 
     pub(super) fn left(&mut self, client: usize, who: Credentials, left: &LeaveGroupResponse) -> Checked {
@@ -797,7 +797,7 @@ impl Run<'_> {
         }
         let commit =
             Committing { before: self.judge.before(&who), who, forgettings: self.forgettings, asked_us: now_us, parts };
-        self.ask(client, version, &request, Note::Commit(commit));
+        self.ask(client, version, &request, RequestContext::Commit(commit));
         true
     }
 
@@ -919,7 +919,7 @@ impl Run<'_> {
         if version >= 7 {
             request = request.with_require_stable(stable);
         }
-        self.ask(client, version, &request, Note::Recall(Recalling { group, parts, all }));
+        self.ask(client, version, &request, RequestContext::Recall(Recalling { group, parts, all }));
     }
 
     pub(super) fn recalled(&mut self, client: usize, recall: Recalling, recalled: &OffsetFetchResponse) -> Checked {
@@ -1035,7 +1035,7 @@ impl Run<'_> {
         if version <= 14 {
             request = request.with_replica_id(BrokerId(-1));
         }
-        self.ask(client, version, &request, Note::Fetch(reads));
+        self.ask(client, version, &request, RequestContext::Fetch(reads));
     }
 
     pub(super) fn fetched(&mut self, client: usize, reads: Vec<(Key, u64, Op)>, fetched: &FetchResponse) -> Checked {
@@ -1059,8 +1059,8 @@ impl Run<'_> {
             let mut next = Some(from);
             match answer.error_code {
                 0 => {
-                    for piece in answer.records.iter() {
-                        crate::records::walk(piece, |offset, _, _| next = Some(offset + 1));
+                    for chunk in answer.records.iter() {
+                        crate::records::walk(chunk, |offset, _, _| next = Some(offset + 1));
                     }
                     self.history.push(now_us, Event::ReadOk { op, start, high });
                 }

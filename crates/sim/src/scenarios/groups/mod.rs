@@ -29,7 +29,7 @@ use crate::world::{Death, World};
 use bytes::Bytes;
 use head_kafka::Kafka;
 use head_kafka::Settings;
-use judge::{Credentials, Judge, PriorFacts};
+use judge::{Credentials, Judge, PriorKnowledge};
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::{Message, Request, StrBytes};
 use member::{Member, Phase};
@@ -84,7 +84,7 @@ fn text(text: &str) -> StrBytes {
 #[derive(Clone, Debug)]
 struct Committing {
     who: Credentials,
-    before: PriorFacts,
+    before: PriorKnowledge,
     /// The send time. `forgettings` is the deletion counter at that time.
     asked_us: u64,
     forgettings: u64,
@@ -102,13 +102,13 @@ struct Recalling {
 
 /// The context of a request in flight.
 #[derive(Clone, Debug)]
-enum Note {
+enum RequestContext {
     Versions,
     Metadata,
     Coordinator,
-    Join { asked_us: u64, before: PriorFacts },
-    Sync { who: Credentials, before: PriorFacts, asked_us: u64 },
-    Heartbeat { who: Credentials, before: PriorFacts, asked_us: u64 },
+    Join { asked_us: u64, before: PriorKnowledge },
+    Sync { who: Credentials, before: PriorKnowledge, asked_us: u64 },
+    Heartbeat { who: Credentials, before: PriorKnowledge, asked_us: u64 },
     Commit(Committing),
     Recall(Recalling),
     Leave(Credentials),
@@ -130,7 +130,7 @@ struct Client {
     /// The client's id in the history.
     number: u32,
     link: Option<u64>,
-    line: RequestPipeline<Note>,
+    line: RequestPipeline<RequestContext>,
     /// The client backs off until this time.
     not_before_us: u64,
     /// The life in which the client sent its last request.
@@ -168,7 +168,7 @@ struct Run<'a> {
     /// Faults have ended.
     calm: bool,
     /// The final group deletions have begun and retry until they succeed.
-    parting: bool,
+    handover_state: bool,
     /// Groups that have no reason to rebalance, with their expected generation.
     steady: BTreeMap<u32, i32>,
     life_began_us: u64,
@@ -183,7 +183,7 @@ const PRODUCER: usize = 2;
 const FIRST_COMMITTER: usize = 3;
 
 /// Slack on top of a request's expected wait, before the request counts as stuck.
-const PATIENCE_US: u64 = 10_000_000;
+const TIMEOUT_US: u64 = 10_000_000;
 
 impl<'a> Run<'a> {
     fn new(setup: &Setup, options: &'a Options) -> Run<'a> {
@@ -221,7 +221,7 @@ impl<'a> Run<'a> {
             lapsing: BTreeSet::new(),
             stale_credentials: BTreeMap::new(),
             calm: false,
-            parting: false,
+            handover_state: false,
             steady: BTreeMap::new(),
             life_began_us: 0,
             judged_life: 0,
@@ -340,7 +340,7 @@ impl<'a> Run<'a> {
                 let client = client as usize % self.clients.len();
                 self.cut(client, half_open);
             }
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
@@ -349,7 +349,7 @@ impl<'a> Run<'a> {
 
     /// Response deadline: a rebalance with a silent member, plus slack for the disk.
     fn limit_us(&self) -> u64 {
-        2 * (self.options.session_timeout_ms + self.options.rebalance_timeout_ms) * 1000 + PATIENCE_US
+        2 * (self.options.session_timeout_ms + self.options.rebalance_timeout_ms) * 1000 + TIMEOUT_US
     }
 
     /// Membership is certain for this long after a successful request.
@@ -358,25 +358,25 @@ impl<'a> Run<'a> {
     }
 
     /// Records that a request will get no response.
-    fn unanswered(&mut self, client: usize, note: Note) {
+    fn unanswered(&mut self, client: usize, context: RequestContext) {
         let now_us = self.world.clock.us();
-        match note {
-            Note::Commit(commit) => {
+        match context {
+            RequestContext::Commit(commit) => {
                 for (_, op) in commit.parts {
                     self.history.push(now_us, Event::CommitInfo { op });
                 }
             }
-            Note::Recall(recall) => {
+            RequestContext::Recall(recall) => {
                 for (_, op) in recall.parts {
                     self.history.push(now_us, Event::RecallFail { op });
                 }
             }
-            Note::Fetch(reads) => {
+            RequestContext::Fetch(reads) => {
                 for (_, _, op) in reads {
                     self.history.push(now_us, Event::ReadFail { op });
                 }
             }
-            Note::Task(task) => self.task_unanswered(client, task),
+            RequestContext::Task(task) => self.task_unanswered(client, task),
             _ => {}
         }
     }
@@ -389,16 +389,16 @@ impl<'a> Run<'a> {
         (min <= max).then(|| min + self.clients[client].rng.below((max - min + 1) as u64) as i16)
     }
 
-    fn ask<R: Request>(&mut self, client: usize, version: i16, request: &R, note: Note) {
+    fn ask<R: Request>(&mut self, client: usize, version: i16, request: &R, context: RequestContext) {
         let now_us = self.world.clock.us();
         let Some(id) = self.clients[client].link else { return };
-        self.world.clock.note(
+        self.world.clock.record(
             45,
             [id, R::KEY as u64, version as u64],
-            format_args!("client {client} asks {} v{version}: {note:?}", R::KEY),
+            format_args!("client {client} asks {} v{version}: {context:?}", R::KEY),
         );
         self.clients[client].asked_life = self.world.lives();
-        let bytes: Bytes = self.clients[client].line.ask(now_us, version, request, note);
+        let bytes: Bytes = self.clients[client].line.ask(now_us, version, request, context);
         self.service.send(&self.world, id, bytes);
     }
 
@@ -434,7 +434,7 @@ impl<'a> Run<'a> {
         let quiet_us = (self.options.session_timeout_ms + self.options.rebalance_timeout_ms) * 1000;
         self.run_for(quiet_us)?;
         self.wait_until("members leave", |run| run.members().all(|(_, member)| member.phase == Phase::Away))?;
-        self.parting = true;
+        self.handover_state = true;
         for group in 0..self.groups() {
             self.task(ADMIN, Task::DeleteGroup { group });
         }
@@ -442,7 +442,7 @@ impl<'a> Run<'a> {
         self.look_at_all()?;
         self.task(LOOKER, Task::List);
         self.wait_until("groups are listed", Run::no_tasks)?;
-        self.world.note_figures();
+        self.world.track_stats();
         judge(&self.history, false, &mut self.world.sightings)
     }
 
@@ -541,7 +541,7 @@ impl<'a> Run<'a> {
 
 impl Wired for Run<'_> {
     type Step = Step;
-    type Note = Note;
+    type RequestContext = RequestContext;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -563,7 +563,7 @@ impl Wired for Run<'_> {
         self.clients.len()
     }
 
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Note>) {
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<RequestContext>) {
         let client = &mut self.clients[client];
         (client.link, &mut client.line)
     }
@@ -578,7 +578,7 @@ impl Wired for Run<'_> {
         if let Some(since) = state.line.waiting_since_us()
             && since.max(self.world.paused_until_us()) + self.limit_us() <= now_us
         {
-            let open = state.line.first_note().map(|note| format!("{note:?}")).unwrap_or_default();
+            let open = state.line.first_pair().map(|context| format!("{context:?}")).unwrap_or_default();
             if state.link.is_some_and(|id| self.service.whole(id)) {
                 return Err(format!("stuck: client {client} waits since {since} us for the answer to {open}"));
             }
@@ -609,16 +609,16 @@ impl Wired for Run<'_> {
         Ok(busy || did)
     }
 
-    fn answered(&mut self, client: usize, note: Note, answer: Answer) -> Checked {
-        self.world.clock.note(46, [client as u64, 0, 0], format_args!("client {client} hears {answer:?}"));
+    fn answered(&mut self, client: usize, context: RequestContext, answer: Answer) -> Checked {
+        self.world.clock.record(46, [client as u64, 0, 0], format_args!("client {client} hears {answer:?}"));
         // A cluster changes owners under open connections, and an answer may come from the previous owner.
         let lives = self.world.lives();
         if self.world.is_cluster() && std::mem::replace(&mut self.judged_life, lives) < lives {
             self.judge.restarted();
         }
         let may_be_old = self.world.is_cluster() && self.clients[client].asked_life < lives;
-        match (note, answer) {
-            (Note::Versions, Answer::Versions(versions)) => {
+        match (context, answer) {
+            (RequestContext::Versions, Answer::Versions(versions)) => {
                 if versions.error_code != 0 || versions.api_keys.is_empty() {
                     return Err(format!("ApiVersions answered {versions:?}"));
                 }
@@ -626,21 +626,25 @@ impl Wired for Run<'_> {
                 self.spoken = keys.collect();
                 Ok(())
             }
-            (Note::Metadata, Answer::Metadata(metadata)) => self.learnt(client, &metadata),
-            (Note::Coordinator, Answer::Coordinator(found)) => self.found_coordinator(client, &found),
-            (Note::Join { asked_us, before }, Answer::Joined(joined)) => self.joined(client, asked_us, before, &joined),
-            (Note::Sync { who, before, asked_us }, Answer::Synced(synced)) => {
+            (RequestContext::Metadata, Answer::Metadata(metadata)) => self.learnt(client, &metadata),
+            (RequestContext::Coordinator, Answer::Coordinator(found)) => self.found_coordinator(client, &found),
+            (RequestContext::Join { asked_us, before }, Answer::Joined(joined)) => {
+                self.joined(client, asked_us, before, &joined)
+            }
+            (RequestContext::Sync { who, before, asked_us }, Answer::Synced(synced)) => {
                 self.synced(client, who, before, asked_us, &synced)
             }
-            (Note::Heartbeat { who, before, asked_us }, Answer::Beaten(beaten)) => {
+            (RequestContext::Heartbeat { who, before, asked_us }, Answer::Beaten(beaten)) => {
                 self.beaten(client, who, before, asked_us, beaten.error_code)
             }
-            (Note::Commit(commit), Answer::Committed(committed)) => self.committed(client, commit, &committed),
-            (Note::Recall(recall), Answer::Recalled(recalled)) => self.recalled(client, recall, &recalled),
-            (Note::Leave(who), Answer::Left(left)) => self.left(client, who, &left),
-            (Note::Fetch(reads), Answer::Fetched(fetched)) => self.fetched(client, reads, &fetched),
-            (Note::Task(task), answer) => self.task_answered(client, task, answer),
-            (note, answer) => Err(format!("{note:?} was answered with {answer:?}")),
+            (RequestContext::Commit(commit), Answer::Committed(committed)) => {
+                self.committed(client, commit, &committed)
+            }
+            (RequestContext::Recall(recall), Answer::Recalled(recalled)) => self.recalled(client, recall, &recalled),
+            (RequestContext::Leave(who), Answer::Left(left)) => self.left(client, who, &left),
+            (RequestContext::Fetch(reads), Answer::Fetched(fetched)) => self.fetched(client, reads, &fetched),
+            (RequestContext::Task(task), answer) => self.task_answered(client, task, answer),
+            (context, answer) => Err(format!("{context:?} was answered with {answer:?}")),
         }?;
         if may_be_old {
             self.judge.restarted();
@@ -652,8 +656,8 @@ impl Wired for Run<'_> {
         let now_us = self.world.clock.us();
         let Some(id) = self.clients[client].link.take() else { return };
         self.service.forget(&self.world, id, client);
-        while let Some(note) = self.clients[client].line.forget_last() {
-            self.unanswered(client, note);
+        while let Some(context) = self.clients[client].line.forget_last() {
+            self.unanswered(client, context);
         }
         let state = &mut self.clients[client];
         state.line = RequestPipeline::default();

@@ -5,10 +5,10 @@
 //! Owns: their single-request tasks and the allowed responses.
 //! Must not know: the behaviour of members.
 
-use super::judge::{Assignment, Checked, Credentials, PriorFacts};
+use super::judge::{Assignment, Checked, Credentials, PriorKnowledge};
 use super::member::{assignment, heartbeat_request, read_assignment, sync_request};
 use super::plan::StaleRequest;
-use super::{Key, Kind, Note, PARTITIONS_MAX, Run, group_name, group_of, name_of, number, text};
+use super::{Key, Kind, PARTITIONS_MAX, RequestContext, Run, group_name, group_of, name_of, number, text};
 use crate::actors::kafka::Answer;
 use crate::history::{Event, Op};
 use crate::records;
@@ -84,7 +84,7 @@ pub enum Task {
     /// In flight: a request with stale credentials.
     Spoken {
         who: Credentials,
-        before: PriorFacts,
+        before: PriorKnowledge,
         use_for: StaleRequest,
     },
     /// In flight: a listing, with the groups that must appear.
@@ -101,7 +101,7 @@ fn later(code: i16) -> bool {
 impl Run<'_> {
     pub(super) fn ask_versions(&mut self, client: usize) {
         let request = ApiVersionsRequest::default();
-        self.ask(client, 0, &request, Note::Versions);
+        self.ask(client, 0, &request, RequestContext::Versions);
     }
 
     fn next_task(&mut self, client: usize) -> Option<Task> {
@@ -155,8 +155,8 @@ impl Run<'_> {
                 let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
                 // A recreated topic must not inherit the offsets of its predecessor.
                 let op = self.forget(None, u64::from(topic) * PARTITIONS_MAX, PARTITIONS_MAX);
-                let note = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
-                self.ask(client, version, &request, Note::Task(note));
+                let context = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
+                self.ask(client, version, &request, RequestContext::Task(context));
             }
             Task::Remove { topic } => {
                 let Some(version) = self.version::<DeleteTopicsRequest>(client, 1, i16::MAX) else { return Ok(true) };
@@ -167,8 +167,8 @@ impl Run<'_> {
                     request = request.with_topic_names(vec![name_of(topic)]);
                 }
                 let op = self.forget(None, u64::from(topic) * PARTITIONS_MAX, PARTITIONS_MAX);
-                let note = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
-                self.ask(client, version, &request, Note::Task(note));
+                let context = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
+                self.ask(client, version, &request, RequestContext::Task(context));
             }
             Task::AddPartition { topic } => {
                 let Some(version) = self.version::<CreatePartitionsRequest>(client, 0, i16::MAX) else {
@@ -179,7 +179,7 @@ impl Run<'_> {
                     CreatePartitionsTopic::default().with_name(name_of(topic)).with_count(count).with_assignments(None),
                 ];
                 let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(10_000);
-                self.ask(client, version, &request, Note::Task(task));
+                self.ask(client, version, &request, RequestContext::Task(task));
             }
             Task::Alter { topic, retention_ms } => {
                 let Some(version) = self.version::<IncrementalAlterConfigsRequest>(client, 0, i16::MAX) else {
@@ -195,7 +195,7 @@ impl Run<'_> {
                     .with_resource_name(name_of(topic).0)
                     .with_configs(vec![config]);
                 let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-                self.ask(client, version, &request, Note::Task(task));
+                self.ask(client, version, &request, RequestContext::Task(task));
             }
             Task::Trim { key, offset } => {
                 let Some(version) = self.version::<DeleteRecordsRequest>(client, 0, i16::MAX) else { return Ok(true) };
@@ -203,7 +203,7 @@ impl Run<'_> {
                 let partition = DeleteRecordsPartition::default().with_partition_index(key.1).with_offset(offset);
                 let topic = DeleteRecordsTopic::default().with_name(name_of(key.0)).with_partitions(vec![partition]);
                 let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
-                self.ask(client, version, &request, Note::Task(task));
+                self.ask(client, version, &request, RequestContext::Task(task));
             }
             Task::Publish { key, records, bytes } => {
                 let Some(version) = self.version::<ProduceRequest>(client, 3, 12) else { return Ok(true) };
@@ -217,7 +217,7 @@ impl Run<'_> {
                     .with_acks(-1)
                     .with_timeout_ms(10_000)
                     .with_topic_data(vec![topic]);
-                self.ask(client, version, &request, Note::Task(task));
+                self.ask(client, version, &request, RequestContext::Task(task));
             }
             Task::Commit { group, key, offset } => {
                 let who = Credentials { group, generation: -1, member_id: String::new(), instance: None };
@@ -237,21 +237,21 @@ impl Run<'_> {
                 let there: Vec<(u32, u64)> =
                     (0..self.groups()).filter_map(|group| Some((group, self.judge.anchored(group)?))).collect();
                 let request = ListGroupsRequest::default();
-                self.ask(client, version, &request, Note::Task(Task::Listing { there }));
+                self.ask(client, version, &request, RequestContext::Task(Task::Listing { there }));
             }
             Task::Describe { group } => {
                 let Some(version) = self.version::<DescribeGroupsRequest>(client, 0, i16::MAX) else {
                     return Ok(true);
                 };
                 let request = DescribeGroupsRequest::default().with_groups(vec![group_name(group)]);
-                self.ask(client, version, &request, Note::Task(task));
+                self.ask(client, version, &request, RequestContext::Task(task));
             }
             Task::DeleteGroup { group } => {
                 let Some(version) = self.version::<DeleteGroupsRequest>(client, 0, i16::MAX) else { return Ok(true) };
                 let request = DeleteGroupsRequest::default().with_groups_names(vec![group_name(group)]);
                 let op = self.forget(Some(group), 0, u64::MAX);
-                let note = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
-                self.ask(client, version, &request, Note::Task(note));
+                let context = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
+                self.ask(client, version, &request, RequestContext::Task(context));
             }
             Task::DeleteOffset { group, key } => {
                 let Some(version) = self.version::<OffsetDeleteRequest>(client, 0, i16::MAX) else { return Ok(true) };
@@ -260,8 +260,8 @@ impl Run<'_> {
                     OffsetDeleteRequestTopic::default().with_name(name_of(key.0)).with_partitions(vec![partition]);
                 let request = OffsetDeleteRequest::default().with_group_id(group_name(group)).with_topics(vec![topic]);
                 let op = self.forget(Some(group), number(key), 1);
-                let note = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
-                self.ask(client, version, &request, Note::Task(note));
+                let context = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
+                self.ask(client, version, &request, RequestContext::Task(context));
             }
             Task::Forgetting { .. } | Task::Spoken { .. } | Task::Listing { .. } => {}
         }
@@ -274,7 +274,7 @@ impl Run<'_> {
         let Some(who) = words.len().checked_sub(1 + back as usize).map(|index| words[index].clone()) else { return };
         let before = self.judge.before(&who);
         let lowest = if who.instance.is_some() { 3 } else { 0 };
-        let note = Note::Task(Task::Spoken { who: who.clone(), before, use_for });
+        let context = RequestContext::Task(Task::Spoken { who: who.clone(), before, use_for });
         match use_for {
             StaleRequest::Commit => {
                 let count = self.topics.get(&0).map_or(0, |known| known.partitions).max(1);
@@ -283,7 +283,7 @@ impl Run<'_> {
             }
             StaleRequest::Heartbeat => {
                 let Some(version) = self.version::<HeartbeatRequest>(client, lowest, i16::MAX) else { return };
-                self.ask(client, version, &heartbeat_request(version, &who), note);
+                self.ask(client, version, &heartbeat_request(version, &who), context);
             }
             StaleRequest::Sync => {
                 // Pose as the leader, with an assignment that the broker must ignore.
@@ -294,7 +294,7 @@ impl Run<'_> {
                 let bytes = assignment(&handed, group, 1, &mut self.clients[client].rng);
                 let one =
                     SyncGroupRequestAssignment::default().with_member_id(text(&who.member_id)).with_assignment(bytes);
-                self.ask(client, version, &sync_request(version, &who, vec![one]), note);
+                self.ask(client, version, &sync_request(version, &who, vec![one]), context);
             }
         }
     }
@@ -432,7 +432,7 @@ impl Run<'_> {
             (Task::DeleteGroup { .. }, 69) | (Task::DeleteOffset { .. }, 69 | 86) => {}
             (Task::DeleteGroup { .. } | Task::DeleteOffset { .. }, 68) => {
                 // In the final phase, members are still leaving.
-                if self.parting {
+                if self.handover_state {
                     self.again(client, what, 50_000);
                 }
             }

@@ -5,7 +5,7 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
+use crate::scenarios::fault_steps::{Fault, FaultStep, profiles};
 use crate::scenarios::kernel::plan as kernel_plan;
 
 /// The options that a seed fixes for the whole run.
@@ -122,7 +122,7 @@ pub enum Step {
         half_open: bool,
     },
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// The request that carries stale credentials.
@@ -181,8 +181,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let partition = rng.below(u64::from(options.partitions) + 1) as u32;
     let group = rng.below(options.members.len() as u64) as u32;
     let member = rng.below(64) as u32;
-    if let Some(trouble) = storage.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = storage.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     if rng.below(100) < options.cut_percent {
         return Step::Cut { client: member, half_open: rng.percent(options.half_open_percent) };
@@ -218,7 +218,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         88..89 if options.alters => Step::AddPartition { topic },
         89..90 if options.alters => Step::Alter { topic, retention_ms: 100 + rng.magnitude(12) },
         90..92 if options.alters => Step::Trim { topic, partition, offset: rng.magnitude(5) as i64 - 1 },
-        94..95 => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(14) }),
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(9) }),
+        94..95 => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(14) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(9) }),
     }
 }

@@ -2,7 +2,7 @@
 //! Kafka clients over simulated connections. Exercises the head, the kernel and the local back end under network and
 //! disk faults.
 //!
-//! Owns: the clients: a topic creator, producers, consumers, and strangers that send garbage.
+//! Owns: the clients: a topic creator, producers, consumers, and unauthenticated clients that send garbage.
 //! Must not know: request encoding (`actors/kafka.rs`), transport (`service.rs`), the head's internals.
 //!
 //! After faults heal, producers must finish and consumers must catch up. After one more crash, a new consumer reads
@@ -66,7 +66,7 @@ impl Key {
 
 /// The context of a request in flight.
 #[derive(Clone, Debug)]
-enum Note {
+enum RequestContext {
     Versions,
     Metadata,
     Create,
@@ -99,7 +99,7 @@ struct Client {
     /// The client's id in the history.
     number: u32,
     link: Option<u64>,
-    line: RequestPipeline<Note>,
+    line: RequestPipeline<RequestContext>,
     /// Whether metadata has arrived on this connection.
     introduced: bool,
     /// The client backs off until this time.
@@ -122,13 +122,13 @@ struct Run<'a> {
     /// End of the acknowledged offsets in each partition.
     acked: BTreeMap<Key, u64>,
     made: bool,
-    /// Connections of strangers, the newest last.
-    strangers: VecDeque<u64>,
+    /// Connections of unauthenticated clients, the newest last.
+    unauthenticated_clients: VecDeque<u64>,
 }
 
-/// Beyond this count, the oldest stranger disconnects.
-const STRANGERS_MAX: usize = 4;
-const STRANGER: usize = 999;
+/// Beyond this count, the oldest unauthenticated client disconnects.
+const UNAUTHENTICATED_CLIENTS_MAX: usize = 4;
+const UNAUTHENTICATED: usize = 999;
 
 const REQUEST_US_MAX: u64 = 30_000_000;
 const LEADER_BACKOFF_US: u64 = 300_000;
@@ -187,7 +187,7 @@ impl<'a> Run<'a> {
             next_values: (0..options.producers).map(value::first_of_client).collect(),
             acked: BTreeMap::new(),
             made: false,
-            strangers: VecDeque::new(),
+            unauthenticated_clients: VecDeque::new(),
         }
     }
 
@@ -211,22 +211,22 @@ impl<'a> Run<'a> {
                 self.cut(client, half_open);
             }
             Step::Garbage { how, salt } => {
-                if self.strangers.len() == STRANGERS_MAX {
-                    self.strangers_go(1);
+                if self.unauthenticated_clients.len() == UNAUTHENTICATED_CLIENTS_MAX {
+                    self.unauthenticated_clients_go(1);
                 }
-                let id = self.service.open(&self.world, STRANGER);
+                let id = self.service.open(&self.world, UNAUTHENTICATED);
                 self.service.send(&self.world, id, stranger::garbage(how, salt));
-                self.strangers.push_back(id);
+                self.unauthenticated_clients.push_back(id);
             }
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
 
-    /// Discards the responses to strangers.
-    fn strangers_hear(&mut self, now_us: u64) -> bool {
+    /// Discards the responses to unauthenticated clients.
+    fn unauthenticated_clients_hear(&mut self, now_us: u64) -> bool {
         let mut busy = false;
-        for id in &self.strangers {
+        for id in &self.unauthenticated_clients {
             while let Some(arrival) = self.service.arrived(now_us, *id) {
                 self.world.sightings.saw_if(arrival == Arrival::End, "stranger disconnected");
                 busy = true;
@@ -235,10 +235,10 @@ impl<'a> Run<'a> {
         busy
     }
 
-    fn strangers_go(&mut self, count: usize) {
-        for id in self.strangers.drain(..count) {
+    fn unauthenticated_clients_go(&mut self, count: usize) {
+        for id in self.unauthenticated_clients.drain(..count) {
             self.service.cut(&mut self.world, id, false, true);
-            self.service.forget(&self.world, id, STRANGER);
+            self.service.forget(&self.world, id, UNAUTHENTICATED);
         }
     }
 
@@ -265,12 +265,12 @@ impl<'a> Run<'a> {
                     .with_client_software_name(StrBytes::from_static_str("sim"))
                     .with_client_software_version(StrBytes::from_static_str("1"));
             }
-            out.push(state.line.ask(now_us, version, &request, Note::Versions));
+            out.push(state.line.ask(now_us, version, &request, RequestContext::Versions));
         }
         // Topic ids need version 10.
         let version = version_of::<MetadataRequest>(&mut state.rng, 10);
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
-        out.push(state.line.ask(now_us, version, &request, Note::Metadata));
+        out.push(state.line.ask(now_us, version, &request, RequestContext::Metadata));
         for bytes in out {
             self.send(client, bytes);
         }
@@ -305,7 +305,7 @@ impl<'a> Run<'a> {
             .collect();
         let version = version_of::<CreateTopicsRequest>(&mut state.rng, 2);
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
-        let bytes = state.line.ask(now_us, version, &request, Note::Create);
+        let bytes = state.line.ask(now_us, version, &request, RequestContext::Create);
         self.send(client, bytes);
     }
 
@@ -367,7 +367,7 @@ impl<'a> Run<'a> {
                 .with_transactional_id(None)
                 .with_producer_id(kafka_protocol::messages::ProducerId(-1))
                 .with_producer_epoch(-1);
-            let bytes = state.line.ask(now_us, version, &request, Note::Producer);
+            let bytes = state.line.ask(now_us, version, &request, RequestContext::Producer);
             self.send(client, bytes);
             return true;
         }
@@ -422,7 +422,7 @@ impl<'a> Run<'a> {
             .with_acks(acks)
             .with_timeout_ms(10_000)
             .with_topic_data(data);
-        let bytes = state.line.ask(now_us, version, &request, Note::Produce(sent));
+        let bytes = state.line.ask(now_us, version, &request, RequestContext::Produce(sent));
         if acks == 0 {
             state.line.forget_last();
         }
@@ -459,7 +459,7 @@ impl<'a> Run<'a> {
                 self.history.push(now_us, Event::Look { op, client: state.number, partition: key.number() });
                 looks.push((*key, op));
             }
-            let bytes = state.line.ask(now_us, version, &request, Note::Offsets(looks));
+            let bytes = state.line.ask(now_us, version, &request, RequestContext::Offsets(looks));
             self.send(client, bytes);
             return true;
         }
@@ -509,7 +509,7 @@ impl<'a> Run<'a> {
         if version <= 14 {
             request = request.with_replica_id(BrokerId(-1));
         }
-        let bytes = state.line.ask(now_us, version, &request, Note::Fetch(reads));
+        let bytes = state.line.ask(now_us, version, &request, RequestContext::Fetch(reads));
         self.send(client, bytes);
         true
     }
@@ -674,8 +674,8 @@ impl<'a> Run<'a> {
             let (start, high) = current_marks(answer, self.world.is_cluster());
             match answer.error_code {
                 0 => {
-                    let pieces: Vec<Bytes> = answer.records.iter().cloned().collect();
-                    let next = records::note_saw(&mut self.history, now_us, op, from, &pieces);
+                    let chunks: Vec<Bytes> = answer.records.iter().cloned().collect();
+                    let next = records::track_saw(&mut self.history, now_us, op, from, &chunks);
                     self.history.push(now_us, Event::ReadOk { op, start, high });
                     positions.insert(key, next);
                     if let Ok(high) = u64::try_from(answer.high_watermark) {
@@ -704,7 +704,7 @@ impl<'a> Run<'a> {
     fn finish(&mut self) -> Checked {
         self.world.heal();
         self.service.heal();
-        self.strangers_go(self.strangers.len());
+        self.unauthenticated_clients_go(self.unauthenticated_clients.len());
         self.settle()?;
         if let Some(death) = self.options.storage.last_death {
             self.die(death)?;
@@ -719,7 +719,7 @@ impl<'a> Run<'a> {
         self.history.push(self.world.clock.us(), Event::Drain);
         self.clients.push(Client::new(Kind::consumer(false), DRAINER, 1));
         self.caught_up(self.clients.len() - 1, "the last reader")?;
-        self.world.note_figures();
+        self.world.track_stats();
         judge(&self.history, true, &mut self.world.sightings)
     }
 
@@ -757,7 +757,7 @@ impl<'a> Run<'a> {
 
 impl Wired for Run<'_> {
     type Step = Step;
-    type Note = Note;
+    type RequestContext = RequestContext;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -779,7 +779,7 @@ impl Wired for Run<'_> {
         self.clients.len()
     }
 
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Note>) {
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<RequestContext>) {
         let client = &mut self.clients[client];
         (client.link, &mut client.line)
     }
@@ -788,7 +788,7 @@ impl Wired for Run<'_> {
         let now_us = self.world.clock.us();
         let mut busy = self.hear(client)?;
         if matches!(self.clients[client].kind, Kind::Maker) {
-            busy |= self.strangers_hear(now_us);
+            busy |= self.unauthenticated_clients_hear(now_us);
         }
         if self.clients[client].stopped || self.clients[client].not_before_us > now_us {
             return Ok(busy);
@@ -825,18 +825,18 @@ impl Wired for Run<'_> {
         Ok(busy)
     }
 
-    fn answered(&mut self, client: usize, note: Note, answer: Answer) -> Checked {
+    fn answered(&mut self, client: usize, context: RequestContext, answer: Answer) -> Checked {
         let now_us = self.world.clock.us();
         self.clients[client].is_sent_away |= self.world.is_cluster() && names_another_leader(&answer);
-        match (note, answer) {
-            (Note::Versions, Answer::Versions(versions)) => {
+        match (context, answer) {
+            (RequestContext::Versions, Answer::Versions(versions)) => {
                 if versions.error_code != 0 || versions.api_keys.is_empty() {
                     return Err(format!("ApiVersions answered {versions:?}"));
                 }
                 Ok(())
             }
-            (Note::Metadata, Answer::Metadata(metadata)) => self.learn(client, &metadata),
-            (Note::Create, Answer::Created(created)) => {
+            (RequestContext::Metadata, Answer::Metadata(metadata)) => self.learn(client, &metadata),
+            (RequestContext::Create, Answer::Created(created)) => {
                 let done = created.topics.iter().all(|topic| matches!(topic.error_code, 0 | 36));
                 for topic in &created.topics {
                     if !matches!(topic.error_code, 0 | 36 | 7 | 56 | 89 | 41) {
@@ -848,7 +848,7 @@ impl Wired for Run<'_> {
                 self.clients[client].not_before_us = now_us + 20_000;
                 Ok(())
             }
-            (Note::Producer, Answer::Producer(ready)) => {
+            (RequestContext::Producer, Answer::Producer(ready)) => {
                 let state = &mut self.clients[client];
                 let Kind::Producer { identity, .. } = &mut state.kind else { return Ok(()) };
                 match ready.error_code {
@@ -858,10 +858,10 @@ impl Wired for Run<'_> {
                 }
                 Ok(())
             }
-            (Note::Produce(sent), Answer::Produced(produced)) => self.produced(client, sent, &produced),
-            (Note::Offsets(looks), Answer::Offsets(offsets)) => self.located(client, looks, &offsets),
-            (Note::Fetch(reads), Answer::Fetched(fetched)) => self.fetched(client, reads, &fetched),
-            (note, answer) => Err(format!("{note:?} was answered with {answer:?}")),
+            (RequestContext::Produce(sent), Answer::Produced(produced)) => self.produced(client, sent, &produced),
+            (RequestContext::Offsets(looks), Answer::Offsets(offsets)) => self.located(client, looks, &offsets),
+            (RequestContext::Fetch(reads), Answer::Fetched(fetched)) => self.fetched(client, reads, &fetched),
+            (context, answer) => Err(format!("{context:?} was answered with {answer:?}")),
         }
     }
 
@@ -870,8 +870,8 @@ impl Wired for Run<'_> {
         let state = &mut self.clients[client];
         let Some(id) = state.link.take() else { return };
         self.service.forget(&self.world, id, client);
-        while let Some(note) = state.line.forget_last() {
-            if let Note::Fetch(reads) = note {
+        while let Some(context) = state.line.forget_last() {
+            if let RequestContext::Fetch(reads) = context {
                 for (_, op, _) in reads {
                     self.history.push(now_us, Event::ReadFail { op });
                 }

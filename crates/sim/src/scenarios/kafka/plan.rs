@@ -5,7 +5,7 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
+use crate::scenarios::fault_steps::{Fault, FaultStep, profiles};
 use crate::scenarios::kernel::plan as kernel_plan;
 
 /// The options that a seed fixes for the whole run.
@@ -48,7 +48,7 @@ pub enum Step {
         salt: u64,
     },
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// The kinds of garbage.
@@ -94,8 +94,8 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
 
 fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let storage = &options.storage;
-    if let Some(trouble) = storage.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = storage.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     if rng.below(100) < options.cut_percent {
         return Step::Cut { client: rng.below(8) as u32, half_open: rng.percent(options.half_open_percent) };
@@ -112,6 +112,6 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             how: rng.pick(&[Garbage::Lie, Garbage::Flips, Garbage::Flips, Garbage::Truncated, Garbage::Noise]),
             salt: rng.bits(),
         },
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(9) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(9) }),
     }
 }

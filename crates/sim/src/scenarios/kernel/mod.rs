@@ -11,7 +11,7 @@
 pub mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, judge, play};
-use super::fault_steps::{Fault, Trouble};
+use super::fault_steps::{Fault, FaultStep};
 use super::run::{Outcome, Setup};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
@@ -28,9 +28,9 @@ use kernel::api::error::{DeclareError, DeleteError, LocateError, PublishError, R
 use kernel::api::reply::{Published, ReadReply, Reply};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::shard::ShardFigures;
+use kernel::shard::ShardStats;
 use model::batch::{Numbering, sequence_plus};
-use model::{HolderId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId};
 use plan::{From, Options, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -140,9 +140,9 @@ pub(super) struct Run<'a> {
     readers: Vec<Reader>,
     topics: BTreeMap<TopicId, KnownTopic>,
     partitions: BTreeMap<PartitionId, (Placement, TopicId)>,
-    asked: BTreeMap<Ticket, Pending>,
+    asked: BTreeMap<RequestId, Pending>,
     answer: Option<Reply>,
-    next_ticket: u64,
+    next_request_id: u64,
     ids_given: BTreeSet<i64>,
     /// First timestamp and step of each send, keyed by its first value, for timestamp lookups.
     times: BTreeMap<u64, (i64, i64)>,
@@ -187,7 +187,7 @@ impl<'a> Run<'a> {
             partitions: BTreeMap::new(),
             asked: BTreeMap::new(),
             answer: None,
-            next_ticket: 1,
+            next_request_id: 1,
             ids_given: BTreeSet::new(),
             times: BTreeMap::new(),
             ages: BTreeMap::new(),
@@ -224,13 +224,13 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Pending, command: Command) -> Ticket {
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
-        self.asked.insert(ticket, asked);
-        let ctx = ctx(holder);
-        self.world.process().submit(shard, &ctx, ticket, command);
-        ticket
+    fn ask(&mut self, connection: ConnectionId, shard: ShardId, asked: Pending, command: Command) -> RequestId {
+        let request_id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
+        self.asked.insert(request_id, asked);
+        let ctx = ctx(connection);
+        self.world.process().submit(shard, &ctx, request_id, command);
+        request_id
     }
 
     // Operations.
@@ -260,7 +260,7 @@ impl<'a> Run<'a> {
                 );
                 let mut settings = TopicSettings { retention_ms, retention_bytes, ..TopicSettings::default() };
                 if ack == Ack::Written {
-                    settings.stored = [(ACK_SETTING.into(), ack.word().into())].into();
+                    settings.stored = [(ACK_SETTING.into(), ack.as_str().into())].into();
                 }
                 let declare =
                     DeclareTopic { topic: id, name, partition_count: partitions, settings, validate_only: false };
@@ -349,20 +349,20 @@ impl<'a> Run<'a> {
                 self.ask(ADMIN, placement.shard, asked, Command::Trim(trim));
             }
             Step::Leave { reader } => {
-                let holder = reader_holder(reader as usize, self.readers[reader as usize].generation);
+                let connection = reader_connection(reader as usize, self.readers[reader as usize].generation);
                 let reader = &mut self.readers[reader as usize];
                 reader.generation += 1;
                 reader.armed.clear();
                 reader.woken.clear();
-                let ctx = ctx(holder);
+                let ctx = ctx(connection);
                 for shard in 0..self.options.settings.shard_count {
-                    self.world.process().submit(ShardId(shard), &ctx, Ticket(0), Command::Gone);
+                    self.world.process().submit(ShardId(shard), &ctx, RequestId(0), Command::Gone);
                 }
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => {
-                self.was_full |= matches!(trouble, Trouble::Full { .. });
-                self.inject(trouble)?;
+            Step::Fault(fault) => {
+                self.was_full |= matches!(fault, FaultStep::Full { .. });
+                self.inject(fault)?;
             }
         }
         Ok(())
@@ -405,7 +405,7 @@ impl<'a> Run<'a> {
         if self.producers[producer].numbered && self.producers[producer].identity.is_none() {
             if !std::mem::replace(&mut self.producers[producer].asking, true) {
                 let asked = Pending::InitProducer { producer };
-                self.ask(producer_holder(producer), ShardId::META, asked, Command::InitProducer);
+                self.ask(producer_connection(producer), ShardId::META, asked, Command::InitProducer);
             }
             return;
         }
@@ -465,9 +465,9 @@ impl<'a> Run<'a> {
             origin: if producer.is_multiple_of(2) { Origin::VERBATIM } else { Origin::of_head(2) },
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
-        self.ask(producer_holder(producer), placement.shard, asked, Command::Publish(publish));
+        self.ask(producer_connection(producer), placement.shard, asked, Command::Publish(publish));
     }
 
     fn read(
@@ -493,16 +493,16 @@ impl<'a> Run<'a> {
             leader_epoch: (self.options.leader_epochs && op.is_multiple_of(3)).then_some(epoch),
             watch: watch.then_some(partition.0),
         };
-        let holder = reader_holder(reader, self.readers[reader].generation);
+        let connection = reader_connection(reader, self.readers[reader].generation);
         let generation = self.readers[reader].generation;
         let asked = Pending::Read(PendingRead { reader, generation, partition, op, from, at_position, watch });
-        self.ask(holder, placement.shard, asked, Command::Read(read));
+        self.ask(connection, placement.shard, asked, Command::Read(read));
     }
 
     // Replies.
 
-    fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
-        let Some(asked) = self.asked.remove(&ticket) else {
+    fn answered(&mut self, request_id: RequestId, reply: Reply) -> Checked {
+        let Some(asked) = self.asked.remove(&request_id) else {
             return Err(format!("a reply without a request: {reply:?}"));
         };
         let at_us = self.world.clock.us();
@@ -689,7 +689,7 @@ impl<'a> Run<'a> {
     }
 
     /// After a possible loss, an idempotent producer gives up its open batches and raises its epoch, as after error 45.
-    fn note_unsynced(&mut self, partition: PartitionId) {
+    fn track_unsynced(&mut self, partition: PartitionId) {
         let at_us = self.world.clock.us();
         self.history.push(at_us, Event::Unsynced { partition: partition.0 });
         self.ages.remove(&partition);
@@ -774,14 +774,14 @@ impl<'a> Run<'a> {
             Ok(read) => {
                 let start = read.start.0;
                 let high = read.high.0;
-                let total: usize = read.pieces.iter().map(|piece| piece.len()).sum();
+                let total: usize = read.chunks.iter().map(|chunk| chunk.len()).sum();
                 if total != read.bytes {
                     return Err(format!("op {op}: {} bytes announced, {total} given", read.bytes));
                 }
                 if read.stable > read.high {
                     return Err(format!("op {op}: stable {} beyond high {}", read.stable, read.high));
                 }
-                let next = records::note_saw(&mut self.history, at_us, op, from, &read.pieces);
+                let next = records::track_saw(&mut self.history, at_us, op, from, &read.chunks);
                 self.history.push(at_us, Event::ReadOk { op, start: Some(start), high: Some(high) });
                 self.check_start(partition, start)?;
                 let seen = self.seen.entry(partition).or_insert((0, 0));
@@ -820,12 +820,12 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn woken(&mut self, holder: HolderId, watch: u64) -> Checked {
+    fn woken(&mut self, connection: ConnectionId, watch: u64) -> Checked {
         let Some((index, reader)) = self
             .readers
             .iter_mut()
             .enumerate()
-            .find(|(index, reader)| reader_holder(*index, reader.generation) == holder)
+            .find(|(index, reader)| reader_connection(*index, reader.generation) == connection)
         else {
             return Ok(());
         };
@@ -888,7 +888,7 @@ impl<'a> Run<'a> {
         for (partition, placement) in partitions {
             self.drain(partition, placement)?;
         }
-        self.world.note_figures();
+        self.world.track_stats();
         judge(&self.history, true, &mut self.world.sightings)
     }
 
@@ -1002,17 +1002,17 @@ impl<'a> Run<'a> {
                 leader_epoch: None,
                 watch: None,
             };
-            let before = self.shard_figures(placement.shard);
+            let before = self.shard_stats(placement.shard);
             let reply = self.direct(placement, Command::Read(read))?;
             let at_us = self.world.clock.us();
             match reply {
                 Reply::Read(Ok(read)) => {
-                    let after = self.shard_figures(placement.shard);
+                    let after = self.shard_stats(placement.shard);
                     self.world.sightings.saw_if(after.cold_read_bytes > before.cold_read_bytes, "cold read");
                     self.world.sightings.saw_if(after.block_cache_hits > before.block_cache_hits, "cache hit");
-                    let next = records::note_saw(&mut self.history, at_us, op, from, &read.pieces);
-                    for piece in &read.pieces {
-                        records::walk(piece, |offset, _, timestamp_ms| {
+                    let next = records::track_saw(&mut self.history, at_us, op, from, &read.chunks);
+                    for chunk in &read.chunks {
+                        records::walk(chunk, |offset, _, timestamp_ms| {
                             if offset >= from {
                                 times.push((offset, timestamp_ms));
                             }
@@ -1067,8 +1067,8 @@ impl<'a> Run<'a> {
         self.check_times(partition, placement, &times)
     }
 
-    fn shard_figures(&mut self, shard: ShardId) -> ShardFigures {
-        self.world.figures().nth(shard.0 as usize).expect("every shard is open")
+    fn shard_stats(&mut self, shard: ShardId) -> ShardStats {
+        self.world.stats().nth(shard.0 as usize).expect("every shard is open")
     }
 
     fn check_times(&mut self, partition: PartitionId, placement: Placement, times: &[(u64, i64)]) -> Checked {
@@ -1115,10 +1115,12 @@ impl Drive for Run<'_> {
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
             match output {
-                Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
-                Output::Wake { holder, watch } => self.woken(holder, watch)?,
-                Output::Deliver { holder, .. } | Output::Notice { holder, .. } | Output::Lost { holder, .. } => {
-                    return Err(format!("holder {holder} got an unexpected queue delivery"));
+                Output::Reply { request_id, reply, .. } => self.answered(request_id, reply)?,
+                Output::Wake { connection, watch } => self.woken(connection, watch)?,
+                Output::Deliver { connection, .. }
+                | Output::Notice { connection, .. }
+                | Output::Lost { connection, .. } => {
+                    return Err(format!("holder {connection} got an unexpected queue delivery"));
                 }
             }
         }
@@ -1137,15 +1139,15 @@ impl Drive for Run<'_> {
 
     fn restarted(&mut self) {
         // The power can also fail during the recovery from a kill.
-        let figures = self.world.disk.figures();
-        let loss_count = figures.power_cuts + figures.failed_syncs;
+        let stats = self.world.disk.stats();
+        let loss_count = stats.power_cuts + stats.failed_syncs;
         if std::mem::replace(&mut self.loss_count, loss_count) == loss_count {
             return;
         }
         let is_written = |id: &TopicId| self.topics.get(id).is_some_and(|known| known.ack == Ack::Written);
         let written = self.partitions.iter().filter(|(_, (_, id))| is_written(id)).map(|(partition, _)| *partition);
         for partition in written.collect::<Vec<_>>() {
-            self.note_unsynced(partition);
+            self.track_unsynced(partition);
         }
     }
 
@@ -1184,19 +1186,19 @@ fn locate(partition: PartitionId, by: LocateBy) -> Command {
     Command::Locate(Locate { partition, by, isolation: Isolation::High, leader_epoch: None })
 }
 
-const ADMIN: HolderId = HolderId(1);
+const ADMIN: ConnectionId = ConnectionId(1);
 const FIRST_READER: u32 = 100;
 const LOOKER: u32 = 200;
 const DRAINER: u32 = 201;
 
-fn producer_holder(index: usize) -> HolderId {
-    HolderId(10 + index as u64)
+fn producer_connection(index: usize) -> ConnectionId {
+    ConnectionId(10 + index as u64)
 }
 
-fn reader_holder(index: usize, generation: u64) -> HolderId {
-    HolderId(1000 + generation * 100 + index as u64)
+fn reader_connection(index: usize, generation: u64) -> ConnectionId {
+    ConnectionId(1000 + generation * 100 + index as u64)
 }
 
-fn ctx(holder: HolderId) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder }
+fn ctx(connection: ConnectionId) -> Ctx {
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection }
 }

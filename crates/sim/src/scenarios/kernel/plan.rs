@@ -8,7 +8,7 @@ use crate::disk::{Knobs, Tear};
 use crate::process::Settings;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::{Fault, Odds, Trouble};
+use crate::scenarios::fault_steps::{Fault, FaultStep, Odds};
 use crate::world::Death;
 use head_kafka::coordinator::GroupSettings;
 
@@ -97,13 +97,13 @@ pub enum Step {
         percent: u32,
         all: bool,
     },
-    /// The reader disconnects and returns as a new holder.
+    /// The reader disconnects and returns as a new connection.
     Leave {
         reader: u32,
     },
     Checkpoint,
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Where a read begins.
@@ -253,8 +253,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let partition = rng.below(8) as u32;
     let producer = rng.below(u64::from(options.producers)) as u32;
     let reader = rng.below(u64::from(options.readers)) as u32;
-    if let Some(trouble) = options.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = options.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     match rng.below(100) {
         0..48 => Step::Publish {
@@ -285,9 +285,9 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         }
         87..88 => Step::Leave { reader },
         88..89 => Step::Checkpoint,
-        89..92 => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(8) }),
+        89..92 => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(8) }),
         96..98 if options.deletes => Step::Delete { topic },
         98.. => declare(rng, options, topic),
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(3) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(3) }),
     }
 }

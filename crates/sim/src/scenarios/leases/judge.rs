@@ -136,7 +136,7 @@ impl Judge {
         for (number, (record, history)) in self.records.iter().zip(&histories).enumerate() {
             history.windows(2).try_for_each(|pair| check_redelivery(pair[0], pair[1]))?;
             let letters = dead.iter().filter(|dead| **dead == number).count();
-            check_fate(record, rules, history, letters)
+            check_outcome(record, rules, history, letters)
                 .map_err(|why| format!("{why}: record {number}, {history:?}"))?;
             if rules.order != Order::None && !history.is_empty() {
                 let key = (rules.order == Order::Key).then_some(record.key);
@@ -166,7 +166,7 @@ fn check_redelivery(first: &Lease, next: &Lease) -> Checked {
     Err(format!("{why}: {first:?}, then {next:?}"))
 }
 
-fn check_fate(record: &Published, rules: Rules, history: &[&Lease], letters: usize) -> Result<(), &'static str> {
+fn check_outcome(record: &Published, rules: Rules, history: &[&Lease], letters: usize) -> Result<(), &'static str> {
     let last = history.last().map(|lease| lease.known).unwrap_or_default();
     let is_misplaced = |lease: &&Lease| record.offset.is_some_and(|offset| offset != lease.receipt.offset.0);
     if rules.unwanted_key == Some(record.key) {

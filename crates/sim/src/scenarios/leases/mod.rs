@@ -26,14 +26,15 @@ use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, Record, build};
-use model::{HolderId, NamespaceId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, RequestId, ShardId, TopicId};
 use plan::{GROUPS, Options, Poll, Step, Verb};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 const ORIGIN: Origin = Origin::of_head(9);
-const CLIENT: Ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+const CLIENT: Ctx =
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
 /// Longer than the plan's leases and waits, and than the broker's retries.
 const CALM_MS: u64 = 4_000;
 /// The poll that drains a group.
@@ -72,9 +73,9 @@ struct Run<'a> {
     topic: Vec<Placement>,
     /// One partition of dead letters for each group.
     dead: Vec<Placement>,
-    asked: BTreeMap<Ticket, Request>,
+    asked: BTreeMap<RequestId, Request>,
     answer: Option<Reply>,
-    tickets: u64,
+    request_ids: u64,
 }
 
 fn group_name(group: usize) -> Arc<str> {
@@ -94,7 +95,7 @@ impl<'a> Run<'a> {
         world.storm_one_in = around.storm_one_in;
         world.rival_at_death = around.odds.swarm.has(Fault::Rival);
         let (judge, topic, dead, asked) = Default::default();
-        Run { world, options, judge, topic, dead, asked, answer: None, tickets: 0 }
+        Run { world, options, judge, topic, dead, asked, answer: None, request_ids: 0 }
     }
 
     fn now_ms(&self) -> u64 {
@@ -102,9 +103,9 @@ impl<'a> Run<'a> {
     }
 
     fn ask(&mut self, shard: ShardId, request: Request, command: Command) {
-        self.tickets += 1;
-        self.asked.insert(Ticket(self.tickets), request);
-        self.world.process().submit(shard, &CLIENT, Ticket(self.tickets), command);
+        self.request_ids += 1;
+        self.asked.insert(RequestId(self.request_ids), request);
+        self.world.process().submit(shard, &CLIENT, RequestId(self.request_ids), command);
     }
 
     fn await_replies(&mut self) -> Checked {
@@ -153,7 +154,7 @@ impl<'a> Run<'a> {
             origin: ORIGIN,
             feeds_queues: true,
             needs_sync: false,
-            writer: None,
+            transaction: None,
         };
         self.ask(shard, Request::Publish { numbers }, Command::Publish(publish));
     }
@@ -244,7 +245,7 @@ impl<'a> Run<'a> {
         (0..GROUPS).try_for_each(|group| self.check_group(group))?;
         self.check_wake()?;
         (0..self.judge.records.len()).step_by(7).try_for_each(|number| self.check_find(number))?;
-        self.world.note_figures();
+        self.world.track_stats();
         Ok(())
     }
 
@@ -261,7 +262,7 @@ impl<'a> Run<'a> {
             self.await_replies()?;
             (known..self.judge.leases.len()).for_each(|lease| self.resolve(lease, Verb::Ack));
             match self.call(shard, open.clone())? {
-                Some(Reply::Ledgers(Ok(figures))) if figures[0].floor == figures[0].end => return Ok(()),
+                Some(Reply::Ledgers(Ok(stats))) if stats[0].floor == stats[0].end => return Ok(()),
                 _ => self.run_for(if self.judge.leases.len() > known { 10_000 } else { 1_000_000 })?,
             }
         }
@@ -333,17 +334,17 @@ impl Drive for Run<'_> {
                     .take(count)
                     .for_each(|lease| self.resolve(lease, verb));
             }
-            Step::Disconnect => self.world.process().submit(self.topic[0].shard, &CLIENT, Ticket(0), Command::Gone),
+            Step::Disconnect => self.world.process().submit(self.topic[0].shard, &CLIENT, RequestId(0), Command::Gone),
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            let Output::Reply { ticket, reply, .. } = output else { return Err(format!("unexpected {output:?}")) };
-            let request = self.asked.remove(&ticket).ok_or_else(|| format!("a second reply: {reply:?}"))?;
+            let Output::Reply { request_id, reply, .. } = output else { return Err(format!("unexpected {output:?}")) };
+            let request = self.asked.remove(&request_id).ok_or_else(|| format!("a second reply: {reply:?}"))?;
             self.answered(request, reply)?;
         }
         Ok(())

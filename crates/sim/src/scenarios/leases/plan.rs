@@ -6,7 +6,7 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
-use crate::scenarios::fault_steps::{Fault, Trouble};
+use crate::scenarios::fault_steps::{Fault, FaultStep};
 use kernel::api::lease::Order;
 
 pub const GROUPS: usize = 2;
@@ -64,7 +64,7 @@ pub enum Step {
     },
     Disconnect,
     Checkpoint,
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Generates the options and the plan for a seed.
@@ -90,8 +90,8 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned<Step>>) {
 }
 
 fn draw_step(rng: &mut Rng, options: &Options) -> Step {
-    if let Some(trouble) = options.around.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = options.around.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     let partition = rng.below(options.partitions.into()) as usize;
     let ms = rng.pick(&[5, 50, 400, 3_000]);
@@ -117,6 +117,6 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         },
         80 => Step::Disconnect,
         81..84 => Step::Checkpoint,
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(7) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(7) }),
     }
 }

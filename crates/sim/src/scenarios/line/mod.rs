@@ -5,7 +5,7 @@
 //! an offset never changes its text, that subscriptions have no gaps, and that every acknowledged message arrives.
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
-use super::fault_steps::{Trouble, profiles};
+use super::fault_steps::{FaultStep, profiles};
 use super::kernel::plan::draw_options;
 use super::run::{Outcome, Setup};
 use crate::history::History;
@@ -16,19 +16,19 @@ use crate::service::{self, Service};
 use crate::world::{Death, World};
 use contract::{CallId, Machine, MachineHead, Peer, Session};
 use head_line::{Line, Settings, wire};
-use model::HolderId;
+use model::ConnectionId;
 use std::collections::{BTreeMap, VecDeque};
 
 const HEAD: Line = Line(Settings { bind: None, calls_max: 8 });
 const STREAM: usize = 0;
 const MACHINE: usize = 1;
-/// Connections count their holders up from 1 and never reach this one.
-const MACHINE_HOLDER: HolderId = HolderId(u64::MAX - 1);
+/// Connections count their connections up from 1 and never reach this one.
+const MACHINE_CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Publish { client: usize },
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 #[derive(Default)]
@@ -64,7 +64,7 @@ pub fn run(setup: &Setup) -> Outcome {
     let machine = open_machine(&world);
     let plan = (0..80).map(|_| {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
-        Planned { gap_us: rng.magnitude(18), step: options.odds.trouble(&mut rng).map_or(publish, Step::Trouble) }
+        Planned { gap_us: rng.magnitude(18), step: options.odds.fault(&mut rng).map_or(publish, Step::Fault) }
     });
     let (partial, flow, clients, log) = Default::default();
     let run = Run { world, service, link, partial, machine, flow, clients, published: 0, log };
@@ -76,7 +76,7 @@ pub fn run(setup: &Setup) -> Outcome {
 }
 
 fn open_machine(world: &World) -> head_line::Client {
-    HEAD.open_machine(&Peer::local(MACHINE_HOLDER, world.clock.us(), world.clock.now()))
+    HEAD.open_machine(&Peer::local(MACHINE_CONNECTION, world.clock.us(), world.clock.now()))
 }
 
 impl Run {
@@ -181,16 +181,16 @@ impl Drive for Run {
     fn step(&mut self, step: Step) -> Checked {
         match step {
             Step::Publish { client } => self.publish(client),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            if let Output::Reply { holder: MACHINE_HOLDER, .. }
-            | Output::Wake { holder: MACHINE_HOLDER, .. }
-            | Output::Notice { holder: MACHINE_HOLDER, .. } = output
+            if let Output::Reply { connection: MACHINE_CONNECTION, .. }
+            | Output::Wake { connection: MACHINE_CONNECTION, .. }
+            | Output::Notice { connection: MACHINE_CONNECTION, .. } = output
             {
                 let now = self.world.clock.now();
                 let (_, event) = service::event(output);

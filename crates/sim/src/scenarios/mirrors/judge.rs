@@ -2,9 +2,9 @@
 //! The guarantees of mirrors, judged by what clients and operators can see.
 //!
 //! Always:
-//! 1. Every acknowledged record is at the home site, among the orphans of a site, or consumed.
+//! 1. Every acknowledged record is at the primary site, among the orphans of a site, or consumed.
 //! 2. No site shows a refused or aborted record. A record that a client has appended is stored once, beside orphans.
-//! 3. Each mirror ends with the home site's topics, offsets, queues and users.
+//! 3. Each mirror ends with the primary site's topics, offsets, queues and users.
 //! 4. Removals follow records: the position of a group or a copy never lies behind a record that its site lacks.
 //!    After several forced promotions, that record may be an orphan.
 //! 5. A site's term never falls.
@@ -16,10 +16,10 @@
 
 use super::{Run, ask_mirror, work};
 use crate::scenarios::drive::Checked;
-use crate::scenarios::sites::{Fate, counted};
+use crate::scenarios::sites::{SendOutcome, counted};
 use crate::sites::client::{Seen, number_in};
 use kernel::auth::mirrored::FIRST_SITE;
-use kernel::mirror::{self, Standing, logs, state};
+use kernel::mirror::{self, SiteStatus, logs, state};
 use model::batch::{HEADER_BYTES, Header, Records};
 use model::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub enum Target {
 #[derive(Default)]
 pub struct Book {
     /// By number.
-    records: Vec<(Target, Fate)>,
+    records: Vec<(Target, SendOutcome)>,
     /// The record at each index and offset of `log`.
     offsets: BTreeMap<(usize, u64), u64>,
     terms: BTreeMap<usize, u64>,
@@ -48,8 +48,8 @@ pub struct Book {
     copied: Vec<u64>,
     pub delayed: BTreeSet<u64>,
     pub transactions: Vec<Range<u64>>,
-    /// The records of `work` that a consumer has acknowledged, with the fate of that acknowledgement.
-    pub consumed: BTreeMap<u64, Fate>,
+    /// The records of `work` that a consumer has acknowledged, with the outcome of that acknowledgement.
+    pub consumed: BTreeMap<u64, SendOutcome>,
     pub leased_and_done: BTreeSet<u64>,
     pub acknowledged_commits: BTreeSet<u64>,
     /// These commits had their answers before another acknowledged commit began.
@@ -74,7 +74,7 @@ struct Orphans {
 
 impl Book {
     pub fn number(&mut self, target: Target, count: u64) -> Range<u64> {
-        self.records.extend((0..count).map(|_| (target, Fate::Unknown)));
+        self.records.extend((0..count).map(|_| (target, SendOutcome::Unknown)));
         self.records.len() as u64 - count..self.records.len() as u64
     }
 
@@ -87,8 +87,8 @@ impl Book {
         self.copied[offset]
     }
 
-    pub fn settle(&mut self, numbers: Range<u64>, fate: Fate) {
-        numbers.for_each(|number| self.records[number as usize].1 = fate);
+    pub fn settle(&mut self, numbers: Range<u64>, outcome: SendOutcome) {
+        numbers.for_each(|number| self.records[number as usize].1 = outcome);
     }
 
     pub fn saw(&mut self, index: usize, offset: u64, number: u64) -> Checked {
@@ -110,35 +110,37 @@ impl Book {
         Ok(())
     }
 
-    fn judge_home(
+    fn judge_primary(
         &mut self,
-        home: &Contents,
+        primary: &Contents,
         orphans: &Orphans,
         (committed, copied_count): (Option<u64>, usize),
     ) -> Checked {
-        for (index, records) in home.topics[0].iter().enumerate() {
+        for (index, records) in primary.topics[0].iter().enumerate() {
             records.iter().try_for_each(|seen| self.saw(index, seen.offset, seen.number))?;
         }
         let is_exact = self.promotion_count == 0;
-        let logged = counted(home.topics[0].iter().flatten().map(|seen| seen.number));
-        let queued = counted(home.queues[..2].concat().into_iter());
-        let fed = counted(home.queues[2].iter().copied());
-        for (number, (target, fate)) in (0..).zip(&self.records) {
+        let logged = counted(primary.topics[0].iter().flatten().map(|seen| seen.number));
+        let queued = counted(primary.queues[..2].concat().into_iter());
+        let fed = counted(primary.queues[2].iter().copied());
+        for (number, (target, outcome)) in (0..).zip(&self.records) {
             let count = |counts: &BTreeMap<u64, usize>| counts.get(&number).copied().unwrap_or(0);
             let is_orphan = orphans.of_topics.contains(&number) || orphans.of_queues.contains(&number);
             let consumed = self.consumed.get(&number);
             // A promoted mirror may have a record, and lack the position or the settlement that followed the record.
             let has_cause = *target == Target::Queue || self.delayed.contains(&number) || self.copied.contains(&number);
             let may_repeat = !is_exact && (is_orphan || has_cause);
-            let wrong = match (fate, count(&logged) + count(&queued)) {
-                (Fate::Void, count) if count > 0 || is_orphan => "a refused or aborted record is visible",
+            let wrong = match (outcome, count(&logged) + count(&queued)) {
+                (SendOutcome::Void, count) if count > 0 || is_orphan => "a refused or aborted record is visible",
                 _ if is_exact && is_orphan => "a switch has left an orphan",
                 _ if *target == Target::Other => continue,
-                (Fate::Acknowledged, 0) if !is_orphan && consumed.is_none() => "an acknowledged record is lost",
+                (SendOutcome::Acknowledged, 0) if !is_orphan && consumed.is_none() => "an acknowledged record is lost",
                 (_, 2..) if !may_repeat => "a record is stored twice",
-                (_, 1..) if is_exact && consumed == Some(&Fate::Acknowledged) => "a consumed record has returned",
+                (_, 1..) if is_exact && consumed == Some(&SendOutcome::Acknowledged) => {
+                    "a consumed record has returned"
+                }
                 _ if is_exact && count(&fed) != count(&logged) => "a bound queue does not have a record once",
-                (Fate::Acknowledged, _) if *target == Target::Log && count(&fed) == 0 && !is_orphan => {
+                (SendOutcome::Acknowledged, _) if *target == Target::Log && count(&fed) == 0 && !is_orphan => {
                     "a bound queue has lost a record"
                 }
                 _ => continue,
@@ -173,7 +175,7 @@ fn ahead(number: u64) -> String {
 }
 
 impl Contents {
-    /// A former home site keeps its orphans at offsets that the other sites skip.
+    /// A former primary site keeps its orphans at offsets that the other sites skip.
     fn compare(&self, mirror: &Contents, orphans: &Orphans, is_exact: bool) -> Checked {
         let by_offset = |partitions: &Vec<Vec<Seen>>| {
             let own = |records: &Vec<Seen>| {
@@ -211,9 +213,9 @@ impl Contents {
 }
 
 impl Run {
-    /// Returns the home site. Fails while the links have work left, and for ever after a violation.
+    /// Returns the primary site. Fails while the links have work left, and for ever after a violation.
     pub(super) async fn judge(&self) -> Result<usize, String> {
-        let home = self.settle().await?;
+        let primary = self.settle().await?;
         let mut orphans = Orphans::default();
         for site in 0..self.stage.site_count() {
             self.add_orphans_of_topics(site, &mut orphans.of_topics).await?;
@@ -223,26 +225,27 @@ impl Run {
         }
         self.stage.saw_if(!orphans.of_topics.is_empty(), "orphans in a topic");
         self.stage.saw_if(!orphans.of_queues.is_empty(), "orphans in a queue");
-        let committed = work::committed_number(&self.stage.connect(home)).await.ok_or("the home tells no position")?;
-        let contents = self.contents(home).await?;
+        let committed =
+            work::committed_number(&self.stage.connect(primary)).await.ok_or("the home tells no position")?;
+        let contents = self.contents(primary).await?;
         let position =
-            work::copy_position(&self.stage.connect(home)).await.ok_or("the home tells no copy's position")?;
-        self.book.borrow_mut().judge_home(&contents, &orphans, (committed, position.0 as usize))?;
-        for mirror in (0..self.stage.site_count()).filter(|site| *site != home) {
-            self.compare_catalogs(home, mirror)?;
+            work::copy_position(&self.stage.connect(primary)).await.ok_or("the home tells no copy's position")?;
+        self.book.borrow_mut().judge_primary(&contents, &orphans, (committed, position.0 as usize))?;
+        for mirror in (0..self.stage.site_count()).filter(|site| *site != primary) {
+            self.compare_catalogs(primary, mirror)?;
             let is_exact = self.book.borrow().promotion_count == 0;
             contents.compare(&self.contents(mirror).await?, &orphans, is_exact)?;
         }
-        Ok(home)
+        Ok(primary)
     }
 
-    /// Checks guarantee 4 at a site that has just got this standing, before later commits hide a violation.
-    pub(super) async fn judge_promoted(&self, site: usize, standing: Standing) -> Checked {
+    /// Checks guarantee 4 at a site that has just got this site status, before later commits hide a violation.
+    pub(super) async fn judge_promoted(&self, site: usize, site_status: SiteStatus) -> Checked {
         let client = self.stage.connect(site);
         let Some(Some(number)) = work::committed_number(&client).await else { return Ok(()) };
         let found = self.read(&client, 0).await?;
         let is_missing = found.is_some_and(|found| found.iter().all(|seen| seen.number != number));
-        if is_missing && self.standing(site) == Some(standing) { Err(ahead(number)) } else { Ok(()) }
+        if is_missing && self.site_status(site) == Some(site_status) { Err(ahead(number)) } else { Ok(()) }
     }
 
     async fn contents(&self, site: usize) -> Result<Contents, String> {
@@ -257,8 +260,8 @@ impl Run {
         Ok(contents)
     }
 
-    fn compare_catalogs(&self, home: usize, mirror: usize) -> Checked {
-        let clients = [home, mirror].map(|site| self.stage.connect(site));
+    fn compare_catalogs(&self, primary: usize, mirror: usize) -> Checked {
+        let clients = [primary, mirror].map(|site| self.stage.connect(site));
         let [Some(here), Some(there)] = clients.each_ref().map(|client| client.catalog()) else {
             return Err("a site is down".to_owned());
         };
@@ -303,8 +306,8 @@ impl Run {
 
     async fn add_orphans_of_queues(&self, site: usize, numbers: &mut BTreeSet<u64>) -> Option<()> {
         let client = self.stage.connect(site);
-        let cell = client.catalog()?.cell(client.ctx.namespace);
-        let ask = async |request| match ask_mirror(&client, cell, mirror::Request::State(request)).await? {
+        let home_shard = client.catalog()?.home_shard(client.ctx.namespace);
+        let ask = async |request| match ask_mirror(&client, home_shard, mirror::Request::State(request)).await? {
             mirror::Answer::State(answer) => answer.ok(),
             _ => None,
         };

@@ -7,7 +7,7 @@
 //! Owns: the course of a run, and the operator. Must not know: the clients (`work.rs`), the guarantees (`judge.rs`).
 //!
 //! After the faults, the sites must agree by themselves, except on a split. All sites then lose power, and no record
-//! may cross again. A last switch shows that the mirror can serve everything that the home site had.
+//! may cross again. A last switch shows that the mirror can serve everything that the primary site had.
 
 mod judge;
 mod plan;
@@ -20,7 +20,7 @@ use crate::sites::client::{Client, Stage};
 use judge::Book;
 use kernel::api::command::TopicSettings;
 use kernel::api::queue::{DeadLetter, QueueSettings};
-use kernel::mirror::{self, SiteRole, Standing, logs};
+use kernel::mirror::{self, SiteRole, SiteStatus, logs};
 use kernel::{Command, Reply, ledger::queue};
 use model::{ShardId, TopicId};
 use plan::{At, Crash, Options, Step};
@@ -32,7 +32,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 const LOG: TopicId = TopicId([1; 16]);
-/// An order lapses unless the home site stops within this time.
+/// An order lapses unless the primary site stops within this time.
 const ORDER_MS: u64 = 3_000;
 
 #[derive(Clone)]
@@ -40,7 +40,7 @@ struct Run {
     stage: Stage,
     options: Rc<Options>,
     book: Rc<RefCell<Book>>,
-    /// Every mirror has been level with the first home site, and so has the namespace's objects.
+    /// Every mirror has been level with the first primary site, and so has the namespace's objects.
     is_linked: Rc<Cell<bool>>,
 }
 
@@ -57,10 +57,10 @@ async fn ask_mirror(client: &Client, shard: ShardId, request: mirror::Request) -
     if let Some(Reply::Mirror(Ok(answer))) = reply { Some(*answer) } else { None }
 }
 
-async fn ask_standing(client: &Client, request: logs::Request) -> Option<Standing> {
-    let cell = client.catalog()?.cell(client.ctx.namespace);
-    match ask_mirror(client, cell, mirror::Request::Logs(request)).await? {
-        mirror::Answer::Logs(Ok(logs::Answer::Standing { standing, .. })) => Some(standing),
+async fn ask_site_status(client: &Client, request: logs::Request) -> Option<SiteStatus> {
+    let home_shard = client.catalog()?.home_shard(client.ctx.namespace);
+    match ask_mirror(client, home_shard, mirror::Request::Logs(request)).await? {
+        mirror::Answer::Logs(Ok(logs::Answer::SiteStatus { site_status, .. })) => Some(site_status),
         _ => None,
     }
 }
@@ -83,21 +83,21 @@ impl Run {
         sites::carry_out(stage, &plan, |step| stage.spawn(self.clone().step(step))).await?;
         stage.sleep(ORDER_MS * 1000).await;
         self.settle().await?;
-        // The last delays and the last transactions end at the home site.
+        // The last delays and the last transactions end at the primary site.
         stage.sleep(1000 << plan::DELAY_MS_BITS).await;
-        let home = stage.insist(async || self.judge().await).await?;
+        let primary = stage.insist(async || self.judge().await).await?;
         sites::crash_all(stage).await;
         let carried_count =
-            stage.insist(async || sites::level_links(stage, home, stage.site_count() - 1).await).await?;
+            stage.insist(async || sites::level_links(stage, primary, stage.site_count() - 1).await).await?;
         if carried_count > 0 && self.options.sites.cluster.is_none() {
             return Err(format!("{carried_count} records cross again after a restart"));
         }
         stage
             .insist(async || {
-                if self.settle().await? != home {
+                if self.settle().await? != primary {
                     return Ok(());
                 }
-                self.order_switch(home, 0).await;
+                self.order_switch(primary, 0).await;
                 stage.sleep(1_000_000).await;
                 Err("a switch does not move the home".to_owned())
             })
@@ -122,26 +122,26 @@ impl Run {
         Ok(())
     }
 
-    /// The standing in a site's catalog. `None` while the site is down.
-    fn standing(&self, site: usize) -> Option<Standing> {
+    /// The site status in a site's catalog. `None` while the site is down.
+    fn site_status(&self, site: usize) -> Option<SiteStatus> {
         self.stage.with_site(site, |site| {
             let namespace = site.namespace.1;
-            site.broker().map(|broker| broker.catalog().standing(namespace))
+            site.broker().map(|broker| broker.catalog().site_status(namespace))
         })
     }
 
     fn sites_with(&self, role: SiteRole) -> Vec<usize> {
-        let has_role = |site: &usize| self.standing(*site).is_some_and(|standing| standing.role == role);
+        let has_role = |site: &usize| self.site_status(*site).is_some_and(|site_status| site_status.role == role);
         (0..self.stage.site_count()).filter(has_role).collect()
     }
 
-    /// Until the first contact, every site believes that it is the home of an empty namespace.
+    /// Until the first contact, every site believes that it is the primary of an empty namespace.
     fn choose(&self, at: At) -> usize {
-        let homes = self.sites_with(SiteRole::Home);
+        let primaries = self.sites_with(SiteRole::Primary);
         match at {
             _ if !self.is_linked.get() => 0,
-            At::Home(choice) if !homes.is_empty() => homes[choice % homes.len()],
-            At::Home(site) | At::Site(site) => site % self.stage.site_count(),
+            At::Primary(choice) if !primaries.is_empty() => primaries[choice % primaries.len()],
+            At::Primary(site) | At::Site(site) => site % self.stage.site_count(),
         }
     }
 
@@ -158,11 +158,11 @@ impl Run {
                 }
             }
             Step::Disaster { death, ms, after_ms, promotion_count } => {
-                let home = self.choose(At::Home(0));
-                stage.sites().isolate(home, ms * 1000);
+                let primary = self.choose(At::Primary(0));
+                stage.sites().isolate(primary, ms * 1000);
                 stage.sleep(after_ms * 1000).await;
-                death.into_iter().for_each(|death| stage.sites().crash(home, death, 0, ms * 1000));
-                for site in (0..stage.site_count()).filter(|site| *site != home).take(promotion_count) {
+                death.into_iter().for_each(|death| stage.sites().crash(primary, death, 0, ms * 1000));
+                for site in (0..stage.site_count()).filter(|site| *site != primary).take(promotion_count) {
                     self.promote(site).await?;
                 }
             }
@@ -173,11 +173,11 @@ impl Run {
 
     async fn order_switch(&self, site: usize, link: usize) {
         let client = self.stage.connect(site);
-        let (Some(links), Some(standing)) = (client.links().await, self.standing(site)) else { return };
+        let (Some(links), Some(site_status)) = (client.links().await, self.site_status(site)) else { return };
         let Some(shown) = links.get(link % links.len().max(1)) else { return };
-        let order = Order::Switch { term: standing.term, until_ms: self.stage.now_ms() + ORDER_MS };
-        let steer = Request::Steer { name: shown.link.definition.name.clone(), verb: Verb::Order(Some(order)) };
-        client.ask_cell(steer.command()).await;
+        let order = Order::Switch { term: site_status.term, until_ms: self.stage.now_ms() + ORDER_MS };
+        let control = Request::Control { name: shown.link.definition.name.clone(), verb: Verb::Order(Some(order)) };
+        client.ask_home_shard(control.command()).await;
     }
 
     async fn crash_in_switch(&self, Crash { site, death, after_operations }: Crash) {
@@ -194,37 +194,37 @@ impl Run {
         let client = self.stage.connect(site);
         let Some(links) = client.links().await else { return Ok(()) };
         for shown in links.iter().filter(|shown| shown.link.order.is_some()) {
-            let withdrawal = Request::Steer { name: shown.link.definition.name.clone(), verb: Verb::Order(None) };
-            client.ask_cell(withdrawal.command()).await;
+            let withdrawal = Request::Control { name: shown.link.definition.name.clone(), verb: Verb::Order(None) };
+            client.ask_home_shard(withdrawal.command()).await;
         }
-        let Some(seen) = ask_standing(&client, logs::Request::Standing).await else { return Ok(()) };
+        let Some(seen) = ask_site_status(&client, logs::Request::SiteStatus).await else { return Ok(()) };
         let reports = links.iter().map(|shown| &shown.status.report);
         let terms = reports.clone().filter_map(|report| report.other_site.as_ref()?.term);
         let term = terms.fold(seen.term, u64::max) + 1;
-        let home = self.stage.with_site(site, |site| site.id);
-        let next = Standing { role: SiteRole::Home, term, home };
+        let primary = self.stage.with_site(site, |site| site.id);
+        let next = SiteStatus { role: SiteRole::Primary, term, primary };
         let (to, gap_offsets) = match seen.role {
             SiteRole::Mirror => (next, Some(logs::gap_offsets(u64::MAX))),
-            SiteRole::Home if reports.clone().any(|report| report.state == State::Split) => (next, None),
-            SiteRole::Stopped => (Standing { role: SiteRole::Home, ..seen }, None),
-            SiteRole::Home => return Ok(()),
+            SiteRole::Primary if reports.clone().any(|report| report.state == State::Split) => (next, None),
+            SiteRole::Stopped => (SiteStatus { role: SiteRole::Primary, ..seen }, None),
+            SiteRole::Primary => return Ok(()),
         };
         self.book.borrow_mut().promotion_count += 1;
-        if ask_standing(&client, logs::Request::SetStanding { seen, to, gap_offsets }).await.is_none() {
+        if ask_site_status(&client, logs::Request::SetSiteStatus { seen, to, gap_offsets }).await.is_none() {
             return Ok(());
         }
         self.stage.saw_if(gap_offsets.is_some(), "mirror promoted by force");
         self.judge_promoted(site, to).await
     }
 
-    /// Waits until all sites follow one home site, and returns that site. Only a split needs an operator.
+    /// Waits until all sites follow one primary site, and returns that site. Only a split needs an operator.
     async fn settle(&self) -> Result<usize, String> {
         let stage = &self.stage;
         let attempt = async || {
-            let standings: Vec<_> = (0..stage.site_count()).map(|site| self.standing(site)).collect();
-            let homes = self.sites_with(SiteRole::Home);
+            let standings: Vec<_> = (0..stage.site_count()).map(|site| self.site_status(site)).collect();
+            let primaries = self.sites_with(SiteRole::Primary);
             let mut has_order = false;
-            for site in homes.iter().copied().chain(0..stage.site_count()) {
+            for site in primaries.iter().copied().chain(0..stage.site_count()) {
                 let links = stage.connect(site).links().await.unwrap_or_default();
                 has_order |= links.iter().any(|shown| shown.link.order.is_some());
                 if self.options.has_promotions && links.iter().any(|shown| shown.status.report.state == State::Split) {
@@ -240,17 +240,21 @@ impl Run {
                 // A failed promotion withdraws an order, and a long outage outlasts one. A repeat finishes the switch.
                 self.order_switch(*site, 0).await;
             }
-            let term = |standing: &Option<Standing>| standing.map(|standing| (standing.term, standing.home));
-            match homes[..] {
-                [home] if standings.iter().all(|standing| term(standing) == term(&standings[home])) => {
-                    sites::level_links(stage, home, stage.site_count() - 1).await.map(|_| home)
+            let term = |site_status: &Option<SiteStatus>| {
+                site_status.map(|site_status| (site_status.term, site_status.primary))
+            };
+            match primaries[..] {
+                [primary] if standings.iter().all(|site_status| term(site_status) == term(&standings[primary])) => {
+                    sites::level_links(stage, primary, stage.site_count() - 1).await.map(|_| primary)
                 }
                 _ => Err(format!("the sites do not agree on a home: {standings:?}")),
             }
         };
-        let home = stage.insist(attempt).await?;
-        stage
-            .saw_if(!self.options.has_promotions && self.standing(home).is_some_and(|it| it.term > 2), "home switched");
-        Ok(home)
+        let primary = stage.insist(attempt).await?;
+        stage.saw_if(
+            !self.options.has_promotions && self.site_status(primary).is_some_and(|it| it.term > 2),
+            "home switched",
+        );
+        Ok(primary)
     }
 }

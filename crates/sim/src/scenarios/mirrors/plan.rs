@@ -15,7 +15,7 @@ pub struct Options {
     pub partition_count: u32,
     /// The links begin this late, when the first site already has records.
     pub unlinked_us: u64,
-    /// The mirrors dial the first home site, and not the reverse.
+    /// The mirrors dial the first primary site, and not the reverse.
     pub mirrors_dial: bool,
     pub sites: sites::Options,
 }
@@ -23,8 +23,8 @@ pub struct Options {
 /// The site of an operation.
 #[derive(Clone, Copy, Debug)]
 pub enum At {
-    /// One of the sites that believe that they are home.
-    Home(usize),
+    /// One of the sites that believe that they are primary.
+    Primary(usize),
     Site(usize),
 }
 
@@ -98,7 +98,7 @@ pub enum Step {
         link: usize,
         crash: Option<Crash>,
     },
-    /// The home site dies or loses its network, and an operator promotes other sites after `after_ms`.
+    /// The primary site dies or loses its network, and an operator promotes other sites after `after_ms`.
     Disaster {
         death: Option<Death>,
         ms: u64,
@@ -154,7 +154,7 @@ fn step(rng: &mut Rng, options: &Options) -> Step {
             Step::Switch { site, link: other, crash: rng.percent(60).then_some(crash) }
         }
         5..15 => Step::Work(At::Site(site), work(rng, options)),
-        _ => Step::Work(At::Home(site), work(rng, options)),
+        _ => Step::Work(At::Primary(site), work(rng, options)),
     }
 }
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The clients of the scenario `mirrors`. Each operation has a holder of its own, and notes its outcome in the book.
+//! The clients of the scenario `mirrors`. Each operation has a connection of its own, and notes its
+//! outcome in the book.
 //!
 //! Must not know: the operator. A client goes to a site, and takes any refusal.
 
@@ -7,7 +8,7 @@ use super::judge::Target;
 use super::plan::{At, Ending, Work};
 use super::{LOG, Run};
 use crate::scenarios::drive::Checked;
-use crate::scenarios::sites::{self, Fate, ORIGIN};
+use crate::scenarios::sites::{self, ORIGIN, SendOutcome};
 use crate::sites::client::{Client, Seen, number_in, record, records_in};
 use bytes::Bytes;
 use head_kafka::coordinator::GROUPS;
@@ -15,7 +16,7 @@ use head_kafka::coordinator::messages::{Answer, Ask, Commit, CommitPartition, Co
 use kernel::api::command::{AlterTopic, Isolation, Read, TopicSettings, Trim};
 use kernel::api::lease::{Acquire, Resolution, Resolve, Source};
 use kernel::api::queue::{Atomic, QueueError, Route, Settle, SettleAction};
-use kernel::auth::entries::{Account, Fact, FactKey, Grant, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, Namespace, UserDefinition};
 use kernel::auth::registry;
 use kernel::mirror::copies;
 use kernel::{Command, Reply};
@@ -32,8 +33,8 @@ impl Run {
     pub(super) async fn work(&self, at: At, work: Work) -> Checked {
         let site = self.choose(at);
         let client = &self.stage.connect(site);
-        let standing = self.standing(site);
-        self.book.borrow_mut().saw_term(site, standing.map_or(0, |standing| standing.term))?;
+        let site_status = self.site_status(site);
+        self.book.borrow_mut().saw_term(site, site_status.map_or(0, |site_status| site_status.term))?;
         match work {
             Work::Publish { index, count, bytes } => {
                 let numbers = self.book.borrow_mut().number(Target::Log, count);
@@ -58,9 +59,9 @@ impl Run {
                     |number| Some((client.placement("log", number as usize)?.1, record(number, "k", 0, now_ms)));
                 let Some(records) = numbers.clone().map(placed).collect() else { return Ok(()) };
                 let name = format!("writer {}", numbers.start % 3);
-                let fate = sites::transact(client, &name, records, (&self.stage, pause_ms * 1000), marker).await;
+                let outcome = sites::transact(client, &name, records, (&self.stage, pause_ms * 1000), marker).await;
                 self.book.borrow_mut().transactions.push(numbers.clone());
-                self.book.borrow_mut().settle(numbers, fate);
+                self.book.borrow_mut().settle(numbers, outcome);
                 Ok(())
             }
             Work::Route { is_for_queue, priority, delay_ms } => {
@@ -95,9 +96,9 @@ impl Run {
         let is_repeatable = batch.header().idempotent();
         let reply = client.ask(place.shard, Command::Publish(sites::publish(place.partition, batch))).await;
         let mut book = self.book.borrow_mut();
-        let fate = Fate::of_publish(reply.as_ref());
-        if fate == Fate::Acknowledged || !is_repeatable {
-            book.settle(numbers.clone(), fate);
+        let outcome = SendOutcome::of_publish(reply.as_ref());
+        if outcome == SendOutcome::Acknowledged || !is_repeatable {
+            book.settle(numbers.clone(), outcome);
         }
         let Some(Reply::Published(Ok(published))) = reply else { return Ok(None) };
         if topic == "log" {
@@ -117,10 +118,10 @@ impl Run {
         let batch = self.batch(numbers.clone(), "k", 0, numbering);
         let mut first_site = None;
         for attempt in 0..ATTEMPTS_MAX {
-            let site = self.choose(At::Home(attempt));
+            let site = self.choose(At::Primary(attempt));
             self.stage.saw_if(*first_site.get_or_insert(site) != site, "publish repeated at another site");
             let offset = self.append(&self.stage.connect(site), ("log", index), numbers.clone(), batch.clone()).await?;
-            // The first answers count as lost, so that a repeat often meets another home site.
+            // The first answers count as lost, so that a repeat often meets another primary site.
             if offset.is_some() && attempt >= 2 {
                 break;
             }
@@ -136,7 +137,7 @@ impl Run {
         let batch = Some(self.batch(number..number + 1, "k", 0, ORIGIN.numbering()));
         let append = copies::Append { partition: place.partition, source: EDGE, from, to: from.plus(1), batch };
         copies::Answer::of(client.ask(place.shard, copies::Request::Append(append).command()).await?).ok()?;
-        self.book.borrow_mut().settle(number..number + 1, Fate::Acknowledged);
+        self.book.borrow_mut().settle(number..number + 1, SendOutcome::Acknowledged);
         Some(())
     }
 
@@ -176,36 +177,36 @@ impl Run {
         let batch = self.batch(numbers.clone(), key, 0, ORIGIN.numbering());
         let plain = Route::plain(topic.into(), vec![Bytes::from_static(key.as_bytes())], batch, ORIGIN);
         let route = Route { priority, delay_ms, insists_on_delay: delay_ms.is_some(), ..plain };
-        let fate = match client.ask_cell(Command::Route(Box::new(route))).await {
-            Some(Reply::Routed(Ok(routed))) if routed.refused == 0 => Fate::Acknowledged,
-            Some(Reply::Routed(Err(error))) if error != QueueError::LogFailed => Fate::Void,
-            _ => Fate::Unknown,
+        let outcome = match client.ask_home_shard(Command::Route(Box::new(route))).await {
+            Some(Reply::Routed(Ok(routed))) if routed.refused == 0 => SendOutcome::Acknowledged,
+            Some(Reply::Routed(Err(error))) if error != QueueError::LogFailed => SendOutcome::Void,
+            _ => SendOutcome::Unknown,
         };
-        self.book.borrow_mut().settle(numbers, fate);
+        self.book.borrow_mut().settle(numbers, outcome);
     }
 
     async fn consume(&self, client: &Client, hold_ms: u64, end: Ending) -> Checked {
         let take = Command::Take { queue: "work".into(), no_ack: false };
-        let Some(Reply::Taken(Ok(Some(taken)))) = client.ask_cell(take).await else { return Ok(()) };
+        let Some(Reply::Taken(Ok(Some(taken)))) = client.ask_home_shard(take).await else { return Ok(()) };
         let number = number_in(&taken.delivery.record)?;
-        let standing = self.standing(client.site);
+        let site_status = self.site_status(client.site);
         self.stage.sleep(hold_ms * 1000).await;
         let how = match end {
             // The node closes a site's clients when the site changes its role.
-            _ if self.standing(client.site) != standing => return Ok(()),
+            _ if self.site_status(client.site) != site_status => return Ok(()),
             Ending::Disconnect => return Ok(()),
             Ending::Ack => SettleAction::Ack,
             Ending::Reject => SettleAction::Reject,
         };
         if end == Ending::Ack {
-            self.book.borrow_mut().consumed.entry(number).or_insert(Fate::Unknown);
+            self.book.borrow_mut().consumed.entry(number).or_insert(SendOutcome::Unknown);
         }
         let settles = vec![Settle { leases: vec![taken.delivery.lease], how }];
-        let reply = client.ask_cell(Command::Atomic(Box::new(Atomic { routes: Vec::new(), settles }))).await;
+        let reply = client.ask_home_shard(Command::Atomic(Box::new(Atomic { routes: Vec::new(), settles }))).await;
         // A shard that has changed its node has forgotten the lease, and ignores the acknowledgement.
         if end == Ending::Ack && matches!(reply, Some(Reply::Committed(Ok(_)))) && self.options.sites.cluster.is_none()
         {
-            self.book.borrow_mut().consumed.insert(number, Fate::Acknowledged);
+            self.book.borrow_mut().consumed.insert(number, SendOutcome::Acknowledged);
         }
         Ok(())
     }
@@ -242,7 +243,7 @@ impl Run {
             let Some(Reply::Read(Ok(got))) = client.ask(place.shard, Command::Read(read)).await else {
                 return Ok(None);
             };
-            for seen in records_in(&got.pieces, from)? {
+            for seen in records_in(&got.chunks, from)? {
                 self.book.borrow_mut().saw(index, seen.offset, seen.number)?;
                 all.push(seen);
             }
@@ -257,13 +258,13 @@ impl Run {
         let numbers = self.book.borrow_mut().number(Target::Other, 2);
         let Some(topic) = client.topic("brief") else {
             let id = TopicId((u128::from(numbers.start) + (1 << 100)).to_le_bytes());
-            client.ask_cell(sites::topic(id, "brief", 1, TopicSettings::default())).await;
+            client.ask_home_shard(sites::topic(id, "brief", 1, TopicSettings::default())).await;
             return Ok(());
         };
         let place = topic.partitions[0];
         let seen_partition_count = topic.partitions.len() as u32;
         match choice {
-            0 => client.ask_cell(Command::DeleteTopic { topic: topic.id }).await,
+            0 => client.ask_home_shard(Command::DeleteTopic { topic: topic.id }).await,
             1 | 2 => client.ask(place.shard, Command::Trim(Trim { partition: place.partition, before: None })).await,
             3 => {
                 let seen = topic.settings.clone();
@@ -272,7 +273,7 @@ impl Run {
                 let topic = topic.id;
                 let alter =
                     AlterTopic { topic, seen, seen_partition_count, settings, partition_count, validate_only: false };
-                client.ask_cell(Command::AlterTopic(alter)).await
+                client.ask_home_shard(Command::AlterTopic(alter)).await
             }
             _ => {
                 let batch = self.batch(numbers.clone(), "k", 0, ORIGIN.numbering());
@@ -285,21 +286,24 @@ impl Run {
     async fn change_user(&self, client: &Client, name: &str, is_deleted: bool) {
         let Some(access) = client.catalog().map(|catalog| catalog.access) else { return };
         // An operator who changes a mirrored user at a mirror gets no promise.
-        if !self.sites_with(kernel::mirror::SiteRole::Home).contains(&client.site) {
+        if !self.sites_with(kernel::mirror::SiteRole::Primary).contains(&client.site) {
             return;
         }
-        let key = FactKey::User(name.into());
+        let key = AuthEntryKey::User(name.into());
         let before = access.user(name).map(|account| (**account).clone());
-        let credentials = vec![format!("password {}", client.ctx.holder).into()];
-        let account = Account { credentials, ..before.unwrap_or_default() };
-        let mut changes = vec![(key.clone(), (!is_deleted).then_some(Fact::User(account)))];
+        let credentials = vec![format!("password {}", client.ctx.connection).into()];
+        let account = UserDefinition { credentials, ..before.unwrap_or_default() };
+        let mut changes = vec![(key.clone(), (!is_deleted).then_some(AuthEntry::User(account)))];
         if access.namespace("/").is_none() {
-            changes.push((FactKey::Namespace("/".into()), Some(Fact::Namespace(Namespace::default()))));
+            changes.push((AuthEntryKey::Namespace("/".into()), Some(AuthEntry::Namespace(Namespace::default()))));
         }
         if !is_deleted {
-            changes.push((FactKey::Grant(client.ctx.namespace, name.into()), Some(Fact::Grant(Grant::default()))));
+            changes.push((
+                AuthEntryKey::Grant(client.ctx.namespace, name.into()),
+                Some(AuthEntry::Grant(Grant::default())),
+            ));
         }
-        let input = registry::ask(&[(key.clone(), access.fact(&key))], &changes);
+        let input = registry::ask(&[(key.clone(), access.entry(&key))], &changes);
         client.ask(ShardId::META, Command::Coordinator { which: registry::ACCESS, input }).await;
     }
 }
@@ -315,7 +319,7 @@ pub(super) async fn copy_position(client: &Client) -> Option<Offset> {
 }
 
 async fn ask_groups(client: &Client, ask: &Ask) -> Option<Answer> {
-    match client.ask_cell(Command::Coordinator { which: GROUPS, input: ask.encode() }).await? {
+    match client.ask_home_shard(Command::Coordinator { which: GROUPS, input: ask.encode() }).await? {
         Reply::Coordinated(Ok(bytes)) => Answer::decode(bytes).ok(),
         _ => None,
     }

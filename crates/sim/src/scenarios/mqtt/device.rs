@@ -6,7 +6,7 @@
 //! A device takes the lowest free packet id, so an id that the broker remembers too long soon loses a message.
 //! Source: MQTT 5.0, sections 3.1.2.5, 3.1.4, 4.3, 4.4 and 4.6.
 
-use super::judge::{Duty, Judge, Kind, Reader, SLACK_US};
+use super::judge::{Judge, Kind, Obligation, Reader, SLACK_US};
 use crate::actors::mqtt::{self, Packet, Publish, Terms};
 use crate::network::Arrival;
 use crate::scenarios::crowd::{self, Client, backoff_us, message_in, payload};
@@ -130,14 +130,14 @@ impl Client for Device {
             Action::Disconnect if self.is_open() => {
                 self.send(scene, mqtt::DISCONNECT.into());
                 self.enter(Phase::Leaving);
-                self.set_will_duty(scene, Duty::Unknown);
+                self.set_will_obligation(scene, Obligation::Unknown);
             }
             Action::TakeOver | Action::Disconnect => {}
         }
     }
 
     fn act(&mut self, scene: &mut Scene) -> Result<bool, String> {
-        self.note_closed_links(scene);
+        self.track_closed_links(scene);
         let busy = self.hear_replaced(scene)? | self.hear(scene)?;
         let now_us = scene.world.clock.us();
         if now_us < self.due_us {
@@ -187,7 +187,7 @@ impl Device {
 
     /// Vanishes for good. With a keep alive, only the broker's timer can notice.
     pub fn retire(&mut self, scene: &mut Scene) {
-        self.set_will_duty(scene, Duty::Deliver);
+        self.set_will_obligation(scene, Obligation::Deliver);
         self.cut(scene, self.profile.terms.keep_alive_s > 0);
         self.end_session(scene);
         self.due_us = NEVER;
@@ -215,8 +215,8 @@ impl Device {
         self.connection.iter_mut().for_each(|connection| connection.phase = phase);
     }
 
-    fn set_will_duty(&self, scene: &mut Scene, duty: Duty) {
-        self.connection.iter().for_each(|connection| scene.judge.set_duty(connection.will, duty));
+    fn set_will_obligation(&self, scene: &mut Scene, obligation: Obligation) {
+        self.connection.iter().for_each(|connection| scene.judge.set_obligation(connection.will, obligation));
     }
 
     /// Drops the packets unless the connection is open.
@@ -251,7 +251,7 @@ impl Device {
             self.cancel_wills(scene);
         }
         if terms.will_delay_s == 0 {
-            self.set_will_duty(scene, Duty::Deliver);
+            self.set_will_obligation(scene, Obligation::Deliver);
         }
         if let Some(replaced) = &self.replaced {
             scene.service.send(&scene.world, replaced.link, mqtt::ack(AckKind::Pubrel, PROBE_ID).into());
@@ -268,7 +268,7 @@ impl Device {
     fn cancel_wills(&mut self, scene: &mut Scene) {
         if let Some(old) = self.disconnected.take().filter(|old| old.life == scene.world.lives()) {
             scene.world.sightings.saw("will cancelled by a disconnect");
-            scene.judge.set_duty(old.will, Duty::Withhold);
+            scene.judge.set_obligation(old.will, Obligation::Withhold);
         }
         let own = self.connection.as_ref().map_or(0, |connection| connection.will);
         let now_us = scene.world.clock.us();
@@ -276,11 +276,11 @@ impl Device {
         let is_current = self.unclosed.values().any(|(will, _)| *will == own);
         for (will, _) in self.delayed_wills.drain(..).filter(|(_, due_us)| is_current && now_us + SLACK_US < *due_us) {
             scene.world.sightings.saw("will cancelled by a return");
-            scene.judge.set_duty(will, Duty::Withhold);
+            scene.judge.set_obligation(will, Obligation::Withhold);
         }
     }
 
-    fn note_closed_links(&mut self, scene: &mut Scene) {
+    fn track_closed_links(&mut self, scene: &mut Scene) {
         let delay_us = u64::from(self.profile.terms.will_delay_s) * 1_000_000;
         self.unclosed.retain(|link, (will, open_us)| {
             if scene.service.is_served(*link) {
@@ -360,7 +360,7 @@ impl Device {
 
     fn heard(&mut self, scene: &mut Scene, packet: Packet) -> Checked {
         if !matches!(packet, Packet::Publish(_)) {
-            scene.world.clock.note(
+            scene.world.clock.record(
                 60,
                 [self.number as u64, 0, 0],
                 format_args!("device {} <- {packet:?}", self.number),
@@ -405,7 +405,7 @@ impl Device {
         let topic = format!("{level}/{}", self.number);
         let is_free = |id: &u16| self.flights.iter().all(|flight| flight.publish.packet_id != *id);
         let packet_id = (1..SUBSCRIBE_ID).find(is_free).expect("a plan has fewer messages than packet ids");
-        scene.world.clock.note(61, [message as u64, 0, 0], format_args!("message {message} has the id {packet_id}"));
+        scene.world.clock.record(61, [message as u64, 0, 0], format_args!("message {message} has the id {packet_id}"));
         let publish = Publish { topic, qos, retain, dup: false, packet_id, payload: payload(message, bytes) };
         let awaits = if qos == Qos::ExactlyOnce { AckKind::Pubrec } else { AckKind::Puback };
         let mut flight = Flight { message, publish, awaits, tries: 0 };
@@ -423,9 +423,11 @@ impl Device {
         self.failures = 0;
         match (kind, reason.is_failure()) {
             (AckKind::Pubcomp, _) => {}
-            (_, false) => scene.judge.set_duty(message, Duty::Deliver),
+            (_, false) => scene.judge.set_obligation(message, Obligation::Deliver),
             // The broker may have taken an earlier try.
-            (_, true) => scene.judge.set_duty(message, if tries == 1 { Duty::Withhold } else { Duty::Unknown }),
+            (_, true) => {
+                scene.judge.set_obligation(message, if tries == 1 { Obligation::Withhold } else { Obligation::Unknown })
+            }
         }
         if kind == AckKind::Pubrec && !reason.is_failure() {
             scene.world.sightings.saw_if(tries > 1, "QoS 2 publish repeated");
@@ -443,7 +445,7 @@ impl Device {
         let message = message_in(&publish.payload)?;
         let now_us = scene.world.clock.us();
         let text = format_args!("device {device} <- message {message}, {qos:?}, id {packet_id}, dup {dup}");
-        scene.world.clock.note(62, [device as u64, message as u64, 0], text);
+        scene.world.clock.record(62, [device as u64, message as u64, 0], text);
         match self.received.get(&packet_id) {
             Some(held) if *held != message => {
                 return Err(format!("message {message} has the packet id of message {held}"));

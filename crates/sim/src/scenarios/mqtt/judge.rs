@@ -37,7 +37,7 @@ pub enum Kind {
 
 /// The broker's duty towards a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum Obligation {
     Unknown,
     Deliver,
     Withhold,
@@ -47,7 +47,7 @@ pub enum Duty {
 struct Message {
     kind: Kind,
     qos: Qos,
-    duty: Duty,
+    obligation: Obligation,
     is_seen: bool,
 }
 
@@ -73,12 +73,12 @@ pub struct Judge {
 impl Judge {
     /// Returns the number of the new message.
     pub fn create(&mut self, kind: Kind, qos: Qos) -> usize {
-        self.messages.push(Message { kind, qos, duty: Duty::Unknown, is_seen: false });
+        self.messages.push(Message { kind, qos, obligation: Obligation::Unknown, is_seen: false });
         self.messages.len() - 1
     }
 
-    pub fn set_duty(&mut self, number: usize, duty: Duty) {
-        self.messages[number].duty = duty;
+    pub fn set_obligation(&mut self, number: usize, obligation: Obligation) {
+        self.messages[number].obligation = obligation;
     }
 
     pub fn set_will_due(&mut self, number: usize, due_us: u64) {
@@ -128,8 +128,9 @@ impl Judge {
     /// Waives the wills that a full disk may have cost. The wills of open connections are owed again.
     pub fn end_full_disk(&mut self) {
         if std::mem::take(&mut self.wills_may_be_lost) {
-            let lost = self.messages.iter_mut().filter(|one| one.duty == Duty::Deliver && one.is_unseen_will());
-            lost.for_each(|will| will.duty = Duty::Unknown);
+            let lost =
+                self.messages.iter_mut().filter(|one| one.obligation == Obligation::Deliver && one.is_unseen_will());
+            lost.for_each(|will| will.obligation = Obligation::Unknown);
         }
     }
 
@@ -143,12 +144,12 @@ impl Judge {
             };
             let is_open = matches!(message.kind, Kind::Will { due_us: None });
             let noun = if matches!(message.kind, Kind::Will { .. }) { "will" } else { "message" };
-            let why = match (message.duty, self.subscriptions.iter().find(misses)) {
+            let why = match (message.obligation, self.subscriptions.iter().find(misses)) {
                 _ if is_open && message.is_seen => "was published, but its connection stays open".to_owned(),
                 _ if is_open => continue,
-                (Duty::Deliver, _) if self.wills_may_be_lost && message.is_unseen_will() => continue,
-                (Duty::Deliver, Some((reader, _))) => format!("is lost for {reader:?}"),
-                (Duty::Withhold, _) if message.is_seen => "was refused or cancelled, but delivered".to_owned(),
+                (Obligation::Deliver, _) if self.wills_may_be_lost && message.is_unseen_will() => continue,
+                (Obligation::Deliver, Some((reader, _))) => format!("is lost for {reader:?}"),
+                (Obligation::Withhold, _) if message.is_seen => "was refused or cancelled, but delivered".to_owned(),
                 _ => continue,
             };
             return Err(format!("{noun} {number} {why}: {message:?}"));

@@ -61,7 +61,7 @@ fn phases(crowd: &mut Crowd<Device>, plan: &[(usize, Planned<Step<Action>>)]) ->
     let last = Action::Publish { qos: Qos::ExactlyOnce, count: 1, bytes: 0, retain: false, is_shared: false };
     crowd.clients[0].perform(&mut crowd.scene, last);
     crowd.settle(is_settled)?;
-    crowd.scene.world.note_figures();
+    crowd.scene.world.track_stats();
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the plan in a second namespace, whose cell is shard 1.
+//! Runs the plan in a second namespace, whose home shard is shard 1.
 //!
-//! Owns: creating that namespace, waiting for its cell after a start, and a witness in the default namespace.
+//! Owns: creating that namespace, waiting for its home shard after a start, and a witness in the default namespace.
 //! Must not know: the plan.
 //!
 //! The witness is a queue and a topic with names that the plan uses too. One partition of the topic lies on shard 1.
@@ -11,26 +11,27 @@ use super::{ADMIN, RequestKind, Run, TOPIC, name};
 use crate::scenarios::drive::{Checked, Drive, SETTLE_US_MAX};
 use kernel::api::command::{DeclareTopic, Describe, TopicSettings};
 use kernel::api::error::DeclareError;
-use kernel::api::query::Survey;
+use kernel::api::query::QueueQuery;
 use kernel::api::queue::DeclareQueue;
 use kernel::auth::Principal;
-use kernel::auth::entries::{Fact, FactKey, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use kernel::auth::registry::{self, ACCESS};
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, NamespaceId, Offset, ShardId, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, ShardId, TopicId};
 use std::sync::Arc;
 
 const SECOND: &str = "second";
-const OPERATOR: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(ADMIN) };
+const OPERATOR: Ctx =
+    Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(ADMIN) };
 
 impl Run<'_> {
     /// Creates the witness and the second namespace, and sends all later operations to that namespace.
-    pub(super) fn enter_second_cell(&mut self) -> Checked {
+    pub(super) fn enter_second_home_shard(&mut self) -> Checked {
         let topic = TopicId([8; 16]);
         let settings = TopicSettings::default();
         let topic = DeclareTopic { topic, name: TOPIC.into(), partition_count: 2, settings, validate_only: false };
         let queue = DeclareQueue { name: name(0), settings: Some(Arc::default()), by_policy: false };
-        let row = (FactKey::Namespace(SECOND.into()), Some(Fact::Namespace(Namespace::default())));
+        let row = (AuthEntryKey::Namespace(SECOND.into()), Some(AuthEntry::Namespace(Namespace::default())));
         let namespace = Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[row]) };
         for command in [Command::DeclareTopic(topic), Command::DeclareQueue(queue), namespace] {
             self.repeat_until(ShardId::META, &OPERATOR, &command, |reply| match reply {
@@ -40,17 +41,18 @@ impl Run<'_> {
         }
         let row = self.world.process().catalog().access.namespace(SECOND).cloned();
         let row = row.filter(|row| row.shard == ShardId(1)).ok_or("the second namespace is not on shard 1")?;
-        (self.namespace, self.cell) = (row.id, row.shard);
+        (self.namespace, self.home_shard) = (row.id, row.shard);
         Ok(())
     }
 
-    /// Waits until the cell serves the namespace. After a start, a cell answers `NotOwner` until the rows arrive.
-    pub(super) fn await_cell(&mut self) -> Checked {
-        if self.cell != ShardId::META && !self.is_cell_ready {
-            let probe = Command::Survey(Survey::Queue { name: name(0) });
+    /// Waits until the home shard serves the namespace.
+    /// After a start, a home shard answers `NotOwner` until the rows arrive.
+    pub(super) fn await_home_shard(&mut self) -> Checked {
+        if self.home_shard != ShardId::META && !self.is_home_shard_ready {
+            let probe = Command::DescribeQueues(QueueQuery::Queue { name: name(0) });
             let refusal = Reply::not_owner(&probe);
-            self.repeat_until(self.cell, &self.ctx(ADMIN), &probe, |reply| Some(reply) != refusal.as_ref())?;
-            self.is_cell_ready = true;
+            self.repeat_until(self.home_shard, &self.ctx(ADMIN), &probe, |reply| Some(reply) != refusal.as_ref())?;
+            self.is_home_shard_ready = true;
         }
         Ok(())
     }
@@ -58,17 +60,17 @@ impl Run<'_> {
     /// Checks that the witness still exists and is empty.
     pub(super) fn check_witness(&mut self) -> Checked {
         let find = Command::DeclareQueue(DeclareQueue { name: name(0), settings: None, by_policy: false });
-        let mut questions = vec![(ShardId::META, find)];
+        let mut requests = vec![(ShardId::META, find)];
         let topic = self.world.process().catalog().by_name(&OPERATOR, TOPIC).cloned();
         for placement in topic.ok_or("the default namespace has lost its topic")?.partitions.iter() {
             let describe = Describe { partition: placement.partition, producers_max: 0 };
-            questions.push((placement.shard, Command::Describe(describe)));
+            requests.push((placement.shard, Command::Describe(describe)));
         }
-        for (shard, question) in questions {
-            match self.repeat_until(shard, &OPERATOR, &question, |_| true)? {
+        for (shard, request) in requests {
+            match self.repeat_until(shard, &OPERATOR, &request, |_| true)? {
                 Reply::Queue(Ok(queue)) if queue.ready == 0 => {}
                 Reply::Described(Ok(partition)) if partition.high == Offset(0) => {}
-                other => return Err(format!("the default namespace answers {question:?} with {other:?}")),
+                other => return Err(format!("the default namespace answers {request:?} with {other:?}")),
             }
         }
         Ok(())
@@ -85,8 +87,8 @@ impl Run<'_> {
         let what = format!("{command:?}");
         let end_us = self.world.clock.us() + SETTLE_US_MAX;
         loop {
-            let ticket = self.ask_shard(shard, ctx, RequestKind::Direct, command.clone());
-            match self.await_answer(&what, |run| (!run.asked.contains_key(&ticket)).then(|| run.answer.take()))? {
+            let request_id = self.ask_shard(shard, ctx, RequestKind::Direct, command.clone());
+            match self.await_answer(&what, |run| (!run.asked.contains_key(&request_id)).then(|| run.answer.take()))? {
                 Some(reply) if accept(&reply) => return Ok(reply),
                 reply if self.world.clock.us() > end_us => return Err(format!("stuck: {what} gets {reply:?}")),
                 _ => self.run_for(1_000)?,

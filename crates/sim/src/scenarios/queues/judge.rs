@@ -49,14 +49,14 @@ struct KnownQueue {
     kind: Kind,
     /// The queue must exist.
     is_there: bool,
-    /// Ticket of the last removal. Earlier declarations are void.
+    /// Request id of the last removal. Earlier declarations are void.
     removed_at: u64,
-    /// Latest ticket at creation. Earlier requests may refer to a previous queue.
+    /// Latest request id at creation. Earlier requests may refer to a previous queue.
     made_at: u64,
     /// A no-ack consumer has run since the last restart, so a crash may lose deliveries.
     loses: bool,
     owner: Option<ClientId>,
-    /// Times of use, by ticket.
+    /// Times of use, by request id.
     uses: BTreeMap<u64, u64>,
     /// Confirmed consumers in confirmation order, followed by pending consumers.
     consumers: Vec<Consumer>,
@@ -122,8 +122,8 @@ impl Judge {
 
     // Queues.
 
-    /// Records a successful declaration. `asked` is its ticket, and `last_asked` is the latest ticket when the reply
-    /// arrived.
+    /// Records a successful declaration. `asked` is its request id, and `last_asked` is the latest request id when the
+    /// reply arrived.
     pub fn declared(
         &mut self,
         queue: u32,
@@ -408,7 +408,7 @@ impl Judge {
         self.left += 1;
         let mut holds = false;
         for record in self.records.values_mut() {
-            if record.held.is_some_and(|(holder, _)| holder == who) {
+            if record.held.is_some_and(|(lease_holder, _)| lease_holder == who) {
                 record.held = None;
                 holds = true;
             }

@@ -25,15 +25,15 @@ use kernel::Ctx;
 use kernel::api::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
 use kernel::api::error::PublishError;
 use kernel::api::queue::{
-    Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, Lease, Lifetime, Notice, Pool,
-    QueueError, QueueSettings, Route, RoutedTopicSettings, Settle, SettleAction,
+    Atomic, Bind, BindTo, Consume, Credit, DeclareExchange, DeclareQueue, Delivery, ExchangeSettings, Lease, Lifetime,
+    Notice, Pool, QueueError, QueueSettings, Route, Settle, SettleAction,
 };
 use kernel::api::reply::Reply;
 use kernel::auth::Principal;
 use kernel::ledger::queue::{ConsumerId, Settings};
 use kernel::routing::{Arguments, Kind};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
-use model::{HolderId, NamespaceId, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, RequestId, ShardId, TopicId};
 use plan::{Options, PlannedLifetime, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub fn run(setup: &Setup) -> Outcome {
     let (options, plan) = plan::draw(setup.seed, setup.shard_count);
     play(setup, &options, plan, Run::new(setup, &options), |run, plan| {
         run.start()?;
-        if run.options.in_second_cell {
-            run.enter_second_cell()?;
+        if run.options.in_second_home_shard {
+            run.enter_second_home_shard()?;
         }
         run.carry_out(plan)?;
         run.finish()
@@ -123,30 +123,30 @@ struct Run<'a> {
     options: &'a Options,
     /// The namespace in which the plan runs, and that namespace's shard.
     namespace: NamespaceId,
-    cell: ShardId,
-    /// The cell has served the namespace in this life of the process.
-    is_cell_ready: bool,
+    home_shard: ShardId,
+    /// The home shard has served the namespace in this life of the process.
+    is_home_shard_ready: bool,
     judge: Judge,
     users: Vec<User>,
     /// The next number of each producer's records.
     producers: Vec<u64>,
-    asked: BTreeMap<Ticket, Pending>,
+    asked: BTreeMap<RequestId, Pending>,
     answer: Option<Reply>,
-    next_ticket: u64,
+    next_request_id: u64,
     /// Credit to return to consumers.
-    room: Vec<(ClientId, Credit)>,
+    capacity: Vec<(ClientId, Credit)>,
     /// The queue and no-ack flag of every consumer so far.
     consumers: BTreeMap<(ClientId, u64), (u32, bool)>,
-    /// The ticket that bound each queue to the topic. `None` if the binding is uncertain.
+    /// The request id that bound each queue to the topic. `None` if the binding is uncertain.
     bound: Vec<Option<u64>>,
 }
 
 /// Records appended to this topic go to the queue that their key names.
 const TOPIC: &str = "written";
 
-/// Stride between the holder ids of one client's connections.
+/// Stride between the connection ids of one client's connections.
 const USERS_MAX: u64 = 100;
-/// The holder for sends and for the final phase.
+/// The connection for sends and for the final phase.
 const ADMIN: ClientId = 1_000_000;
 
 fn name(queue: u32) -> Arc<str> {
@@ -163,15 +163,15 @@ impl<'a> Run<'a> {
             world,
             options,
             namespace: NamespaceId::DEFAULT,
-            cell: ShardId::META,
-            is_cell_ready: false,
+            home_shard: ShardId::META,
+            is_home_shard_ready: false,
             judge: Judge::new(&options.queues),
-            users: (0..options.holders).map(|_| User::default()).collect(),
+            users: (0..options.connections).map(|_| User::default()).collect(),
             producers: (0..around.producers).map(value::first_of_client).collect(),
             asked: BTreeMap::new(),
             answer: None,
-            next_ticket: 1,
-            room: Vec::new(),
+            next_request_id: 1,
+            capacity: Vec::new(),
             consumers: BTreeMap::new(),
             bound: vec![None; options.queues.len()],
         }
@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
     }
 
     fn who(&self, user: u32) -> ClientId {
-        let user = u64::from(user) % u64::from(self.options.holders);
+        let user = u64::from(user) % u64::from(self.options.connections);
         USERS_MAX * (self.users[user as usize].lives + 1) + user
     }
 
@@ -193,35 +193,35 @@ impl<'a> Run<'a> {
     }
 
     fn ctx(&self, who: ClientId) -> Ctx {
-        Ctx { principal: Principal::Anonymous, namespace: self.namespace, holder: HolderId(who) }
+        Ctx { principal: Principal::Anonymous, namespace: self.namespace, connection: ConnectionId(who) }
     }
 
     fn ask(&mut self, who: ClientId, what: RequestKind, command: Command) {
-        self.ask_shard(self.cell, &self.ctx(who), what, command);
+        self.ask_shard(self.home_shard, &self.ctx(who), what, command);
     }
 
-    fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: RequestKind, command: Command) -> Ticket {
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
+    fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: RequestKind, command: Command) -> RequestId {
+        let request_id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
         let at_us = self.world.clock.us();
         let turn = self.judge.turn;
-        self.asked.insert(ticket, Pending { what, who: ctx.holder.0, at_us, turn });
-        self.world.process().submit(shard, ctx, ticket, command);
-        ticket
+        self.asked.insert(request_id, Pending { what, who: ctx.connection.0, at_us, turn });
+        self.world.process().submit(shard, ctx, request_id, command);
+        request_id
     }
 
     /// Sends a command that has no reply.
     fn tell(&mut self, who: ClientId, command: Command) {
         let ctx = self.ctx(who);
-        self.world.process().submit(self.cell, &ctx, Ticket(0), command);
+        self.world.process().submit(self.home_shard, &ctx, RequestId(0), command);
     }
 
     // Operations.
 
     fn carry(&mut self, step: Step) -> Checked {
         match step {
-            Step::Declare { holder, queue } => {
-                let who = self.who(holder);
+            Step::Declare { connection, queue } => {
+                let who = self.who(connection);
                 let declare =
                     DeclareQueue { name: name(queue), settings: Some(self.settings(queue, who)), by_policy: false };
                 self.ask(who, RequestKind::Declare { queue }, Command::DeclareQueue(declare));
@@ -232,7 +232,7 @@ impl<'a> Run<'a> {
                 if self.options.queues[queue as usize].life == PlannedLifetime::Owned {
                     return Ok(());
                 }
-                self.judge.removed(queue, self.next_ticket);
+                self.judge.removed(queue, self.next_request_id);
                 self.bound[queue as usize] = None;
                 let command = Command::DeleteQueue { name: name(queue), if_unused: false, if_empty: false };
                 self.ask(ADMIN, RequestKind::Delete, command);
@@ -262,12 +262,12 @@ impl<'a> Run<'a> {
                     origin: Origin::VERBATIM,
                     feeds_queues: true,
                     needs_sync: false,
-                    writer: None,
+                    transaction: None,
                 };
                 self.ask(ADMIN, RequestKind::Write { queue, first, count: records }, Command::Publish(publish));
             }
-            Step::Consume { holder, queue, no_ack, records_max, room_bytes, pool } => {
-                let who = self.who(holder);
+            Step::Consume { connection, queue, no_ack, records_max, available_bytes, pool } => {
+                let who = self.who(connection);
                 let Some(user) = self.user(who) else { return Ok(()) };
                 user.next_number += 1;
                 let number = user.next_number;
@@ -282,12 +282,12 @@ impl<'a> Run<'a> {
                     exclusive: false,
                     records_max,
                     pool: pool.map(|records_max| Pool { id: 7, records_max }),
-                    room_bytes,
+                    available_bytes,
                 };
                 self.ask(who, RequestKind::Consume { queue, number }, Command::Consume(consume));
             }
-            Step::Cancel { holder, number } => {
-                let who = self.who(holder);
+            Step::Cancel { connection, number } => {
+                let who = self.who(connection);
                 let Some(user) = self.user(who) else { return Ok(()) };
                 let at = number as usize % user.consumers.len().max(1);
                 let Some(number) = user.consumers.get(at).copied() else { return Ok(()) };
@@ -295,17 +295,17 @@ impl<'a> Run<'a> {
                 let cancel = Command::Cancel { consumer: ConsumerId(number), is_listening: number % 2 == 0 };
                 self.ask(who, RequestKind::Cancel { number }, cancel);
             }
-            Step::Get { holder, queue, no_ack } => {
-                let who = self.who(holder);
+            Step::Get { connection, queue, no_ack } => {
+                let who = self.who(connection);
                 self.ask(who, RequestKind::Get { queue, no_ack }, Command::Take { queue: name(queue), no_ack });
             }
-            Step::Settle { holder, percent, newest, how } => {
-                let who = self.who(holder);
+            Step::Settle { connection, percent, newest, how } => {
+                let who = self.who(connection);
                 let settle = self.settle_part(who, percent, newest, how);
                 self.tell(who, Command::Settle(settle));
             }
-            Step::Commit { holder, queue, bytes } => {
-                let who = self.who(holder);
+            Step::Commit { connection, queue, bytes } => {
+                let who = self.who(connection);
                 let (route, first) = self.route(0, &[queue], 1, bytes);
                 // The records stay leased until the reply confirms the settlement.
                 let acked = self.user(who).map(|user| std::mem::take(&mut user.held)).unwrap_or_default();
@@ -314,12 +314,12 @@ impl<'a> Run<'a> {
                 let atomic = Atomic { routes: vec![route], settles: vec![settle] };
                 self.ask(who, what, Command::Atomic(Box::new(atomic)));
             }
-            Step::Leave { holder } => {
-                let who = self.who(holder);
+            Step::Leave { connection } => {
+                let who = self.who(connection);
                 self.leave(who);
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
@@ -331,9 +331,9 @@ impl<'a> Run<'a> {
         if self.world.process().catalog().by_name(&admin, TOPIC).is_none() {
             let id = TopicId([7; 16]);
             let name = Arc::<str>::from(TOPIC);
-            let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Direct)));
-            let exchange = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
-            self.ask(ADMIN, RequestKind::Topic, Command::DeclareRoutedTopic(exchange));
+            let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Direct)));
+            let exchange = DeclareExchange { id, name: name.clone(), settings, by_policy: false, is_given: false };
+            self.ask(ADMIN, RequestKind::Topic, Command::DeclareExchange(exchange));
             let settings = TopicSettings::default();
             let topic = DeclareTopic { topic: id, name, partition_count: 1, settings, validate_only: false };
             self.ask(ADMIN, RequestKind::Topic, Command::DeclareTopic(topic));
@@ -350,7 +350,7 @@ impl<'a> Run<'a> {
 
     fn leave(&mut self, who: ClientId) {
         let at_us = self.world.clock.us();
-        self.judge.gone(who, self.next_ticket - 1, at_us);
+        self.judge.gone(who, self.next_request_id - 1, at_us);
         self.tell(who, Command::Gone);
         if let Some(user) = self.user(who) {
             *user = User { lives: user.lives + 1, ..User::default() };
@@ -369,7 +369,7 @@ impl<'a> Run<'a> {
             life: match kind.life {
                 PlannedLifetime::Durable => Lifetime::Durable,
                 PlannedLifetime::Volatile => Lifetime::Volatile,
-                PlannedLifetime::Owned => Lifetime::Holder(HolderId(who)),
+                PlannedLifetime::Owned => Lifetime::Connection(ConnectionId(who)),
             },
             unused_ms_max: kind.unused_ms_max,
             ledger: Arc::new(ledger),
@@ -415,8 +415,8 @@ impl<'a> Run<'a> {
 
     // Replies.
 
-    fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
-        let Some(asked) = self.asked.remove(&ticket) else {
+    fn answered(&mut self, request_id: RequestId, reply: Reply) -> Checked {
+        let Some(asked) = self.asked.remove(&request_id) else {
             return Err(format!("a reply without a request: {reply:?}"));
         };
         let Pending { what, who, at_us, turn } = asked;
@@ -428,8 +428,8 @@ impl<'a> Run<'a> {
                     // The owner may have disconnected meanwhile, which deletes the queue.
                     let is_owned = self.options.queues[queue as usize].life == PlannedLifetime::Owned;
                     if !is_owned || self.user(who).is_some() {
-                        let tickets = (ticket.0, self.next_ticket - 1);
-                        self.judge.declared(queue, who, declared.existed, tickets, (at_us, now_us))?;
+                        let request_ids = (request_id.0, self.next_request_id - 1);
+                        self.judge.declared(queue, who, declared.existed, request_ids, (at_us, now_us))?;
                     }
                     if !declared.existed {
                         self.bound[queue as usize] = None;
@@ -439,17 +439,17 @@ impl<'a> Run<'a> {
                 Err(error) => return Err(format!("queue {queue} cannot be declared: {error:?}")),
             },
             (RequestKind::Delete | RequestKind::Purge, Reply::Done(_))
-            | (RequestKind::Topic, Reply::RoutedTopic(_) | Reply::Declared(_)) => {}
+            | (RequestKind::Topic, Reply::Exchange(_) | Reply::Declared(_)) => {}
             (RequestKind::Bind { queue }, Reply::Done(outcome)) => {
                 if outcome.is_ok() {
-                    self.bound[queue as usize] = Some(ticket.0);
+                    self.bound[queue as usize] = Some(request_id.0);
                 }
             }
             (RequestKind::Write { queue, first, count }, Reply::Published(outcome)) => match outcome {
                 Ok(_) => {
-                    let is_bound = self.bound[queue as usize].is_some_and(|bound| bound < ticket.0);
+                    let is_bound = self.bound[queue as usize].is_some_and(|bound| bound < request_id.0);
                     // A volatile queue may drop the record silently.
-                    if is_bound && self.is_logged(queue) && self.judge.takes(queue, ticket.0) {
+                    if is_bound && self.is_logged(queue) && self.judge.takes(queue, request_id.0) {
                         self.judge.confirmed(queue, first, count);
                         self.world.sightings.saw("record from a log in a queue");
                     }
@@ -476,7 +476,7 @@ impl<'a> Run<'a> {
                         } else if routed.refused > 0 && queues.iter().any(|queue| !self.is_logged(*queue)) {
                             // A volatile queue ran out of memory before it could spill. The reply does not say which
                             // queue.
-                        } else if queues.iter().all(|queue| self.judge.takes(*queue, ticket.0)) {
+                        } else if queues.iter().all(|queue| self.judge.takes(*queue, request_id.0)) {
                             return Err(format!("{queues:?} are there, and {} took record {first}", routed.queues));
                         }
                         if routed.queues as usize == queues.len() && queues.iter().any(|queue| self.is_logged(*queue)) {
@@ -502,33 +502,33 @@ impl<'a> Run<'a> {
                     self.judge.consuming(who, number);
                 }
                 if let Err(error) = outcome {
-                    self.judge.cancelled(who, number, ticket.0, at_us);
+                    self.judge.cancelled(who, number, request_id.0, at_us);
                     if let Some(user) = self.user(who) {
                         user.consumers.retain(|known| *known != number);
                     }
                     match error {
-                        QueueError::NoQueue => self.judge.must_not_be_missing(queue, ticket.0, now_us)?,
+                        QueueError::NoQueue => self.judge.must_not_be_missing(queue, request_id.0, now_us)?,
                         QueueError::Locked | QueueError::LogFailed => {}
-                        // The request waited behind a change, and its holder disconnected.
+                        // The request waited behind a change, and its connection disconnected.
                         error if is_busy(&error) && self.user(who).is_none() => {}
                         error => return Err(format!("cannot consume from queue {queue}: {error:?}")),
                     }
                 }
             }
             (RequestKind::Cancel { number }, Reply::Done(_)) => {
-                self.judge.cancelled(who, number, ticket.0, at_us);
+                self.judge.cancelled(who, number, request_id.0, at_us);
                 if let Some(user) = self.user(who) {
                     user.consumers.retain(|known| *known != number);
                 }
             }
             (RequestKind::Get { queue, no_ack }, Reply::Taken(outcome)) => match outcome {
                 Ok(taken) => {
-                    self.judge.used(queue, ticket.0, at_us);
+                    self.judge.used(queue, request_id.0, at_us);
                     if let Some(taken) = taken {
                         self.given(who, queue, no_ack, &taken.delivery)?;
                     }
                 }
-                Err(QueueError::NoQueue) => self.judge.must_not_be_missing(queue, ticket.0, now_us)?,
+                Err(QueueError::NoQueue) => self.judge.must_not_be_missing(queue, request_id.0, now_us)?,
                 // The record may or may not have been removed.
                 Err(QueueError::LogFailed) if no_ack => self.judge.may_have_lost_one(queue),
                 Err(QueueError::Locked | QueueError::LogFailed | QueueError::Unreadable) => {}
@@ -569,7 +569,7 @@ impl<'a> Run<'a> {
     fn delivered(&mut self, who: ClientId, deliveries: &[Delivery]) -> Checked {
         for delivery in deliveries {
             let Some(consumer) = delivery.consumer else { return Err("a take was answered as a delivery".into()) };
-            self.room.push((who, Credit::Room { consumer, bytes: u64::from(delivery.room_bytes) }));
+            self.capacity.push((who, Credit::Capacity { consumer, bytes: u64::from(delivery.available_bytes) }));
             let Some((queue, no_ack)) = self.consumers.get(&(who, consumer.0)).copied() else {
                 return Err(format!("{who} got a delivery for the unknown consumer {consumer:?}"));
             };
@@ -583,7 +583,7 @@ impl<'a> Run<'a> {
     fn finish(&mut self) -> Checked {
         self.world.heal();
         self.settle()?;
-        for user in 0..self.options.holders {
+        for user in 0..self.options.connections {
             let who = self.who(user);
             self.leave(who);
         }
@@ -594,10 +594,10 @@ impl<'a> Run<'a> {
         for queue in 0..self.options.queues.len() as u32 {
             self.drain(queue)?;
         }
-        if self.options.in_second_cell {
+        if self.options.in_second_home_shard {
             self.check_witness()?;
         }
-        self.world.note_figures();
+        self.world.track_stats();
         Ok(())
     }
 
@@ -612,7 +612,7 @@ impl<'a> Run<'a> {
     }
 
     fn direct(&mut self, command: Command) -> Result<Reply, String> {
-        self.await_cell()?;
+        self.await_home_shard()?;
         self.answer = None;
         let what = format!("{command:?}");
         self.ask(ADMIN, RequestKind::Direct, command);
@@ -673,7 +673,7 @@ impl Drive for Run<'_> {
     }
 
     fn step(&mut self, step: Step) -> Checked {
-        self.await_cell()?;
+        self.await_home_shard()?;
         self.carry(step)
     }
 
@@ -681,8 +681,8 @@ impl Drive for Run<'_> {
         self.judge.turn += 1;
         for output in outputs {
             match output {
-                Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
-                Output::Deliver { holder, deliveries } => self.delivered(holder.0, &deliveries)?,
+                Output::Reply { request_id, reply, .. } => self.answered(request_id, reply)?,
+                Output::Deliver { connection, deliveries } => self.delivered(connection.0, &deliveries)?,
                 Output::Notice { notice: Notice::ConsumerGone(_), .. } => {}
                 Output::Lost { shard, .. } => return Err(format!("the only process has lost shard {shard}")),
                 other => return Err(format!("unexpected {other:?}")),
@@ -692,9 +692,9 @@ impl Drive for Run<'_> {
     }
 
     fn act(&mut self) -> Result<bool, String> {
-        let room = std::mem::take(&mut self.room);
-        let any = !room.is_empty();
-        for (who, credit) in room {
+        let capacity = std::mem::take(&mut self.capacity);
+        let any = !capacity.is_empty();
+        for (who, credit) in capacity {
             if self.user(who).is_some() {
                 self.tell(who, Command::Credit(credit));
             }
@@ -707,8 +707,8 @@ impl Drive for Run<'_> {
     }
 
     fn died(&mut self, _: Death) {
-        (self.is_cell_ready, self.answer) = (false, None);
-        self.room.clear();
+        (self.is_home_shard_ready, self.answer) = (false, None);
+        self.capacity.clear();
         for asked in std::mem::take(&mut self.asked).into_values() {
             match asked.what {
                 RequestKind::Get { queue, no_ack: true } => self.judge.may_have_lost_one(queue),
@@ -723,6 +723,6 @@ impl Drive for Run<'_> {
 
     fn restarted(&mut self) {
         let at_us = self.world.clock.us();
-        self.judge.restarted(self.next_ticket - 1, at_us);
+        self.judge.restarted(self.next_request_id - 1, at_us);
     }
 }

@@ -7,7 +7,7 @@
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::fault_steps::Trouble;
+use crate::scenarios::fault_steps::FaultStep;
 use kernel::api::queue::SettleAction;
 
 /// The options that a seed fixes for the whole run.
@@ -16,9 +16,9 @@ pub struct Options {
     pub around: Around,
     /// The settings with which each queue is always declared.
     pub queues: Vec<Kind>,
-    pub holders: u32,
+    pub connections: u32,
     /// The plan runs in a second namespace, on shard 1.
-    pub in_second_cell: bool,
+    pub in_second_home_shard: bool,
 }
 
 /// A queue's settings.
@@ -46,7 +46,7 @@ pub type Planned = drive::Planned<Step>;
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Declare {
-        holder: u32,
+        connection: u32,
         queue: u32,
     },
     Delete {
@@ -71,44 +71,44 @@ pub enum Step {
         bytes: u32,
     },
     Consume {
-        holder: u32,
+        connection: u32,
         queue: u32,
         no_ack: bool,
         records_max: Option<u32>,
-        room_bytes: u64,
-        /// A prefetch limit shared with the holder's other pooled consumers.
+        available_bytes: u64,
+        /// A prefetch limit shared with the connection's other pooled consumers.
         pool: Option<u32>,
     },
-    /// Cancels one of the holder's consumers.
+    /// Cancels one of the connection's consumers.
     Cancel {
-        holder: u32,
+        connection: u32,
         number: u32,
     },
     Get {
-        holder: u32,
+        connection: u32,
         queue: u32,
         no_ack: bool,
     },
-    /// Settles a share of the holder's oldest or newest records.
+    /// Settles a share of the connection's oldest or newest records.
     Settle {
-        holder: u32,
+        connection: u32,
         percent: u32,
         newest: bool,
         how: SettleAction,
     },
     /// Sends a record and acknowledges all held records atomically.
     Commit {
-        holder: u32,
+        connection: u32,
         queue: u32,
         bytes: u32,
     },
-    /// The client disconnects and returns as a new holder.
+    /// The client disconnects and returns as a new connection.
     Leave {
-        holder: u32,
+        connection: u32,
     },
     Checkpoint,
     /// Injects a fault.
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Generates the options and the plan for a seed.
@@ -135,11 +135,11 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     };
     let mut queues = vec![Kind { life: PlannedLifetime::Durable, unused_ms_max: None, ..kind(&mut rng) }];
     queues.extend((0..rng.below(4)).map(|_| kind(&mut rng)));
-    let in_second_cell = shard_count > 1 && Rng::of(seed, 8).percent(75);
-    let options = Options { around, queues, in_second_cell, holders: rng.within(1..5) as u32 };
+    let in_second_home_shard = shard_count > 1 && Rng::of(seed, 8).percent(75);
+    let options = Options { around, queues, in_second_home_shard, connections: rng.within(1..5) as u32 };
     let mut plan = Vec::with_capacity(options.around.operations as usize);
     for queue in 0..options.queues.len() as u32 {
-        plan.push(Planned { gap_us: 0, step: Step::Declare { holder: queue, queue } });
+        plan.push(Planned { gap_us: 0, step: Step::Declare { connection: queue, queue } });
     }
     while (plan.len() as u64) < options.around.operations {
         let gap_us = if rng.percent(40) { 0 } else { rng.magnitude(options.around.gap_bits) };
@@ -152,10 +152,10 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
 fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     let around = &options.around;
     let queue = rng.below(options.queues.len() as u64) as u32;
-    let holder = rng.below(u64::from(options.holders)) as u32;
+    let connection = rng.below(u64::from(options.connections)) as u32;
     let producer = rng.below(u64::from(around.producers)) as u32;
-    if let Some(trouble) = around.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = around.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     match rng.below(100) {
         0..7 => Step::Write {
@@ -172,17 +172,17 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             bytes: rng.magnitude(around.payload_bits) as u32,
         },
         36..44 => Step::Consume {
-            holder,
+            connection,
             queue,
             no_ack: rng.percent(15),
             records_max: rng.percent(70).then(|| rng.within(1..6) as u32),
-            room_bytes: rng.pick(&[1, 1_000, 1_000_000]),
+            available_bytes: rng.pick(&[1, 1_000, 1_000_000]),
             pool: rng.percent(20).then(|| rng.within(1..5) as u32),
         },
-        44..48 => Step::Cancel { holder, number: rng.below(8) as u32 },
-        48..58 => Step::Get { holder, queue, no_ack: rng.percent(20) },
+        44..48 => Step::Cancel { connection, number: rng.below(8) as u32 },
+        48..58 => Step::Get { connection, queue, no_ack: rng.percent(20) },
         58..78 => Step::Settle {
-            holder,
+            connection,
             percent: rng.pick(&[1, 30, 100]),
             newest: rng.percent(40),
             how: rng.pick(&[
@@ -195,13 +195,13 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
                 SettleAction::Reject,
             ]),
         },
-        78..80 => Step::Commit { holder, queue, bytes: rng.magnitude(around.payload_bits) as u32 },
-        80..82 => Step::Leave { holder },
+        78..80 => Step::Commit { connection, queue, bytes: rng.magnitude(around.payload_bits) as u32 },
+        80..82 => Step::Leave { connection },
         82..84 => Step::Checkpoint,
         84..85 if around.trims => Step::Purge { queue },
         85..86 if around.deletes => Step::Delete { queue },
-        86..90 => Step::Declare { holder, queue },
-        90..94 => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(8) }),
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(3) }),
+        86..90 => Step::Declare { connection, queue },
+        90..94 => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(8) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(3) }),
     }
 }

@@ -129,7 +129,11 @@ impl Client for Application {
             && let Some((link, wire)) = &mut self.connection
         {
             let ((_, call), task) = entry.remove_entry();
-            scene.world.clock.note(63, [*link, call, 0], format_args!("client {} calls {call}: {task:?}", self.number));
+            scene.world.clock.record(
+                63,
+                [*link, call, 0],
+                format_args!("client {} calls {call}: {task:?}", self.number),
+            );
             let request = task.start(&self.profile, &mut scene.judge, now.wall_ms)?;
             scene.service.send(&scene.world, *link, wire.write(call, request));
             self.open.insert(call, (task, now.wall_ms));
@@ -228,7 +232,11 @@ impl Application {
     }
 
     fn heard(&mut self, scene: &mut Scene, heard: Heard) -> Checked {
-        scene.world.clock.note(64, [self.number as u64, 0, 0], format_args!("client {} hears {heard:?}", self.number));
+        scene.world.clock.record(
+            64,
+            [self.number as u64, 0, 0],
+            format_args!("client {} hears {heard:?}", self.number),
+        );
         match heard {
             Heard::Check { body, handle } => {
                 scene.world.sightings.saw("transaction checked");

@@ -159,10 +159,10 @@ impl Judge {
     /// Fails until every timer is due, and each group has settled every message that the broker is known to have.
     pub fn check_complete(&self, now_ms: u64) -> Checked {
         for (number, message) in self.messages.iter().enumerate() {
-            let is_owed = message.place.is_some() || (message.is_wanted && message.confirmed_before.is_some());
+            let is_pending = message.place.is_some() || (message.is_wanted && message.confirmed_before.is_some());
             let why = match message.kind {
                 Kind::Timer { due_ms } if now_ms < due_ms => "is not due yet",
-                _ if !is_owed || message.by_group.iter().all(Consumption::may_be_settled) => continue,
+                _ if !is_pending || message.by_group.iter().all(Consumption::may_be_settled) => continue,
                 Kind::Half if message.visible_ms.is_none() => "is a half message that nobody was asked about",
                 _ => "is lost",
             };

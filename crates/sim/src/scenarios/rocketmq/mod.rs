@@ -66,7 +66,7 @@ fn phases(crowd: &mut Crowd<Application>, plan: &[(usize, Planned<Step<Action>>)
     crowd.end_faults()?;
     crowd.run_for(1_500_000)?;
     crowd.settle(is_settled)?;
-    crowd.scene.world.note_figures();
+    crowd.scene.world.track_stats();
     Ok(())
 }
 

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use kernel::api::command::Origin;
-use kernel::api::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, InlineCommand, InlineResult, KvPair, Mirroring};
+use kernel::api::live_state::HandoverState;
 use kernel::api::queue::Route;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const COMMITTER: u8 = 127;
@@ -25,14 +25,14 @@ pub fn route(topic: &str, id: u64) -> Route {
 /// The input is the record's id in 8 bytes, and then a topic. An empty input lists the noted ids.
 #[derive(Default)]
 pub struct Committer {
-    noted: BTreeSet<Bytes>,
+    recorded: BTreeSet<Bytes>,
     /// The record of each open act.
-    acting: BTreeMap<Ticket, u64>,
+    acting: BTreeMap<RequestId, u64>,
 }
 
-fn note(id: u64, is_kept: bool) -> Note {
+fn pair(id: u64, is_kept: bool) -> KvPair {
     let key = Bytes::copy_from_slice(&id.to_le_bytes());
-    Note { value: is_kept.then(|| key.clone()), key }
+    KvPair { value: is_kept.then(|| key.clone()), key }
 }
 
 impl Coordinator for Committer {
@@ -44,45 +44,45 @@ impl Coordinator for Committer {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
         let Some((id, topic)) = input.split_first_chunk() else {
-            let ids = self.noted.iter().flatten().copied().collect();
-            return Decision { replies: vec![(ctx.holder, ticket, ids)], ..Decision::default() };
+            let ids = self.recorded.iter().flatten().copied().collect();
+            return Decision { replies: vec![(ctx.connection, request_id, ids)], ..Decision::default() };
         };
         let id = u64::from_le_bytes(*id);
-        self.acting.insert(ticket, id);
+        self.acting.insert(request_id, id);
         let command = Command::Route(Box::new(route(&String::from_utf8_lossy(topic), id)));
-        let acts = vec![Act { ctx: ctx.clone(), ticket, command }];
-        Decision { notes: vec![note(id, true)], acts, ..Decision::default() }
+        let inline_commands = vec![InlineCommand { ctx: ctx.clone(), request_id, command }];
+        Decision { pairs: vec![pair(id, true)], inline_commands, ..Decision::default() }
     }
 
     /// Answers 1 for a published record. A refused record loses its note and gets 0.
-    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
+    fn handle_inline_results(&mut self, _now: Now, results: Vec<InlineResult>) -> Decision {
         let mut decision = Decision::default();
-        for Acted { holder, ticket, reply, .. } in results {
+        for InlineResult { connection, request_id, reply, .. } in results {
             let is_published = matches!(reply, Reply::Routed(Ok(_)));
-            decision.notes.extend(self.acting.remove(&ticket).filter(|_| !is_published).map(|id| note(id, false)));
-            decision.replies.push((holder, ticket, vec![u8::from(is_published)].into()));
+            decision.pairs.extend(self.acting.remove(&request_id).filter(|_| !is_published).map(|id| pair(id, false)));
+            decision.replies.push((connection, request_id, vec![u8::from(is_published)].into()));
         }
         decision
     }
 
-    fn apply(&mut self, note: &Note) {
-        match note.value {
-            Some(_) => self.noted.insert(note.key.clone()),
-            None => self.noted.remove(&note.key),
+    fn apply(&mut self, pair: &KvPair) {
+        match pair.value {
+            Some(_) => self.recorded.insert(pair.key.clone()),
+            None => self.recorded.remove(&pair.key),
         };
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.noted.iter().for_each(|key| emit(Note { key: key.clone(), value: Some(key.clone()) }));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.recorded.iter().for_each(|key| emit(KvPair { key: key.clone(), value: Some(key.clone()) }));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.noted.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.recorded.get(key).cloned()
     }
 }

@@ -32,7 +32,7 @@ pub struct Found {
     pub source: Vec<Vec<u64>>,
     pub sink: Vec<Vec<u64>>,
     pub queue: Vec<u64>,
-    pub noted: Vec<u64>,
+    pub recorded: Vec<u64>,
 }
 
 pub fn judge(sent: &BTreeMap<u64, Sent>, found: &Found) -> Checked {
@@ -45,7 +45,7 @@ pub fn judge(sent: &BTreeMap<u64, Sent>, found: &Found) -> Checked {
         if record.is_accepted.is_some_and(|is_accepted| is_accepted != is_stored) {
             return Err(format!("record {id} is lost, or is stored despite its refusal: {record:?}"));
         }
-        if record.path == Path::Act && found.noted.contains(id) != is_stored {
+        if record.path == Path::Act && found.recorded.contains(id) != is_stored {
             return Err(format!("record {id} and its coordinator's note disagree"));
         }
         for has_copy in [queue.contains(id), sink.contains(id)].into_iter().filter(|_| is_append) {

@@ -13,7 +13,7 @@ mod judge;
 mod neighbour;
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
-use super::fault_steps::Trouble;
+use super::fault_steps::FaultStep;
 use super::kernel::plan::draw_options;
 use super::run::{Outcome, Setup};
 use crate::history::History;
@@ -32,12 +32,12 @@ use kernel::log::read::Walk;
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply, ledger::queue};
 use model::batch::{Record, Records, inflate};
-use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
+use model::{ConnectionId, NamespaceId, Offset, RequestId, ShardId, TopicId};
 use neighbour::Neighbour;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const CLIENT: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+const CLIENT: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
 const PARTITIONS: usize = 4;
 /// The source begins with this many partitions, which leave a shard out.
 const FIRST_PARTITIONS: u32 = 2;
@@ -57,20 +57,20 @@ enum Step {
     /// The other home creates a topic, and deletes its previous topic without waiting for the owners.
     Neighbour,
     Restart(ShardId),
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 struct Run {
     world: World,
-    /// The namespace of the records, and its cell.
+    /// The namespace of the records, and its home shard.
     client: Ctx,
     home: ShardId,
     neighbour: Neighbour,
-    /// The last ticket, which is also the id of a record.
-    ticket: u64,
+    /// The last request id, which is also the id of a record.
+    request_id: u64,
     sent: BTreeMap<u64, Sent>,
     is_bound: bool,
-    /// The reply to the last ticket. `Some(None)` after a crash.
+    /// The reply to the last request id. `Some(None)` after a crash.
     answer: Option<Option<Reply>>,
 }
 
@@ -84,11 +84,11 @@ pub fn run(setup: &Setup) -> Outcome {
     let plan = (0..120).map(|number| {
         let append = Path::Append { index: rng.below(PARTITIONS as u64) as usize };
         let path = rng.pick(&[append, append, append, Path::Route, Path::Delay, Path::DeadLetter, Path::Act]);
-        let step = match options.odds.trouble(&mut rng) {
+        let step = match options.odds.fault(&mut rng) {
             _ if number == 10 => Step::Bind,
             _ if number == 30 => Step::Grow,
             _ if number % 16 == 15 => Step::Neighbour,
-            Some(trouble) => Step::Trouble(trouble),
+            Some(fault) => Step::Fault(fault),
             None if rng.percent(5) => Step::Restart(ShardId(rng.below(shard_count.into()) as u32)),
             None => Step::Send(path),
         };
@@ -100,7 +100,7 @@ pub fn run(setup: &Setup) -> Outcome {
         client: CLIENT,
         home: ShardId::META,
         neighbour: Neighbour::default(),
-        ticket: 0,
+        request_id: 0,
         sent: BTreeMap::new(),
         is_bound: false,
         answer: None,
@@ -130,8 +130,8 @@ fn id_of(record: Option<Record<'_>>) -> Result<u64, String> {
 
 impl Run {
     fn submit(&mut self, shard: ShardId, command: Command) {
-        (self.ticket, self.answer) = (self.ticket + 1, None);
-        self.world.process().submit(shard, &self.client, Ticket(self.ticket), command);
+        (self.request_id, self.answer) = (self.request_id + 1, None);
+        self.world.process().submit(shard, &self.client, RequestId(self.request_id), command);
     }
 
     /// Repeats a command, across crashes, until `accept` takes a reply.
@@ -199,9 +199,9 @@ impl Run {
     }
 
     fn send(&mut self, path: Path) -> Checked {
-        let id = self.ticket + 1;
+        let id = self.request_id + 1;
         let home = self.home;
-        let to_cell = |route| (home, Command::Route(Box::new(route)));
+        let to_home_shard = |route| (home, Command::Route(Box::new(route)));
         let (shard, command) = match path {
             Path::Append { index } => {
                 let placements = self.placements(SOURCE)?;
@@ -215,17 +215,17 @@ impl Run {
                     origin,
                     feeds_queues: true,
                     needs_sync: false,
-                    writer: None,
+                    transaction: None,
                 };
                 (shard, Command::Publish(publish))
             }
-            Path::Route => to_cell(route(SINK, id)),
+            Path::Route => to_home_shard(route(SINK, id)),
             Path::Delay => {
                 let delay_ms = Some(1 + id % 20);
                 let partition = Some(id as u32 % PARTITIONS as u32);
-                to_cell(Route { delay_ms, insists_on_delay: true, partition, ..route(SINK, id) })
+                to_home_shard(Route { delay_ms, insists_on_delay: true, partition, ..route(SINK, id) })
             }
-            Path::DeadLetter => to_cell(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
+            Path::DeadLetter => to_home_shard(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
             Path::Act => {
                 let input = [&id.to_le_bytes()[..], SINK.as_bytes()].concat().into();
                 (home, Command::PublishVia { which: COMMITTER, input })
@@ -240,13 +240,13 @@ impl Run {
     fn finish(&mut self) -> Checked {
         self.world.heal();
         self.wait(1_000_000, SETTLE_US_MAX, |run| {
-            let is_moving = run.world.figures().any(|figures| figures.outbox_bytes + figures.queue_unsettled > 0);
+            let is_moving = run.world.stats().any(|stats| stats.outbox_bytes + stats.queue_unsettled > 0);
             (is_moving || !run.world.idle()).then(|| "records are still on their way".into())
         })?;
         // A queue retries a failed read after a second.
         self.run_for(10_000_000)?;
         let list = Command::Coordinator { which: COMMITTER, input: Bytes::new() };
-        let noted = self.insist(self.home, &list, |reply| match reply {
+        let recorded = self.insist(self.home, &list, |reply| match reply {
             Reply::Coordinated(Ok(ids)) => Some(ids.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()),
             _ => None,
         })?;
@@ -254,7 +254,7 @@ impl Run {
         let mut read = |topic| self.placements(topic)?.iter().map(|at| self.read(*at)).collect::<Result<_, _>>();
         let source = read(SOURCE)?;
         let sink = read(SINK)?;
-        let found = Found { source, sink, queue: self.take_all()?, noted };
+        let found = Found { source, sink, queue: self.take_all()?, recorded };
         judge::judge(&self.sent, &found)
     }
 
@@ -265,7 +265,7 @@ impl Run {
             let isolation = Isolation::High;
             let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
             let bytes = self.insist(shard, &Command::Read(read), |reply| match reply {
-                Reply::Read(Ok(read)) => Some(Bytes::from(read.pieces.concat())),
+                Reply::Read(Ok(read)) => Some(Bytes::from(read.chunks.concat())),
                 _ => None,
             })?;
             if bytes.is_empty() {
@@ -323,21 +323,21 @@ impl Drive for Run {
             Step::Restart(_) if self.world.is_cluster() => Ok(()),
             Step::Restart(shard) if self.world.restart_shard(shard) => Ok(()),
             Step::Restart(_) => self.die(Death::Kill),
-            Step::Trouble(trouble) => self.inject(trouble),
+            Step::Fault(fault) => self.inject(fault),
         }
     }
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
             let replies = match output {
-                Output::Reply { ticket, reply, .. } => vec![(ticket, reply)],
-                Output::Lost { holder, shard } => self.world.process().take_loss(holder, shard),
+                Output::Reply { request_id, reply, .. } => vec![(request_id, reply)],
+                Output::Lost { connection, shard } => self.world.process().take_loss(connection, shard),
                 _ => continue,
             };
-            for (ticket, reply) in replies {
-                if let Some(sent) = self.sent.get_mut(&ticket.0) {
+            for (request_id, reply) in replies {
+                if let Some(sent) = self.sent.get_mut(&request_id.0) {
                     sent.is_accepted = is_accepted(&reply);
-                } else if ticket.0 == self.ticket {
+                } else if request_id.0 == self.request_id {
                     self.answer = Some(Some(reply));
                 }
             }

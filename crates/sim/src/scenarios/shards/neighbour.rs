@@ -8,7 +8,7 @@ use super::{PARTITIONS, Run, declare};
 use crate::scenarios::drive::Checked;
 use kernel::api::command::Describe;
 use kernel::api::error::DescribeError;
-use kernel::auth::entries::{Fact, FactKey, Namespace};
+use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use kernel::auth::registry::{self, ACCESS};
 use kernel::catalog::Placement;
 use kernel::{Command, Reply};
@@ -35,7 +35,7 @@ impl Default for Neighbour {
 impl Run {
     /// Creates the second namespace, for the records or else for the neighbour.
     pub(super) fn settle_homes(&mut self, is_for_records: bool) -> Checked {
-        let row = (FactKey::Namespace(SECOND.into()), Some(Fact::Namespace(Namespace::default())));
+        let row = (AuthEntryKey::Namespace(SECOND.into()), Some(AuthEntry::Namespace(Namespace::default())));
         let create = Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[row]) };
         self.insist(ShardId::META, &create, |reply| matches!(reply, Reply::Coordinated(Ok(_))).then_some(()))?;
         let row = self.world.process().catalog().access.namespace(SECOND).cloned().ok_or("a namespace is lost")?;

@@ -6,7 +6,7 @@
 //! A member accepts, releases, rejects or abandons a record, and often decides just as the record's lock ends.
 //! The first member also reads the dead letters.
 
-use super::judge::{Judge, Lock, Rules, Verdict, key_of};
+use super::judge::{AcknowledgeType, Judge, Lock, Rules, key_of};
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::network::Arrival;
 use crate::rng::Rng;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 type Scene = crowd::Scene<Consumer>;
 /// Verdicts by partition, in the order of their offsets.
-type Verdicts = BTreeMap<i32, Vec<(Lock, Verdict)>>;
+type Verdicts = BTreeMap<i32, Vec<(Lock, AcknowledgeType)>>;
 
 const GROUP: &str = "sharers";
 const TOPIC: &str = "work";
@@ -55,7 +55,7 @@ pub enum Task {
 
 /// How a member treats records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
+pub enum AckMode {
     /// Fetches nothing.
     Absent,
     Erratic,
@@ -67,7 +67,7 @@ pub enum Manner {
 
 /// The context of the request in flight.
 #[derive(Debug)]
-enum Note {
+enum RequestContext {
     Administer(Task),
     Send(Vec<usize>),
     Heartbeat,
@@ -78,17 +78,17 @@ enum Note {
 pub struct Consumer {
     number: usize,
     rules: Rules,
-    pub manner: Manner,
+    pub mode: AckMode,
     rng: Rng,
     link: Option<u64>,
     line: RequestPipeline<()>,
-    open: Option<Note>,
+    open: Option<RequestContext>,
     tasks: VecDeque<Task>,
     topic: Option<uuid::Uuid>,
     member_epoch: i32,
     session_epoch: i32,
     /// Each held record with its verdict and the time to send that verdict.
-    held: Vec<(Lock, Verdict, u64)>,
+    held: Vec<(Lock, AcknowledgeType, u64)>,
     heartbeat_us: u64,
     audit_us: u64,
     not_before_us: u64,
@@ -133,15 +133,15 @@ impl Client for Consumer {
                 Arrival::End => self.lose_connection(scene),
             }
             if let Some(((), answer)) = self.line.next_answer()? {
-                let note = self.open.take().ok_or("a request got two answers")?;
-                let words = format_args!("member {} hears {answer:?} to {note:?}", self.number);
-                scene.world.clock.note(91, [self.number as u64, 0, 0], words);
-                let has_failed = !self.answered(scene, note, answer)?;
+                let context = self.open.take().ok_or("a request got two answers")?;
+                let words = format_args!("member {} hears {answer:?} to {context:?}", self.number);
+                scene.world.clock.record(91, [self.number as u64, 0, 0], words);
+                let has_failed = !self.answered(scene, context, answer)?;
                 self.failures = if has_failed { self.failures + 1 } else { 0 };
                 self.not_before_us = if has_failed { scene.world.clock.us() + backoff_us(self.failures) } else { 0 };
             }
         }
-        let has_work = self.manner != Manner::Absent || !self.tasks.is_empty();
+        let has_work = self.mode != AckMode::Absent || !self.tasks.is_empty();
         if has_work && self.open.is_none() && self.not_before_us <= scene.world.clock.us() {
             self.ask_next(scene);
             busy = true;
@@ -156,7 +156,7 @@ impl Client for Consumer {
     fn lose_connection(&mut self, scene: &mut Scene) {
         let Some(link) = self.link.take() else { return };
         scene.service.forget(&scene.world, link, self.number);
-        if let Some(Note::Administer(task)) = self.open.take() {
+        if let Some(RequestContext::Administer(task)) = self.open.take() {
             self.tasks.push_front(task);
         }
         self.line = RequestPipeline::default();
@@ -169,7 +169,7 @@ impl Consumer {
         Consumer {
             number,
             rules,
-            manner: Manner::Absent,
+            mode: AckMode::Absent,
             rng: Rng::of(seed, 2500 + number as u64),
             link: None,
             line: RequestPipeline::default(),
@@ -192,8 +192,9 @@ impl Consumer {
 
     /// Fails until only polling remains.
     pub fn check_idle(&self) -> Checked {
-        let has_verdicts = matches!(&self.open, Some(Note::Share { verdicts, .. }) if !verdicts.is_empty());
-        let is_busy = has_verdicts || matches!(self.open, Some(Note::Administer(_) | Note::Send(_)));
+        let has_verdicts = matches!(&self.open, Some(RequestContext::Share { verdicts, .. }) if !verdicts.is_empty());
+        let is_busy =
+            has_verdicts || matches!(self.open, Some(RequestContext::Administer(_) | RequestContext::Send(_)));
         if is_busy || !self.tasks.is_empty() || !self.held.is_empty() {
             return Err(format!("member {} has not finished {:?}, {:?}", self.number, self.open, self.tasks));
         }
@@ -216,21 +217,25 @@ impl Consumer {
         text(&format!("member-{}", self.number))
     }
 
-    fn ask<R: Request>(&mut self, scene: &mut Scene, version: i16, request: &R, note: Note) {
+    fn ask<R: Request>(&mut self, scene: &mut Scene, version: i16, request: &R, context: RequestContext) {
         let link = *self.link.get_or_insert_with(|| scene.service.open(&scene.world, self.number));
-        scene.world.clock.note(90, [link, R::KEY as u64, 0], format_args!("member {} asks {note:?}", self.number));
+        scene.world.clock.record(90, [link, R::KEY as u64, 0], format_args!("member {} asks {context:?}", self.number));
         scene.service.send(&scene.world, link, self.line.ask(scene.world.clock.us(), version, request, ()));
-        self.open = Some(note);
+        self.open = Some(context);
     }
 
     fn ask_next(&mut self, scene: &mut Scene) {
         let now_us = scene.world.clock.us();
         match self.tasks.pop_front() {
-            Some(task @ Task::CreateTopics) => self.ask(scene, 7, &create_topics(&self.rules), Note::Administer(task)),
-            Some(task @ Task::Configure(rules)) => self.ask(scene, 1, &configure(&rules), Note::Administer(task)),
+            Some(task @ Task::CreateTopics) => {
+                self.ask(scene, 7, &create_topics(&self.rules), RequestContext::Administer(task))
+            }
+            Some(task @ Task::Configure(rules)) => {
+                self.ask(scene, 1, &configure(&rules), RequestContext::Administer(task))
+            }
             Some(Task::Send { partition, count, bytes }) => self.send(scene, partition, count, bytes),
             Some(Task::CloseSession) if self.session_epoch > 0 => {
-                let verdicts = self.take_verdicts(scene);
+                let verdicts = self.take_validation(scene);
                 self.lose_session();
                 scene.world.sightings.saw("share session closed");
                 self.acknowledge(scene, -1, verdicts);
@@ -240,17 +245,17 @@ impl Consumer {
                 let request =
                     ShareGroupHeartbeatRequest::default().with_group_id(text(GROUP)).with_member_id(self.member_id());
                 let request = request.with_member_epoch(self.member_epoch).with_subscribed_topic_names(topics);
-                self.ask(scene, 1, &request, Note::Heartbeat);
+                self.ask(scene, 1, &request, RequestContext::Heartbeat);
             }
             _ if self.number == 0 && self.audit_us <= now_us => {
                 let partition = fetch_request::FetchPartition::default().with_fetch_offset(scene.judge.dead_offset);
                 let topic = fetch_request::FetchTopic::default().with_topic(text(DEAD_TOPIC));
                 let topic = topic.with_partitions(vec![partition.with_partition_max_bytes(1 << 20)]);
                 self.audit_us = now_us + AUDIT_US;
-                self.ask(scene, 12, &FetchRequest::default().with_topics(vec![topic]), Note::Audit);
+                self.ask(scene, 12, &FetchRequest::default().with_topics(vec![topic]), RequestContext::Audit);
             }
             _ => {
-                let verdicts = self.take_verdicts(scene);
+                let verdicts = self.take_validation(scene);
                 self.session_epoch += 1;
                 if !verdicts.is_empty() && self.rng.percent(40) {
                     self.acknowledge(scene, self.session_epoch - 1, verdicts);
@@ -276,13 +281,18 @@ impl Consumer {
         let data = produce_request::PartitionProduceData::default().with_index(partition % self.rules.partition_count);
         let topic = produce_request::TopicProduceData::default().with_name(text(TOPIC));
         let topic = topic.with_partition_data(vec![data.with_records(Some(batch.bytes().clone()))]);
-        self.ask(scene, 9, &ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]), Note::Send(messages));
+        self.ask(
+            scene,
+            9,
+            &ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]),
+            RequestContext::Send(messages),
+        );
     }
 
     /// Takes the due verdicts. Younger verdicts often join them, so that one ended lock meets running locks.
-    fn take_verdicts(&mut self, scene: &mut Scene) -> Verdicts {
-        let is_due = |(.., due_us): &(Lock, Verdict, u64)| *due_us <= scene.world.clock.us();
-        let takes_all = self.manner != Manner::Erratic || (self.held.iter().any(is_due) && self.rng.percent(50));
+    fn take_validation(&mut self, scene: &mut Scene) -> Verdicts {
+        let is_due = |(.., due_us): &(Lock, AcknowledgeType, u64)| *due_us <= scene.world.clock.us();
+        let takes_all = self.mode != AckMode::Erratic || (self.held.iter().any(is_due) && self.rng.percent(50));
         let mut taken: Vec<_> = self.held.extract_if(.., |held| takes_all || is_due(held)).collect();
         taken.sort_by_key(|(lock, ..)| lock.offset);
         let mut verdicts = Verdicts::new();
@@ -295,7 +305,7 @@ impl Consumer {
 
     fn fetch(&mut self, scene: &mut Scene, verdicts: Verdicts) {
         use share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-        let batch = |(lock, verdict): &(Lock, Verdict)| {
+        let batch = |(lock, verdict): &(Lock, AcknowledgeType)| {
             let batch = AcknowledgementBatch::default().with_first_offset(lock.offset).with_last_offset(lock.offset);
             batch.with_acknowledge_types(vec![*verdict as i8])
         };
@@ -314,12 +324,12 @@ impl Consumer {
             .with_max_records(self.rng.pick(&[1, 3, 500]))
             .with_max_bytes(self.rng.pick(&[1, i32::MAX]))
             .with_topics(vec![topic.with_partitions((0..self.rules.partition_count).map(partition).collect())]);
-        self.ask(scene, 1, &request, Note::Share { verdicts, asked_ms: now.wall_ms });
+        self.ask(scene, 1, &request, RequestContext::Share { verdicts, asked_ms: now.wall_ms });
     }
 
     fn acknowledge(&mut self, scene: &mut Scene, epoch: i32, verdicts: Verdicts) {
         use share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
-        let batch = |run: &[(Lock, Verdict)]| {
+        let batch = |run: &[(Lock, AcknowledgeType)]| {
             let batch = AcknowledgementBatch::default().with_first_offset(run[0].0.offset);
             let types = run.iter().map(|(_, verdict)| *verdict as i8).collect();
             batch.with_last_offset(run[run.len() - 1].0.offset).with_acknowledge_types(types)
@@ -335,13 +345,13 @@ impl Consumer {
             .with_share_session_epoch(epoch)
             .with_topics(vec![topic.with_partitions(partitions.collect())]);
         let asked_ms = scene.world.clock.now().wall_ms;
-        self.ask(scene, 1, &request, Note::Share { verdicts, asked_ms });
+        self.ask(scene, 1, &request, RequestContext::Share { verdicts, asked_ms });
     }
 
     /// Returns false if the member should back off.
-    fn answered(&mut self, scene: &mut Scene, note: Note, answer: Answer) -> Result<bool, String> {
-        let code = match (note, answer) {
-            (Note::Administer(task), answer) => {
+    fn answered(&mut self, scene: &mut Scene, context: RequestContext, answer: Answer) -> Result<bool, String> {
+        let code = match (context, answer) {
+            (RequestContext::Administer(task), answer) => {
                 let is_done = match answer {
                     Answer::Created(created) => {
                         created.topics.iter().all(|topic| [0, TOPIC_EXISTS].contains(&topic.error_code))
@@ -354,12 +364,12 @@ impl Consumer {
                 }
                 return Ok(is_done);
             }
-            (Note::Send(messages), Answer::Produced(produced)) => {
+            (RequestContext::Send(messages), Answer::Produced(produced)) => {
                 let code = produced.responses[0].partition_responses[0].error_code;
                 messages.into_iter().filter(|_| code == 0).for_each(|message| scene.judge.confirmed(message));
                 code
             }
-            (Note::Heartbeat, Answer::ShareBeaten(beaten)) => {
+            (RequestContext::Heartbeat, Answer::ShareBeaten(beaten)) => {
                 let assigned = beaten.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
                 self.topic = assigned.map(|topic| topic.topic_id).next().or(self.topic);
                 self.member_epoch = beaten.member_epoch;
@@ -368,21 +378,21 @@ impl Consumer {
                 }
                 return Ok(beaten.error_code == 0 && self.topic.is_some());
             }
-            (Note::Audit, Answer::Fetched(mut fetched)) => {
+            (RequestContext::Audit, Answer::Fetched(mut fetched)) => {
                 let Some(partition) = fetched.responses.pop().and_then(|mut topic| topic.partitions.pop()) else {
                     return Ok(false);
                 };
                 self.audited(scene, partition.records.unwrap_or_default())?;
                 partition.error_code
             }
-            (Note::Share { verdicts, asked_ms }, Answer::ShareAcknowledged(done)) => {
+            (RequestContext::Share { verdicts, asked_ms }, Answer::ShareAcknowledged(done)) => {
                 self.check_session(done.error_code)?;
                 for partition in done.responses.iter().flat_map(|topic| &topic.partitions) {
                     self.resolved(scene, verdicts.get(&partition.partition_index), partition.error_code, asked_ms)?;
                 }
                 done.error_code
             }
-            (Note::Share { verdicts, asked_ms }, Answer::ShareFetched(fetched)) => {
+            (RequestContext::Share { verdicts, asked_ms }, Answer::ShareFetched(fetched)) => {
                 self.check_session(fetched.error_code)?;
                 let mut code = fetched.error_code;
                 for partition in fetched.responses.into_iter().flat_map(|topic| topic.partitions) {
@@ -393,11 +403,10 @@ impl Consumer {
                 }
                 code
             }
-            (note, answer) => return Err(format!("an answer does not fit its request: {answer:?} to {note:?}")),
+            (context, answer) => return Err(format!("an answer does not fit its request: {answer:?} to {context:?}")),
         };
         // A new connection is never told of another leader.
-        if code == NOT_LEADER || (self.manner == Manner::HangsUp && self.held.iter().any(|(lock, ..)| lock.count == 1))
-        {
+        if code == NOT_LEADER || (self.mode == AckMode::HangsUp && self.held.iter().any(|(lock, ..)| lock.count == 1)) {
             scene.world.sightings.saw_if(code == 0, "connection closed with records");
             self.hang_up(scene, false);
         }
@@ -413,7 +422,13 @@ impl Consumer {
         Ok(())
     }
 
-    fn resolved(&self, scene: &mut Scene, all: Option<&Vec<(Lock, Verdict)>>, code: i16, sent_ms: u64) -> Checked {
+    fn resolved(
+        &self,
+        scene: &mut Scene,
+        all: Option<&Vec<(Lock, AcknowledgeType)>>,
+        code: i16,
+        sent_ms: u64,
+    ) -> Checked {
         let Some(all) = all else { return Ok(()) };
         match code {
             0 => all.iter().try_for_each(|one| scene.judge.acknowledged(&self.rules, *one, sent_ms)),
@@ -455,11 +470,11 @@ impl Consumer {
     fn hold(&mut self, lock: Lock, now_us: u64) {
         self.held.retain(|(other, ..)| other.message != lock.message);
         let verdict = match self.rng.below(100) {
-            _ if self.manner != Manner::Erratic => return self.held.push((lock, Verdict::Accept, now_us)),
+            _ if self.mode != AckMode::Erratic => return self.held.push((lock, AcknowledgeType::Accept, now_us)),
             0..8 => return,
-            8..35 => Verdict::Release,
-            35..42 => Verdict::Reject,
-            _ => Verdict::Accept,
+            8..35 => AcknowledgeType::Release,
+            35..42 => AcknowledgeType::Reject,
+            _ => AcknowledgeType::Accept,
         };
         let is_late = self.rng.percent(25);
         let some_us = self.rng.magnitude(17);

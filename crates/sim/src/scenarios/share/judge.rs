@@ -23,7 +23,7 @@ pub struct Rules {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     Accept = 1,
     Release = 2,
     Reject = 3,
@@ -48,9 +48,9 @@ struct Message {
     /// The time of arrival of each delivery, by its count.
     arrivals: BTreeMap<i16, u64>,
     /// The confirmed accept or reject, with its delivery count.
-    settled: Option<(Verdict, i16)>,
+    settled: Option<(AcknowledgeType, i16)>,
     /// The verdicts that are in flight, or whose outcome is unknown.
-    in_doubt: Vec<Verdict>,
+    in_doubt: Vec<AcknowledgeType>,
     /// The earliest time of the delivery that follows each confirmed release, by the released count.
     delays: BTreeMap<i16, u64>,
     is_dead: bool,
@@ -69,7 +69,7 @@ pub fn key_of(message: usize) -> u8 {
 }
 
 impl Message {
-    fn may_have(&self, verdict: Verdict) -> bool {
+    fn may_have(&self, verdict: AcknowledgeType) -> bool {
         self.settled.is_some_and(|(settled, _)| settled == verdict) || self.in_doubt.contains(&verdict)
     }
 }
@@ -94,7 +94,7 @@ impl Judge {
             return Err(format!("a delivery count repeats: {lock:?}"));
         }
         // A rejected record returns if its dead letter cannot leave, as when the link to that shard is full.
-        if own.settled.take_if(|(verdict, count)| *verdict == Verdict::Reject && *count < lock.count).is_some()
+        if own.settled.take_if(|(verdict, count)| *verdict == AcknowledgeType::Reject && *count < lock.count).is_some()
             && own.is_dead
         {
             return Err(format!("a dead letter is delivered again: {lock:?}"));
@@ -118,14 +118,14 @@ impl Judge {
     }
 
     /// The verdict may take effect from now on.
-    pub fn acknowledging(&mut self, lock: Lock, verdict: Verdict) {
+    pub fn acknowledging(&mut self, lock: Lock, verdict: AcknowledgeType) {
         self.messages[lock.message].in_doubt.push(verdict);
     }
 
     /// The broker has taken a verdict that left the client at `sent_ms`.
-    pub fn acknowledged(&mut self, rules: &Rules, (lock, verdict): (Lock, Verdict), sent_ms: u64) -> Checked {
+    pub fn acknowledged(&mut self, rules: &Rules, (lock, verdict): (Lock, AcknowledgeType), sent_ms: u64) -> Checked {
         let own = self.end_doubt(lock, verdict);
-        if verdict == Verdict::Release {
+        if verdict == AcknowledgeType::Release {
             if lock.count < rules.deliveries_max {
                 own.delays.insert(lock.count, sent_ms + rules.retry_delay_ms);
             }
@@ -135,14 +135,20 @@ impl Judge {
         if own.settled.replace((verdict, lock.count)).is_some() || is_superseded {
             return Err(format!("a lock that had ended settles its record: {lock:?}"));
         }
-        if own.is_dead && verdict == Verdict::Accept {
+        if own.is_dead && verdict == AcknowledgeType::Accept {
             return Err(format!("an accepted record is a dead letter: {lock:?}"));
         }
         Ok(())
     }
 
     /// The broker has refused one partition's verdicts, and so has taken none. `may_end_early` excuses the refusal.
-    pub fn refused(&mut self, rules: &Rules, all: &[(Lock, Verdict)], now_ms: u64, may_end_early: bool) -> Checked {
+    pub fn refused(
+        &mut self,
+        rules: &Rules,
+        all: &[(Lock, AcknowledgeType)],
+        now_ms: u64,
+        may_end_early: bool,
+    ) -> Checked {
         for (lock, verdict) in all {
             self.end_doubt(*lock, *verdict);
         }
@@ -152,7 +158,7 @@ impl Judge {
         Err(format!("running locks are refused: {all:?}"))
     }
 
-    fn end_doubt(&mut self, lock: Lock, verdict: Verdict) -> &mut Message {
+    fn end_doubt(&mut self, lock: Lock, verdict: AcknowledgeType) -> &mut Message {
         let own = &mut self.messages[lock.message];
         if let Some(at) = own.in_doubt.iter().position(|other| *other == verdict) {
             own.in_doubt.remove(at);
@@ -166,8 +172,8 @@ impl Judge {
         if std::mem::replace(&mut own.is_dead, true) {
             return Err(format!("a record has two dead letters: message {message}"));
         }
-        let is_accepted = own.settled.is_some_and(|(verdict, _)| verdict == Verdict::Accept);
-        if is_accepted || !(count >= rules.deliveries_max || own.may_have(Verdict::Reject)) {
+        let is_accepted = own.settled.is_some_and(|(verdict, _)| verdict == AcknowledgeType::Accept);
+        if is_accepted || !(count >= rules.deliveries_max || own.may_have(AcknowledgeType::Reject)) {
             return Err(format!("a dead letter is neither rejected nor exhausted: message {message}, {own:?}"));
         }
         Ok(())
@@ -175,7 +181,8 @@ impl Judge {
 
     /// Fails until every confirmed message may have been accepted, or is a dead letter.
     pub fn check_complete(&self) -> Checked {
-        let is_open = |(_, own): &(usize, &Message)| own.is_confirmed && !own.is_dead && !own.may_have(Verdict::Accept);
+        let is_open =
+            |(_, own): &(usize, &Message)| own.is_confirmed && !own.is_dead && !own.may_have(AcknowledgeType::Accept);
         let open = self.messages.iter().enumerate().find(is_open);
         open.map_or(Ok(()), |(message, own)| {
             Err(format!("a record is neither accepted nor a dead letter: {message}, {own:?}"))

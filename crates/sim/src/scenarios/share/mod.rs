@@ -13,7 +13,7 @@ use super::crowd::{Crowd, Environment, Step};
 use super::drive::{Checked, Drive, Planned, play};
 use super::run::{Outcome, Setup};
 use crate::rng::Rng;
-use consumer::{Action, Consumer, Manner, Task};
+use consumer::{AckMode, Action, Consumer, Task};
 use head_kafka::{Kafka, Settings};
 use judge::Rules;
 
@@ -55,15 +55,14 @@ fn phases(crowd: &mut Crowd<Consumer>, rules: Rules, plan: &[(usize, Planned<Ste
         crowd.clients.iter().try_for_each(Consumer::check_idle)?;
         crowd.scene.judge.check_complete()
     };
-    let behave =
-        |crowd: &mut Crowd<Consumer>, manner| crowd.clients.iter_mut().for_each(|client| client.manner = manner);
+    let behave = |crowd: &mut Crowd<Consumer>, mode| crowd.clients.iter_mut().for_each(|client| client.mode = mode);
     crowd.start()?;
     crowd.clients[0].plan([Task::CreateTopics, Task::Configure(rules)]);
     crowd.settle(is_settled)?;
-    behave(crowd, Manner::Erratic);
+    behave(crowd, AckMode::Erratic);
     crowd.carry_out(plan)?;
     crowd.end_faults()?;
-    behave(crowd, Manner::Prompt);
+    behave(crowd, AckMode::Prompt);
     crowd.settle(is_settled)?;
     // A restart must bring no finished record back.
     crowd.end_faults()?;
@@ -71,9 +70,9 @@ fn phases(crowd: &mut Crowd<Consumer>, rules: Rules, plan: &[(usize, Planned<Ste
     crowd.settle(is_settled)?;
     crowd.run_for(2_500_000)?;
     // Only the end of the connection can free the next record in time.
-    behave(crowd, Manner::HangsUp);
+    behave(crowd, AckMode::HangsUp);
     crowd.clients[0].plan([Task::Send { partition: 0, count: 1, bytes: 0 }]);
     crowd.settle(is_settled)?;
-    crowd.scene.world.note_figures();
+    crowd.scene.world.track_stats();
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! Owns: the requests, and their repetition. Must not know: the guarantees (`judge.rs`).
 //! Like an SDK, the application repeats a request that has no answer. Each application sends to a group of its own.
 
-use super::judge::Place;
+use super::judge::QueueRole;
 use crate::network::Arrival;
 use crate::rng::Rng;
 use crate::scenarios::crowd::{Client, Scene, backoff_us};
@@ -28,8 +28,8 @@ pub enum Task {
     CreateDeadQueue,
     CreateQueue { receives_max: u32 },
     Send { number: usize, bytes: usize },
-    Receive(Place),
-    Delete { place: Place, number: usize, receipt: String },
+    Receive(QueueRole),
+    Delete { place: QueueRole, number: usize, receipt: String },
 }
 
 pub struct Application {
@@ -67,17 +67,17 @@ impl Application {
         let url = |place| format!("http://localhost/000000000000/{}", name(place));
         match task {
             Task::CreateDeadQueue => {
-                ("CreateQueue", json!({"QueueName": name(Place::Dead), "Attributes": {"FifoQueue": "true"}}))
+                ("CreateQueue", json!({"QueueName": name(QueueRole::Dead), "Attributes": {"FifoQueue": "true"}}))
             }
             Task::CreateQueue { receives_max } => {
-                let arn = format!("arn:aws:sqs:us-east-1:000000000000:{}", name(Place::Dead));
+                let arn = format!("arn:aws:sqs:us-east-1:000000000000:{}", name(QueueRole::Dead));
                 let policy = json!({"deadLetterTargetArn": arn, "maxReceiveCount": receives_max}).to_string();
                 let attributes = json!({"FifoQueue": "true", "RedrivePolicy": policy});
-                ("CreateQueue", json!({"QueueName": name(Place::Main), "Attributes": attributes}))
+                ("CreateQueue", json!({"QueueName": name(QueueRole::Main), "Attributes": attributes}))
             }
             Task::Send { number, bytes } => {
                 let send = json!({
-                    "QueueUrl": url(Place::Main),
+                    "QueueUrl": url(QueueRole::Main),
                     "MessageBody": format!("{number} {}", ".".repeat(*bytes)),
                     "MessageGroupId": self.number.to_string(),
                     "MessageDeduplicationId": number.to_string(),
@@ -154,14 +154,14 @@ impl Application {
     }
 
     /// Deletes the messages in order. Until the drain, the application sometimes gives up in between.
-    fn take_messages(&mut self, scene: &mut Scene<Self>, place: Place, messages: &Value, asked_us: u64) -> Checked {
+    fn take_messages(&mut self, scene: &mut Scene<Self>, place: QueueRole, messages: &Value, asked_us: u64) -> Checked {
         let mut numbers = Vec::new();
         let mut deletes = Vec::new();
         for message in messages.as_array().into_iter().flatten() {
             let number = text(message, "Body")?.split(' ').next().and_then(|number| number.parse().ok());
             let number = number.ok_or_else(|| format!("a damaged message: {message}"))?;
             scene.judge.identified(number, text(message, "MessageId")?)?;
-            scene.world.sightings.saw_if(place == Place::Dead, "dead letter of a FIFO queue");
+            scene.world.sightings.saw_if(place == QueueRole::Dead, "dead letter of a FIFO queue");
             numbers.push(number);
             deletes.push(Task::Delete { place, number, receipt: text(message, "ReceiptHandle")?.to_owned() });
         }
@@ -183,7 +183,7 @@ impl Client for Application {
     fn perform(&mut self, scene: &mut Scene<Self>, action: Action) {
         match action {
             Action::Send { bytes } => self.tasks.push_back(Task::Send { number: scene.judge.add(self.number), bytes }),
-            Action::Receive => self.tasks.push_back(Task::Receive(Place::Main)),
+            Action::Receive => self.tasks.push_back(Task::Receive(QueueRole::Main)),
             Action::Cut => self.lose_connection(scene),
         }
     }
@@ -205,7 +205,7 @@ impl Client for Application {
             self.lose_connection(scene);
         }
         if self.is_draining && self.tasks.is_empty() {
-            self.tasks.extend([Place::Main, Place::Dead].map(Task::Receive));
+            self.tasks.extend([QueueRole::Main, QueueRole::Dead].map(Task::Receive));
         }
         if let Some(task) = self.tasks.front().filter(|_| self.asked_us.is_none() && self.due_us <= now_us).cloned() {
             self.ask(scene, &task);
@@ -228,10 +228,10 @@ impl Client for Application {
     }
 }
 
-fn name(place: Place) -> &'static str {
+fn name(place: QueueRole) -> &'static str {
     match place {
-        Place::Main => "main.fifo",
-        Place::Dead => "dead.fifo",
+        QueueRole::Main => "main.fifo",
+        QueueRole::Dead => "dead.fifo",
     }
 }
 

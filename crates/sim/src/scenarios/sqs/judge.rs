@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The guarantees of a FIFO queue, as its applications can see them.
 //!
-//! Owns: the fate of each message. Must not know: HTTP.
+//! Owns: the outcome of each message. Must not know: HTTP.
 
 use crate::scenarios::drive::Checked;
 
 /// The queue, or its dead-letter queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum QueueRole {
     Main,
     Dead,
 }
@@ -45,15 +45,15 @@ impl Judge {
     }
 
     /// Takes the messages of a receive that began at `asked_us`.
-    pub fn received(&mut self, place: Place, numbers: &[usize], asked_us: u64) -> Checked {
+    pub fn received(&mut self, place: QueueRole, numbers: &[usize], asked_us: u64) -> Checked {
         for (at, number) in numbers.iter().copied().enumerate() {
             let Message { group, deleted_us, .. } = self.messages[number];
             if deleted_us[place as usize].is_some_and(|deleted_us| deleted_us < asked_us) {
                 return Err(format!("a deleted message has come back: message {number} in {place:?}"));
             }
-            self.messages[number].is_dead |= place == Place::Dead;
+            self.messages[number].is_dead |= place == QueueRole::Dead;
             let earlier = self.messages[..number].iter_mut().enumerate().filter(|(_, earlier)| earlier.group == group);
-            for (earlier_number, earlier) in earlier.filter(|_| place == Place::Main) {
+            for (earlier_number, earlier) in earlier.filter(|_| place == QueueRole::Main) {
                 if numbers[at..].contains(&earlier_number) {
                     return Err(format!("an answer has a group out of order: {numbers:?}"));
                 }
@@ -67,7 +67,7 @@ impl Judge {
         self.messages[number].is_delete_asked = true;
     }
 
-    pub fn deleted(&mut self, place: Place, number: usize, now_us: u64) {
+    pub fn deleted(&mut self, place: QueueRole, number: usize, now_us: u64) {
         self.messages[number].deleted_us[place as usize].get_or_insert(now_us);
     }
 

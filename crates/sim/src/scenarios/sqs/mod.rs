@@ -52,6 +52,6 @@ fn phases(crowd: &mut Crowd<Application>, receives_max: u32, plan: &[(usize, Pla
     // A restart must bring no deleted message back, and no copy may wait behind the known messages.
     crowd.end_faults()?;
     crowd.run_for(3_000_000)?;
-    crowd.scene.world.note_figures();
+    crowd.scene.world.track_stats();
     Ok(())
 }

@@ -9,7 +9,7 @@ mod dialects;
 
 use super::crowd::{Client, Crowd, Environment, Scene};
 use super::drive::{Checked, Drive, play};
-use super::fault_steps::Trouble;
+use super::fault_steps::FaultStep;
 use super::run::{Outcome, Setup};
 use crate::broker::Seat;
 use crate::fleet::{Fleet, Layout, Mishap};
@@ -92,7 +92,7 @@ fn outrun<D: Dialect>(crowd: &mut Crowd<App<D>>, rng: &mut Rng, fills_disk: bool
     crowd.scene.judge.forbids_errors = !fills_disk;
     for _ in 0..15 {
         if fills_disk && rng.percent(40) {
-            crowd.inject(Trouble::Full { ms: rng.within(20..400) })?;
+            crowd.inject(FaultStep::Full { ms: rng.within(20..400) })?;
         }
         for client in PRODUCERS {
             crowd.clients[client].perform(&mut crowd.scene, 1 + rng.below(6) as usize);
@@ -111,7 +111,7 @@ fn outlast<D: Dialect>(crowd: &mut Crowd<App<D>>, rng: &mut Rng, mishaps: &[Mish
     let seats = crowd.scene.world.seats();
     let shard_count = crowd.scene.world.settings().shard_count;
     let shard = if rng.percent(70) { ShardId::META } else { ShardId(rng.below(shard_count.into()) as u32) };
-    let victim = crowd.scene.world.fleet().holders(shard)[0];
+    let victim = crowd.scene.world.fleet().owners(shard)[0];
     crowd.scene.judge.victim = Some(victim);
     join(crowd, CONSUMER, Some(if rng.percent(70) { victim } else { rng.pick(&seats) }))?;
     join(crowd, PRODUCERS.start, None)?;
@@ -204,7 +204,7 @@ impl<D: Dialect> App<D> {
                 return Err(format!("overload caused an error instead of backpressure: {why}"));
             }
             Heard::Failed(why) => {
-                scene.world.clock.note(64, [self.number as u64, 0, 0], format_args!("client {}: {why}", self.number));
+                scene.world.clock.record(64, [self.number as u64, 0, 0], format_args!("client {}: {why}", self.number));
                 scene.world.sightings.saw_if(self.sent_count > self.stored_count, "publish resent after an error");
                 if let Some((link, _)) = self.link {
                     scene.service.cut(&mut scene.world, link, false, false);

@@ -35,7 +35,7 @@ impl Run<'_> {
         self.drain()?;
         uncompacted?;
         self.commit_once_more()?;
-        self.scene.world.note_figures();
+        self.scene.world.track_stats();
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl Run<'_> {
             let from = whole.next;
             match self.ask(&mut caller, Request::Read { partition, from, bytes_max: 1 << 20, wait_ms: 0 })? {
                 Answer::Page(page) => {
-                    page.note(&mut self.scene, partition, from, None);
+                    page.record(&mut self.scene, partition, from, None);
                     whole.records.extend(page.records);
                     whole.aborted_count += page.aborted_count;
                     (whole.next, whole.marks) = (page.next, page.marks.or(whole.marks));
@@ -100,7 +100,7 @@ impl Run<'_> {
                     let Answer::Start(start) = self.ask(&mut caller, Request::Start { partition })? else { continue };
                     // An empty page may have no marks, and the checker needs the start.
                     let marks = transactions::Marks { start, stable: start, high: start };
-                    self.scene.note(Event::Marks { partition, asked: 0, marks });
+                    self.scene.record(Event::Marks { partition, asked: 0, marks });
                     whole.next = start;
                 }
                 answer => return Err(format!("unexpected {answer:?} to a read of partition {partition} at {from}")),
@@ -141,7 +141,7 @@ impl Run<'_> {
 
     fn drain(&mut self) -> Checked {
         let mut partitions = Vec::new();
-        self.scene.note(Event::Drain);
+        self.scene.record(Event::Drain);
         for partition in 0..self.scene.places.len() as Partition {
             let port = self.reading_port();
             partitions.push(self.read_whole(partition, port)?);
@@ -165,7 +165,7 @@ impl Run<'_> {
         let Answer::Position(found) = self.ask(&mut caller, Request::Recall { name })? else {
             return Err(format!("group {name} tells no position"));
         };
-        self.scene.note(Event::Recalled { cursor: name as Cursor, found: found.map(|found| found.staged_by) });
+        self.scene.record(Event::Recalled { cursor: name as Cursor, found: found.map(|found| found.staged_by) });
         caller.port.hang_up(&mut self.scene);
         Ok(())
     }
@@ -176,7 +176,7 @@ impl Run<'_> {
         for (partition, value) in orders.step_by(11).collect::<Vec<_>>() {
             let accept = |reply| if let Reply::Found(found) = reply { found.ok() } else { None };
             let found: Found = self.insist(&self.search(partition, value), accept)?;
-            self.note_found(&found);
+            self.track_found(&found);
             if found.records.is_empty() && partitions[partition as usize].records.iter().any(|(_, of)| *of == value) {
                 return Err(format!("a search misses the committed record {value}"));
             }

@@ -30,7 +30,7 @@ use crate::process::Output;
 use crate::rng::Rng;
 use crate::service::Service;
 use crate::world::{Death, World};
-use direct::{HOLDERS, Heard, Submission};
+use direct::{CONNECTIONS, Heard, Submission};
 use kafka::KafkaPort;
 use kernel::api::command::{DeclareTopic, Origin, TopicSettings, Trim};
 use kernel::api::error::DeclareError;
@@ -39,7 +39,7 @@ use kernel::api::queue::{Bind, BindTo, DeclareQueue, Route};
 use kernel::routing::Arguments;
 use kernel::{Command, Reply};
 use model::batch::{Record, build};
-use model::{HolderId, Offset, ShardId};
+use model::{ConnectionId, Offset, ShardId};
 use plan::{Dialect, Job, Options, Step};
 use port::{Answer, Caller, Outgoing, Port, Request, value_of};
 use reader::Reader;
@@ -76,7 +76,7 @@ struct Run<'a> {
     /// Plain appends under way. Nobody repeats such an append.
     appends: Vec<Caller>,
     /// Commands under way, each with the record that the command routes.
-    errands: Vec<(HolderId, Option<Value>)>,
+    errands: Vec<(ConnectionId, Option<Value>)>,
 }
 
 impl<'a> Run<'a> {
@@ -98,13 +98,13 @@ impl<'a> Run<'a> {
         let what = format!("{:?}", submission.1);
         let end_us = self.scene.now_us() + SETTLE_US_MAX;
         while self.scene.now_us() < end_us {
-            let holder = self.submit(submission.clone());
-            let reply = self.await_answer(&what, |run| match run.scene.direct.hear(holder) {
+            let connection = self.submit(submission.clone());
+            let reply = self.await_answer(&what, |run| match run.scene.direct.hear(connection) {
                 Heard::Nothing => None,
                 Heard::Replies(mut replies) => Some(replies.pop()),
                 Heard::Lost => Some(None),
             })?;
-            self.scene.direct.close(holder);
+            self.scene.direct.close(connection);
             if let Some(value) = reply.and_then(&accept) {
                 return Ok(value);
             }
@@ -113,11 +113,11 @@ impl<'a> Run<'a> {
         Err(format!("stuck: {what} never succeeds"))
     }
 
-    fn submit(&mut self, submission: Submission) -> HolderId {
+    fn submit(&mut self, submission: Submission) -> ConnectionId {
         let seat = self.scene.any_seat();
-        let holder = self.scene.direct.open(seat);
-        self.scene.direct.send(holder, vec![submission]);
-        holder
+        let connection = self.scene.direct.open(seat);
+        self.scene.direct.send(connection, vec![submission]);
+        connection
     }
 
     fn change(&mut self, command: Command) -> Checked {
@@ -142,7 +142,7 @@ impl<'a> Run<'a> {
         self.change(Command::DeclareTopic(declare))?;
         self.wait(20_000, SETTLE_US_MAX, |Run { scene, .. }| {
             let broker = scene.any_seat().and_then(|seat| scene.world.broker(seat));
-            let found = broker.and_then(|broker| broker.catalog().by_name(&direct::ctx(HolderId(0)), topic.name()));
+            let found = broker.and_then(|broker| broker.catalog().by_name(&direct::ctx(ConnectionId(0)), topic.name()));
             let Some(found) = found else { return Some(format!("the topic {} is unknown", topic.name())) };
             scene.places.extend(found.partitions.iter());
             None
@@ -160,7 +160,7 @@ impl<'a> Run<'a> {
             self.change(Command::Bind(Bind { source: topic.name().into(), destination, key, arguments }))?;
         }
         let partitions = 0..topic_count as u32 * self.scene.width;
-        self.scene.note(Event::Subscribed { subscriber, partitions, keeps_order: true });
+        self.scene.record(Event::Subscribed { subscriber, partitions, keeps_order: true });
         Ok(())
     }
 
@@ -174,11 +174,15 @@ impl<'a> Run<'a> {
         }
         let partitions = self.scene.partitions(Topic::Orders);
         if has_mqtt {
-            self.scene.note(Event::Subscribed { subscriber: MQTT, partitions: partitions.clone(), keeps_order: true });
+            self.scene.record(Event::Subscribed {
+                subscriber: MQTT,
+                partitions: partitions.clone(),
+                keeps_order: true,
+            });
             self.listeners.push(listener::<MqttWire>(&mut self.scene, MQTT, "", profiles));
         }
         if has_rocketmq {
-            self.scene.note(Event::Subscribed { subscriber: ROCKETMQ, partitions, keeps_order: false });
+            self.scene.record(Event::Subscribed { subscriber: ROCKETMQ, partitions, keeps_order: false });
             self.listeners.push(listener::<RocketmqWire>(&mut self.scene, ROCKETMQ, "", profiles));
         }
         self.wait(50_000, SETTLE_US_MAX, |run| {
@@ -241,9 +245,9 @@ impl<'a> Run<'a> {
             let keys = draft.record.key.iter().cloned().collect();
             let route =
                 Route::plain(Topic::Orders.name().into(), keys, build(&[draft.record], ROUTER.numbering()), ROUTER);
-            let holder =
+            let connection =
                 self.submit((ShardId::META, Command::Route(Box::new(Route { partition: Some(partition), ..route }))));
-            self.errands.push((holder, Some(draft.value)));
+            self.errands.push((connection, Some(draft.value)));
         }
     }
 
@@ -275,34 +279,34 @@ impl<'a> Run<'a> {
         offsets.max().unwrap_or(0) * percent / 100
     }
 
-    fn note_found(&mut self, found: &kernel::api::find::Found) {
+    fn track_found(&mut self, found: &kernel::api::find::Found) {
         for stored in &found.records {
             let value = Record::of(&stored.record, 0).map_or(NOT_A_VALUE, |record| value_of(&record));
-            self.scene.note(Event::Found(value));
+            self.scene.record(Event::Found(value));
         }
     }
 
     fn hear_errands(&mut self) -> Checked {
-        for (holder, routed) in std::mem::take(&mut self.errands) {
-            match self.scene.direct.hear(holder) {
+        for (connection, routed) in std::mem::take(&mut self.errands) {
+            match self.scene.direct.hear(connection) {
                 Heard::Nothing => {
-                    self.errands.push((holder, routed));
+                    self.errands.push((connection, routed));
                     continue;
                 }
                 Heard::Replies(replies) => match (&replies[..], routed) {
-                    ([Reply::Routed(Ok(_))], Some(value)) => self.scene.note(Event::Stored { value, offset: None }),
-                    ([Reply::Found(Ok(found))], _) => self.note_found(found),
+                    ([Reply::Routed(Ok(_))], Some(value)) => self.scene.record(Event::Stored { value, offset: None }),
+                    ([Reply::Found(Ok(found))], _) => self.track_found(found),
                     _ => {}
                 },
                 Heard::Lost => {}
             }
-            self.scene.direct.close(holder);
+            self.scene.direct.close(connection);
         }
         for append in &mut self.appends {
             match append.poll(&mut self.scene)? {
                 None => continue,
                 Some((Request::Publish { batches, .. }, Answer::Stored(offsets))) => {
-                    batches[0].note_stored(&mut self.scene, offsets[0]);
+                    batches[0].track_stored(&mut self.scene, offsets[0]);
                 }
                 Some((_, Answer::Retry | Answer::Lost)) => {}
                 Some((request, answer)) => return Err(format!("unexpected {answer:?} to {request:?}")),
@@ -337,7 +341,7 @@ impl<'a> Run<'a> {
             return self.die(Death::Kill);
         }
         self.interrupt(|_, _| true);
-        self.errands.drain(..).for_each(|(holder, _)| self.scene.direct.close(holder));
+        self.errands.drain(..).for_each(|(connection, _)| self.scene.direct.close(connection));
         Ok(())
     }
 }
@@ -377,16 +381,16 @@ impl Drive for Run<'_> {
             }
             Step::Search { age } => {
                 let Some((partition, value)) = self.written().nth(age) else { return Ok(()) };
-                let holder = self.submit(self.search(partition, value));
-                self.errands.push((holder, None));
+                let connection = self.submit(self.search(partition, value));
+                self.errands.push((connection, None));
             }
             Step::Trim { index, percent } => {
                 let partition = self.scene.partitions(Topic::Brief).start + index % width;
                 let place = self.scene.places[partition as usize];
                 let before = self.offset_at(partition, percent);
                 let trim = Trim { partition: place.partition, before: Some(Offset(before)) };
-                let holder = self.submit((place.shard, Command::Trim(trim)));
-                self.errands.push((holder, None));
+                let connection = self.submit((place.shard, Command::Trim(trim)));
+                self.errands.push((connection, None));
             }
             Step::Cut { client } => self.interrupt(|number, count| number == client % count),
             Step::Checkpoint => {
@@ -394,14 +398,14 @@ impl Drive for Run<'_> {
                 broker.into_iter().for_each(|broker| broker.request_checkpoint());
             }
             Step::Restart { shard } => self.restart_shard(ShardId(shard % self.scene.world.settings().shard_count))?,
-            Step::Trouble(trouble) => self.inject(trouble)?,
+            Step::Fault(fault) => self.inject(fault)?,
         }
         Ok(())
     }
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            let range = output.holder().0 / HOLDERS;
+            let range = output.connection().0 / CONNECTIONS;
             match self.listeners.iter_mut().find(|listener| u64::from(listener.number()) == range) {
                 Some(listener) => listener.deliver(&mut self.scene, output),
                 None if range == direct::RANGE => self.scene.direct.deliver(&mut self.scene.world, output),

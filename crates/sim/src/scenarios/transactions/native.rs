@@ -9,12 +9,12 @@ use super::scene::{Scene, Stray};
 use crate::checker::transactions::Marks;
 use bytes::Bytes;
 use kernel::api::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
-use kernel::api::coordinator::{Coordinator, Decision, Mirroring, Note};
-use kernel::api::error::{CoordinatorError, LocateError, PublishError, ReadError, WriterError};
-use kernel::api::live_state::Parting;
+use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::error::{CoordinatorError, LocateError, PublishError, ReadError, TransactionalIdError};
+use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::{self, InTransaction, Marker, TransactionError};
 use kernel::{Command, Ctx, Reply};
-use model::{HolderId, Now, Offset, ProducerEpoch, ProducerId, ShardId, Ticket};
+use model::{ConnectionId, Now, Offset, ProducerEpoch, ProducerId, RequestId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const PENDING: &[u8] = b"?";
 /// Every write joins by itself, and every end raises the epoch.
 #[derive(Default)]
 pub struct NativePort {
-    holder: Option<HolderId>,
+    connection: Option<ConnectionId>,
 }
 
 fn writer_name(name: usize) -> Arc<str> {
@@ -41,8 +41,8 @@ fn producer_of(identity: Identity) -> transaction::Identity {
 }
 
 fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
-    let to_cell = |command| vec![(ShardId::META, command)];
-    let decide = |request| to_cell(Command::Transaction(Box::new(request)));
+    let to_home_shard = |command| vec![(ShardId::META, command)];
+    let decide = |request| to_home_shard(Command::Transaction(Box::new(request)));
     let isolation = Isolation::Committed;
     match *request {
         Request::Begin { name, timeout_ms, seen } => {
@@ -59,7 +59,7 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
                 needs_sync: false,
-                writer: writer.map(|(name, _)| in_transaction(name)),
+                transaction: writer.map(|(name, _)| in_transaction(name)),
             });
             publishes.map(|publish| (place.shard, Command::Publish(publish))).collect()
         }
@@ -67,14 +67,16 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
             let input = [&[name as u8][..], &offset.to_le_bytes(), &staged_by.to_le_bytes()].concat().into();
             let transaction = in_transaction(name);
             let producer = producer_of(writer);
-            to_cell(Command::CoordinatorIn { transaction, producer, which: POSITIONS, input })
+            to_home_shard(Command::CoordinatorIn { transaction, producer, which: POSITIONS, input })
         }
         Request::End { name, writer, commits } => {
             let name = writer_name(name);
             let marker = if commits { Marker::Commit } else { Marker::Abort };
             decide(transaction::Request::End { name, producer: producer_of(writer), marker, bumps: true })
         }
-        Request::Recall { name } => to_cell(Command::Coordinator { which: POSITIONS, input: vec![name as u8].into() }),
+        Request::Recall { name } => {
+            to_home_shard(Command::Coordinator { which: POSITIONS, input: vec![name as u8].into() })
+        }
         Request::Read { partition, from, bytes_max, .. } => {
             let place = scene.places[partition as usize];
             let from = Offset(from);
@@ -104,17 +106,17 @@ fn interpret(request: &Request, reply: Reply) -> Result<Answer, String> {
         }),
         (Reply::Read(Ok(read)), &Request::Read { from, .. }) => {
             let marks = Some(Marks { start: read.start.0, stable: read.stable.0, high: read.high.0 });
-            Answer::Page(Page { next: read.next.0, marks, ..Page::of(read.pieces.concat().into(), from, |_, _| true)? })
+            Answer::Page(Page { next: read.next.0, marks, ..Page::of(read.chunks.concat().into(), from, |_, _| true)? })
         }
         (Reply::Read(Err(ReadError::OutOfRange { .. })), _) => Answer::OutOfRange,
         (Reply::Located(Ok(located)), _) => Answer::Start(located.offset.unwrap_or_default().0),
         (
-            Reply::Transaction(Err(Deciding::Writer(WriterError::Fenced)))
-            | Reply::Coordinated(Err(Staging::Writer(WriterError::Fenced)))
+            Reply::Transaction(Err(Deciding::TransactionalId(TransactionalIdError::Fenced)))
+            | Reply::Coordinated(Err(Staging::TransactionalId(TransactionalIdError::Fenced)))
             | Reply::Published(Err(Publishing::ProducerFenced)),
             _,
         ) => Answer::Fenced,
-        (Reply::Transaction(Err(Deciding::Writer(WriterError::NotOpen))), _) => Answer::InvalidState,
+        (Reply::Transaction(Err(Deciding::TransactionalId(TransactionalIdError::NotOpen))), _) => Answer::InvalidState,
         (
             Reply::Transaction(Err(Deciding::Unconfirmed | Deciding::Overloaded | Deciding::StorageFull))
             | Reply::Transaction(Err(Deciding::LogFailed | Deciding::NotOwner))
@@ -131,8 +133,8 @@ fn interpret(request: &Request, reply: Reply) -> Result<Answer, String> {
 }
 
 impl NativePort {
-    fn holder(&mut self, scene: &mut Scene) -> HolderId {
-        *self.holder.get_or_insert_with(|| {
+    fn connection(&mut self, scene: &mut Scene) -> ConnectionId {
+        *self.connection.get_or_insert_with(|| {
             let seat = scene.any_seat();
             scene.direct.open(seat)
         })
@@ -141,19 +143,19 @@ impl NativePort {
 
 impl Port for NativePort {
     fn send(&mut self, scene: &mut Scene, request: &Request) {
-        let holder = self.holder(scene);
+        let connection = self.connection(scene);
         let submissions = submissions(scene, request);
-        scene.direct.send(holder, submissions);
+        scene.direct.send(connection, submissions);
     }
 
     fn withhold(&mut self, scene: &mut Scene, request: &Request) -> Stray {
-        let holder = self.holder(scene);
-        self.holder = None;
-        Stray::Direct { holder, submissions: submissions(scene, request) }
+        let connection = self.connection(scene);
+        self.connection = None;
+        Stray::Direct { connection, submissions: submissions(scene, request) }
     }
 
     fn poll(&mut self, scene: &mut Scene, request: &Request) -> Result<Option<Answer>, String> {
-        let replies = match self.holder.map_or(Heard::Nothing, |holder| scene.direct.hear(holder)) {
+        let replies = match self.connection.map_or(Heard::Nothing, |connection| scene.direct.hear(connection)) {
             Heard::Nothing => return Ok(None),
             Heard::Lost => return Ok(Some(Answer::Lost)),
             Heard::Replies(replies) => replies,
@@ -165,7 +167,7 @@ impl Port for NativePort {
     }
 
     fn hang_up(&mut self, scene: &mut Scene) {
-        self.holder.take().into_iter().for_each(|holder| scene.direct.close(holder));
+        self.connection.take().into_iter().for_each(|connection| scene.direct.close(connection));
     }
 }
 
@@ -178,7 +180,7 @@ impl Port for NativePort {
 /// ```
 #[derive(Default)]
 pub struct Positions {
-    notes: BTreeMap<Bytes, Bytes>,
+    pairs: BTreeMap<Bytes, Bytes>,
 }
 
 fn staging_key(producer: ProducerId) -> Bytes {
@@ -194,47 +196,47 @@ impl Coordinator for Positions {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> Parting {
-        Parting::default()
+    fn hand_over(&self) -> HandoverState {
+        HandoverState::default()
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
         input.len() == 1
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, name: &Bytes) -> Decision {
-        let is_pending = self.notes.iter().any(|(key, staged)| key.len() > 1 && staged.starts_with(name));
-        let answer = if is_pending { PENDING.into() } else { self.note(name).unwrap_or_default() };
-        Decision { replies: vec![(ctx.holder, ticket, answer)], ..Decision::default() }
+    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, name: &Bytes) -> Decision {
+        let is_pending = self.pairs.iter().any(|(key, staged)| key.len() > 1 && staged.starts_with(name));
+        let answer = if is_pending { PENDING.into() } else { self.pair(name).unwrap_or_default() };
+        Decision { replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() }
     }
 
-    fn stage(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, producer: ProducerId, input: &Bytes) -> Decision {
-        let notes = vec![Note { key: staging_key(producer), value: Some(input.clone()) }];
-        Decision { notes, replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    fn stage(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, producer: ProducerId, input: &Bytes) -> Decision {
+        let pairs = vec![KvPair { key: staging_key(producer), value: Some(input.clone()) }];
+        Decision { pairs, replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn ended(&mut self, _now: Now, producer: ProducerId, marker: Marker) -> Decision {
         let key = staging_key(producer);
-        let Some(staged) = self.note(&key) else { return Decision::default() };
-        let mut notes = vec![Note { key, value: None }];
+        let Some(staged) = self.pair(&key) else { return Decision::default() };
+        let mut pairs = vec![KvPair { key, value: None }];
         if marker == Marker::Commit {
-            notes.push(Note { key: staged.slice(..1), value: Some(staged.slice(1..)) });
+            pairs.push(KvPair { key: staged.slice(..1), value: Some(staged.slice(1..)) });
         }
-        Decision { notes, ..Decision::default() }
+        Decision { pairs, ..Decision::default() }
     }
 
-    fn apply(&mut self, note: &Note) {
-        match &note.value {
-            Some(value) => self.notes.insert(note.key.clone(), value.clone()),
-            None => self.notes.remove(&note.key),
+    fn apply(&mut self, pair: &KvPair) {
+        match &pair.value {
+            Some(value) => self.pairs.insert(pair.key.clone(), value.clone()),
+            None => self.pairs.remove(&pair.key),
         };
     }
 
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.notes.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+        self.pairs.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
     }
 
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.notes.get(key).cloned()
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+        self.pairs.get(key).cloned()
     }
 }

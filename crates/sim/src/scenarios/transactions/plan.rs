@@ -6,7 +6,7 @@ use super::subscribers;
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive::Planned;
-use crate::scenarios::fault_steps::{Fault, Trouble, profiles};
+use crate::scenarios::fault_steps::{Fault, FaultStep, profiles};
 use crate::scenarios::kernel::plan::{self as kernel_plan, draw_options};
 use crate::scenarios::run::Setup;
 use crate::world::Death;
@@ -134,7 +134,7 @@ pub enum Step {
         partition: u32,
         salt: u64,
     },
-    /// Publishes a record through the routed topic, as AMQP does.
+    /// Publishes a record through the exchange, as AMQP does.
     Route {
         index: u32,
         salt: u64,
@@ -159,7 +159,7 @@ pub enum Step {
     Restart {
         shard: u32,
     },
-    Trouble(Trouble),
+    Fault(FaultStep),
 }
 
 /// Asking for two shards gives four, as a bucket has by default.
@@ -198,14 +198,14 @@ pub fn draw(setup: &Setup) -> (Options, Vec<Planned<Step>>) {
     let mut plan: Vec<_> = (0..60).map(planned).collect();
     // The last crash meets a transaction that only its timeout can end.
     let job = Job { salt: rng.bits(), ending: Ending::Vanish, is_followed: true, ..Job::PLAIN };
-    let last = [Step::Transact { name: 0, job }, Step::Trouble(Trouble::Quiet { ms: rng.within(100..500) })];
+    let last = [Step::Transact { name: 0, job }, Step::Fault(FaultStep::Quiet { ms: rng.within(100..500) })];
     plan.extend(last.map(|step| Planned { gap_us: 0, step }));
     (options, plan)
 }
 
 fn draw_step(rng: &mut Rng, options: &Options, delay_percent: u64) -> Step {
-    if let Some(trouble) = options.around.odds.trouble(rng) {
-        return Step::Trouble(trouble);
+    if let Some(fault) = options.around.odds.fault(rng) {
+        return Step::Fault(fault);
     }
     let name = rng.below(options.dialects.len() as u64) as usize;
     let index = rng.below(3_600) as u32;
@@ -220,7 +220,7 @@ fn draw_step(rng: &mut Rng, options: &Options, delay_percent: u64) -> Step {
         87..90 if options.around.odds.swarm.has(Fault::Cut) => Step::Cut { client: index as usize },
         90..93 => Step::Checkpoint,
         93..95 => Step::Restart { shard: index },
-        _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(11) }),
+        _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(11) }),
     }
 }
 

@@ -186,7 +186,7 @@ impl Caller {
         let (answer, asked) = match *phase {
             Phase::Waiting { send_us } if now_us < send_us => return Ok(None),
             Phase::Waiting { .. } => {
-                scene.world.clock.note(71, [0; 3], format_args!("sent {request:?}"));
+                scene.world.clock.record(71, [0; 3], format_args!("sent {request:?}"));
                 *phase = Phase::Sent { deadline_us: now_us + REQUEST_US_MAX, history_length: scene.history.len() };
                 self.port.send(scene, request);
                 scene.is_busy = true;
@@ -198,14 +198,14 @@ impl Caller {
                 None => return Ok(None),
             },
         };
-        scene.world.clock.note(72, [0; 3], format_args!("{answer:?} answers {request:?}"));
+        scene.world.clock.record(72, [0; 3], format_args!("{answer:?} answers {request:?}"));
         scene.is_busy = true;
         self.failures =
             if matches!(answer, Answer::Retry | Answer::Lost | Answer::Pending) { self.failures + 1 } else { 0 };
         match (&*request, &answer) {
             (_, Answer::Lost) => self.port.hang_up(scene),
             (&Request::Read { partition, .. }, &Answer::Page(Page { marks: Some(marks), .. })) => {
-                scene.note(Event::Marks { partition, asked, marks });
+                scene.record(Event::Marks { partition, asked, marks });
             }
             _ => {}
         }
@@ -225,9 +225,9 @@ impl Outgoing {
         Outgoing { values, batch: batch::transactional(&batch::build(&records, numbering)) }
     }
 
-    pub fn note_stored(&self, scene: &mut Scene, base_offset: u64) {
+    pub fn track_stored(&self, scene: &mut Scene, base_offset: u64) {
         for (value, offset) in self.values.iter().zip(base_offset..) {
-            scene.note(Event::Stored { value: *value, offset: Some(offset) });
+            scene.record(Event::Stored { value: *value, offset: Some(offset) });
         }
     }
 }
@@ -262,12 +262,12 @@ impl Page {
         Ok(page)
     }
 
-    pub fn note(&self, scene: &mut Scene, partition: Partition, from: u64, by: Option<Transaction>) {
+    pub fn record(&self, scene: &mut Scene, partition: Partition, from: u64, by: Option<Transaction>) {
         scene.world.sightings.saw_if(self.aborted_count > 0, "aborted batch dropped by a reader");
         let is_held_back = self.marks.is_some_and(|marks| marks.stable < marks.high);
         scene.world.sightings.saw_if(is_held_back, "read held back by an open transaction");
         if self.next > from {
-            scene.note(Event::Read { partition, offsets: from..self.next, records: self.records.clone(), by });
+            scene.record(Event::Read { partition, offsets: from..self.next, records: self.records.clone(), by });
         }
     }
 }

@@ -58,7 +58,7 @@ impl Reader {
             None => {}
             Some((request, Answer::Retry | Answer::Lost)) => self.caller.call(scene, request, 0),
             Some((Request::Read { partition, from, .. }, Answer::Page(page))) => {
-                page.note(scene, partition, from, None);
+                page.record(scene, partition, from, None);
                 match &mut self.pages_left {
                     Some(left) => {
                         *left -= 1;

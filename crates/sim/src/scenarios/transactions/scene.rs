@@ -16,7 +16,7 @@ use head_kafka::Kafka;
 use kernel::api::find::ID_HEADER;
 use kernel::catalog::Placement;
 use model::batch::NewRecord;
-use model::{HolderId, TopicId};
+use model::{ConnectionId, TopicId};
 use std::ops::Range;
 
 /// Each topic has the same number of partitions. The history numbers the partitions of all topics in one row.
@@ -58,7 +58,7 @@ pub enum Stray {
         outlives_link: bool,
     },
     Direct {
-        holder: HolderId,
+        connection: ConnectionId,
         submissions: Vec<Submission>,
     },
 }
@@ -132,8 +132,8 @@ impl Scene {
         self.last_number
     }
 
-    pub fn note(&mut self, event: Event) {
-        self.world.clock.note(70, [self.history.len() as u64, 0, 0], format_args!("{event:?}"));
+    pub fn record(&mut self, event: Event) {
+        self.world.clock.record(70, [self.history.len() as u64, 0, 0], format_args!("{event:?}"));
         self.history.push(event);
     }
 
@@ -155,8 +155,8 @@ impl Scene {
     /// The process to which fresh metadata would send a client of this partition.
     pub fn leader(&mut self, partition: Partition) -> Option<Seat> {
         let shard = self.places[partition as usize].shard;
-        let holders = self.world.fleet.as_ref().map(|fleet| fleet.holders(shard)).unwrap_or_default();
-        holders.into_iter().find(|seat| self.world.seats().contains(seat)).or_else(|| self.any_seat())
+        let connections = self.world.fleet.as_ref().map(|fleet| fleet.owners(shard)).unwrap_or_default();
+        connections.into_iter().find(|seat| self.world.seats().contains(seat)).or_else(|| self.any_seat())
     }
 
     /// Makes the records of one batch, and notes that they are about to be sent.
@@ -166,7 +166,13 @@ impl Scene {
             let value = self.number();
             let key = rng.below(KEYS);
             let is_tombstone = is_compacted && rng.percent(15);
-            self.note(Event::Write(Write { value, source, partition, key: is_compacted.then_some(key), is_tombstone }));
+            self.record(Event::Write(Write {
+                value,
+                source,
+                partition,
+                key: is_compacted.then_some(key),
+                is_tombstone,
+            }));
             let record = NewRecord {
                 timestamp_ms: self.world.clock.now().wall_ms as i64,
                 key: Some(key.to_string().into()),
@@ -218,7 +224,7 @@ impl Scene {
                     self.kafka.send(&self.world, link, bytes);
                     self.spent.push((link, now_us + STRAY_LINGERS_US));
                 }
-                Stray::Direct { holder, submissions } => self.direct.send_last(holder, submissions),
+                Stray::Direct { connection, submissions } => self.direct.send_last(connection, submissions),
             }
         }
         while let Some(at) = self.spent.iter().position(|(_, end_us)| *end_us <= now_us) {

@@ -3,7 +3,7 @@
 //!
 //! Owns: each reader's connection, and its head. Must not know: that transactions exist.
 
-use super::direct::HOLDERS;
+use super::direct::CONNECTIONS;
 use super::scene::Scene;
 use crate::actors::rocketmq::{self, Group, Remoting, Wire};
 use crate::actors::{amqp, mqtt};
@@ -58,7 +58,7 @@ pub trait Dialect {
 
 /// A reader of any protocol, as the event loop sees that reader.
 pub trait Listener {
-    /// The subscriber's number, which is also its range of holders.
+    /// The subscriber's number, which is also its range of connections.
     fn number(&self) -> Subscriber;
     fn is_ready(&self) -> bool;
     fn deliver(&mut self, scene: &mut Scene, output: Output);
@@ -85,7 +85,7 @@ pub fn listener<D: Dialect + 'static>(
     profiles: &[LinkProfile],
 ) -> Box<dyn Listener> {
     let service = Service::new(scene.rng.bits(), D::head(), profiles.to_vec(), false);
-    let service = service.numbered_from(u64::from(number) * HOLDERS);
+    let service = service.numbered_from(u64::from(number) * CONNECTIONS);
     Box::new(Client::<D> { number, queue, service, link: None, connect_us: 0, is_ready: false })
 }
 
@@ -127,7 +127,7 @@ impl<D: Dialect> Listener for Client<D> {
                 Heard::Delivered { body, .. } if body.is_empty() => {}
                 Heard::Delivered { body, may_repeat } => {
                     let value = value::number_of(&body).unwrap_or(NOT_A_VALUE);
-                    scene.note(Event::Delivered { subscriber: self.number, value, may_repeat });
+                    scene.record(Event::Delivered { subscriber: self.number, value, may_repeat });
                 }
                 Heard::Failed => self.interrupt(scene),
             }

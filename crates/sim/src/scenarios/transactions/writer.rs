@@ -203,7 +203,7 @@ impl Writer {
             return self.caller.call(scene, request, pause_us);
         };
         let stray = self.caller.port.withhold(scene, &request);
-        scene.world.clock.note(73, [*transaction, 0, 0], format_args!("delayed {request:?}"));
+        scene.world.clock.record(73, [*transaction, 0, 0], format_args!("delayed {request:?}"));
         scene.delay(stray, self.name, *transaction, delay.arrival);
         scene.is_busy = true;
         match (delay.reaction, delay.verb) {
@@ -260,12 +260,12 @@ impl Writer {
             Task::JoinGroup => Request::JoinGroup { name, writer },
             Task::Stage => {
                 let after = work.recalled.map(|position| position.staged_by);
-                scene.note(Event::Stage { transaction, cursor: name as Cursor, after });
+                scene.record(Event::Stage { transaction, cursor: name as Cursor, after });
                 Request::Stage { name, writer, position: Position { offset: work.position, staged_by: transaction } }
             }
             Task::End { commits } => {
                 if commits {
-                    scene.note(Event::Commit(transaction));
+                    scene.record(Event::Commit(transaction));
                 }
                 Request::End { name, writer, commits }
             }
@@ -282,7 +282,7 @@ impl Writer {
     }
 
     fn grant(&mut self, scene: &mut Scene, identity: Identity) {
-        scene.note(Event::Granted { process: self.process, producer: identity.producer, epoch: identity.epoch });
+        scene.record(Event::Granted { process: self.process, producer: identity.producer, epoch: identity.epoch });
         self.identity = Some(identity);
         self.sequences.clear();
     }
@@ -312,25 +312,25 @@ impl Writer {
                 work.tasks.push_front(Task::Begin);
             }
             (Request::Recall { name }, Answer::Position(found)) => {
-                scene.note(Event::Recalled { cursor: name as Cursor, found: found.map(|found| found.staged_by) });
+                scene.record(Event::Recalled { cursor: name as Cursor, found: found.map(|found| found.staged_by) });
                 (work.recalled, work.position) = (found, found.map_or(0, |found| found.offset));
             }
             (Request::Read { partition, from, .. }, Answer::Page(page)) => {
-                page.note(scene, partition, from, Some(transaction));
+                page.record(scene, partition, from, Some(transaction));
                 work.position = page.next;
             }
             (Request::Publish { writer, partition, mut batches }, Answer::Stored(offsets)) => {
                 batches
                     .drain(..offsets.len())
                     .zip(offsets)
-                    .for_each(|(batch, offset)| batch.note_stored(scene, offset));
+                    .for_each(|(batch, offset)| batch.track_stored(scene, offset));
                 if !batches.is_empty() {
                     self.caller.call(scene, Request::Publish { writer, partition, batches }, 0);
                 }
             }
             (Request::Join { .. } | Request::JoinGroup { .. } | Request::Stage { .. }, Answer::Done) => {}
             (Request::End { commits, .. }, answer @ (Answer::Done | Answer::Granted(_))) => {
-                scene.note(if commits { Event::Committed(transaction) } else { Event::Aborted(transaction) });
+                scene.record(if commits { Event::Committed(transaction) } else { Event::Aborted(transaction) });
                 scene.world.sightings.saw(if commits { "transaction committed" } else { "transaction aborted" });
                 self.commit_count += usize::from(commits);
                 if let Answer::Granted(identity) = answer {
@@ -340,7 +340,7 @@ impl Writer {
             // A fenced commit stays in doubt, because an earlier copy may have committed.
             (Request::End { commits, .. }, answer @ (Answer::Fenced | Answer::InvalidState)) => {
                 if !commits || matches!(answer, Answer::InvalidState) {
-                    scene.note(Event::Aborted(transaction));
+                    scene.record(Event::Aborted(transaction));
                 }
                 work.tasks = [Task::Begin].into();
             }

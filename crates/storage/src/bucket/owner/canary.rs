@@ -27,7 +27,7 @@ pub(super) struct Canary {
     pub trusted_until_us: u64,
     read_due_us: u64,
     /// The time since which the first claim is missing, and the report.
-    pub trouble: Option<(u64, StoreError)>,
+    pub problem: Option<(u64, StoreError)>,
     /// The time and the contents of the last mark.
     marked: Option<(u64, Head)>,
 }
@@ -35,7 +35,7 @@ pub(super) struct Canary {
 impl Canary {
     /// Records that the first claim existed at `seen_us`.
     pub fn trust(&mut self, seen_us: u64) {
-        (self.trusted_until_us, self.read_due_us, self.trouble) = (seen_us + TRUST_US, seen_us + READ_US, None);
+        (self.trusted_until_us, self.read_due_us, self.problem) = (seen_us + TRUST_US, seen_us + READ_US, None);
     }
 
     /// Makes the next step put the mark.
@@ -66,6 +66,6 @@ impl Canary {
             _ => deleted(&names::claim(shard, FIRST_EPOCH)),
         };
         self.trusted_until_us = 0;
-        self.trouble.get_or_insert((reply.sent_us, StoreError::Refused(why)));
+        self.problem.get_or_insert((reply.sent_us, StoreError::Refused(why)));
     }
 }

@@ -33,7 +33,7 @@ use super::log_store::StoreSet;
 use super::names;
 use super::objects::Claim;
 use super::retry::FOREVER;
-use super::store::{Outcome, Request, RequestId, StoreClient, StoreError};
+use super::store::{Outcome, Request, StoreClient, StoreError, StoreRequestId};
 use crate::encrypted::{BlobSealer, Cipher, Next};
 use canary::Canary;
 use claim::Claiming;
@@ -42,7 +42,7 @@ use model::planted::{Bug, planted};
 use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp, WalOpened};
 use model::{Lsn, ShardEpoch};
 use requests::{Job, Reply, Requests};
-use scan::Survey;
+use scan::LogScan;
 use std::collections::VecDeque;
 use std::ops::Range;
 use stores::LogStores;
@@ -102,7 +102,7 @@ enum Guarded {
 }
 
 impl Owner {
-    /// Starts to claim the epoch after `config.after`. Store errors never end the attempt; see [`Owner::trouble`].
+    /// Starts to claim the epoch after `config.after`. Store errors never end the attempt; see [`Owner::problem`].
     pub fn claim(config: OwnerConfig) -> Owner {
         let mut requests = Requests::new(config);
         Owner {
@@ -225,9 +225,9 @@ impl Owner {
 
     /// The start and the last error of the longest failure among the requests for claims and log objects.
     /// A log store counts only while a take-over waits for that store.
-    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
-        let in_stores = || self.stores.trouble().filter(|_| self.awaits(Awaited::LogStores));
-        self.canary.trouble.as_ref().or(self.requests.trouble()).or_else(in_stores)
+    pub fn problem(&self) -> Option<&(u64, StoreError)> {
+        let in_stores = || self.stores.problem().filter(|_| self.awaits(Awaited::LogStores));
+        self.canary.problem.as_ref().or(self.requests.problem()).or_else(in_stores)
     }
 
     pub fn poll_event(&mut self) -> Option<Event> {
@@ -342,7 +342,7 @@ impl Owner {
             take_over.end_wait();
         }
         if let Some(log) = take_over.step(self.resume.clone().transpose()?, &mut self.requests, &mut self.stores)? {
-            Survey::cancel(&mut self.stores);
+            LogScan::cancel(&mut self.stores);
             if !log.may_have_lease || planted(Bug::SuccessorAnswersEarly) {
                 self.answers_from_us = 0;
             }
@@ -380,19 +380,19 @@ impl Owner {
 }
 
 impl StoreClient for Owner {
-    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.step(now_us).unwrap_or_else(|end| self.end(end));
         self.collect_events();
         if self.has_ended() {
             return None;
         }
-        let blob = || self.blobs.poll_request(now_us).map(|(id, request)| (RequestId(id.0 | BLOB_BIT), request));
+        let blob = || self.blobs.poll_request(now_us).map(|(id, request)| (StoreRequestId(id.0 | BLOB_BIT), request));
         self.stores.poll_request(now_us).or_else(|| self.requests.poll_request(now_us)).or_else(blob)
     }
 
-    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+    fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         if id.0 & BLOB_BIT != 0 {
-            self.blobs.handle_outcome(now_us, RequestId(id.0 & !BLOB_BIT), outcome);
+            self.blobs.handle_outcome(now_us, StoreRequestId(id.0 & !BLOB_BIT), outcome);
         } else if let Some(index) = self.log_store_of(id) {
             match (&mut self.phase, self.stores.handle_outcome(now_us, index, id, outcome)) {
                 (Phase::TakingOver(take_over), Some(reply)) => {
@@ -422,7 +422,7 @@ impl StoreClient for Owner {
         own.into_iter().chain(parts).flatten().min()
     }
 
-    fn log_store_of(&self, id: RequestId) -> Option<usize> {
+    fn log_store_of(&self, id: StoreRequestId) -> Option<usize> {
         stores::index_of(id)
     }
 }

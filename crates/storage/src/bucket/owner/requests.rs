@@ -12,7 +12,7 @@ use crate::bucket::log_store::{Label, StoreId};
 use crate::bucket::names;
 use crate::bucket::objects::{Claim, HEAD_BYTES, Head, newer_format};
 use crate::bucket::retry::{Retrier, Settled, backoff_us};
-use crate::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreError};
+use crate::bucket::store::{Answer, Outcome, Request, Span, StoreError, StoreRequestId};
 use bytes::Bytes;
 use model::ShardEpoch;
 use model::random::Random;
@@ -25,7 +25,7 @@ const DELETED_KEYS_MAX: usize = 1_000;
 pub(super) const FIRST_EPOCH: ShardEpoch = ShardEpoch(1);
 
 /// The epoch and the number of a log object.
-pub(super) type Place = (ShardEpoch, u64);
+pub(super) type LogPosition = (ShardEpoch, u64);
 
 /// The purpose of a request. The first definite answer ends all attempts of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,13 +42,13 @@ pub(super) enum Job {
     ReadMark,
     PutMark,
     ListLog,
-    Read(Place),
-    ReadHead(Place),
-    Put(Place),
+    Read(LogPosition),
+    ReadHead(LogPosition),
+    Put(LogPosition),
     /// Deletes log objects, starting with this object.
-    Delete(Place),
+    Delete(LogPosition),
     /// Puts frames into a log store. A failed attempt is not repeated.
-    Copy(Place),
+    Copy(LogPosition),
     /// Reads a log store's label for the store's health.
     CheckLabel,
     /// Reads a log store's label for a take-over.
@@ -111,7 +111,7 @@ impl Requests {
         Requests { config, attempts, random, failing: BTreeMap::new() }
     }
 
-    pub fn key(&self, (epoch, seq): Place) -> String {
+    pub fn key(&self, (epoch, seq): LogPosition) -> String {
         names::wal(self.config.shard, epoch, seq)
     }
 
@@ -135,17 +135,17 @@ impl Requests {
         self.send(job, Request::List { prefix: names::wals(self.config.shard), after: None });
     }
 
-    pub fn read(&mut self, place: Place) {
+    pub fn read(&mut self, place: LogPosition) {
         self.send(Job::Read(place), Request::Get { key: self.key(place), span: Span::Whole });
     }
 
-    pub fn read_head(&mut self, place: Place) {
+    pub fn read_head(&mut self, place: LogPosition) {
         let span = Span::Range { at: 0, len: HEAD_BYTES as u32 };
         self.send(Job::ReadHead(place), Request::Get { key: self.key(place), span });
     }
 
     /// Creates a log object. Without an answer by `hedge_us`, a second attempt runs beside the first.
-    pub fn put(&mut self, place: Place, parts: Vec<Bytes>, hedge_us: Option<u64>) {
+    pub fn put(&mut self, place: LogPosition, parts: Vec<Bytes>, hedge_us: Option<u64>) {
         let create = Request::Create { key: self.key(place), parts };
         if let Some(hedge_us) = hedge_us {
             self.send_at(hedge_us, Job::Put(place), create.clone());
@@ -153,7 +153,7 @@ impl Requests {
         self.send(Job::Put(place), create);
     }
 
-    pub fn delete(&mut self, places: &[Place]) {
+    pub fn delete(&mut self, places: &[LogPosition]) {
         for chunk in places.chunks(DELETED_KEYS_MAX) {
             let keys = chunk.iter().map(|place| self.key(*place)).collect();
             self.send(Job::Delete(chunk[0]), Request::Delete { keys });
@@ -182,11 +182,11 @@ impl Requests {
     }
 
     /// The failure that has lasted longest.
-    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
+    pub fn problem(&self) -> Option<&(u64, StoreError)> {
         self.failing.values().min_by_key(|(since_us, _)| *since_us)
     }
 
-    pub fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    pub fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.attempts.poll_request(now_us)
     }
 
@@ -194,7 +194,7 @@ impl Requests {
         self.attempts.poll_timeout()
     }
 
-    pub fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) -> Option<Reply> {
+    pub fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) -> Option<Reply> {
         let Settled { tag, request, outcome, sent_us } = self.attempts.handle_outcome(now_us, id, outcome)?;
         let Attempt { job, failures, bad_reads } = tag;
         let found = outcome.map_or_else(Found::Unknown, |answer| self.verify(job, &request, answer));

@@ -11,7 +11,7 @@
 //! - The label is read after the listing, so a listing that counts comes from a store that has lost nothing.
 //! - No store waits for another store.
 
-use super::requests::{Found, Job, Place, Reply};
+use super::requests::{Found, Job, LogPosition, Reply};
 use super::stores::{LogStores, id_in, places};
 use crate::bucket::log_store::{StoreId, StoreSet};
 use crate::bucket::objects::Head;
@@ -21,13 +21,13 @@ use model::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct LogScan {
     /// Objects before this place do not matter.
-    pub from: Place,
+    pub from: LogPosition,
     /// The objects with frames that any round has read from any store.
-    pub copies: BTreeMap<Place, (Head, Vec<Bytes>)>,
+    pub copies: BTreeMap<LogPosition, (Head, Vec<Bytes>)>,
     /// The place of this round's fence.
-    pub fenced: Option<Place>,
+    pub fenced: Option<LogPosition>,
     /// This round's view of each store. `None` before the first round.
     views: Option<Vec<View>>,
 }
@@ -35,12 +35,12 @@ pub(super) struct Survey {
 #[derive(Default)]
 struct View {
     /// Each place with an object, and whether that object holds frames. All other objects are fences.
-    listed: BTreeMap<Place, bool>,
+    listed: BTreeMap<LogPosition, bool>,
     /// The store's id after the listing, or the reason why the store has none.
     id: Option<Result<StoreId, String>>,
-    wanted: BTreeSet<Place>,
-    reading: BTreeSet<Place>,
-    damaged: BTreeMap<Place, String>,
+    wanted: BTreeSet<LogPosition>,
+    reading: BTreeSet<LogPosition>,
+    damaged: BTreeMap<LogPosition, String>,
 }
 
 impl View {
@@ -49,14 +49,14 @@ impl View {
     }
 }
 
-impl Survey {
+impl LogScan {
     pub fn has_begun(&self) -> bool {
         self.views.is_some()
     }
 
     /// Starts a new round, in place of the running round.
     pub fn begin(&mut self, fence: Option<Head>, stores: &mut LogStores) {
-        Survey::cancel(stores);
+        LogScan::cancel(stores);
         self.fenced = fence.map(|fence| (fence.epoch, fence.seq));
         self.views = Some((0..stores.count()).map(|_| View::default()).collect());
         for index in 0..stores.count() {
@@ -138,11 +138,11 @@ impl Survey {
         self.count(set, View::is_complete)
     }
 
-    pub fn copy_count(&self, set: StoreSet, place: Place) -> usize {
+    pub fn copy_count(&self, set: StoreSet, place: LogPosition) -> usize {
         self.count(set, |view| view.listed.get(&place) == Some(&true))
     }
 
-    pub fn fence_count(&self, set: StoreSet, place: Place) -> usize {
+    pub fn fence_count(&self, set: StoreSet, place: LogPosition) -> usize {
         self.count(set, |view| view.listed.get(&place) == Some(&false))
     }
 
@@ -151,7 +151,7 @@ impl Survey {
     }
 
     /// The report about a copy that a store holds in a damaged form.
-    pub fn damage(&self, place: Place) -> Option<String> {
+    pub fn damage(&self, place: LogPosition) -> Option<String> {
         let report =
             |(view, number): (&View, usize)| Some(format!("log store {number}: {}", view.damaged.get(&place)?));
         self.views().zip(1..).find_map(report)

@@ -10,12 +10,12 @@
 //!
 //! Bound: a store whose backlog is full gets no further copy until that store answers.
 
-use super::requests::{Found, Job, Place, Reply, Requests};
+use super::requests::{Found, Job, LogPosition, Reply, Requests};
 use super::terms::{LogStoreHealth, OwnerConfig};
 use crate::bucket::log_store::{LOG_STORES_MAX, StoreId, StoreSet};
 use crate::bucket::names::{self, Name};
 use crate::bucket::objects::HEAD_BYTES;
-use crate::bucket::store::{Outcome, Request, RequestId, StoreError};
+use crate::bucket::store::{Outcome, Request, StoreError, StoreRequestId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 const STORE_SHIFT: u32 = 56;
 const CHECK_US: u64 = 1_000_000;
 /// A store is suspended after failing or staying silent for this long.
-const PATIENCE_US: u64 = 2_000_000;
+const TIMEOUT_US: u64 = 2_000_000;
 /// Each change of the stores leaves a marker in the bucket, so a store that fails again waits twice as long.
 const SUSPENSION_US_FIRST: u64 = 5_000_000;
 const SUSPENSION_US_MAX: u64 = 320_000_000;
@@ -37,7 +37,7 @@ const BACKLOG_BYTES_MAX: u64 = 32 << 20;
 pub(super) struct LogStores {
     all: Vec<LogStore>,
     /// Every object with frames before this place is obsolete.
-    floor: Option<Place>,
+    floor: Option<LogPosition>,
 }
 
 struct LogStore {
@@ -50,12 +50,12 @@ struct LogStore {
     checking_since_us: Option<u64>,
     check_due_us: u64,
     /// The start and the size of each unanswered copy.
-    backlog: BTreeMap<Place, (u64, u64)>,
+    backlog: BTreeMap<LogPosition, (u64, u64)>,
     copies_skipped: u64,
     /// The latest suspension, which may have ended.
     suspension: Option<Suspension>,
     /// The floor of the latest sweep.
-    swept: Option<Place>,
+    swept: Option<LogPosition>,
 }
 
 struct Suspension {
@@ -67,7 +67,7 @@ struct Suspension {
 }
 
 /// The index of the log store that a request of [`LogStores::poll_request`] goes to.
-pub(super) fn index_of(id: RequestId) -> Option<usize> {
+pub(super) fn index_of(id: StoreRequestId) -> Option<usize> {
     (((id.0 >> STORE_SHIFT) & 3) as usize).checked_sub(1)
 }
 
@@ -81,7 +81,7 @@ pub(super) fn id_in(found: Found) -> Result<StoreId, String> {
 }
 
 /// The places in a listing of the log, each with whether its object holds frames.
-pub(super) fn places(keys: &[(String, u64)]) -> impl Iterator<Item = (Place, bool)> {
+pub(super) fn places(keys: &[(String, u64)]) -> impl Iterator<Item = (LogPosition, bool)> {
     keys.iter().filter_map(|(key, length)| match names::parse(key)? {
         Name::Wal { epoch, seq, .. } => Some(((epoch, seq), *length > HEAD_BYTES as u64)),
         _ => None,
@@ -114,7 +114,7 @@ impl LogStores {
     }
 
     /// Sends an object to each fit store of `set` that has room. Returns the number of those stores.
-    pub fn copy(&mut self, now_us: u64, set: StoreSet, place: Place, parts: &[Bytes]) -> usize {
+    pub fn copy(&mut self, now_us: u64, set: StoreSet, place: LogPosition, parts: &[Bytes]) -> usize {
         let mut reached = StoreSet::default();
         for store in &mut self.all {
             // Two addresses of one store must not count as two copies.
@@ -132,7 +132,7 @@ impl LogStores {
     }
 
     /// Lets every store drop the frames before `floor`. A store that is away catches up after its return.
-    pub fn sweep(&mut self, floor: Option<Place>) {
+    pub fn sweep(&mut self, floor: Option<LogPosition>) {
         self.floor = self.floor.max(floor);
     }
 
@@ -152,10 +152,10 @@ impl LogStores {
         }
     }
 
-    pub fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+    pub fn poll_request(&mut self, now_us: u64) -> Option<(StoreRequestId, Request)> {
         self.all.iter_mut().zip(1_u64..).find_map(|(store, number)| {
             let (id, request) = store.requests.poll_request(now_us)?;
-            Some((RequestId(id.0 | (number << STORE_SHIFT)), request))
+            Some((StoreRequestId(id.0 | (number << STORE_SHIFT)), request))
         })
     }
 
@@ -164,14 +164,14 @@ impl LogStores {
     }
 
     /// Returns the replies that the writer or the take-over waits for.
-    pub fn handle_outcome(&mut self, now_us: u64, index: usize, id: RequestId, outcome: Outcome) -> Option<Reply> {
+    pub fn handle_outcome(&mut self, now_us: u64, index: usize, id: StoreRequestId, outcome: Outcome) -> Option<Reply> {
         let store = &mut self.all[index];
-        let reply = store.requests.handle_outcome(now_us, RequestId(id.0 & ((1 << STORE_SHIFT) - 1)), outcome)?;
+        let reply = store.requests.handle_outcome(now_us, StoreRequestId(id.0 & ((1 << STORE_SHIFT) - 1)), outcome)?;
         match (reply.job, reply.found) {
             (job @ Job::Copy(place), found) => {
                 store.backlog.remove(&place);
                 if let Some((since_us, error)) = store.requests.failure(job)
-                    && now_us >= since_us + PATIENCE_US
+                    && now_us >= since_us + TIMEOUT_US
                 {
                     store.suspend(now_us, error.to_string());
                 }
@@ -195,15 +195,15 @@ impl LogStores {
     }
 
     /// The longest failure among the requests to all stores.
-    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
-        self.all.iter().filter_map(|store| store.requests.trouble()).min_by_key(|(since_us, _)| *since_us)
+    pub fn problem(&self) -> Option<&(u64, StoreError)> {
+        self.all.iter().filter_map(|store| store.requests.problem()).min_by_key(|(since_us, _)| *since_us)
     }
 
     pub fn health(&self, in_use: StoreSet) -> Vec<LogStoreHealth> {
         let of = |(index, store): (usize, &LogStore)| {
             let id = store.id.clone().and_then(Result::ok);
             let is_twin = id.is_some() && self.all[..index].iter().any(|earlier| earlier.id == store.id);
-            let trouble = match (store.suspension(), &store.id) {
+            let problem = match (store.suspension(), &store.id) {
                 (Some(suspension), _) => Some((suspension.since_us, suspension.why.clone())),
                 (_, Some(Err(why))) => Some((store.id_since_us, why.clone())),
                 _ if is_twin => Some((store.id_since_us, "an earlier address leads to the same store".to_owned())),
@@ -212,7 +212,7 @@ impl LogStores {
             let is_in_use = !is_twin && id.is_some_and(|id| in_use.contains(id));
             let backlog_bytes = store.backlog_bytes();
             let copies_skipped = store.copies_skipped;
-            LogStoreHealth { id, is_in_use, trouble, backlog_bytes, copies_skipped }
+            LogStoreHealth { id, is_in_use, problem, backlog_bytes, copies_skipped }
         };
         self.all.iter().enumerate().map(of).collect()
     }
@@ -248,8 +248,8 @@ impl LogStore {
     /// Suspends a silent store, and ends a suspension that has run its time.
     fn judge(&mut self, now_us: u64) {
         let oldest_copy_us = self.backlog.first_key_value().map(|(_, (sent_us, _))| *sent_us);
-        if [oldest_copy_us, self.checking_since_us].into_iter().flatten().any(|at_us| now_us >= at_us + PATIENCE_US) {
-            let silence = || format!("the store took more than {} s to answer", PATIENCE_US / 1_000_000);
+        if [oldest_copy_us, self.checking_since_us].into_iter().flatten().any(|at_us| now_us >= at_us + TIMEOUT_US) {
+            let silence = || format!("the store took more than {} s to answer", TIMEOUT_US / 1_000_000);
             let why = self.requests.failure(Job::CheckLabel).map_or_else(silence, |(_, error)| error.to_string());
             self.suspend(now_us, why);
         } else if let Some(suspension) = self.suspension.as_mut().filter(|it| !it.is_over && now_us >= it.until_us) {

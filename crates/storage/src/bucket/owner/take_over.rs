@@ -16,8 +16,8 @@
 //!
 //! Bound: the objects in memory are the predecessor's memory tail, plus objects whose delete has not arrived yet.
 
-use super::requests::{Found, Job, Place, Reply, Requests, deleted};
-use super::scan::Survey;
+use super::requests::{Found, Job, LogPosition, Reply, Requests, deleted};
+use super::scan::LogScan;
 use super::stores::{LogStores, places};
 use super::terms::OwnerConfig;
 use crate::bucket::log_store::StoreSet;
@@ -43,7 +43,7 @@ pub(super) struct Inherited {
     pub frames: Vec<(Lsn, Bytes)>,
     pub next: Lsn,
     /// The bucket's objects that this epoch's first checkpoint makes obsolete, including objects behind fences.
-    pub objects: BTreeSet<Place>,
+    pub objects: BTreeSet<LogPosition>,
     /// Only log stores hold some of the frames.
     pub needs_log_stores: bool,
     /// The last epoch that opened has no release, so its owner may still hold a lease.
@@ -62,26 +62,26 @@ pub(super) struct TakeOver {
     config: OwnerConfig,
     tiered_epoch: ShardEpoch,
     requests_open: usize,
-    wanted: BTreeSet<Place>,
+    wanted: BTreeSet<LogPosition>,
     /// One answer ends all reads of a place, so a second read would stay open for ever.
-    reading: BTreeSet<Place>,
+    reading: BTreeSet<LogPosition>,
     /// Listed markers that are read only if the checkpoint is as old.
-    old_markers: BTreeSet<Place>,
+    old_markers: BTreeSet<LogPosition>,
     /// Damage counts only if the walk reaches the damaged object.
-    read: BTreeMap<Place, Result<(Head, Vec<Bytes>), String>>,
+    read: BTreeMap<LogPosition, Result<(Head, Vec<Bytes>), String>>,
     /// The walk's position. `None` before the walk starts.
-    at: Option<Place>,
+    at: Option<LogPosition>,
     /// The place that was read again after the proof that its object existed.
-    reread: Option<Place>,
+    reread: Option<LogPosition>,
     /// The mark proves that the log was unbroken up to this place.
-    mark: Option<Place>,
+    mark: Option<LogPosition>,
     /// A heartbeat proves that the log was unbroken up to this frame.
     known_end: Lsn,
     /// The log stores at the walk's position.
     stores: StoreSet,
-    survey: Survey,
+    scan: LogScan,
     /// The objects that are on their way from a log store into the bucket.
-    saving: BTreeMap<Place, (Head, Vec<Bytes>)>,
+    saving: BTreeMap<LogPosition, (Head, Vec<Bytes>)>,
     /// Every earlier owner's lease has expired.
     has_waited: bool,
     log: Inherited,
@@ -105,7 +105,7 @@ impl TakeOver {
             mark: None,
             known_end,
             stores: StoreSet::default(),
-            survey: Survey::default(),
+            scan: LogScan::default(),
             saving: BTreeMap::new(),
             has_waited: false,
             log: Inherited::default(),
@@ -146,7 +146,7 @@ impl TakeOver {
 
     /// Takes a definite answer of a log store.
     pub fn handle_log_store(&mut self, index: usize, reply: Reply, stores: &mut LogStores) {
-        self.survey.handle(index, reply, stores);
+        self.scan.handle(index, reply, stores);
     }
 
     /// Reports that every earlier owner's lease has expired.
@@ -165,7 +165,7 @@ impl TakeOver {
         stores: &mut LogStores,
     ) -> Result<Option<Inherited>, String> {
         self.awaited = None;
-        self.survey.step(self.reads_max(), stores);
+        self.scan.step(self.reads_max(), stores);
         while self.awaited.is_none() {
             while self.requests_open < self.reads_max()
                 && let Some(place) = self.wanted.pop_first()
@@ -233,11 +233,11 @@ impl TakeOver {
         let mut seq = anchor.map_or(1, |(head, _)| head.seq);
         self.stores = anchor.map(|(_, stores)| stores).unwrap_or_default();
         if !self.stores.is_empty() && anchor.is_some_and(|(head, _)| head.next() < from) {
-            if !self.has_surveyed((epoch, seq), stores) {
+            if !self.has_scanned((epoch, seq), stores) {
                 return Ok(());
             }
             let is_early = |head: &&Head| head.first < from && head.stores_print == self.stores.print();
-            seq = self.survey.heads(epoch).filter(is_early).map(|head| head.seq).fold(seq, u64::max);
+            seq = self.scan.heads(epoch).filter(is_early).map(|head| head.seq).fold(seq, u64::max);
         }
         self.at = Some((epoch, seq));
         Ok(())
@@ -287,14 +287,14 @@ impl TakeOver {
     }
 
     /// Whether a checkpoint, heartbeat, mark or later object proves that an object landed at the walk's position.
-    fn was_used(&self, (epoch, seq): Place, from: Lsn) -> bool {
-        let mut heads = self.heads(epoch).chain(self.survey.heads(epoch));
+    fn was_used(&self, (epoch, seq): LogPosition, from: Lsn) -> bool {
+        let mut heads = self.heads(epoch).chain(self.scan.heads(epoch));
         let has_witness = heads.any(|head| head.seq.saturating_sub(head.in_flight.into()) > seq);
         self.log.next < from.max(self.known_end.next()) || has_witness || Some((epoch, seq)) <= self.mark
     }
 
     /// Puts a fence at an empty place, unless the place was used.
-    fn close_gap(&mut self, place: Place, from: Lsn, requests: &mut Requests) -> Result<(), String> {
+    fn close_gap(&mut self, place: LogPosition, from: Lsn, requests: &mut Requests) -> Result<(), String> {
         let (epoch, _) = place;
         if self.was_used(place, from) {
             if self.reread.replace(place) == Some(place) {
@@ -313,18 +313,18 @@ impl TakeOver {
         Ok(())
     }
 
-    fn put_fence(&mut self, place: Place, requests: &mut Requests) {
+    fn put_fence(&mut self, place: LogPosition, requests: &mut Requests) {
         self.requests_open += 1;
         requests.put(place, vec![self.fence(place).encode()], None);
     }
 
-    /// Whether so many log stores have answered that the survey has a copy of every landed object. Waits otherwise.
-    fn has_surveyed(&mut self, from: Place, stores: &mut LogStores) -> bool {
-        if !self.survey.has_begun() {
-            self.survey.from = from;
-            self.survey.begin(None, stores);
+    /// Whether so many log stores have answered that the scan has a copy of every landed object. Waits otherwise.
+    fn has_scanned(&mut self, from: LogPosition, stores: &mut LogStores) -> bool {
+        if !self.scan.has_begun() {
+            self.scan.from = from;
+            self.scan.begin(None, stores);
         }
-        let is_enough = self.survey.complete_count(self.stores) >= self.fences_needed() || self.survey.is_exhausted();
+        let is_enough = self.scan.complete_count(self.stores) >= self.fences_needed() || self.scan.is_exhausted();
         if !is_enough {
             self.awaited = Some(Awaited::LogStores);
         }
@@ -338,15 +338,15 @@ impl TakeOver {
     /// Decides about a place that the bucket lacks, from the copies and fences in the log stores.
     fn consult_stores(
         &mut self,
-        place: Place,
+        place: LogPosition,
         from: Lsn,
         requests: &mut Requests,
         stores: &mut LogStores,
     ) -> Result<(), String> {
-        if !self.has_surveyed(place, stores) {
+        if !self.has_scanned(place, stores) {
             return Ok(());
         }
-        let Some((head, frames)) = self.survey.copies.get(&place) else {
+        let Some((head, frames)) = self.scan.copies.get(&place) else {
             return self.close_gap_in_stores(place, from, requests, stores);
         };
         if self.has_landed(place) {
@@ -354,7 +354,7 @@ impl TakeOver {
             return self.follow(*head, frames.clone(), from);
         }
         // The next store's answer would probably make the puts needless, and the fences must wait anyway.
-        if self.has_waited || self.survey.is_exhausted() {
+        if self.has_waited || self.scan.is_exhausted() {
             self.save(place, requests);
         } else {
             self.awaited = Some(Awaited::EndOfLease);
@@ -362,14 +362,14 @@ impl TakeOver {
         Ok(())
     }
 
-    fn has_landed(&self, place: Place) -> bool {
-        self.survey.copy_count(self.stores, place) >= self.stores.copies_needed()
+    fn has_landed(&self, place: LogPosition) -> bool {
+        self.scan.copy_count(self.stores, place) >= self.stores.copies_needed()
     }
 
     /// Puts the objects with too few copies into the bucket (L4). Such an object may have been acknowledged.
-    fn save(&mut self, first: Place, requests: &mut Requests) {
-        let is_due = |place: &Place| !self.read.contains_key(place) && !self.has_landed(*place);
-        let due = self.survey.copies.range(first..=(first.0, u64::MAX)).filter(|(place, _)| is_due(place));
+    fn save(&mut self, first: LogPosition, requests: &mut Requests) {
+        let is_due = |place: &LogPosition| !self.read.contains_key(place) && !self.has_landed(*place);
+        let due = self.scan.copies.range(first..=(first.0, u64::MAX)).filter(|(place, _)| is_due(place));
         let saving = due.take(self.reads_max()).map(|(place, object)| (*place, object.clone())).collect();
         self.saving = saving;
         for (place, (head, frames)) in &mut self.saving {
@@ -381,35 +381,35 @@ impl TakeOver {
     /// Fences the log stores at a place without a readable copy, and then the bucket (L3).
     fn close_gap_in_stores(
         &mut self,
-        place: Place,
+        place: LogPosition,
         from: Lsn,
         requests: &mut Requests,
         stores: &mut LogStores,
     ) -> Result<(), String> {
-        let survey = &self.survey;
+        let scan = &self.scan;
         let was_used = self.was_used(place, from);
-        let has_quorum = survey.complete_count(self.stores) >= self.fences_needed();
-        let is_fenced = survey.fence_count(self.stores, place) >= self.fences_needed();
-        let is_blocked = survey.fenced == Some(place) && survey.damage(place).is_some();
+        let has_quorum = scan.complete_count(self.stores) >= self.fences_needed();
+        let is_fenced = scan.fence_count(self.stores, place) >= self.fences_needed();
+        let is_blocked = scan.fenced == Some(place) && scan.damage(place).is_some();
         if is_fenced && !was_used {
             self.put_fence(place, requests);
         } else if (was_used || !has_quorum) && self.reread != Some(place) {
             // The predecessor may have written the object since the listings.
             self.reread = Some(place);
             self.read_ahead(place);
-            self.survey.begin(None, stores);
+            self.scan.begin(None, stores);
         } else if !has_quorum {
-            return Err(survey.absence(self.stores));
-        } else if (was_used || is_blocked) && !survey.is_exhausted() {
+            return Err(scan.absence(self.stores));
+        } else if (was_used || is_blocked) && !scan.is_exhausted() {
             self.awaited = Some(Awaited::LogStores);
         } else if was_used || is_blocked {
             let key = requests.key(place);
             let frame = self.log.next.max(from);
             let gone =
                 || format!("{key} was deleted from the log stores; remove any lifecycle rule from their buckets");
-            return Err(format!("{} (the log needs frame {frame})", survey.damage(place).unwrap_or_else(gone)));
+            return Err(format!("{} (the log needs frame {frame})", scan.damage(place).unwrap_or_else(gone)));
         } else if self.has_waited {
-            self.survey.begin(Some(self.fence(place)), stores);
+            self.scan.begin(Some(self.fence(place)), stores);
         } else {
             // A wiped store forgets its fence, so only the lease keeps the predecessor from counting that store (L2).
             self.awaited = Some(Awaited::EndOfLease);
@@ -417,13 +417,13 @@ impl TakeOver {
         Ok(())
     }
 
-    fn read_ahead(&mut self, (epoch, seq): Place) {
+    fn read_ahead(&mut self, (epoch, seq): LogPosition) {
         let places = (seq..seq.saturating_add(READ_AHEAD)).map(|seq| (epoch, seq)).take(self.reads_max());
         self.wanted.extend(places.filter(|place| !self.read.contains_key(place)));
     }
 
     /// A fence does not name its writer, so all claimants send the same bytes.
-    fn fence(&self, (epoch, seq): Place) -> Head {
+    fn fence(&self, (epoch, seq): LogPosition) -> Head {
         Head::marker(Kind::Fence, self.config.cluster_id, self.config.shard, epoch, seq, self.log.next)
     }
 }

@@ -76,7 +76,7 @@ pub struct LogStoreHealth {
     /// The owner's latest open object names the store. If no store is in use, the bucket takes the log.
     pub is_in_use: bool,
     /// The time since which the owner avoids the store, and the reason.
-    pub trouble: Option<(u64, String)>,
+    pub problem: Option<(u64, String)>,
     /// The size of the puts that the store has not answered.
     pub backlog_bytes: u64,
     /// The number of objects in this epoch that the store never got, because its backlog was full.

@@ -13,7 +13,7 @@
 //!
 //! Bound: the staged frames share their bytes with the kernel's memory tail, whose limit slows publishers.
 
-use super::requests::{Found, Job, Place, Reply, Requests};
+use super::requests::{Found, Job, LogPosition, Reply, Requests};
 use super::stores::LogStores;
 use super::take_over::Inherited;
 use super::terms::{End, Event, OwnerConfig};
@@ -64,7 +64,7 @@ enum Home {
 
 /// A durable object with frames.
 struct Stored {
-    place: Place,
+    place: LogPosition,
     /// The lowest trim that makes the object obsolete.
     obsolete_at: Lsn,
     home: Home,
@@ -81,9 +81,9 @@ struct Exposed {
 
 /// The objects that a trim has made obsolete.
 pub(super) struct Obsolete {
-    pub in_bucket: Vec<Place>,
+    pub in_bucket: Vec<LogPosition>,
     /// In log stores, all frames before this place.
-    pub floor: Option<Place>,
+    pub floor: Option<LogPosition>,
 }
 
 pub(super) struct Writer {
@@ -206,7 +206,7 @@ impl Writer {
     }
 
     /// The bucket's durable objects with frames that no trim has made obsolete, and the object that names the stores.
-    pub fn stored(&self) -> impl Iterator<Item = Place> {
+    pub fn stored(&self) -> impl Iterator<Item = LogPosition> {
         let frames = self.stored.iter().filter(|stored| stored.home == Home::Bucket).map(|stored| stored.place);
         frames.chain(self.stores_seq.filter(|seq| *seq > 1).map(|seq| (self.config.epoch(), seq)))
     }
@@ -428,7 +428,7 @@ impl Writer {
         }
     }
 
-    fn restage_if_planted(&mut self, place: Place, requests: &mut Requests) {
+    fn restage_if_planted(&mut self, place: LogPosition, requests: &mut Requests) {
         if (planted(Bug::OtherBytesOnRetry) || planted(Bug::TimeoutTakenForFailure))
             && let Some(put) = self.puts.pop_back_if(|put| put.head.seq == place.1 && put.head.kind == Kind::Frames)
         {

@@ -159,7 +159,7 @@ impl std::error::Error for WalOpenError {}
 
 /// Counters and gauges for metrics, all cheap to compute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WalFigures {
+pub struct WalStats {
     pub staged_frames: u64,
     /// Includes headers and padding.
     pub staged_bytes: u64,
@@ -223,7 +223,7 @@ pub struct LocalWal<D: Disk> {
     preparing_failed: Option<StorageError>,
     shrink: shrink::Shrink,
     /// The last `Room` report was negative.
-    told_no_room: bool,
+    told_no_capacity: bool,
     failed: Option<StorageError>,
     done: VecDeque<WalDone>,
     next_tag: u64,
@@ -315,10 +315,10 @@ impl<D: Disk> LocalWal<D> {
         self.writing.is_some() || self.syncing.is_some() || !self.unsynced.is_empty()
     }
 
-    /// See [`WalFigures`].
-    pub fn figures(&self) -> WalFigures {
+    /// See [`WalStats`].
+    pub fn stats(&self) -> WalStats {
         let count = |wanted: fn(Usage) -> bool| self.slots.iter().filter(|slot| wanted(slot.usage)).count() as u32;
-        WalFigures {
+        WalStats {
             staged_frames: self.staged.len() as u64,
             staged_bytes: self.staged_bytes,
             in_flight_frames: match self.failed {
@@ -376,7 +376,7 @@ impl<D: Disk> LocalWal<D> {
             let body_at = |page: u32| u64::from(page) * PAGE + HEADER_BYTES as u64;
             let frames = places.map(|(lsn, page)| (Lsn(lsn), body_at(page))).collect();
             lent.push(LentSlot { slot: number, frames });
-            self.note_usage(number);
+            self.track_usage(number);
         }
         lent
     }
@@ -391,7 +391,7 @@ impl<D: Disk> LocalWal<D> {
                 Some(last) if last < self.trimmed_below => Usage::Free,
                 Some(last) => Usage::Held { last },
             };
-            self.note_usage(slot);
+            self.track_usage(slot);
             self.shrink.retry();
         }
     }
@@ -402,7 +402,7 @@ impl<D: Disk> LocalWal<D> {
     }
 
     /// Updates the slot indexes after a slot was lent, returned or resized.
-    fn note_usage(&mut self, number: u32) {
+    fn track_usage(&mut self, number: u32) {
         let slot = &self.slots[number as usize];
         let is_cut_down = slot.usage == Usage::Free && slot.bytes <= CUT_BYTES;
         let is_lent = matches!(slot.usage, Usage::Lent { .. });

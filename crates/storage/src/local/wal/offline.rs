@@ -11,7 +11,7 @@
 
 use super::WalOpenError;
 use super::frame::{self, FrameFault, FrameKind, FrameLocation, Life, PAGE};
-use super::scan::{ScannedFrame, SurveyRequest, scan, survey};
+use super::scan::{ScannedFrame, WalScanRequest, scan, scan_frames};
 use super::slot::{self, SlotHeader, SlotPage};
 use crate::disk::{DirName, Disk, FileName, list, read_all};
 use bytes::Bytes;
@@ -103,8 +103,8 @@ fn reports(bytes: &[u8], of: SlotIdentity, life: Option<Life>, base: Lsn) -> Vec
                     if let Some(mut hole) = hole.take() {
                         // The hole was durable if a mark covers it. If no number is missing, it was a proof frame,
                         // which is synced before later writes.
-                        let number_follows = frame.header.kind == FrameKind::Data && frame.header.lsn == due;
-                        if frame.header.durable >= hole.lsn || number_follows {
+                        let is_number_next = frame.header.kind == FrameKind::Data && frame.header.lsn == due;
+                        if frame.header.durable >= hole.lsn || is_number_next {
                             hole.state = FrameState::Rotten;
                         }
                         frames.push(hole);
@@ -166,10 +166,10 @@ pub struct Verified {
 }
 
 /// Reads the WAL as recovery would, and returns the error that would fail startup.
-pub fn verify(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Verified, WalOpenError> {
-    let found = survey(disk, question)?;
+pub fn verify(disk: &mut dyn Disk, request: WalScanRequest<'_>) -> Result<Verified, WalOpenError> {
+    let found = scan(disk, request)?;
     Ok(Verified {
-        first: question.from.max(Lsn(1)),
+        first: request.from.max(Lsn(1)),
         last: found.end,
         body_bytes: found.frames.iter().map(|frame| frame.body.len() as u64).sum(),
         unproven: found.end.0.saturating_sub(found.proven.0),
@@ -186,7 +186,7 @@ pub struct Salvaged {
     /// Durable frames that could not be recovered.
     pub lost: Vec<Lost>,
     /// Damage that cost no frame.
-    pub notes: Vec<Corrupt>,
+    pub remarks: Vec<Corrupt>,
 }
 
 /// A range of durable frames that could not be recovered.
@@ -220,53 +220,53 @@ impl Readable {
 }
 
 /// Takes every good frame from `question.from` on. Fails only where nothing can be read at all.
-pub fn read_for_salvage(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Salvaged, WalOpenError> {
-    let from = question.from.max(Lsn(1));
-    let dir = DirName::Wal(question.shard);
+pub fn read_for_salvage(disk: &mut dyn Disk, request: WalScanRequest<'_>) -> Result<Salvaged, WalOpenError> {
+    let from = request.from.max(Lsn(1));
+    let dir = DirName::Wal(request.shard);
     let mut salvaged = Salvaged::default();
     let mut readable: Vec<Readable> = Vec::new();
     for (file, length) in list(disk, dir).map_err(|error| WalOpenError::Storage(error.on(dir)))? {
         let FileName::WalSlot { slot, .. } = file else { continue };
-        if question.lent.contains(&slot) {
+        if request.lent.contains(&slot) {
             continue;
         }
-        let mut note = |at: u64, why: String| {
-            salvaged.notes.push(Corrupt { name: file.to_string(), at, why });
+        let mut remark = |at: u64, why: String| {
+            salvaged.remarks.push(Corrupt { name: file.to_string(), at, why });
         };
         let bytes = match read_all(disk, file, 0, length) {
             Ok(bytes) => bytes,
             Err(error) => {
-                note(0, StorageError::to_string(&error.on(file)));
+                remark(0, StorageError::to_string(&error.on(file)));
                 continue;
             }
         };
         let header = match slot::decode(bytes.get(..PAGE as usize).unwrap_or(&bytes)) {
-            SlotPage::Header(header, _) if header.cluster_id != question.cluster_id => {
-                note(0, format!("it belongs to cluster {}", model::base64::write_id(&header.cluster_id)));
+            SlotPage::Header(header, _) if header.cluster_id != request.cluster_id => {
+                remark(0, format!("it belongs to cluster {}", model::base64::write_id(&header.cluster_id)));
                 continue;
             }
-            SlotPage::Header(header, _) if header.shard == question.shard && header.slot == slot => Some(header),
+            SlotPage::Header(header, _) if header.shard == request.shard && header.slot == slot => Some(header),
             SlotPage::Header(header, _) => {
-                note(0, format!("the header belongs to slot {} of shard {}", header.slot, header.shard));
+                remark(0, format!("the header belongs to slot {} of shard {}", header.slot, header.shard));
                 None
             }
             SlotPage::Newer(feature) => return Err(WalOpenError::Newer { name: file.to_string(), feature }),
             SlotPage::Bad(why) => {
-                note(0, why);
+                remark(0, why);
                 None
             }
             SlotPage::Blank => None,
         };
         if header.is_some_and(|header| header.slot_bytes > length) {
-            note(length, "the file is shorter than its header states".into());
+            remark(length, "the file is shorter than its header states".into());
         }
         let header = header.filter(|header| header.life != Life::NONE);
         // A first frame from a newer life means that the header write was lost.
-        let first = first_life(&bytes, question, slot);
+        let first = first_life(&bytes, request, slot);
         let outlived = first > header.map(|header| header.life);
         let header = header.filter(|_| !outlived);
         let lives: Vec<Life> = header.map(|header| header.life).or(first).into_iter().collect();
-        let items = scan(&bytes, SurveyRequest { from, ..question }, slot, &lives, true)?;
+        let items = scan_frames(&bytes, WalScanRequest { from, ..request }, slot, &lives, true)?;
         if !items.is_empty() || header.is_some() {
             readable.push(Readable { slot, header, items });
         }
@@ -293,7 +293,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Res
             if due > proven {
                 break;
             }
-            salvaged.lost.push(lost(&readable, question.shard, due, Lsn(lsn.0 - 1).min(proven)));
+            salvaged.lost.push(lost(&readable, request.shard, due, Lsn(lsn.0 - 1).min(proven)));
             if lsn > proven.next() {
                 break;
             }
@@ -302,15 +302,15 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Res
         due = lsn.next();
     }
     if due <= proven && salvaged.lost.last().is_none_or(|lost| lost.last < proven) {
-        salvaged.lost.push(lost(&readable, question.shard, due, proven));
+        salvaged.lost.push(lost(&readable, request.shard, due, proven));
     }
     Ok(salvaged)
 }
 
-fn first_life(bytes: &[u8], question: SurveyRequest<'_>, slot: u32) -> Option<Life> {
+fn first_life(bytes: &[u8], request: WalScanRequest<'_>, slot: u32) -> Option<Life> {
     let rest = bytes.get(PAGE as usize..)?;
-    let place = FrameLocation { cluster_id: &question.cluster_id, slot, at: PAGE };
-    match frame::decode(place, question.shard, rest) {
+    let place = FrameLocation { cluster_id: &request.cluster_id, slot, at: PAGE };
+    match frame::decode(place, request.shard, rest) {
         Ok(frame) => Some(frame.header.life),
         Err(FrameFault::Crc | FrameFault::Length) => frame::claimed_life(rest),
         Err(_) => None,

@@ -13,7 +13,7 @@
 
 use super::frame::{self, FrameKind, Life, PAGE};
 use super::preparation::ExistingFile;
-use super::scan::{Survey, SurveyRequest, corrupt, survey};
+use super::scan::{WalScan, WalScanRequest, corrupt, scan};
 use super::slot::SlotPage;
 use super::writer::FrameWriter;
 use super::{LocalWal, Slot, Usage, WalOpenError, WalOptions};
@@ -32,15 +32,15 @@ impl<D: Disk> LocalWal<D> {
     }
 
     /// The first half of [`LocalWal::open`], which changes nothing.
-    pub fn read(disk: &mut D, options: &WalOptions, from: Lsn) -> Result<Survey, WalOpenError> {
-        let question = SurveyRequest {
+    pub fn read(disk: &mut D, options: &WalOptions, from: Lsn) -> Result<WalScan, WalOpenError> {
+        let request = WalScanRequest {
             shard: options.shard,
             cluster_id: options.cluster_id,
             from: from.max(Lsn(1)),
             may_be_new: options.may_create,
             lent: &options.lent,
         };
-        survey(disk, question)
+        scan(disk, request)
     }
 
     /// The second half of [`LocalWal::open`]. `found` comes from [`LocalWal::read`] with the same arguments.
@@ -48,7 +48,7 @@ impl<D: Disk> LocalWal<D> {
         mut disk: D,
         options: WalOptions,
         from: Lsn,
-        found: Survey,
+        found: WalScan,
     ) -> Result<(LocalWal<D>, WalOpened), WalOpenError> {
         let from = from.max(Lsn(1));
         if !found.slots.is_empty() {
@@ -93,7 +93,7 @@ impl<D: Disk> LocalWal<D> {
             anchor: u32::MAX,
             preparing: None,
             preparing_failed: None,
-            told_no_room: false,
+            told_no_capacity: false,
             failed: None,
             done: VecDeque::new(),
             next_tag: 0,
@@ -103,7 +103,7 @@ impl<D: Disk> LocalWal<D> {
             options,
         };
         for slot in 0..wal.slots.len() as u32 {
-            wal.note_usage(slot);
+            wal.track_usage(slot);
         }
         wal.begin_life(&found)?;
         let copied_forward = found.end.0.saturating_sub(in_place(&found).0.max(from.0 - 1));
@@ -118,7 +118,7 @@ impl<D: Disk> LocalWal<D> {
     }
 
     /// Starts a fresh slot and copies the required and the worthwhile frames into it.
-    fn begin_life(&mut self, found: &Survey) -> Result<(), WalOpenError> {
+    fn begin_life(&mut self, found: &WalScan) -> Result<(), WalOpenError> {
         let mut first = copy_from(found, &self.slots, &self.options);
         if planted(Bug::RecoveredUnsynced) {
             first = found.end.next();
@@ -158,7 +158,7 @@ impl<D: Disk> LocalWal<D> {
             let usage = &mut self.slots[found.slot as usize].usage;
             if matches!(usage, Usage::Held { .. }) && found.holds.is_none_or(|(begin, _)| begin >= first) {
                 *usage = Usage::Free;
-                self.note_usage(found.slot);
+                self.track_usage(found.slot);
             }
         }
         Ok(())
@@ -198,13 +198,13 @@ impl<D: Disk> LocalWal<D> {
 }
 
 /// The last frame that is durable in its current location.
-fn in_place(found: &Survey) -> Lsn {
+fn in_place(found: &WalScan) -> Lsn {
     let seen = found.seen_from.map_or(Lsn(u64::MAX), |from| Lsn(from.0.saturating_sub(1)));
     found.proven.min(found.end).min(seen)
 }
 
 /// The usage of each slot before the fresh slot is started.
-fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
+fn usages(found: &WalScan, options: &WalOptions) -> Vec<Slot> {
     let life = |page: &Option<SlotPage>| match page {
         Some(SlotPage::Header(header, _)) => header.life,
         _ => Life::NONE,
@@ -229,7 +229,7 @@ fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
                 }
                 _ => Usage::Blank,
             };
-            // The survey has checked that the file is as long as its header states.
+            // The scan has checked that the file is as long as its header states.
             let bytes = match &slot.page {
                 Some(SlotPage::Header(header, _)) => header.slot_bytes,
                 _ => slot.bytes,
@@ -241,17 +241,17 @@ fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
 
 /// The first frame to copy: the first unproven frame, or the start of an older slot if the copy stays small. The size
 /// budget grows as free slots run out.
-fn copy_from(found: &Survey, slots: &[Slot], options: &WalOptions) -> Lsn {
+fn copy_from(found: &WalScan, slots: &[Slot], options: &WalOptions) -> Lsn {
     let first_read = found.frames.first().map_or(found.end.next(), |frame| frame.lsn);
     let unproven = in_place(found).next().max(first_read);
     let free = slots.iter().filter(|slot| slot.usage == Usage::Free).count() as u64;
-    let room = options.slot_bytes.saturating_sub(2 * PAGE);
+    let capacity = options.slot_bytes.saturating_sub(2 * PAGE);
     let worth = if free * 2 >= u64::from(options.slot_count) {
-        room / 16
+        capacity / 16
     } else if free >= 2 {
-        room / 2
+        capacity / 2
     } else {
-        room
+        capacity
     };
     let mut first = unproven;
     let mut bytes = 0;

@@ -13,7 +13,7 @@
 //! - A frame continues the WAL if it directly follows its predecessor in the same life, repeats that checksum, and has
 //!   the next number.
 //! - A frame is proven durable by a valid frame's durable mark, by a valid slot header's base, or by the checkpoint.
-//! - A WAL that ends before the proven frames is corrupt, and the survey fails with file and position. Anything after a
+//! - A WAL that ends before the proven frames is corrupt, and the scan fails with file and position. Anything after a
 //!   later end was never acknowledged, and is truncated as torn.
 
 use super::WalOpenError;
@@ -48,7 +48,7 @@ pub struct SlotFound {
 
 /// The contents of a WAL.
 #[derive(Debug)]
-pub struct Survey {
+pub struct WalScan {
     pub slots: Vec<SlotFound>,
     /// From `from` to `end`, without holes.
     pub frames: Vec<RecoveredFrame>,
@@ -61,7 +61,7 @@ pub struct Survey {
     pub torn_at: Option<(FileName, u64)>,
 }
 
-impl Survey {
+impl WalScan {
     /// The slots that a segment of this epoch may have borrowed: those without a needed frame, and not reused since.
     pub fn may_be_lent(&self, epoch: ShardEpoch) -> impl Iterator<Item = u32> {
         let life = |found: &SlotFound| match found.page {
@@ -75,9 +75,9 @@ impl Survey {
     }
 }
 
-/// The parameters of a survey.
+/// The parameters of a scan.
 #[derive(Clone, Copy, Debug)]
-pub struct SurveyRequest<'a> {
+pub struct WalScanRequest<'a> {
     pub shard: ShardId,
     pub cluster_id: [u8; 16],
     pub from: Lsn,
@@ -171,34 +171,34 @@ impl Read {
 }
 
 /// Reads the WAL from `question.from` on. Falls back to unproven copies if the WAL is incomplete without them.
-pub fn survey(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Survey, WalOpenError> {
+pub fn scan(disk: &mut dyn Disk, request: WalScanRequest<'_>) -> Result<WalScan, WalOpenError> {
     let mut passed_over = false;
-    match survey_slots(disk, question, Copies::Synced, &mut passed_over) {
-        Err(WalOpenError::Corrupt(_)) if passed_over => survey_slots(disk, question, Copies::Seen, &mut passed_over),
+    match scan_slots(disk, request, Copies::Synced, &mut passed_over) {
+        Err(WalOpenError::Corrupt(_)) if passed_over => scan_slots(disk, request, Copies::Seen, &mut passed_over),
         answer => answer,
     }
 }
 
-/// One survey pass, counting the slots whose copies are at least `wanted`. Sets `passed_over` if any slot has unproven
+/// One scan pass, counting the slots whose copies are at least `wanted`. Sets `passed_over` if any slot has unproven
 /// copies.
-fn survey_slots(
+fn scan_slots(
     disk: &mut dyn Disk,
-    question: SurveyRequest<'_>,
+    request: WalScanRequest<'_>,
     wanted: Copies,
     passed_over: &mut bool,
-) -> Result<Survey, WalOpenError> {
-    let mut slots = find_slots(disk, question)?;
-    let from = question.from.0.max(1);
-    let mut evidence = Evidence { used: used_slots(question, &slots)?, proven: Lsn(from - 1), ..Evidence::default() };
-    evidence.read_covers(disk, question, &slots, wanted, passed_over)?;
-    evidence.read_witnesses(disk, question, &slots)?;
+) -> Result<WalScan, WalOpenError> {
+    let mut slots = find_slots(disk, request)?;
+    let from = request.from.0.max(1);
+    let mut evidence = Evidence { used: used_slots(request, &slots)?, proven: Lsn(from - 1), ..Evidence::default() };
+    evidence.read_covers(disk, request, &slots, wanted, passed_over)?;
+    evidence.read_witnesses(disk, request, &slots)?;
     let Evidence { ref used, ref witnesses, proven, seen_from, epoch_max, .. } = evidence;
-    if used.is_empty() && witnesses.iter().all(|read| read.items.is_empty()) && !question.may_be_new {
+    if used.is_empty() && witnesses.iter().all(|read| read.items.is_empty()) && !request.may_be_new {
         let why = "the log is missing: no slot was ever used".into();
-        return Err(WalOpenError::Corrupt(Corrupt { name: DirName::Wal(question.shard).to_string(), at: 0, why }));
+        return Err(WalOpenError::Corrupt(Corrupt { name: DirName::Wal(request.shard).to_string(), at: 0, why }));
     }
 
-    let Walk { frames, end, anchored, torn_at, .. } = Walk::over(question, &evidence)?;
+    let Walk { frames, end, anchored, torn_at, .. } = Walk::over(request, &evidence)?;
     if end < proven.0 || !anchored {
         let missing = if anchored { Lsn(end + 1) } else { Lsn(from) };
         let (slot, at) = evidence.place_of(missing);
@@ -207,18 +207,18 @@ fn survey_slots(
         } else {
             format!("the log does not reach frame {}, where the checkpoint ends", from - 1)
         };
-        return Err(corrupt(question.shard, slot, at, why));
+        return Err(corrupt(request.shard, slot, at, why));
     }
 
     for found in &frames {
         let holds = &mut slots[found.slot as usize].holds;
         *holds = Some((holds.map_or(found.lsn, |(first, _)| first), found.lsn));
     }
-    Ok(Survey { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
+    Ok(WalScan { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
 }
 
 /// The good headers of used slots, each with its checksum, youngest first.
-fn used_slots(question: SurveyRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
+fn used_slots(request: WalScanRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
     let mut used: Vec<(SlotHeader, u32)> = slots
         .iter()
         .filter_map(|found| match found.page {
@@ -232,7 +232,7 @@ fn used_slots(question: SurveyRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(S
         let (older, _) = pair[1];
         if (younger.life.epoch, younger.life.turn) == (older.life.epoch, older.life.turn) {
             let why = format!("the slot has the same epoch and turn as slot {}", older.slot);
-            return Err(corrupt(question.shard, younger.slot, 0, why));
+            return Err(corrupt(request.shard, younger.slot, 0, why));
         }
     }
     Ok(used)
@@ -258,12 +258,12 @@ impl Evidence {
     fn read_covers(
         &mut self,
         disk: &mut dyn Disk,
-        question: SurveyRequest<'_>,
+        request: WalScanRequest<'_>,
         slots: &[SlotFound],
         wanted: Copies,
         passed_over: &mut bool,
     ) -> Result<(), WalOpenError> {
-        let from = question.from.0.max(1);
+        let from = request.from.0.max(1);
         let mut limit = u64::MAX;
         let mut farthest_base = Lsn(0);
         for (header, crc) in &self.used {
@@ -276,7 +276,7 @@ impl Evidence {
             }
             let read = read_slot(
                 disk,
-                question,
+                request,
                 &slots[header.slot as usize],
                 Some((*header, *crc)),
                 &[header.life],
@@ -305,7 +305,7 @@ impl Evidence {
     fn read_witnesses(
         &mut self,
         disk: &mut dyn Disk,
-        question: SurveyRequest<'_>,
+        request: WalScanRequest<'_>,
         slots: &[SlotFound],
     ) -> Result<(), WalOpenError> {
         for found in slots {
@@ -315,7 +315,7 @@ impl Evidence {
             };
             let testifies = match &found.page {
                 Some(SlotPage::Bad(_) | SlotPage::Blank) => found.bytes > PAGE,
-                Some(SlotPage::Header(..)) => first_life(disk, question, found)?.is_some_and(|life| life > header_life),
+                Some(SlotPage::Header(..)) => first_life(disk, request, found)?.is_some_and(|life| life > header_life),
                 // All frames of a lent slot are below `from`.
                 Some(SlotPage::Newer(_)) | None => false,
             };
@@ -324,8 +324,8 @@ impl Evidence {
             }
             // The first page after the header always starts a frame and never holds client bytes, so it gives the
             // slot's life.
-            let first = first_life(disk, question, found)?;
-            let all = read_slot(disk, question, found, None, &[], false)?;
+            let first = first_life(disk, request, found)?;
+            let all = read_slot(disk, request, found, None, &[], false)?;
             let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
             let items: Vec<ScannedFrame> = match life {
                 Some(life) if all.items.iter().any(|item| item.frame.header.life == life) => {
@@ -382,8 +382,8 @@ struct Walk {
 }
 
 impl Walk {
-    fn over(question: SurveyRequest<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
-        let from = question.from.0.max(1);
+    fn over(request: WalScanRequest<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
+        let from = request.from.0.max(1);
         let covers = &evidence.covers;
         let mut walk = Walk { end: from - 1, anchored: evidence.used.is_empty(), ..Walk::default() };
         let start = covers
@@ -395,7 +395,7 @@ impl Walk {
             if header.base.0 > walk.end + 1 {
                 break;
             }
-            walk.take_slot(question, read, header, *limit)?;
+            walk.take_slot(request, read, header, *limit)?;
             if planted(Bug::StaleFrameAccepted) && *limit == Lsn(u64::MAX) {
                 for body in &read.stale {
                     walk.end += 1;
@@ -417,17 +417,17 @@ impl Walk {
     /// Takes the frames of one slot that continue the chain and lie below `limit`.
     fn take_slot(
         &mut self,
-        question: SurveyRequest<'_>,
+        request: WalScanRequest<'_>,
         read: &Read,
         header: SlotHeader,
         limit: Lsn,
     ) -> Result<(), WalOpenError> {
-        let from = question.from.0.max(1);
+        let from = request.from.0.max(1);
         if header.base.0 == self.end + 1 {
             self.anchored = true;
             if self.before_crc != 0 && header.previous_crc != 0 && header.previous_crc != self.before_crc {
                 let why = format!("it does not follow frame {}: another frame stood there when it was begun", self.end);
-                return Err(corrupt(question.shard, read.slot, 0, why));
+                return Err(corrupt(request.shard, read.slot, 0, why));
             }
         }
         // Frames before `from` may be damaged.
@@ -450,7 +450,7 @@ impl Walk {
                 // No number is missing, so the damaged frame was a proof, which is synced before any later write.
                 if item.is_data() && item.lsn().0 == self.end + 1 {
                     let why = "a durable proof frame is damaged (it held no records)".into();
-                    return Err(corrupt(question.shard, read.slot, last_end, why));
+                    return Err(corrupt(request.shard, read.slot, last_end, why));
                 }
                 broken = true;
                 break;
@@ -468,7 +468,7 @@ impl Walk {
                 });
             }
         }
-        let file = FileName::WalSlot { shard: question.shard, slot: read.slot };
+        let file = FileName::WalSlot { shard: request.shard, slot: read.slot };
         self.torn_at = (broken || read.begun_at == Some(last_end)).then_some((file, last_end));
         Ok(())
     }
@@ -480,8 +480,8 @@ fn mark(items: &[ScannedFrame]) -> Lsn {
 }
 
 /// Lists the slots and reads the headers of those that are not lent. `slots[n]` is slot n.
-pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
-    let dir = DirName::Wal(question.shard);
+pub(super) fn find_slots(disk: &mut dyn Disk, request: WalScanRequest<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
+    let dir = DirName::Wal(request.shard);
     let files = list(disk, dir).map_err(|error| WalOpenError::Storage(error.on(dir)))?;
     let mut slots = Vec::new();
     // Empty files after a gap come from an interrupted preparation: no file gets a byte before all lower names are
@@ -494,11 +494,11 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Re
             if filled.is_none_or(|filled| filled < index) {
                 break;
             }
-            let missing = FileName::WalSlot { shard: question.shard, slot: slots.len() as u32 };
+            let missing = FileName::WalSlot { shard: request.shard, slot: slots.len() as u32 };
             let why = "the file is missing, though later ones exist".into();
             return Err(WalOpenError::Corrupt(Corrupt { name: missing.to_string(), at: 0, why }));
         }
-        if question.lent.contains(&slot) {
+        if request.lent.contains(&slot) {
             slots.push(SlotFound { slot, bytes: bytes / PAGE * PAGE, page: None, holds: None });
             continue;
         }
@@ -509,17 +509,17 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Re
                 return Err(WalOpenError::Newer { name: file.to_string(), feature: feature.clone() });
             }
             SlotPage::Header(header, _) => {
-                if header.cluster_id != question.cluster_id {
+                if header.cluster_id != request.cluster_id {
                     let why = format!("it belongs to cluster {}", model::base64::write_id(&header.cluster_id));
                     return Err(WalOpenError::Foreign { name: file.to_string(), why });
                 }
-                if header.shard != question.shard || header.slot != slot {
+                if header.shard != request.shard || header.slot != slot {
                     let why = format!("the header belongs to slot {} of shard {}", header.slot, header.shard);
-                    return Err(corrupt(question.shard, slot, 0, why));
+                    return Err(corrupt(request.shard, slot, 0, why));
                 }
                 if header.slot_bytes > bytes {
                     let why = format!("the file ends here, its header says {} bytes", header.slot_bytes);
-                    return Err(corrupt(question.shard, slot, bytes, why));
+                    return Err(corrupt(request.shard, slot, bytes, why));
                 }
             }
             SlotPage::Blank | SlotPage::Bad(_) => {}
@@ -532,10 +532,10 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Re
 /// The life that the first frame's header claims.
 fn first_life(
     disk: &mut dyn Disk,
-    question: SurveyRequest<'_>,
+    request: WalScanRequest<'_>,
     found: &SlotFound,
 ) -> Result<Option<Life>, WalOpenError> {
-    let file = FileName::WalSlot { shard: question.shard, slot: found.slot };
+    let file = FileName::WalSlot { shard: request.shard, slot: found.slot };
     let bytes = read_all(disk, file, PAGE, frame::HEADER_BYTES as u64)
         .map_err(|error| WalOpenError::Storage(error.on(file)))?;
     Ok(frame::claimed_life(&bytes))
@@ -547,9 +547,9 @@ pub(super) fn slot_bytes(disk: &mut dyn Disk, file: FileName, length: u64) -> Re
 }
 
 /// Finds a slot's valid frames that belong to one of `lives`, or to any life if `lives` is empty.
-pub(super) fn scan(
+pub(super) fn scan_frames(
     bytes: &[u8],
-    question: SurveyRequest<'_>,
+    request: WalScanRequest<'_>,
     slot: u32,
     lives: &[Life],
     with_bodies: bool,
@@ -557,17 +557,17 @@ pub(super) fn scan(
     let mut items = Vec::new();
     let mut at = PAGE;
     while let Some(rest) = bytes.get(at as usize..).filter(|rest| !rest.is_empty()) {
-        let place = FrameLocation { cluster_id: &question.cluster_id, slot, at };
-        match frame::decode(place, question.shard, rest) {
+        let place = FrameLocation { cluster_id: &request.cluster_id, slot, at };
+        match frame::decode(place, request.shard, rest) {
             Ok(frame) if lives.is_empty() || lives.contains(&frame.header.life) => {
-                let wanted = with_bodies && frame.header.lsn >= question.from;
+                let wanted = with_bodies && frame.header.lsn >= request.from;
                 let body = if wanted { Bytes::copy_from_slice(frame.body(rest)) } else { Bytes::new() };
                 items.push(ScannedFrame { at, frame, body });
                 at += frame.bytes();
             }
             // Only a frame of this life proves a newer version; other bytes may come from a client.
             Err(FrameFault::Newer(feature)) if frame::claimed_life(rest).is_some_and(|life| lives.contains(&life)) => {
-                let name = FileName::WalSlot { shard: question.shard, slot }.to_string();
+                let name = FileName::WalSlot { shard: request.shard, slot }.to_string();
                 return Err(WalOpenError::Newer { name, feature });
             }
             // Advance by one page, because a stale frame's length cannot be trusted.
@@ -579,16 +579,16 @@ pub(super) fn scan(
 
 fn read_slot(
     disk: &mut dyn Disk,
-    question: SurveyRequest<'_>,
+    request: WalScanRequest<'_>,
     found: &SlotFound,
     header: Option<(SlotHeader, u32)>,
     lives: &[Life],
     youngest: bool,
 ) -> Result<Read, WalOpenError> {
-    let file = FileName::WalSlot { shard: question.shard, slot: found.slot };
+    let file = FileName::WalSlot { shard: request.shard, slot: found.slot };
     let length = header.map_or(found.bytes, |(header, _)| header.slot_bytes.min(found.bytes));
     let bytes = slot_bytes(disk, file, length)?;
-    let items = scan(&bytes, question, found.slot, lives, true)?;
+    let items = scan_frames(&bytes, request, found.slot, lives, true)?;
     let mut read = Read { slot: found.slot, header, items, begun_at: None, stale: Vec::new() };
     let run = read.run();
     let run_end = read.items[..run].last().map_or(PAGE, ScannedFrame::end);
@@ -599,8 +599,8 @@ fn read_slot(
     if planted(Bug::StaleFrameAccepted) && youngest {
         let mut at = run_end;
         while let Some(rest) = bytes.get(at as usize..) {
-            let place = FrameLocation { cluster_id: &question.cluster_id, slot: found.slot, at };
-            let Ok(frame) = frame::decode(place, question.shard, rest) else { break };
+            let place = FrameLocation { cluster_id: &request.cluster_id, slot: found.slot, at };
+            let Ok(frame) = frame::decode(place, request.shard, rest) else { break };
             if frame.header.kind == FrameKind::Data {
                 read.stale.push(Bytes::copy_from_slice(frame.body(rest)));
             }

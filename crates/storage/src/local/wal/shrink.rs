@@ -59,7 +59,7 @@ impl<D: Disk> LocalWal<D> {
         self.shrink.is_stalled = running.handle_done(outcome).is_err();
         if let Some(done) = self.shrink.running.take_if(|running| running.ready()) {
             self.slots[done.slot() as usize] = Slot::new(CUT_BYTES, Usage::Free);
-            self.note_usage(done.slot());
+            self.track_usage(done.slot());
         }
     }
 

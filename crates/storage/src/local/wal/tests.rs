@@ -3,7 +3,7 @@
 
 use super::frame::{self, FrameHeader, FrameKind, FrameLocation, Life, PAGE};
 use super::offline::{FrameState, SlotIdentity, inspect_slot, read_for_salvage, verify};
-use super::scan::SurveyRequest;
+use super::scan::WalScanRequest;
 use super::slot::{self, SlotPage};
 use super::{LocalWal, WalOpenError, WalOptions};
 use crate::disk::{DiskError, DiskOp, FileName};
@@ -36,9 +36,9 @@ fn options() -> WalOptions {
     }
 }
 
-fn question(from: u64) -> SurveyRequest<'static> {
+fn request(from: u64) -> WalScanRequest<'static> {
     static NONE: BTreeSet<u32> = BTreeSet::new();
-    SurveyRequest { shard: SHARD, cluster_id: CLUSTER, from: Lsn(from), may_be_new: false, lent: &NONE }
+    WalScanRequest { shard: SHARD, cluster_id: CLUSTER, from: Lsn(from), may_be_new: false, lent: &NONE }
 }
 
 fn file(slot: u32) -> FileName {
@@ -409,7 +409,7 @@ fn a_failed_write_or_sync_fails_what_is_in_flight_and_everything_after() {
 fn no_space_for_a_fresh_slot_makes_appends_wait_and_poisons_nothing() {
     let disk = TestDisk::new();
     let (mut wal, _) = open(&disk, 1);
-    disk.room(Some(SLOT_BYTES + 20_000));
+    disk.set_capacity(Some(SLOT_BYTES + 20_000));
     for lsn in 1..=30 {
         append(&mut wal, lsn, 6000);
         wal.advance();
@@ -419,28 +419,28 @@ fn no_space_for_a_fresh_slot_makes_appends_wait_and_poisons_nothing() {
     while let Some(done) = wal.poll_done() {
         match done {
             WalDone::Durable { through } => durable = through.0,
-            WalDone::Room { is_there: false, .. } => told += 1,
+            WalDone::Capacity { is_there: false, .. } => told += 1,
             other => panic!("{other:?}"),
         }
     }
     assert_eq!(told, 1);
     assert!((5..30).contains(&durable));
-    let figures = wal.figures();
-    assert!(matches!(figures.preparing_failed, Some(StorageError::NoSpace { .. })));
-    assert!(figures.waiting_for_slot && figures.staged_frames == 30 - durable);
+    let stats = wal.stats();
+    assert!(matches!(stats.preparing_failed, Some(StorageError::NoSpace { .. })));
+    assert!(stats.waiting_for_slot && stats.staged_frames == 30 - durable);
     // Make space available again.
-    disk.room(None);
+    disk.set_capacity(None);
     while durable < 30 {
-        assert!(wal.prepare_step() || wal.figures().staged_frames == 0);
+        assert!(wal.prepare_step() || wal.stats().staged_frames == 0);
         match wal.poll_done() {
             Some(WalDone::Durable { through }) => durable = through.0,
-            Some(WalDone::Room { is_there: true, .. }) => told -= 1,
+            Some(WalDone::Capacity { is_there: true, .. }) => told -= 1,
             Some(other) => panic!("{other:?}"),
             None => {}
         }
     }
     prepare_all(&mut wal);
-    assert!(wal.poll_done() == Some(WalDone::Room { is_there: true, left_bytes: 0 }) || told == 0);
+    assert!(wal.poll_done() == Some(WalDone::Capacity { is_there: true, left_bytes: 0 }) || told == 0);
     disk.cut_power(|_| 0);
     check(&open(&disk, 1).1, 1, 30, 6000);
 }
@@ -451,15 +451,15 @@ fn on_a_full_disk_one_slot_is_kept_back_for_the_next_open() {
         let disk = TestDisk::new();
         let (mut wal, _) = open(&disk, 1);
         prepare_all(&mut wal);
-        disk.room(Some(stored_bytes(&disk)));
+        disk.set_capacity(Some(stored_bytes(&disk)));
         let mut last = 0;
         let mut durable = 0;
         for life in 0..20 {
-            while !wal.figures().waiting_for_slot {
+            while !wal.stats().waiting_for_slot {
                 last += 1;
                 append(&mut wal, last, bytes);
                 while let Some(done) = wal.poll_done() {
-                    assert!(matches!(done, WalDone::Durable { .. } | WalDone::Room { .. }), "{done:?}");
+                    assert!(matches!(done, WalDone::Durable { .. } | WalDone::Capacity { .. }), "{done:?}");
                 }
                 durable = wal.durable().0;
                 assert!(last < 1000, "the disk is full");
@@ -484,7 +484,7 @@ fn when_trims_lag_slots_grow_to_their_bound_then_appends_wait_for_a_trim() {
     let (mut wal, _) = open(&disk, 1);
     let mut durable = 0;
     let mut lsn = 0;
-    while !wal.figures().waiting_for_slot {
+    while !wal.stats().waiting_for_slot {
         lsn += 1;
         append(&mut wal, lsn, 6000);
         while let Some(WalDone::Durable { through }) = wal.poll_done() {
@@ -492,7 +492,7 @@ fn when_trims_lag_slots_grow_to_their_bound_then_appends_wait_for_a_trim() {
         }
         assert!(lsn < 500);
     }
-    assert_eq!(wal.figures().slots, 12);
+    assert_eq!(wal.stats().slots, 12);
     wal.submit(WalOp::Trim { below: Lsn(durable - 10) });
     wal.advance();
     assert_eq!(wal.poll_done(), Some(WalDone::Durable { through: Lsn(lsn) }));
@@ -636,7 +636,7 @@ fn slots_are_used_again_over_many_wraps() {
             }
         }
         // The usual number, plus one created when only the spare slot was left.
-        assert!(wal.figures().slots <= 5);
+        assert!(wal.stats().slots <= 5);
     }
 }
 
@@ -755,7 +755,7 @@ fn slots_can_be_prepared_elsewhere() {
         wal.give_preparation(preparation);
         prepared += 1;
     }
-    assert_eq!((prepared, wal.figures().slots_free), (3, 3));
+    assert_eq!((prepared, wal.stats().slots_free), (3, 3));
 
     // Background preparation runs out of space. The WAL reports that once no slot is free, before frames have to wait.
     wal.submit(WalOp::Lend { below: Lsn(1) });
@@ -765,7 +765,7 @@ fn slots_can_be_prepared_elsewhere() {
     assert_eq!(wal.poll_done(), None);
     let mut last = prepared;
     let mut done = None;
-    while !matches!(done, Some(WalDone::Room { is_there: false, .. })) {
+    while !matches!(done, Some(WalDone::Capacity { is_there: false, .. })) {
         assert!(matches!(done, None | Some(WalDone::Durable { .. })), "{done:?}");
         last += 1;
         append(&mut wal, last, 5000);
@@ -777,7 +777,7 @@ fn slots_can_be_prepared_elsewhere() {
     assert_eq!((wal.poll_done(), wal.durable()), (None, Lsn(last)));
     while !preparation.step(&mut elsewhere).unwrap() {}
     wal.give_preparation(preparation);
-    assert_eq!(wal.poll_done(), Some(WalDone::Room { is_there: true, left_bytes: 0 }));
+    assert_eq!(wal.poll_done(), Some(WalDone::Capacity { is_there: true, left_bytes: 0 }));
 }
 
 /// Checks that lent slots hold each body at the reported position.
@@ -821,7 +821,7 @@ fn only_finished_slots_below_the_cut_are_lent() {
     for lsn in 1..=20 {
         flush(&mut wal, lsn..=lsn, 5000);
     }
-    assert_eq!(wal.figures().slots, 4 + 2, "two more than usual, now that some are asked for");
+    assert_eq!(wal.stats().slots, 4 + 2, "two more than usual, now that some are asked for");
     prepare_all(&mut wal);
     let all = wal.lend(Lsn(21));
     assert_eq!(all.len(), 2, "the oldest, each once; the third is still written to");
@@ -833,7 +833,7 @@ fn only_finished_slots_below_the_cut_are_lent() {
     check_lent(&disk, &all, 5000);
     wal.give_back(all[1].slot);
     assert_eq!(wal.lend(Lsn(14)), [], "its last frame is not below");
-    assert_eq!(wal.figures().slots_lent, 1);
+    assert_eq!(wal.stats().slots_lent, 1);
     drop(wal);
     assert_eq!(open(&disk, 1).0.lend(Lsn(21)), [], "slots from before the open are not lent");
 }
@@ -853,13 +853,13 @@ fn lent_slots_are_not_written_before_they_are_given_back() {
     };
     write(&mut wal);
     check_lent(&disk, &first, 5000);
-    assert_eq!(wal.figures().slots, 2 + 4 + 2, "the usual number and two to lend beside the lent ones");
+    assert_eq!(wal.stats().slots, 2 + 4 + 2, "the usual number and two to lend beside the lent ones");
     drop(wal);
     for _ in 0..3 {
         disk.cut_power(|_| 0);
         let from = last_of(&disk);
         let (mut wal, _) = open_lent(&disk, from, &first);
-        assert_eq!(wal.figures().slots_lent, 2);
+        assert_eq!(wal.stats().slots_lent, 2);
         write(&mut wal);
         check_lent(&disk, &first, 5000);
     }
@@ -868,7 +868,7 @@ fn lent_slots_are_not_written_before_they_are_given_back() {
         wal.give_back(slot.slot);
     }
     write(&mut wal);
-    assert_eq!(wal.figures().slots, 2 + 4 + 2, "what came back is used again");
+    assert_eq!(wal.stats().slots, 2 + 4 + 2, "what came back is used again");
     let stored = disk.bytes(file(first[0].slot)).unwrap();
     assert_ne!(stored[first[0].frames[0].1 as usize..][..5000], body_of(1, 5000)[..]);
 }
@@ -911,7 +911,7 @@ fn a_slot_lent_before_the_checkpoint_that_names_it_is_still_the_log() {
         disk.cut_power(random(seed));
         let (_, opened) = open(&disk, 1);
         check(&opened, 1, last, 5000);
-        assert_eq!(read_for_salvage(&mut disk.clone(), question(1)).unwrap().frames, opened.frames);
+        assert_eq!(read_for_salvage(&mut disk.clone(), request(1)).unwrap().frames, opened.frames);
     }
 }
 
@@ -960,7 +960,7 @@ fn a_slot_is_lent_only_when_the_one_behind_it_is_durable() {
             end += 1;
             append(&mut wal, end, 5000);
             // Written, not synced.
-            while wal.figures().in_flight_frames == 0 {
+            while wal.stats().in_flight_frames == 0 {
                 assert_eq!(wal.poll_done(), None);
             }
             assert_eq!(wal.lend(Lsn(end)), []);
@@ -977,7 +977,7 @@ fn a_slot_is_lent_only_when_the_one_behind_it_is_durable() {
             disk.cut_power(random(seed * 3 + again));
             let (mut wal, opened) = open_lent(&disk, from, &lent);
             check(&opened, from, end, 5000);
-            assert_eq!(wal.figures().slots_lent, 1);
+            assert_eq!(wal.stats().slots_lent, 1);
             for _ in 0..30 {
                 prepare_all(&mut wal);
                 end += 1;
@@ -1021,7 +1021,7 @@ fn a_lent_slot_is_read_on_return_but_not_at_startup() {
     }
     prepare_all(&mut wal);
     assert_eq!(read.load(Ordering::Relaxed), 9);
-    assert_eq!((wal.figures().slots_lent, wal.figures().slots_free), (0, wal.figures().slots - 1));
+    assert_eq!((wal.stats().slots_lent, wal.stats().slots_free), (0, wal.stats().slots - 1));
     for lsn in last + 1..last + 100 {
         flush(&mut wal, lsn..=lsn, 5000);
         wal.submit(WalOp::Trim { below: Lsn(lsn) });
@@ -1075,13 +1075,13 @@ fn damage_in_a_lent_slot_does_not_affect_the_wal() {
         disk.set_bytes(file(slot.slot), bytes);
     }
     let numbers = all.iter().map(|slot| slot.slot).collect();
-    let asked = SurveyRequest { lent: &numbers, ..question(last) };
+    let asked = WalScanRequest { lent: &numbers, ..request(last) };
     assert_eq!(verify(&mut disk.clone(), asked).unwrap().last, Lsn(last));
     let salvaged = read_for_salvage(&mut disk.clone(), asked).unwrap();
-    assert_eq!((salvaged.frames.len(), salvaged.lost.len(), salvaged.notes.len()), (1, 0, 0));
+    assert_eq!((salvaged.frames.len(), salvaged.lost.len(), salvaged.remarks.len()), (1, 0, 0));
     let (wal, opened) = open_lent(&disk, last, &all);
     check(&opened, last, last, 5000);
-    assert_eq!(wal.figures().slots_lent, 3);
+    assert_eq!(wal.stats().slots_lent, 3);
 }
 
 /// No slot can be created, so the WAL keeps its slots and lends none.
@@ -1091,7 +1091,7 @@ fn on_a_full_disk_nothing_is_lent_that_the_log_would_miss() {
     let mut wal = open(&disk, 1).0;
     let mut last = 0;
     prepare_all(&mut wal);
-    disk.room(Some(stored_bytes(&disk)));
+    disk.set_capacity(Some(stored_bytes(&disk)));
     for _ in 0..100 {
         last += 1;
         flush(&mut wal, last..=last, 5000);
@@ -1099,9 +1099,9 @@ fn on_a_full_disk_nothing_is_lent_that_the_log_would_miss() {
         wal.submit(WalOp::Trim { below: Lsn(last) });
         wal.prepare_step();
     }
-    let figures = wal.figures();
-    assert!(figures.preparing_failed.is_some() && figures.slots == 4, "{figures:?}");
-    disk.room(None);
+    let stats = wal.stats();
+    assert!(stats.preparing_failed.is_some() && stats.slots == 4, "{stats:?}");
+    disk.set_capacity(None);
     prepare_all(&mut wal);
     flush(&mut wal, last + 1..=last + 12, 5000);
     assert_eq!(wal.lend(Lsn(last + 12)).len(), 1);
@@ -1116,7 +1116,7 @@ fn a_full_disk_gets_the_space_of_returned_slots() {
     let disk = TestDisk::new();
     let (mut wal, returned, last) = lent(&disk, 3);
     let before = stored_bytes(&disk);
-    disk.room(Some(before + PAGE));
+    disk.set_capacity(Some(before + PAGE));
     returned.iter().for_each(|lent| wal.give_back(lent.slot));
     wal.advance();
     assert_eq!(stored_bytes(&disk), before);
@@ -1208,7 +1208,7 @@ fn power_lost_at_any_operation_while_slots_are_made_together_loses_nothing() {
                 left = left.saturating_sub(1);
                 (left == 0).then(|| DiskError::Io("power".into()))
             });
-            while wal.prepare_step() && wal.figures().preparing_failed.is_none() {}
+            while wal.prepare_step() && wal.stats().preparing_failed.is_none() {}
             disk.heal();
             last += 1;
             flush(&mut wal, last..=last, 5000);
@@ -1246,7 +1246,7 @@ fn a_disk_that_cannot_allocate_has_its_slots_filled_and_one_without_space_is_ask
         }
         assert_eq!(wal.lend(Lsn(last + 8)).len(), 1);
         prepare_all(&mut wal);
-        assert_eq!(wal.figures().slots, 2 + 4 + 2, "the usual number and two to lend beside the lent ones");
+        assert_eq!(wal.stats().slots, 2 + 4 + 2, "the usual number and two to lend beside the lent ones");
         let times = if refusal == DiskError::NoSpace { 3 } else { 1 };
         assert_eq!(asked.load(Ordering::Relaxed), times);
     }
@@ -1291,22 +1291,22 @@ fn inspecting_tells_good_stale_torn_and_rotten_frames_apart() {
 #[test]
 fn verifying_agrees_with_opening() {
     let (disk, last) = settled();
-    let found = verify(&mut disk.clone(), question(1)).unwrap();
+    let found = verify(&mut disk.clone(), request(1)).unwrap();
     assert_eq!((found.first, found.last, found.unproven, found.torn_at), (Lsn(1), Lsn(last), 0, None));
     assert_eq!(found.body_bytes, last * 6000);
     let (slot, at, _) = place_of(&disk, 5);
     let mut bytes = disk.bytes(file(slot)).unwrap();
     bytes[at as usize + 100] ^= 1;
     disk.set_bytes(file(slot), bytes);
-    assert_eq!(verify(&mut disk.clone(), question(1)).unwrap_err(), refused(&disk, 1));
+    assert_eq!(verify(&mut disk.clone(), request(1)).unwrap_err(), refused(&disk, 1));
 }
 
 #[test]
 fn salvage_returns_every_good_frame_and_names_each_lost_one() {
     let (disk, last) = settled();
-    let whole = read_for_salvage(&mut disk.clone(), question(1)).unwrap();
+    let whole = read_for_salvage(&mut disk.clone(), request(1)).unwrap();
     assert_eq!(whole.frames.len() as u64, last);
-    assert!(whole.lost.is_empty() && whole.notes.is_empty());
+    assert!(whole.lost.is_empty() && whole.remarks.is_empty());
 
     for lost in 1..=last {
         let rotten = disk.copy();
@@ -1314,7 +1314,7 @@ fn salvage_returns_every_good_frame_and_names_each_lost_one() {
         let mut bytes = rotten.bytes(file(slot)).unwrap();
         bytes[at as usize + 3000] ^= 1;
         rotten.set_bytes(file(slot), bytes);
-        let salvaged = read_for_salvage(&mut rotten.clone(), question(1)).unwrap();
+        let salvaged = read_for_salvage(&mut rotten.clone(), request(1)).unwrap();
         let found: Vec<u64> = salvaged.frames.iter().map(|(lsn, _)| lsn.0).collect();
         // Frames that were copied forward may also survive in their old slot.
         let expected: Vec<u64> = (1..=last).filter(|lsn| *lsn != lost).collect();
@@ -1335,16 +1335,16 @@ fn salvage_returns_every_good_frame_and_names_each_lost_one() {
         let mut bytes = rotten.bytes(file(slot)).unwrap();
         bytes[50] ^= 1;
         rotten.set_bytes(file(slot), bytes);
-        let salvaged = read_for_salvage(&mut rotten.clone(), question(1)).unwrap();
+        let salvaged = read_for_salvage(&mut rotten.clone(), request(1)).unwrap();
         assert_eq!(salvaged.frames.len() as u64, last);
         assert!(salvaged.lost.is_empty());
-        assert_eq!(salvaged.notes.len(), 1);
+        assert_eq!(salvaged.remarks.len(), 1);
     }
 
     // A whole slot is missing.
     let mut gone = disk.copy();
     crate::disk::run(&mut gone, DiskOp::Remove { file: file(0) }).unwrap();
-    let salvaged = read_for_salvage(&mut gone, question(1)).unwrap();
+    let salvaged = read_for_salvage(&mut gone, request(1)).unwrap();
     assert_eq!(salvaged.lost[0].first, Lsn(1));
     assert_eq!(salvaged.frames.last().map(|(lsn, _)| lsn.0), Some(last));
 }
@@ -1370,8 +1370,8 @@ fn arbitrary_bytes_in_a_slot_never_panic() {
         slot::decode(&bytes);
         inspect_slot(&bytes, Some(SlotIdentity { cluster_id: CLUSTER, shard: SHARD, slot }));
         rotten.set_bytes(file(slot), bytes);
-        let _ = verify(&mut rotten.clone(), question(1));
-        let _ = read_for_salvage(&mut rotten.clone(), question(1));
+        let _ = verify(&mut rotten.clone(), request(1));
+        let _ = read_for_salvage(&mut rotten.clone(), request(1));
         let _ = LocalWal::open(rotten, options(), Lsn(1));
     }
 }
@@ -1401,7 +1401,7 @@ fn only_large_or_awaited_frames_are_written_during_a_sync_and_that_sync_proves_n
     let (disk, mut wal) = stalled();
     for (lsn, bytes, staged_frames) in [(1, 100, 0), (2, 100, 1), (3, 5000, 0)] {
         append(&mut wal, lsn, bytes);
-        assert_eq!((reports(&mut wal), wal.figures().staged_frames), (vec![], staged_frames));
+        assert_eq!((reports(&mut wal), wal.stats().staged_frames), (vec![], staged_frames));
     }
     assert_eq!(append_awaited(&mut wal, 4, 100), [WalDone::Written { through: Lsn(4) }]);
     assert_eq!(open(&disk.copy(), 1).1.next, Lsn(5), "a kill loses no written frame");
@@ -1418,14 +1418,14 @@ fn a_hole_before_a_later_write_ends_the_log_and_that_write_never_returns() {
     let mut sectors = 0..;
     disk.cut_power(|_| u64::from(sectors.next().unwrap() / 8 != 1));
     disk.hold_syncs(false);
-    assert_eq!(verify(&mut disk.clone(), question(1)).unwrap().last, Lsn(1));
-    let salvaged = read_for_salvage(&mut disk.clone(), question(1)).unwrap();
+    assert_eq!(verify(&mut disk.clone(), request(1)).unwrap().last, Lsn(1));
+    let salvaged = read_for_salvage(&mut disk.clone(), request(1)).unwrap();
     assert_eq!((salvaged.frames.len(), salvaged.lost), (1, vec![]));
     let (mut wal, opened) = open(&disk, 1);
     check(&opened, 1, 1, 100);
     flush(&mut wal, 2..=2, 100);
     check(&open(&disk.copy(), 1).1, 1, 2, 100);
-    assert_eq!(read_for_salvage(&mut disk.clone(), question(1)).unwrap().frames.len(), 2);
+    assert_eq!(read_for_salvage(&mut disk.clone(), request(1)).unwrap().frames.len(), 2);
 }
 
 #[test]
@@ -1437,7 +1437,7 @@ fn frames_go_ahead_of_their_slots_header_and_count_as_written_only_with_the_head
         // Each frame has nine of a slot's sixteen pages.
         let told = [1, 2, 3].map(|count| append_awaited(&mut wal, last + count, 33_000));
         assert_eq!(told, [vec![WalDone::Written { through: Lsn(last + 1) }], vec![], vec![]]);
-        assert_eq!(wal.figures().staged_frames, 1, "one slot at most lacks its header");
+        assert_eq!(wal.stats().staged_frames, 1, "one slot at most lacks its header");
         assert_eq!(open(&disk.copy(), last).1.next, Lsn(last + 2));
         for bytes in disk.names().into_iter().filter_map(|name| disk.bytes(name)) {
             assert!(inspect_slot(&bytes, None).frames.iter().all(|frame| frame.state != FrameState::Rotten));
@@ -1463,7 +1463,7 @@ fn a_trimmed_slot_is_not_reused_before_the_next_header_is_durable() {
     disk.hold_syncs(true);
     let before = disk.bytes(file(0));
     (2..=3).for_each(|lsn| drop(append_awaited(&mut wal, lsn, 33_000)));
-    assert_eq!(wal.figures().staged_frames, 0);
+    assert_eq!(wal.stats().staged_frames, 0);
     assert!(disk.bytes(file(0)) == before, "only this slot shows where the log ends");
 }
 
@@ -1475,7 +1475,7 @@ fn no_write_overlaps_the_sync_of_a_proof() {
     disk.hold_syncs(true);
     wal.submit(WalOp::Settle);
     wal.advance();
-    assert_eq!((append_awaited(&mut wal, 2, 20_000), wal.figures().staged_frames), (vec![], 1));
+    assert_eq!((append_awaited(&mut wal, 2, 20_000), wal.stats().staged_frames), (vec![], 1));
 }
 
 #[test]
@@ -1494,7 +1494,7 @@ fn a_failed_write_or_sync_poisons_the_wal_although_the_other_succeeds() {
 }
 
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Append {
         frames: u8,
         bytes: u16,
@@ -1516,21 +1516,21 @@ enum Act {
     CutInOpen(u8, u64),
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     prop_oneof![
-        6 => (1..5u8, prop_oneof![0..200u16, 0..9000u16]).prop_map(|(frames, bytes)| Act::Append { frames, bytes }),
-        8 => (0..12u8).prop_map(Act::Advance),
-        2 => Just(Act::AskWritten),
-        3 => any::<bool>().prop_map(Act::HoldSyncs),
-        1 => Just(Act::Settle),
-        2 => any::<u8>().prop_map(Act::Trim),
-        1 => Just(Act::Prepare),
-        2 => Just(Act::Lend),
-        1 => any::<u8>().prop_map(Act::GiveBack),
-        1 => Just(Act::Shrink),
-        1 => Just(Act::Kill),
-        2 => any::<u64>().prop_map(Act::Cut),
-        1 => (0..30u8, any::<u64>()).prop_map(|(operation, seed)| Act::CutInOpen(operation, seed)),
+        6 => (1..5u8, prop_oneof![0..200u16, 0..9000u16]).prop_map(|(frames, bytes)| Action::Append { frames, bytes }),
+        8 => (0..12u8).prop_map(Action::Advance),
+        2 => Just(Action::AskWritten),
+        3 => any::<bool>().prop_map(Action::HoldSyncs),
+        1 => Just(Action::Settle),
+        2 => any::<u8>().prop_map(Action::Trim),
+        1 => Just(Action::Prepare),
+        2 => Just(Action::Lend),
+        1 => any::<u8>().prop_map(Action::GiveBack),
+        1 => Just(Action::Shrink),
+        1 => Just(Action::Kill),
+        2 => any::<u64>().prop_map(Action::Cut),
+        1 => (0..30u8, any::<u64>()).prop_map(|(operation, seed)| Action::CutInOpen(operation, seed)),
     ]
 }
 
@@ -1612,7 +1612,7 @@ impl Plain {
 proptest! {
     #[test]
     fn whatever_happens_the_log_returns_what_was_durable_and_nothing_that_was_not_appended(
-        acts in prop::collection::vec(act(), 1..80),
+        inline_commands in prop::collection::vec(act(), 1..80),
         late in 0..4u32,
     ) {
         let disk = TestDisk::new();
@@ -1626,9 +1626,9 @@ proptest! {
             wal
         };
         let mut wal = reopen(&mut plain);
-        for act in acts {
+        for act in inline_commands {
             match act {
-                Act::Append { frames, bytes } => {
+                Action::Append { frames, bytes } => {
                     for _ in 0..frames {
                         let lsn = plain.bodies.len() as u64 + 1;
                         // Bodies differ between epochs, so that a stale frame is detected.
@@ -1637,47 +1637,47 @@ proptest! {
                         wal.submit(WalOp::Append { lsn: Lsn(lsn), body });
                     }
                 }
-                Act::Advance(times) => {
+                Action::Advance(times) => {
                     for _ in 0..times {
                         if let Some(done) = wal.poll_done() {
                             plain.handle_done(&done);
                         }
                     }
                 }
-                Act::AskWritten => {
+                Action::AskWritten => {
                     plain.asked = plain.bodies.len() as u64;
                     wal.submit(WalOp::ReportWritten { through: Lsn(plain.asked) });
                 }
-                Act::HoldSyncs(are_held) => disk.hold_syncs(are_held),
-                Act::Settle => wal.submit(WalOp::Settle),
-                Act::Trim(share) => {
-                    let room = plain.durable - plain.trimmed;
-                    plain.trimmed += room * u64::from(share) / 255;
+                Action::HoldSyncs(are_held) => disk.hold_syncs(are_held),
+                Action::Settle => wal.submit(WalOp::Settle),
+                Action::Trim(share) => {
+                    let capacity = plain.durable - plain.trimmed;
+                    plain.trimmed += capacity * u64::from(share) / 255;
                     wal.submit(WalOp::Trim { below: Lsn(plain.trimmed + 1) });
                 }
-                Act::Prepare => {
+                Action::Prepare => {
                     wal.prepare_step();
                 }
-                Act::Lend => plain.lends(wal.lend(Lsn(plain.durable + 1))),
-                Act::GiveBack(which) if !plain.lent.is_empty() => {
+                Action::Lend => plain.lends(wal.lend(Lsn(plain.durable + 1))),
+                Action::GiveBack(which) if !plain.lent.is_empty() => {
                     let (slot, _) = plain.lent.remove(usize::from(which) % plain.lent.len());
                     wal.give_back(slot);
                 }
-                Act::GiveBack(_) => {}
-                Act::Shrink => wal.submit(WalOp::Shrink),
-                Act::Kill => {
+                Action::GiveBack(_) => {}
+                Action::Shrink => wal.submit(WalOp::Shrink),
+                Action::Kill => {
                     disk.kill();
                     drop(wal);
                     let written = plain.written;
                     wal = reopen(&mut plain);
                     assert!(plain.durable >= written, "frames up to {written} were reported as written");
                 }
-                Act::Cut(seed) => {
+                Action::Cut(seed) => {
                     drop(wal);
                     disk.cut_power(random(seed));
                     wal = reopen(&mut plain);
                 }
-                Act::CutInOpen(operation, seed) => {
+                Action::CutInOpen(operation, seed) => {
                     drop(wal);
                     let mut left = operation;
                     disk.fail(move |_| {

@@ -46,14 +46,14 @@ impl<D: Disk> LocalWal<D> {
             }
         }
         let has_failed = matches!(self.preparing_failed, Some(StorageError::NoSpace { .. }));
-        if self.failed.is_none() && (self.told_no_room || has_failed) {
+        if self.failed.is_none() && (self.told_no_capacity || has_failed) {
             // Report the shortage early, while frames already submitted still fit into the active slot.
             let is_there = self.free_slot(PAGE).is_some() && !self.waiting_for_slot();
-            if is_there == self.told_no_room {
-                self.told_no_room = !is_there;
+            if is_there == self.told_no_capacity {
+                self.told_no_capacity = !is_there;
                 let active = self.slots.get(self.active as usize).filter(|_| !is_there);
                 let left_bytes = active.map_or(0, |slot| slot.bytes.saturating_sub(self.write_at + self.staged_bytes));
-                self.done.push_back(WalDone::Room { is_there, left_bytes });
+                self.done.push_back(WalDone::Capacity { is_there, left_bytes });
             }
         }
     }
@@ -97,7 +97,8 @@ impl<D: Disk> LocalWal<D> {
         Some(preparation)
     }
 
-    /// Records an error of a handed-out preparation, which its runner will retry. Poll afterwards for a `Room` report.
+    /// Records an error of a handed-out preparation, which its runner will retry.
+    /// Poll afterwards for a `Capacity` report.
     pub fn preparation_fails(&mut self, error: StorageError) {
         self.preparing_failed = Some(error);
     }
@@ -217,7 +218,7 @@ impl<D: Disk> LocalWal<D> {
                 writer.parts.push(header);
             }
         }
-        let room = self.slots[self.active as usize].bytes;
+        let capacity = self.slots[self.active as usize].bytes;
         let mut bytes = 0;
         let mut frames = 0;
         let mut through = self.durable;
@@ -225,7 +226,7 @@ impl<D: Disk> LocalWal<D> {
             let size = frame::frame_bytes(body.len());
             // A slot sized for one large frame has no page left for a proof.
             let needed = if self.write_at == PAGE { size } else { size + PAGE };
-            if self.write_at + needed > room || (frames > 0 && bytes + size > FLUSH_BYTES_MAX) {
+            if self.write_at + needed > capacity || (frames > 0 && bytes + size > FLUSH_BYTES_MAX) {
                 break;
             }
             let lsn = *lsn;
@@ -281,8 +282,8 @@ impl<D: Disk> LocalWal<D> {
         let turn = self.active_life.turn.saturating_add(1);
         // An interrupted open may leave copies but no header, so the next open reuses its epoch. Mixing in these values
         // keeps the lives distinct even with a fixed nonce, as in tests.
-        let facts = [base.0, copies_through.0, u64::from(previous_crc), self.durable.0].map(u64::to_le_bytes);
-        let nonce = self.options.nonce ^ u64::from(crc32c(facts.as_flattened()));
+        let details = [base.0, copies_through.0, u64::from(previous_crc), self.durable.0].map(u64::to_le_bytes);
+        let nonce = self.options.nonce ^ u64::from(crc32c(details.as_flattened()));
         self.active_life = Life { epoch: self.epoch, turn, nonce };
         let state = &mut self.slots[slot as usize];
         (state.usage, state.base, state.pages) = (Usage::Active, base, Vec::new());
@@ -432,7 +433,7 @@ impl<D: Disk> LocalWal<D> {
         };
         if let Some(known) = self.slots.get_mut(preparation.slot() as usize) {
             known.usage = Usage::Blank;
-            self.note_usage(preparation.slot());
+            self.track_usage(preparation.slot());
         }
         Some(preparation)
     }
@@ -453,14 +454,14 @@ impl<D: Disk> LocalWal<D> {
         let count = self.full_slots().count() as u32;
         let unprepared = |slots_max: u32, bytes: u64| {
             // Slots created for a smaller tail count by their size, not as one each.
-            let room = count < slots_max || there + bytes <= u64::from(slots_max) * usual;
+            let capacity = count < slots_max || there + bytes <= u64::from(slots_max) * usual;
             if let Some((slot, blank)) = self.local_slots().find(|(_, slot)| slot.usage == Usage::Blank) {
                 return Some(PreparationJob::Slot { slot, bytes, there: ExistingFile::Blank(blank.bytes) });
             }
             let cut = self.cut_down.first().copied();
             let slot = cut.unwrap_or(self.slots.len() as u32);
             let there = if cut.is_some() { ExistingFile::Small(CUT_BYTES) } else { ExistingFile::Nothing };
-            room.then_some(PreparationJob::Slot { slot, bytes, there })
+            capacity.then_some(PreparationJob::Slot { slot, bytes, there })
         };
         if self.waiting_for_slot() {
             let needed = PAGE + self.staged.front().map_or(0, |(_, body)| frame::frame_bytes(body.len()));
@@ -519,7 +520,7 @@ impl<D: Disk> LocalWal<D> {
                 Some(known) => *known = made,
                 None => self.slots.push(made),
             }
-            self.note_usage(number);
+            self.track_usage(number);
         }
     }
 

@@ -2,12 +2,12 @@
 //! Each record once: beside a second writer, through crashes, and through changes of the topic.
 
 use super::*;
-use ::tables::Trouble;
+use ::tables::TableError;
 use kafka_client::transactions::{Outgoing, TransactionalProducer};
 use std::time::SystemTime;
 
-fn reason(outcome: Result<(), Trouble>) -> String {
-    let Err(Trouble::Lasting(why)) = outcome else { panic!("the job does not fail: {outcome:?}") };
+fn reason(outcome: Result<(), TableError>) -> String {
+    let Err(TableError::Lasting(why)) = outcome else { panic!("the job does not fail: {outcome:?}") };
     why
 }
 
@@ -19,7 +19,7 @@ fn of_two_writers_with_the_same_records_only_one_commits() {
     let mut replacement = lake.open();
     read_all(&mut stopped);
     catch_up(&mut replacement);
-    assert_eq!(stopped.commit(), Err(Trouble::Overtaken));
+    assert_eq!(stopped.commit(), Err(TableError::Overtaken));
 
     lake.write_numbers(10..200);
     std::thread::scope(|threads| {
@@ -31,7 +31,7 @@ fn of_two_writers_with_the_same_records_only_one_commits() {
                     read_all(&mut keeper);
                     if keeper.has_news() { keeper.commit().map(|()| true) } else { Ok(false) }
                 };
-                while step().inspect_err(|trouble| assert_eq!(*trouble, Trouble::Overtaken)) != Ok(false) {}
+                while step().inspect_err(|error| assert_eq!(*error, TableError::Overtaken)) != Ok(false) {}
             });
         }
     });
@@ -51,7 +51,7 @@ fn a_writer_that_slept_until_its_next_version_was_swept_commits_nothing() {
     replacement.sweep(SystemTime::now() + Duration::from_secs(25 * 3600)).unwrap();
     assert!(!lake.path("metadata/v2.metadata.json").exists());
 
-    assert_eq!(asleep.commit(), Err(Trouble::Overtaken));
+    assert_eq!(asleep.commit(), Err(TableError::Overtaken));
     assert_eq!(std::fs::read_to_string(lake.path("metadata/version-hint.text")).unwrap(), "3");
     lake.assert_numbers(4);
 }

@@ -2,7 +2,7 @@
 //! A table's columns follow its topic, and every query still equals the log.
 
 use super::*;
-use ::tables::{Reach, Trouble};
+use ::tables::{Reach, TableError};
 
 /// Registers an Avro record with these fields, and returns the prefix of its bodies.
 fn register(lake: &Lake, fields: Value) -> Vec<u8> {
@@ -106,7 +106,7 @@ fn the_registry_adds_renames_and_promotes_columns_and_a_contradiction_fails_the_
     lake.send("PUT", "/registry/config/t-value", json!({ "compatibility": "NONE" }));
     write(&register(&lake, json!([{ "name": "n", "type": "boolean" }])), b"\x01");
     read_all(&mut keeper);
-    let Err(Trouble::Lasting(why)) = keeper.commit() else { panic!("the job does not fail") };
+    let Err(TableError::Lasting(why)) = keeper.commit() else { panic!("the job does not fail") };
     assert!(why.contains(r#""n" has changed from long to boolean"#), "{why}");
     assert_eq!(lake.open().status().lag, 1);
 }

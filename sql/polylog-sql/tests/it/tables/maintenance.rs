@@ -2,7 +2,7 @@
 //! Maintenance keeps every row, shrinks the folder, and spares readers and other writers.
 
 use super::*;
-use ::tables::{Reach, Trouble};
+use ::tables::{Reach, TableError};
 use std::time::SystemTime;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -25,7 +25,7 @@ fn maintenance_keeps_every_row_and_shrinks_the_folder() {
     let mut rival = lake.open();
     assert!(keeper.merge(Reach::All { today: 20_001 }).unwrap());
     assert!(!keeper.merge(Reach::All { today: 20_001 }).unwrap());
-    assert_eq!(rival.merge(Reach::All { today: 20_001 }), Err(Trouble::Overtaken));
+    assert_eq!(rival.merge(Reach::All { today: 20_001 }), Err(TableError::Overtaken));
     assert_eq!((files(&keeper).len(), keeper.status().records_out), (1, 48));
 
     let counts = || (lake.names("metadata").len(), lake.names("data").len());

@@ -26,7 +26,7 @@ use std::collections::HashSet;
 /// An import into one vhost skips these lists. Restrictions come first, in case the import stops halfway.
 const BROKER_PARTS: [&str; 5] = ["users", "vhosts", permissions::RULES, "topic_permissions", "permissions"];
 const VHOST_PARTS: [&str; 5] = ["policies", "parameters", "exchanges", "queues", "bindings"];
-const PASSWORD_NOTE: &str = "Users with polylog_credentials have an empty password_hash, because RabbitMQ cannot \
+const PASSWORD_HINT: &str = "Users with polylog_credentials have an empty password_hash, because RabbitMQ cannot \
                              verify Polylog's hashes. Set their passwords after an import into RabbitMQ.";
 
 pub(super) async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
@@ -145,7 +145,7 @@ fn export_access(admin: &Admin) -> Result<Value> {
         access[permissions::RULES] = rows(&rules, permissions::rule_definition);
     }
     if users.iter().any(|user| user.get(users::OWN_CREDENTIALS).is_some()) {
-        access["polylog_note"] = PASSWORD_NOTE.into();
+        access["polylog_note"] = PASSWORD_HINT.into();
     }
     Ok(access)
 }

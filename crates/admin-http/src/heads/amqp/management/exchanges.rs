@@ -2,7 +2,7 @@
 //! `/api/exchanges`.
 
 use super::body::Body;
-use super::rates::{Figures, Subject};
+use super::rates::{StatKind, Subject};
 use super::request::{Answer, Request, done, merged, not_found, saved};
 use ops::admin::Result;
 use ops::admin::exchanges::{Exchange, NewExchange};
@@ -55,7 +55,7 @@ fn row(request: &Request<'_>, exchange: &Exchange) -> Value {
     if exchange.received > 0 {
         let subject = Subject::Exchange { vhost: exchange.namespace.clone(), name: exchange.name.clone() };
         let counters = [("publish_in", exchange.received), ("publish_out", exchange.routed)];
-        row["message_stats"] = request.with_rates(subject, Figures::Counters, &counters);
+        row["message_stats"] = request.with_rates(subject, StatKind::Counters, &counters);
     }
     if exchange.name.is_empty() {
         row["user_who_performed_action"] = "rmq-internal".into();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `/api/nodes`. Figures of the Erlang runtime are left out, except those without which rabbitmqadmin 2 rejects an
-//! answer. Those figures are 0, because Polylog has no such runtime.
+//! `/api/nodes`. Stats of the Erlang runtime are left out, except those without which rabbitmqadmin 2 rejects an
+//! answer. Those stats are 0, because Polylog has no such runtime.
 
 use super::overview::churn;
 use super::request::{Answer, Request, merged, not_found};
@@ -32,14 +32,14 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 /// A user without the tag `monitoring` learns only of the answering node.
 pub async fn described(request: &Request<'_>) -> Vec<NodeAnswer> {
     if request.admin.has(Right::Monitor)
-        && let Ok(figures) = request.admin.cluster_figures().await
+        && let Ok(stats) = request.admin.cluster_stats().await
     {
-        return figures.nodes;
+        return stats.nodes;
     }
     vec![about::node(request.pages).await]
 }
 
-/// The answering node comes first. A node that gives no answer has no figures.
+/// The answering node comes first. A node that gives no answer has no stats.
 async fn nodes(request: &Request<'_>) -> Vec<Value> {
     let mut rows: BTreeMap<u32, Value> =
         described(request).await.iter().map(|node| (node.node_id as u32, row(request, node))).collect();

@@ -4,7 +4,7 @@
 //! A list of such a feature is empty, and a change is refused with the reason.
 
 use super::connections::AMQP;
-use super::rates::{self, Figures, Subject};
+use super::rates::{self, StatKind, Subject};
 use super::request::{Answer, Request, done, lacking, merged, not_found};
 use crate::{about, answer};
 use kernel::shard::Churn;
@@ -119,10 +119,10 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
             "exchanges": exchange_count,
             "queues": sums.queues,
         },
-        "queue_totals": request.with_rates(subject.clone(), Figures::Lengths, &sums.lengths),
+        "queue_totals": request.with_rates(subject.clone(), StatKind::Lengths, &sums.lengths),
         "churn_rates": churn(request),
         "contexts": [{ "node": node, "description": "RabbitMQ Management", "path": "/" }],
-        "message_stats": request.with_rates(subject, Figures::Counters, &sums.counters),
+        "message_stats": request.with_rates(subject, StatKind::Counters, &sums.counters),
     });
     Ok(merged(constants, state))
 }
@@ -138,8 +138,8 @@ pub fn listener(request: &Request<'_>, listener: &ListenerShape) -> Value {
 
 pub fn churn(request: &Request<'_>) -> Value {
     let amqp = request.pages.metrics.protocol("amqp");
-    let shards = request.pages.node.get().map(about::figures).unwrap_or_default();
-    let queues = |figure: fn(Churn) -> u64| shards.values().map(|shard| figure(shard.queue_churn)).sum();
+    let shards = request.pages.node.get().map(about::stats).unwrap_or_default();
+    let queues = |stat: fn(Churn) -> u64| shards.values().map(|shard| stat(shard.queue_churn)).sum();
     let counters = [
         ("connection_created", amqp.opened.get()),
         ("connection_closed", amqp.ended.get()),
@@ -149,5 +149,5 @@ pub fn churn(request: &Request<'_>) -> Value {
         ("queue_created", queues(|churn| churn.created)),
         ("queue_deleted", queues(|churn| churn.deleted)),
     ];
-    request.with_rates(Subject::Churn, Figures::Counters, &counters)
+    request.with_rates(Subject::Churn, StatKind::Counters, &counters)
 }

@@ -3,7 +3,7 @@
 
 use super::body::Body;
 use super::connections;
-use super::rates::{self, Figures, Subject};
+use super::rates::{self, StatKind, Subject};
 use super::request::{Answer, Request, done, merged, not_found, saved};
 use kernel::api::query::QueueMeasure;
 use ops::admin::connections::Consumer;
@@ -102,9 +102,9 @@ fn row(request: &Request<'_>, queue: &Queue, node: Option<&String>) -> Value {
         state["idle_since"] = write_rfc3339(since_ms as i64).map(|time| time.replace('Z', "+00:00")).into();
     }
     if let Some(traffic) = &queue.traffic {
-        state["message_stats"] = request.with_rates(subject.clone(), Figures::Counters, &rates::counters(traffic));
+        state["message_stats"] = request.with_rates(subject.clone(), StatKind::Counters, &rates::counters(traffic));
     }
-    let lengths = request.with_rates(subject, Figures::Lengths, &rates::lengths(queue.ready, queue.unacknowledged));
+    let lengths = request.with_rates(subject, StatKind::Lengths, &rates::lengths(queue.ready, queue.unacknowledged));
     merged(definition(queue), merged(state, lengths))
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Figures with their change per second since the previous request, under `NAME_details`.
+//! Stats with their change per second since the previous request, under `NAME_details`.
 //!
 //! Dashboards ask every few seconds, so the node needs no sampling timer. A request that finds no recent sample runs
 //! twice, a second apart. A request that names an age also gets the samples that earlier such requests took.
@@ -38,7 +38,7 @@ pub enum Subject {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Figures {
+pub enum StatKind {
     /// Counters only grow, so a drop means a restart and has the rate 0.
     Counters,
     Lengths,
@@ -64,7 +64,7 @@ struct Sample {
 #[derive(Default)]
 struct Table {
     /// The newest sample comes first.
-    histories: HashMap<(Subject, Figures), VecDeque<Sample>>,
+    histories: HashMap<(Subject, StatKind), VecDeque<Sample>>,
     sample_count: usize,
 }
 
@@ -91,7 +91,7 @@ pub fn lengths(ready: u64, unacknowledged: u64) -> [(&'static str, u64); 3] {
 
 impl Rates {
     /// Lists each figure with its details. The flag is true if a counter's rate needs another sample.
-    pub(super) fn detailed(&self, key: (Subject, Figures), figures: &[(&str, u64)], now: Moment) -> (Value, bool) {
+    pub(super) fn detailed(&self, key: (Subject, StatKind), counters: &[(&str, u64)], now: Moment) -> (Value, bool) {
         let mut table = self.0.lock();
         if table.sample_count >= SAMPLES_MAX {
             *table = Table::default();
@@ -100,28 +100,28 @@ impl Rates {
         let kind = key.1;
         let history = histories.entry(key).or_default();
         *sample_count -= history.len();
-        take_sample(history, kind, figures, now);
+        take_sample(history, kind, counters, now);
         *sample_count += history.len();
         let mut stats = json!({});
-        for (index, &(name, value)) in figures.iter().enumerate() {
+        for (index, &(name, value)) in counters.iter().enumerate() {
             stats[name] = value.into();
             stats[format!("{name}_details")] = details(history, index, now);
         }
         // A counter that is 0 has not moved, and no length changes without a counter.
-        (stats, history[0].is_first && kind == Figures::Counters && figures.iter().any(|(_, value)| *value > 0))
+        (stats, history[0].is_first && kind == StatKind::Counters && counters.iter().any(|(_, value)| *value > 0))
     }
 }
 
-fn take_sample(history: &mut VecDeque<Sample>, kind: Figures, figures: &[(&str, u64)], now: Moment) {
-    history.retain(|sample| sample.values.len() == figures.len());
+fn take_sample(history: &mut VecDeque<Sample>, kind: StatKind, stats: &[(&str, u64)], now: Moment) {
+    history.retain(|sample| sample.values.len() == stats.len());
     let last = history.front();
     if last.is_some_and(|last| now.uptime.saturating_sub(last.at) < APART_MIN) {
         return;
     }
-    let values = figures.iter().enumerate().map(|(index, &(_, value))| {
+    let values = stats.iter().enumerate().map(|(index, &(_, value))| {
         let rate = last
             .map_or(0.0, |last| (value as f64 - last.values[index].0 as f64) / (now.uptime - last.at).as_secs_f64());
-        (value, if kind == Figures::Counters { rate.max(0.0) } else { rate })
+        (value, if kind == StatKind::Counters { rate.max(0.0) } else { rate })
     });
     let is_first = last.is_none_or(|last| now.uptime - last.at > APART_MAX);
     let sample = Sample { at: now.uptime, values: values.collect(), is_first };
@@ -154,14 +154,14 @@ fn details(history: &VecDeque<Sample>, index: usize, now: Moment) -> Value {
 mod tests {
     use super::*;
 
-    fn ask(rates: &Rates, kind: Figures, value: u64, ms: u64, age_s: Option<u64>) -> Value {
+    fn ask(rates: &Rates, kind: StatKind, value: u64, ms: u64, age_s: Option<u64>) -> Value {
         let now = Moment { uptime: Duration::from_millis(ms), started_at_ms: 7, age: age_s.map(Duration::from_secs) };
         rates.detailed((Subject::Churn, kind), &[("n", value)], now).0["n_details"].take()
     }
 
     #[test]
     fn a_rate_is_the_change_since_the_previous_sample_and_only_a_length_falls() {
-        for (kind, last) in [(Figures::Counters, 0.0), (Figures::Lengths, -50.0)] {
+        for (kind, last) in [(StatKind::Counters, 0.0), (StatKind::Lengths, -50.0)] {
             let rates = Rates::default();
             let found = [(100, 0), (150, 500), (300, 2_000), (400, 2_500), (200, 4_000)]
                 .map(|(value, ms)| ask(&rates, kind, value, ms, None)["rate"].as_f64().unwrap());
@@ -175,7 +175,7 @@ mod tests {
         let rates = Rates::default();
         let lacks = |(value, ms)| {
             let now = Moment { uptime: Duration::from_millis(ms), started_at_ms: 0, age: None };
-            rates.detailed((Subject::Churn, Figures::Counters), &[("n", value)], now).1
+            rates.detailed((Subject::Churn, StatKind::Counters), &[("n", value)], now).1
         };
         let found = [(0, 0), (5, 500), (6, 1_500), (7, 61_000), (8, 200_000), (9, 201_000)].map(lacks);
         assert_eq!(found, [false, true, false, false, true, false]);
@@ -186,7 +186,7 @@ mod tests {
         let rates = Rates::default();
         let mut details = Value::Null;
         for second in 0..200 {
-            details = ask(&rates, Figures::Lengths, second * 10, second * 1_000, Some(1));
+            details = ask(&rates, StatKind::Lengths, second * 10, second * 1_000, Some(1));
         }
         let samples = json!([{ "sample": 1_990, "timestamp": 199_007 }, { "sample": 1_980, "timestamp": 198_007 }]);
         assert_eq!(details, json!({ "rate": 10.0, "samples": samples, "avg": 1_985.0, "avg_rate": 10.0 }));

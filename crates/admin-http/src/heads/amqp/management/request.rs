@@ -3,7 +3,7 @@
 
 use super::body::Body;
 use super::listing::Listing;
-use super::rates::{Figures, Moment, Rates, Subject};
+use super::rates::{Moment, Rates, StatKind, Subject};
 use crate::pages::Pages;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -28,12 +28,12 @@ pub type Answer = Result<Response>;
 
 impl Request<'_> {
     /// Lists each figure with its rate, and with its samples if the request names an age.
-    pub fn with_rates(&self, subject: Subject, kind: Figures, figures: &[(&str, u64)]) -> Value {
-        let age = self.listing.seconds(if kind == Figures::Lengths { "lengths_age" } else { "msg_rates_age" });
+    pub fn with_rates(&self, subject: Subject, kind: StatKind, counters: &[(&str, u64)]) -> Value {
+        let age = self.listing.seconds(if kind == StatKind::Lengths { "lengths_age" } else { "msg_rates_age" });
         let uptime = self.pages.about.started.elapsed();
         let started_at_ms = self.pages.about.started_at_ms;
         let (stats, lacks_sample) =
-            self.rates.detailed((subject, kind), figures, Moment { uptime, started_at_ms, age });
+            self.rates.detailed((subject, kind), counters, Moment { uptime, started_at_ms, age });
         self.lacks_sample.fetch_or(lacks_sample, Ordering::Relaxed);
         stats
     }

@@ -3,7 +3,7 @@
 
 use super::body::Body;
 use super::overview::Sums;
-use super::rates::{Figures, Subject};
+use super::rates::{StatKind, Subject};
 use super::request::{Answer, Request, done, lacking, merged, not_found, saved};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::{ErrorKind, Page, Query, Result};
@@ -51,8 +51,8 @@ async fn row(request: &Request<'_>, vhost: &Namespace, homes: &BTreeMap<String, 
     };
     if sums.queues > 0 {
         let subject = Subject::Vhost(vhost.name.clone());
-        row["message_stats"] = request.with_rates(subject.clone(), Figures::Counters, &sums.counters);
-        row = merged(row, request.with_rates(subject, Figures::Lengths, &sums.lengths));
+        row["message_stats"] = request.with_rates(subject.clone(), StatKind::Counters, &sums.counters);
+        row = merged(row, request.with_rates(subject, StatKind::Lengths, &sums.lengths));
     }
     Ok(row)
 }

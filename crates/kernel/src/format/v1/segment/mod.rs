@@ -114,7 +114,7 @@ pub struct LentBytes {
     pub bytes: u64,
 }
 
-/// One partition's contiguous piece of a segment.
+/// One partition's contiguous chunk of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub partition: PartitionId,
@@ -392,7 +392,7 @@ impl Block {
     }
 
     /// True if this block directly follows `before` in the same file.
-    pub fn follows(&self, before: &Block) -> bool {
+    pub fn continues(&self, before: &Block) -> bool {
         before.place.plus(before.bytes) == Some(self.place)
     }
 
@@ -658,8 +658,8 @@ impl SegmentWriter {
 
     fn flush(&mut self) {
         if !self.staged.is_empty() {
-            let room = Vec::with_capacity(PART_BYTES + BLOCK_BYTES);
-            self.parts.push(std::mem::replace(&mut self.staged, room).into());
+            let capacity = Vec::with_capacity(PART_BYTES + BLOCK_BYTES);
+            self.parts.push(std::mem::replace(&mut self.staged, capacity).into());
         }
     }
 }

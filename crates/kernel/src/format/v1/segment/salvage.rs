@@ -5,7 +5,7 @@
 //! Must not know: what happens to the records.
 //!
 //! The header only repeats the trailer, so salvage ignores it. In the trailer, table and sections, salvage flips each
-//! bit until the checksum matches. It tries only short pieces, which keeps chance matches rare.
+//! bit until the checksum matches. It tries only short chunks, which keeps chance matches rare.
 //!
 //! Salvage can rebuild the block list from the batches, one block per batch. That needs an intact run list and, for
 //! batches in WAL slots, an intact section 3.
@@ -16,7 +16,7 @@ use super::*;
 use model::batch;
 use std::collections::VecDeque;
 
-/// Largest piece that is repaired bit by bit. With 8 * 4096 tries, a 32-bit checksum matches by chance once in 130,000.
+/// Largest chunk that is repaired bit by bit. With 8 * 4096 tries, a 32-bit checksum matches by chance once in 130,000.
 const TRIED_BYTES_MAX: usize = 4096;
 
 /// Reads a file's bytes by position and length.

@@ -11,7 +11,7 @@ const EPOCH: ShardEpoch = ShardEpoch(9);
 
 /// A batch as a segment sees it.
 #[derive(Clone, Debug)]
-struct Piece {
+struct Chunk {
     partition: u64,
     base: u64,
     last: u64,
@@ -19,12 +19,12 @@ struct Piece {
     bytes: Bytes,
 }
 
-fn write(pieces: &[Piece]) -> (Vec<u8>, SegmentIndex) {
+fn write(chunks: &[Chunk]) -> (Vec<u8>, SegmentIndex) {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
-    for piece in pieces {
-        let base = Offset(piece.base);
-        let last = Offset(piece.last);
-        writer.push(PartitionId(piece.partition), &piece.bytes, base, last, piece.timestamp_ms);
+    for chunk in chunks {
+        let base = Offset(chunk.base);
+        let last = Offset(chunk.last);
+        writer.push(PartitionId(chunk.partition), &chunk.bytes, base, last, chunk.timestamp_ms);
     }
     let (parts, index) = writer.finish();
     (parts.concat(), index)
@@ -39,27 +39,27 @@ fn read(file: &[u8], name: BlobName) -> Result<SegmentIndex, FormatError> {
     decode_footer(&trailer, &file[at as usize..(at + bytes) as usize], length)
 }
 
-fn piece(partition: u64, base: u64, count: u64, timestamp_ms: i64, bytes: usize) -> Piece {
+fn chunk(partition: u64, base: u64, count: u64, timestamp_ms: i64, bytes: usize) -> Chunk {
     let seed = partition.wrapping_mul(31).wrapping_add(base);
     let bytes = (0..bytes).map(|at| (seed as u8).wrapping_add((at * 7) as u8)).collect::<Vec<u8>>().into();
-    Piece { partition, base, last: base + (count - 1), timestamp_ms, bytes }
+    Chunk { partition, base, last: base + (count - 1), timestamp_ms, bytes }
 }
 
-fn small() -> Vec<Piece> {
+fn small() -> Vec<Chunk> {
     vec![
-        piece(2, 0, 3, 1_000, 100),
-        piece(2, 3, 1, 900, 80),
-        piece(2, 10, 5, 1_200, ALONE_BYTES),
-        piece(2, 15, 1, 1_100, 61),
-        piece(5, 7_000_000_000, 1, -4, 61),
-        piece(u64::MAX, u64::MAX - 4, 2, i64::MAX, 99),
-        piece(u64::MAX, u64::MAX, 1, i64::MIN, 99),
+        chunk(2, 0, 3, 1_000, 100),
+        chunk(2, 3, 1, 900, 80),
+        chunk(2, 10, 5, 1_200, ALONE_BYTES),
+        chunk(2, 15, 1, 1_100, 61),
+        chunk(5, 7_000_000_000, 1, -4, 61),
+        chunk(u64::MAX, u64::MAX - 4, 2, i64::MAX, 99),
+        chunk(u64::MAX, u64::MAX, 1, i64::MIN, 99),
     ]
 }
 
 #[test]
 fn a_packed_index_decodes_its_blocks_only_for_a_reader() {
-    let blocks = |count| (0..count).map(|at| piece(at / 32, at * 3, 3, at as i64, ALONE_BYTES)).collect::<Vec<_>>();
+    let blocks = |count| (0..count).map(|at| chunk(at / 32, at * 3, 3, at as i64, ALONE_BYTES)).collect::<Vec<_>>();
     let pack = |file: &[u8]| {
         let trailer = Trailer::decode(&file[file.len() - HEAD_BYTES..], NAME, file.len() as u64).unwrap();
         let (at, bytes) = trailer.footer();
@@ -76,7 +76,7 @@ fn a_packed_index_decodes_its_blocks_only_for_a_reader() {
     assert_eq!(pack(&file), index, "a footer that saves nothing is not kept");
 }
 
-fn pieces() -> impl Strategy<Value = Vec<Piece>> {
+fn chunks() -> impl Strategy<Value = Vec<Chunk>> {
     let bytes = prop_oneof![16 => 61..3_000usize, 3 => 20_000..70_000usize, 1 => 300_000..1_100_000usize];
     let step = (0..4u64, 0..3u64, 1..500u64, any::<i64>(), bytes);
     proptest::collection::vec(step, 0..60).prop_map(|steps| {
@@ -90,9 +90,9 @@ fn pieces() -> impl Strategy<Value = Vec<Piece>> {
                 } else {
                     next += gap;
                 }
-                let piece = piece(partition, next, count, timestamp_ms, bytes);
+                let chunk = chunk(partition, next, count, timestamp_ms, bytes);
                 next += count;
-                piece
+                chunk
             })
             .collect()
     })
@@ -102,22 +102,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_segment_is_read_back_as_it_was_written(pieces in pieces()) {
-        let (file, index) = write(&pieces);
+    fn a_segment_is_read_back_as_it_was_written(chunks in chunks()) {
+        let (file, index) = write(&chunks);
         prop_assert_eq!(read(&file, NAME), Ok(index.clone()));
-        let data = pieces.iter().map(|piece| piece.bytes.as_ref()).collect::<Vec<_>>().concat();
+        let data = chunks.iter().map(|chunk| chunk.bytes.as_ref()).collect::<Vec<_>>().concat();
         prop_assert_eq!(&file[HEAD_BYTES..HEAD_BYTES + data.len()], data.as_slice());
         prop_assert_eq!(index.data_bytes, data.len() as u64);
 
-        let mut partitions: Vec<u64> = pieces.iter().map(|piece| piece.partition).collect();
+        let mut partitions: Vec<u64> = chunks.iter().map(|chunk| chunk.partition).collect();
         partitions.dedup();
         prop_assert_eq!(index.runs.iter().map(|run| run.partition.0).collect::<Vec<_>>(), partitions.clone());
         for partition in partitions {
-            let own: Vec<&Piece> = pieces.iter().filter(|piece| piece.partition == partition).collect();
+            let own: Vec<&Chunk> = chunks.iter().filter(|chunk| chunk.partition == partition).collect();
             let [run] = index.runs_of(PartitionId(partition)) else { panic!("one run a partition") };
             prop_assert_eq!(run.first_offset.0, own[0].base);
             prop_assert_eq!(run.last_offset.0, own[own.len() - 1].last);
-            prop_assert_eq!(run.max_timestamp_ms, own.iter().map(|piece| piece.timestamp_ms).max().unwrap());
+            prop_assert_eq!(run.max_timestamp_ms, own.iter().map(|chunk| chunk.timestamp_ms).max().unwrap());
             let begins = index.blocks_of(run)[0].pos();
             let mut at = begins;
             for block in index.blocks_of(run).iter() {
@@ -125,24 +125,24 @@ proptest! {
                 let bytes = &file[at as usize..][..block.bytes as usize];
                 prop_assert_eq!(block.check(NAME, bytes), Ok(()));
                 prop_assert!(block.bytes as usize <= BLOCK_BYTES
-                    || own.iter().any(|piece| piece.base == block.first_offset.0 && piece.bytes.len() == bytes.len()));
+                    || own.iter().any(|chunk| chunk.base == block.first_offset.0 && chunk.bytes.len() == bytes.len()));
                 at += u64::from(block.bytes);
             }
             prop_assert_eq!(at, begins + run.bytes);
             // Reading from the returned block must reach the batch that holds the offset.
-            for piece in &own {
-                for offset in [piece.base, piece.last] {
+            for chunk in &own {
+                for offset in [chunk.base, chunk.last] {
                     let found = index.blocks_from(run, Offset(offset));
                     let block = found[0];
-                    let of_block = own.iter().rfind(|piece| piece.base <= block.first_offset.0).unwrap();
+                    let of_block = own.iter().rfind(|chunk| chunk.base <= block.first_offset.0).unwrap();
                     prop_assert_eq!(of_block.base, block.first_offset.0);
                     let next = found.get(1);
                     prop_assert!(
-                        block.first_offset.0 <= offset && next.is_none_or(|next| next.first_offset.0 > piece.base)
+                        block.first_offset.0 <= offset && next.is_none_or(|next| next.first_offset.0 > chunk.base)
                     );
                 }
-                let found = index.blocks_from_timestamp(run, piece.timestamp_ms)[0];
-                prop_assert!(found.max_timestamp_ms >= piece.timestamp_ms && found.first_offset.0 <= piece.base);
+                let found = index.blocks_from_timestamp(run, chunk.timestamp_ms)[0];
+                prop_assert!(found.max_timestamp_ms >= chunk.timestamp_ms && found.first_offset.0 <= chunk.base);
             }
         }
         prop_assert!(index.runs_of(PartitionId(u64::MAX)).is_empty());
@@ -222,8 +222,8 @@ fn every_flipped_bit_is_seen() {
 }
 
 /// Real batches, because salvage parses them.
-fn batches() -> Vec<Piece> {
-    let piece = |(partition, base, count): (u64, u64, u64)| {
+fn batches() -> Vec<Chunk> {
+    let chunk = |(partition, base, count): (u64, u64, u64)| {
         let record = |at: u64| NewRecord {
             timestamp_ms: (base + at) as i64,
             key: None,
@@ -233,16 +233,16 @@ fn batches() -> Vec<Piece> {
         let mut bytes = build(&(0..count).map(record).collect::<Vec<_>>(), Numbering::NONE).bytes().to_vec();
         patch(&mut bytes, Offset(base), LeaderEpoch(1));
         let last = base + (count - 1);
-        Piece { partition, base, last, timestamp_ms: last as i64, bytes: bytes.into() }
+        Chunk { partition, base, last, timestamp_ms: last as i64, bytes: bytes.into() }
     };
-    [(1, 0, 3), (1, 3, 700), (1, 703, 600), (1, 1400, 2), (6, 50, 1), (6, 51, 1), (900, 0, 9)].map(piece).into()
+    [(1, 0, 3), (1, 3, 700), (1, 703, 600), (1, 1400, 2), (6, 50, 1), (6, 51, 1), (900, 0, 9)].map(chunk).into()
 }
 
 #[test]
 fn one_flipped_bit_around_the_data_costs_nothing() {
-    let pieces = batches();
-    let (file, index) = write(&pieces);
-    assert!(index.blocks.len() < pieces.len() && index.runs.len() == 3);
+    let chunks = batches();
+    let (file, index) = write(&chunks);
+    assert!(index.blocks.len() < chunks.len() && index.runs.len() == 3);
     let saved = |file: &[u8]| {
         let read = &mut |_: BlobName, at: u64, bytes: u64| {
             file.get(at as usize..)?.get(..bytes as usize).map(Bytes::copy_from_slice)
@@ -261,7 +261,7 @@ fn one_flipped_bit_around_the_data_costs_nothing() {
     let blocks_at = file.len() - HEAD_BYTES - 2 * TABLE_ENTRY_BYTES - 8;
     rotten[blocks_at..blocks_at + 8].fill(0xee);
     let (remade, more) = saved(&rotten).unwrap();
-    assert_eq!((remade.blocks.len(), more), (pieces.len(), false));
+    assert_eq!((remade.blocks.len(), more), (chunks.len(), false));
     let bounds = |index: &SegmentIndex| {
         index
             .runs
@@ -273,7 +273,7 @@ fn one_flipped_bit_around_the_data_costs_nothing() {
     // A batch is damaged too: salvage keeps the batches before it.
     rotten[index.blocks[2].pos() as usize + 70] ^= 1;
     let (remade, more) = saved(&rotten).unwrap();
-    assert!(more && remade.blocks.len() < pieces.len(), "{remade:?}");
+    assert!(more && remade.blocks.len() < chunks.len(), "{remade:?}");
     // Damage in the run list: the batches cannot be attributed to partitions.
     let mut rotten = file.clone();
     rotten[data_end..data_end + 4].fill(0xee);
@@ -341,11 +341,11 @@ fn an_unknown_section_is_skipped_unless_it_must_be_understood() {
 
 #[test]
 fn small_batches_are_gathered_and_large_ones_are_not_copied() {
-    let large = piece(1, 0, 1, 0, 3 * BLOCK_BYTES);
+    let large = chunk(1, 0, 1, 0, 3 * BLOCK_BYTES);
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     writer.push(PartitionId(1), &large.bytes, Offset(0), Offset(0), 0);
     for offset in 1..20_000 {
-        let small = piece(1, offset, 1, 0, 230);
+        let small = chunk(1, offset, 1, 0, 230);
         writer.push(PartitionId(1), &small.bytes, Offset(offset), Offset(offset), 0);
     }
     let (parts, index) = writer.finish();
@@ -359,8 +359,8 @@ fn small_batches_are_gathered_and_large_ones_are_not_copied() {
 fn a_partition_may_have_several_runs() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for (base, ends) in [(0, false), (5, true), (9, false), (20, true)] {
-        let piece = piece(4, base, 4, 0, 61);
-        writer.push(PartitionId(4), &piece.bytes, Offset(base), Offset(piece.last), 0);
+        let chunk = chunk(4, base, 4, 0, 61);
+        writer.push(PartitionId(4), &chunk.bytes, Offset(base), Offset(chunk.last), 0);
         if ends {
             writer.end_run();
         }
@@ -376,19 +376,19 @@ fn a_partition_may_have_several_runs() {
 /// shared runs.
 fn write_shared() -> (Vec<u8>, SegmentIndex) {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
-    let push = |writer: &mut SegmentWriter, partition: PartitionId, piece: Piece| {
-        writer.push(partition, &piece.bytes, Offset(piece.base), Offset(piece.last), 0);
+    let push = |writer: &mut SegmentWriter, partition: PartitionId, chunk: Chunk| {
+        writer.push(partition, &chunk.bytes, Offset(chunk.base), Offset(chunk.last), 0);
     };
-    push(&mut writer, PartitionId(2), piece(2, 0, 3, 0, 61));
+    push(&mut writer, PartitionId(2), chunk(2, 0, 3, 0, 61));
     writer.push_again(PartitionId(2), (Offset(3), Offset(10)), (0, 4));
-    push(&mut writer, PartitionId(2), piece(2, 11, 1, 0, 61));
+    push(&mut writer, PartitionId(2), chunk(2, 11, 1, 0, 61));
     writer.push_again(PartitionId(3), (Offset(1_000), Offset(1_015)), (0, 0));
     writer.push_again(PartitionId(3), (Offset(1_016), Offset(1_018)), (1, 0));
     for base in [0, 4, 8, 12] {
-        push(&mut writer, SHARED, piece(0, base, 4, 0, 40_000));
+        push(&mut writer, SHARED, chunk(0, base, 4, 0, 40_000));
     }
     writer.end_run();
-    push(&mut writer, SHARED, piece(0, 7, 3, 0, 61));
+    push(&mut writer, SHARED, chunk(0, 7, 3, 0, 61));
     let (parts, index) = writer.finish();
     (parts.concat(), index)
 }
@@ -428,14 +428,14 @@ fn every_flipped_bit_of_a_footer_with_repeated_runs_is_seen() {
 fn records_that_are_not_there_are_never_repeated() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     writer.push_again(PartitionId(2), (Offset(0), Offset(4)), (0, 0));
-    writer.push(SHARED, &piece(1, 0, 4, 0, 61).bytes, Offset(0), Offset(3), 0);
+    writer.push(SHARED, &chunk(1, 0, 4, 0, 61).bytes, Offset(0), Offset(3), 0);
     writer.finish();
 }
 
 #[test]
 #[should_panic = "batches must be sorted by offset"]
 fn overlapping_batches_are_never_written() {
-    write(&[piece(1, 0, 5, 0, 61), piece(1, 4, 1, 0, 61)]);
+    write(&[chunk(1, 0, 5, 0, 61), chunk(1, 4, 1, 0, 61)]);
 }
 
 /// Written by version 1 and never edited. A layout change gets a new version or feature bit, and its own fixture.
@@ -443,9 +443,9 @@ const FIXTURE: &[u8] = include_bytes!("../testdata/segment.bin");
 
 #[test]
 fn the_bytes_of_version_1_stay() {
-    let mut pieces = small();
-    pieces.remove(2);
-    let (file, index) = write(&pieces);
+    let mut chunks = small();
+    chunks.remove(2);
+    let (file, index) = write(&chunks);
     assert_eq!(read(FIXTURE, NAME), Ok(index));
     assert_eq!(file, FIXTURE);
 }
@@ -456,25 +456,25 @@ const BETWEEN: usize = 88;
 /// WAL slot contents by slot number.
 type Slots = std::collections::BTreeMap<u32, Vec<u8>>;
 
-/// Writes every third piece to the data area. The others go into two slots, in reverse order, with filler between them.
-fn write_lent(pieces: &[Piece]) -> (Vec<u8>, Slots, SegmentIndex) {
+/// Writes every third chunk to the data area. The others go into two slots, in reverse order, with filler between them.
+fn write_lent(chunks: &[Chunk]) -> (Vec<u8>, Slots, SegmentIndex) {
     let mut slots = Slots::new();
-    let mut places = vec![None; pieces.len()];
-    for (number, piece) in pieces.iter().enumerate().rev().filter(|(number, _)| number % 3 != 1) {
+    let mut places = vec![None; chunks.len()];
+    for (number, chunk) in chunks.iter().enumerate().rev().filter(|(number, _)| number % 3 != 1) {
         let slot = if number % 3 == 0 { 7 } else { 40_000 };
         let file = slots.entry(slot).or_insert_with(|| vec![0x5a; 4096]);
         places[number] = BlockLocation::in_slot(slot, file.len() as u64);
-        file.extend_from_slice(&piece.bytes);
+        file.extend_from_slice(&chunk.bytes);
         file.extend_from_slice(&[0xa5; BETWEEN]);
     }
     let mut writer = SegmentWriter::new(NAME, EPOCH);
-    for (piece, place) in pieces.iter().zip(places) {
-        let partition = PartitionId(piece.partition);
-        let base = Offset(piece.base);
-        let last = Offset(piece.last);
+    for (chunk, place) in chunks.iter().zip(places) {
+        let partition = PartitionId(chunk.partition);
+        let base = Offset(chunk.base);
+        let last = Offset(chunk.last);
         match place {
-            Some(place) => writer.push_lent(partition, &piece.bytes, place, (base, last), piece.timestamp_ms),
-            None => writer.push(partition, &piece.bytes, base, last, piece.timestamp_ms),
+            Some(place) => writer.push_lent(partition, &chunk.bytes, place, (base, last), chunk.timestamp_ms),
+            None => writer.push(partition, &chunk.bytes, base, last, chunk.timestamp_ms),
         }
     }
     let (parts, index) = writer.finish();
@@ -491,11 +491,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_segment_with_lent_slots_round_trips(pieces in pieces()) {
-        let (file, slots, index) = write_lent(&pieces);
+    fn a_segment_with_lent_slots_round_trips(chunks in chunks()) {
+        let (file, slots, index) = write_lent(&chunks);
         prop_assert_eq!(read(&file, NAME), Ok(index.clone()));
         prop_assert_eq!(index.file_bytes, file.len() as u64);
-        let own: u64 = pieces.iter().skip(1).step_by(3).map(|piece| piece.bytes.len() as u64).sum();
+        let own: u64 = chunks.iter().skip(1).step_by(3).map(|chunk| chunk.bytes.len() as u64).sum();
         prop_assert_eq!(index.data_bytes, own);
         for lent in &index.slots {
             prop_assert_eq!(lent.bytes, (slots[&lent.slot].len() - BETWEEN) as u64);
@@ -512,7 +512,7 @@ proptest! {
             }
         }
         // The result equals that of a segment without slots.
-        let whole = pieces.iter().map(|piece| piece.bytes.as_ref()).collect::<Vec<_>>().concat();
+        let whole = chunks.iter().map(|chunk| chunk.bytes.as_ref()).collect::<Vec<_>>().concat();
         prop_assert!(stored == whole);
     }
 
@@ -618,8 +618,8 @@ fn overlapping_blocks_are_rejected() {
 
 #[test]
 fn one_flipped_bit_around_a_segment_with_slots_costs_nothing() {
-    let pieces = batches();
-    let (file, slots, index) = write_lent(&pieces);
+    let chunks = batches();
+    let (file, slots, index) = write_lent(&chunks);
     let saved = |file: &[u8]| {
         let read = &mut |name: BlobName, at: u64, bytes: u64| {
             let file = if name.kind == BlobKind::Slot { slots.get(&(name.number as u32))? } else { file };
@@ -655,7 +655,7 @@ fn overlapping_lent_batches_are_never_indexed() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for (offset, pos) in [(0, 5_000), (1, 5_060)] {
         let place = BlockLocation::in_slot(3, pos).unwrap();
-        writer.push_lent(PartitionId(1), &piece(1, offset, 1, 0, 61).bytes, place, (Offset(offset), Offset(offset)), 0);
+        writer.push_lent(PartitionId(1), &chunk(1, offset, 1, 0, 61).bytes, place, (Offset(offset), Offset(offset)), 0);
     }
     writer.finish();
 }
@@ -665,9 +665,9 @@ const SLOTS_FIXTURE: &[u8] = include_bytes!("../testdata/segment_slots.bin");
 
 #[test]
 fn the_bytes_of_a_segment_with_slots_stay() {
-    let mut pieces = small();
-    pieces.remove(2);
-    let (file, _, index) = write_lent(&pieces);
+    let mut chunks = small();
+    chunks.remove(2);
+    let (file, _, index) = write_lent(&chunks);
     assert_eq!(read(SLOTS_FIXTURE, NAME), Ok(index));
     assert_eq!(file, SLOTS_FIXTURE);
 }

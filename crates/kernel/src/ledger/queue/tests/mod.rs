@@ -6,7 +6,7 @@ mod plain;
 use super::ledger::Release;
 use super::*;
 use crate::invariants;
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use plain::{Plain, State};
 use proptest::prelude::*;
 use std::cell::RefCell;
@@ -39,7 +39,7 @@ enum Verb {
     Attach(Attach),
     Detach(u64),
     Credit(u64, Option<u32>, Option<u64>),
-    Room(u64, u64),
+    Capacity(u64, u64),
     Pause(u64, bool),
     Ack(prop::sample::Index),
     /// Acknowledges this many of the latest grants.
@@ -64,15 +64,15 @@ fn attach() -> impl Strategy<Value = Attach> {
     let limits =
         (prop::option::of(1..4u32), prop::option::weighted(0.3, 1..300u64), prop::option::weighted(0.3, 0..500u64));
     (0..CONSUMERS, -1..2i32, prop::bool::weighted(0.2), prop::bool::weighted(0.1), limits).prop_map(
-        |(consumer, priority, no_ack, exclusive, (records_max, bytes_max, room_bytes))| Attach {
+        |(consumer, priority, no_ack, exclusive, (records_max, bytes_max, available_bytes))| Attach {
             consumer: ConsumerId(consumer),
-            holder: HolderId(consumer / 2 + 1),
+            connection: ConnectionId(consumer / 2 + 1),
             priority,
             no_ack,
             exclusive,
             records_max,
             bytes_max,
-            room_bytes,
+            available_bytes,
         },
     )
 }
@@ -94,7 +94,7 @@ fn verb() -> impl Strategy<Value = Verb> {
         1 => (0..CONSUMERS).prop_map(Verb::Detach),
         1 => (0..CONSUMERS, prop::option::of(0..4u32), prop::option::weighted(0.2, 1..300u64))
             .prop_map(|(consumer, records, bytes)| Verb::Credit(consumer, records, bytes)),
-        1 => (0..CONSUMERS, 1..300u64).prop_map(|(consumer, bytes)| Verb::Room(consumer, bytes)),
+        1 => (0..CONSUMERS, 1..300u64).prop_map(|(consumer, bytes)| Verb::Capacity(consumer, bytes)),
         1 => (0..CONSUMERS, any::<bool>()).prop_map(|(consumer, paused)| Verb::Pause(consumer, paused)),
         6 => index().prop_map(Verb::Ack),
         2 => (1..6usize).prop_map(Verb::AckMany),
@@ -104,7 +104,7 @@ fn verb() -> impl Strategy<Value = Verb> {
         1 => (index(), any::<u64>()).prop_map(|(at, tag)| Verb::Half(at, tag)),
         1 => index().prop_map(Verb::Finish),
         3 => index().prop_map(Verb::Left),
-        3 => (1..4u64, any::<bool>()).prop_map(|(holder, no_ack)| Verb::Take(holder, no_ack)),
+        3 => (1..4u64, any::<bool>()).prop_map(|(connection, no_ack)| Verb::Take(connection, no_ack)),
         1 => (1..4u64).prop_map(Verb::Gone),
         1 => Just(Verb::Purge),
         4 => (0..200u64).prop_map(Verb::Advance),
@@ -225,14 +225,15 @@ impl Check {
                     (consumer.attach.records_max, consumer.attach.bytes_max) = (*records_max, *bytes_max);
                 });
             }
-            Verb::Room(slot, bytes) => {
+            Verb::Capacity(slot, bytes) => {
                 let id = self.id(*slot);
-                self.ledger.add_room(id, *bytes);
+                self.ledger.add_capacity(id, *bytes);
                 self.plain.change(id, |consumer| {
-                    let balance = |room: u64| (room + bytes).checked_sub(consumer.overdrawn_bytes);
-                    let room_bytes = consumer.attach.room_bytes.map(|room| balance(room).unwrap_or(0));
+                    let balance = |capacity: u64| (capacity + bytes).checked_sub(consumer.overdrawn_bytes);
+                    let available_bytes =
+                        consumer.attach.available_bytes.map(|capacity| balance(capacity).unwrap_or(0));
                     consumer.overdrawn_bytes = consumer.overdrawn_bytes.saturating_sub(*bytes);
-                    consumer.attach.room_bytes = room_bytes;
+                    consumer.attach.available_bytes = available_bytes;
                 });
             }
             Verb::Pause(slot, paused) => {
@@ -272,30 +273,33 @@ impl Check {
                 let Some(handle) = self.handle(at) else { return };
                 assert_eq!(self.ledger.left(handle, &mut out), self.plain.left(handle));
             }
-            Verb::Take(holder, no_ack) => loop {
-                let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.queue_records, &mut out);
+            Verb::Take(connection, no_ack) => loop {
+                let taken = self.ledger.take(now, ConnectionId(*connection), *no_ack, &self.queue_records, &mut out);
                 match taken {
                     Taken::Cold => self.fetch(),
                     Taken::Unpaid => unreachable!("these records cost nothing"),
                     Taken::First(step) => {
                         assert_eq!(self.plain.step(now, true), Some(self.plain.seen(step)));
-                        self.note(step);
+                        self.record(step);
                     }
                     Taken::Grant(grant) => {
-                        assert_eq!(self.plain.take(now, HolderId(*holder), *no_ack), Some(self.plain.told(&grant)));
+                        assert_eq!(
+                            self.plain.take(now, ConnectionId(*connection), *no_ack),
+                            Some(self.plain.told(&grant))
+                        );
                         self.plain.number(&grant);
                         self.grants.push(grant.handle);
                         break;
                     }
                     Taken::Empty => {
-                        assert_eq!(self.plain.take(now, HolderId(*holder), *no_ack), None);
+                        assert_eq!(self.plain.take(now, ConnectionId(*connection), *no_ack), None);
                         break;
                     }
                 }
             },
-            Verb::Gone(holder) => {
-                self.ledger.gone(HolderId(*holder), &mut out);
-                self.plain.gone(HolderId(*holder));
+            Verb::Gone(connection) => {
+                self.ledger.gone(ConnectionId(*connection), &mut out);
+                self.plain.gone(ConnectionId(*connection));
             }
             Verb::Purge => assert_eq!(self.ledger.purge(now, &mut out), self.plain.purge(now)),
             Verb::Advance(ms) => {
@@ -329,7 +333,7 @@ impl Check {
         assert!(self.queue_records.away.borrow_mut().remove(&wanted), "the wanted record is cold");
     }
 
-    fn note(&mut self, step: Step) {
+    fn record(&mut self, step: Step) {
         match step {
             Step::Deliver(grant) => {
                 self.plain.number(&grant);
@@ -354,7 +358,7 @@ impl Check {
                 break;
             };
             assert_eq!(Some(self.plain.seen(step)), self.plain.step(self.now, false));
-            self.note(step);
+            self.record(step);
         }
         assert_eq!(self.plain.step(self.now, false), None);
         self.log.extend(out);
@@ -372,7 +376,7 @@ impl Check {
             assert!(is_settled || *key >= self.ledger.floor(*lane));
         }
         for state in [RecordState::Ready, RecordState::Leased, RecordState::Held] {
-            let peek = |after| self.ledger.peek(HolderId(0), state, after).map(|grant| grant.handle);
+            let peek = |after| self.ledger.peek(ConnectionId(0), state, after).map(|grant| grant.handle);
             let walked = std::iter::successors(peek(None), |handle| peek(Some(*handle)));
             assert_eq!(Vec::from_iter(walked.map(|handle| (handle.lane, handle.key))), self.plain.places_in(state));
         }

@@ -3,7 +3,7 @@
 
 use super::super::ledger::Release;
 use super::super::*;
-use model::{HolderId, Now};
+use model::{ConnectionId, Now};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Ready,
-    Leased { consumer: Option<ConsumerId>, holder: HolderId, since_us: u64, told_late: bool, order: u64 },
+    Leased { consumer: Option<ConsumerId>, connection: ConnectionId, since_us: u64, told_late: bool, order: u64 },
     Leaving(SettleReason),
     Waiting(u64),
     Half,
@@ -59,7 +59,7 @@ pub struct Plain {
 pub enum Seen {
     Deliver {
         consumer: Option<ConsumerId>,
-        holder: HolderId,
+        connection: ConnectionId,
         lane: u8,
         key: u64,
         bytes: u32,
@@ -73,7 +73,7 @@ pub enum Seen {
         why: SettleReason,
     },
     Late {
-        holder: HolderId,
+        connection: ConnectionId,
         consumer: Option<ConsumerId>,
         lane: u8,
         key: u64,
@@ -236,7 +236,7 @@ impl Plain {
         let (count, bytes) = self.leases(id);
         let by_credit = attach.no_ack
             || (attach.records_max.is_none_or(|max| count < max) && attach.bytes_max.is_none_or(|max| bytes < max));
-        !paused && by_credit && attach.room_bytes.is_none_or(|room| room > 0)
+        !paused && by_credit && attach.available_bytes.is_none_or(|capacity| capacity > 0)
     }
 
     fn turn(&mut self) -> Option<ConsumerId> {
@@ -308,16 +308,16 @@ impl Plain {
         }
         let lease_us_max = self.settings.lease_ms_max? * 1_000;
         let late = self.records.iter_mut().filter_map(|(place, record)| match &mut record.state {
-            State::Leased { consumer, holder, since_us, told_late, order }
+            State::Leased { consumer, connection, since_us, told_late, order }
                 if !*told_late && now.mono_us >= *since_us + lease_us_max =>
             {
-                Some((*order, *place, *consumer, *holder, told_late))
+                Some((*order, *place, *consumer, *connection, told_late))
             }
             _ => None,
         });
-        let (_, (lane, key), consumer, holder, told_late) = late.min_by_key(|(order, ..)| *order)?;
+        let (_, (lane, key), consumer, connection, told_late) = late.min_by_key(|(order, ..)| *order)?;
         *told_late = true;
-        Some(Seen::Late { holder, consumer, lane, key })
+        Some(Seen::Late { connection, consumer, lane, key })
     }
 
     fn expires_ms(&self, meta: &Meta) -> Option<u64> {
@@ -340,13 +340,13 @@ impl Plain {
             {
                 let consumer = self.consumers.get_mut(&id)?;
                 let attach = consumer.attach;
-                if let Some(room) = &mut consumer.attach.room_bytes {
-                    consumer.overdrawn_bytes += u64::from(room_bytes(record.meta.bytes)).saturating_sub(*room);
-                    *room = room.saturating_sub(u64::from(room_bytes(record.meta.bytes)));
+                if let Some(capacity) = &mut consumer.attach.available_bytes {
+                    consumer.overdrawn_bytes += u64::from(available_bytes(record.meta.bytes)).saturating_sub(*capacity);
+                    *capacity = capacity.saturating_sub(u64::from(available_bytes(record.meta.bytes)));
                 }
                 self.row.retain(|known| *known != id);
                 self.row.push(id);
-                return Some(self.give(now, place, Some(id), attach.holder, attach.no_ack));
+                return Some(self.give(now, place, Some(id), attach.connection, attach.no_ack));
             }
             let depth = self.depth();
             let is_over = self.settings.records_max.is_some_and(|max| depth.ready > max)
@@ -378,7 +378,7 @@ impl Plain {
         now: Now,
         place: (u8, u64),
         consumer: Option<ConsumerId>,
-        holder: HolderId,
+        connection: ConnectionId,
         no_ack: bool,
     ) -> Seen {
         self.count += 1;
@@ -387,7 +387,7 @@ impl Plain {
         let record = self.records.get_mut(&place).expect("a record");
         let seen = Seen::Deliver {
             consumer,
-            holder,
+            connection,
             lane: place.0,
             key: place.1,
             bytes: record.meta.bytes,
@@ -398,23 +398,23 @@ impl Plain {
         (record.came_back, record.was_given) = (true, true);
         record.state = match no_ack {
             true => State::Settled,
-            false => State::Leased { consumer, holder, since_us: now.mono_us, told_late: false, order },
+            false => State::Leased { consumer, connection, since_us: now.mono_us, told_late: false, order },
         };
         seen
     }
 
-    pub fn take(&mut self, now: Now, holder: HolderId, no_ack: bool) -> Option<Seen> {
+    pub fn take(&mut self, now: Now, connection: ConnectionId, no_ack: bool) -> Option<Seen> {
         assert_eq!(self.step(now, true), None);
         let place = self.head()?;
-        Some(self.give(now, place, None, holder, no_ack))
+        Some(self.give(now, place, None, connection, no_ack))
     }
 
     pub fn seen(&self, step: Step) -> Seen {
         match step {
             Step::Deliver(grant) => self.told(&grant),
             Step::Leave { handle, why } => Seen::Leave { lane: handle.lane, key: handle.key, why },
-            Step::Late { holder, consumer, handle } => {
-                Seen::Late { holder, consumer, lane: handle.lane, key: handle.key }
+            Step::Late { connection, consumer, handle } => {
+                Seen::Late { connection, consumer, lane: handle.lane, key: handle.key }
             }
             Step::Batch => unreachable!("no consumer asks for batches"),
             Step::Starve(_) => unreachable!("these records cost nothing"),
@@ -423,8 +423,8 @@ impl Plain {
     }
 
     pub fn told(&self, grant: &Grant) -> Seen {
-        let Grant { consumer, holder, handle, bytes, no_ack, redelivered, failures } = *grant;
-        Seen::Deliver { consumer, holder, lane: handle.lane, key: handle.key, bytes, no_ack, redelivered, failures }
+        let Grant { consumer, connection, handle, bytes, no_ack, redelivered, failures } = *grant;
+        Seen::Deliver { consumer, connection, lane: handle.lane, key: handle.key, bytes, no_ack, redelivered, failures }
     }
 
     pub fn number(&mut self, grant: &Grant) {
@@ -442,7 +442,7 @@ impl Plain {
         match record.state {
             State::Settled => Err(SettleError::Unknown),
             State::Leased { .. } | State::Leaving(_) if record.number == handle.number => Ok(record.state),
-            State::Leased { .. } | State::Leaving(_) => Err(SettleError::NotHolder),
+            State::Leased { .. } | State::Leaving(_) => Err(SettleError::NotLeaseHolder),
             State::Ready | State::Waiting(_) | State::Half => Err(SettleError::Expired),
         }
     }
@@ -450,7 +450,7 @@ impl Plain {
     fn held(&self, handle: Handle) -> Result<(u8, u64), SettleError> {
         match self.lease(handle)? {
             State::Leased { .. } => Ok((handle.lane, handle.key)),
-            _ => Err(SettleError::NotHolder),
+            _ => Err(SettleError::NotLeaseHolder),
         }
     }
 
@@ -506,18 +506,18 @@ impl Plain {
     }
 
     pub fn left(&mut self, handle: Handle) -> Result<(), SettleError> {
-        let State::Leaving(_) = self.lease(handle)? else { return Err(SettleError::NotHolder) };
+        let State::Leaving(_) = self.lease(handle)? else { return Err(SettleError::NotLeaseHolder) };
         let place = (handle.lane, handle.key);
         self.end_lease(place, State::Settled);
         Ok(())
     }
 
-    pub fn gone(&mut self, holder: HolderId) {
+    pub fn gone(&mut self, connection: ConnectionId) {
         let own: Vec<ConsumerId> = self
             .consumers
             .values()
             .map(|consumer| consumer.attach)
-            .filter(|attach| attach.holder == holder)
+            .filter(|attach| attach.connection == connection)
             .map(|attach| attach.consumer)
             .collect();
         for id in own {
@@ -526,7 +526,9 @@ impl Plain {
         let mut held: Vec<(u8, u64)> = self
             .records
             .iter()
-            .filter(|(_, record)| matches!(record.state, State::Leased { holder: known, .. } if known == holder))
+            .filter(
+                |(_, record)| matches!(record.state, State::Leased { connection: known, .. } if known == connection),
+            )
             .map(|(place, _)| *place)
             .collect();
         held.sort_by_key(|(lane, key)| (Reverse(*lane), *key));

@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A mirror stores the home's facts.
+//! A mirror stores the primary's changes.
 //!
-//! Owns: the checks of a fact against the mirror's state. Must not know: rounds, or the link.
+//! Owns: the checks of a change against the mirror's state. Must not know: rounds, or the link.
 //!
 //! Invariants:
-//! - A fact changes only the caller's namespace, whichever ids the fact names.
-//! - A queue takes records only at its end, and a ledger only for exactly its records. A lost piece stops the link.
+//! - A change changes only the caller's namespace, whichever ids the change names.
+//! - A queue takes records only at its end, and a ledger only for exactly its records. A lost chunk stops the link.
 //! - No unsettled record of a queue on another fork is deleted: such records become orphans.
 
-use super::FollowOps;
+use super::ReplicationOps;
 use super::walk::Objects;
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::{Ctx, DeclareTopic};
-use crate::api::coordinator::{Mirroring, Note};
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::api::error::DeclareError;
 use crate::api::lease::QUEUE_GROUP;
 use crate::api::origin::Origin;
-use crate::api::queue::{Lifetime, Queue, RoutedTopic, VOLATILE_FROM};
+use crate::api::queue::{Exchange, Lifetime, Queue, VOLATILE_FROM};
 use crate::api::record_meta;
 use crate::catalog::Topic;
-use crate::format::v1::change::{Fact, History, NamedBinding, QueueDefinition, QueueName};
+use crate::format::v1::change::{Change, History, NamedBinding, QueueDefinition, QueueName};
 use crate::format::v1::change::{QueueRecords, QueueRef, QueueState};
 use crate::format::v1::entry::Entry;
 use crate::ledger::group::{Delta, GroupLedger};
 use crate::ledger::queue::{Ledger, Outcome, SettleReason};
 use crate::limits::footprint::Footprint;
 use crate::mirror::logs::{self, KeptFor};
-use crate::mirror::state::{Error, Place};
+use crate::mirror::state::{Error, TargetShard};
 use crate::routing::Binding;
 use crate::state::ledgers::{ENTRY_BYTES, LEDGER_BYTES};
 use crate::state::replicated::ORPHANS_PREFIX;
@@ -51,63 +51,63 @@ fn out_of_step(name: &QueueName, fault: impl Display) -> Error {
     Error::OutOfStep(format!("queue {} {fault}", name.text))
 }
 
-impl FollowOps<'_> {
+impl ReplicationOps<'_> {
     pub(super) fn objects(&self, ctx: &Ctx) -> Objects<'_> {
         Objects { state: self.journal.state(), namespace: ctx.namespace }
     }
 
-    pub(super) fn apply_fact(&mut self, ctx: &Ctx, fact: Fact) -> Result<(), Error> {
-        if self.objects(ctx).place(&fact) == Place::Cell && !self.is_cell(ctx.namespace) {
+    pub(super) fn apply_change(&mut self, ctx: &Ctx, change: Change) -> Result<(), Error> {
+        if self.objects(ctx).place(&change) == TargetShard::Cell && !self.is_home_shard(ctx.namespace) {
             return Err(Error::Malformed);
         }
-        match fact {
-            Fact::Routed(topic) => return self.put_routed(ctx, topic),
-            Fact::RoutedGone(name) => self.delete_routed(ctx, &name),
-            Fact::Topic { topic, partition_count, fork } => return self.put_topic(ctx, topic, partition_count, fork),
-            Fact::TopicGone { id, fork } => {
+        match change {
+            Change::Routed(topic) => return self.put_routed(ctx, topic),
+            Change::RoutedGone(name) => self.delete_routed(ctx, &name),
+            Change::Topic { topic, partition_count, fork } => return self.put_topic(ctx, topic, partition_count, fork),
+            Change::TopicGone { id, fork } => {
                 if self.objects(ctx).topic(id).is_some() {
                     let why = self.why_kept(ctx, fork);
                     self.placements.with(self.journal).hide_topic(self.now, id, why);
                 }
             }
-            Fact::Queue(definition) => return self.put_queue(ctx, definition),
-            Fact::QueueGone { name, fork, orphans_from } => self.retire_queue(ctx, &name, fork, orphans_from),
-            Fact::Bound(named) => return self.bind(ctx, &named),
-            Fact::Unbound(named) => {
+            Change::Queue(definition) => return self.put_queue(ctx, definition),
+            Change::QueueGone { name, fork, orphans_from } => self.retire_queue(ctx, &name, fork, orphans_from),
+            Change::Bound(named) => return self.bind(ctx, &named),
+            Change::Unbound(named) => {
                 if let Some(binding) = self.objects(ctx).binding(&named).cloned() {
                     self.journal.change_routes(vec![RouteChange::Unbind(binding)]);
                 }
             }
-            Fact::Records(queue, records) => return self.append(ctx, &queue, records),
-            Fact::Skip { queue, first, end } => return self.skip(ctx, &queue, first, end),
-            Fact::QueueState(queue, state) => return self.put_queue_state(ctx, &queue, state),
-            Fact::Ledger { topic, index, group, snapshot } => {
+            Change::Records(queue, records) => return self.append(ctx, &queue, records),
+            Change::Skip { queue, first, end } => return self.skip(ctx, &queue, first, end),
+            Change::QueueState(queue, state) => return self.put_queue_state(ctx, &queue, state),
+            Change::Ledger { topic, index, group, snapshot } => {
                 if let Some(id) = self.objects(ctx).log_at(topic, index).map(|partition| partition.id) {
                     return self.put_ledger(ctx, id, &group, snapshot);
                 }
             }
-            Fact::Note { which, note, payer } => return self.put_note(ctx, which, note, payer),
-            // A mirror on the home's fork is only behind.
-            Fact::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
-            Fact::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
-            Fact::Fork(fork) => {
+            Change::KvPair { which, pair, account } => return self.put_pair(ctx, which, pair, account),
+            // A mirror on the primary's fork is only behind.
+            Change::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
+            Change::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
+            Change::Fork(fork) => {
                 let before = self.journal.state().lineages().branch(ctx.namespace);
                 if before.fork != fork {
                     let salt = if before.salt == 0 { self.random(ctx.namespace, fork) } else { before.salt };
                     self.journal.log(Branch { salt, fork }.entry(ctx.namespace));
                 }
             }
-            Fact::Stamp { stamp, .. } => {
-                self.journal.log(stamp.heard(ctx.namespace));
+            Change::Stamp { stamp, .. } => {
+                self.journal.log(stamp.peer_stamp(ctx.namespace));
             }
-            Fact::Has { .. } | Fact::HasQueue(_) => return Err(Error::Malformed),
+            Change::Has { .. } | Change::HasQueue(_) => return Err(Error::Malformed),
         }
         Ok(())
     }
 
-    /// The owner's own quota has passed the object at the home.
-    fn check_room(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), Error> {
-        self.journal.check_room(ctx, object, None, more).map_err(Error::Full)
+    /// The owner's own quota has passed the object at the primary.
+    fn check_capacity(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), Error> {
+        self.journal.check_capacity(ctx, object, None, more).map_err(Error::Full)
     }
 
     // Topics and routes.
@@ -129,19 +129,19 @@ impl FollowOps<'_> {
         Ok(())
     }
 
-    fn put_routed(&mut self, ctx: &Ctx, mut topic: RoutedTopic) -> Result<(), Error> {
+    fn put_routed(&mut self, ctx: &Ctx, mut topic: Exchange) -> Result<(), Error> {
         if topic.name.is_empty() {
             return Err(Error::Malformed);
         }
-        let is_alike = |known: &&Arc<RoutedTopic>| {
+        let is_alike = |known: &&Arc<Exchange>| {
             known.settings.life == Lifetime::Durable && known.settings.kind == topic.settings.kind
         };
         let known = self.journal.state().routes.named(ctx.namespace, &topic.name).filter(is_alike).cloned();
-        let before = known.as_deref().map(Footprint::of_routed_topic).unwrap_or_default();
-        self.check_room(
+        let before = known.as_deref().map(Footprint::of_exchange).unwrap_or_default();
+        self.check_capacity(
             ctx,
             format_args!("exchange {}", topic.name),
-            Footprint::of_routed_topic(&topic).beyond(before),
+            Footprint::of_exchange(&topic).beyond(before),
         )?;
         match known {
             Some(known) => topic.id = known.id,
@@ -175,7 +175,7 @@ impl FollowOps<'_> {
         if router.check(source, destination, &binding.key, &binding.arguments).map_err(unfit)? {
             return Ok(());
         }
-        self.check_room(ctx, object, Footprint::of_binding(&binding))?;
+        self.check_capacity(ctx, object, Footprint::of_binding(&binding))?;
         self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))]);
         self.queues.with(self.journal).subscribe_mirrored(ctx.namespace, &named.source);
         Ok(())
@@ -197,7 +197,7 @@ impl FollowOps<'_> {
         let more = Footprint::of_queue(&name.text, &queue.settings).beyond(before.unwrap_or_default());
         // A namespace's quota of queues does not count its delay queues.
         let more = if is_delay { Footprint { queue_count: 0, ..more } } else { more };
-        self.check_room(ctx, format_args!("queue {}", name.text), more)?;
+        self.check_capacity(ctx, format_args!("queue {}", name.text), more)?;
         let id = match history {
             History::Keeps => {
                 let id = self.queue_of(ctx, &QueueRef { name, uid: lineage.uid })?.0;
@@ -226,7 +226,7 @@ impl FollowOps<'_> {
         let objects = self.objects(ctx);
         let Some(id) = objects.queue_named(name) else { return };
         let own = objects.lineage(id);
-        // This site knows the shared end if it has made the promotion, and has then lost against the old home.
+        // This site knows the shared end if it has made the promotion, and has then lost against the old primary.
         let shared_end = objects.state.lineages().shared_end(ctx.namespace, Lineage { fork, ..own });
         let orphans_from = orphans_from.or((own.fork != fork).then_some(0)).map(|from| from.max(shared_end));
         let mut queues = self.queues.with(self.journal);
@@ -236,7 +236,7 @@ impl FollowOps<'_> {
         }
     }
 
-    /// The id, the start and the end of the queue that a fact names.
+    /// The id, the start and the end of the queue that a change names.
     fn queue_of(&self, ctx: &Ctx, queue: &QueueRef) -> Result<(PartitionId, u64, u64), Error> {
         let objects = self.objects(ctx);
         let id = objects.queue_named(&queue.name).filter(|id| objects.lineage(*id).uid == queue.uid);
@@ -315,9 +315,9 @@ impl FollowOps<'_> {
         self.put_ledger(ctx, id, &QUEUE_GROUP.into(), group)
     }
 
-    // Ledgers and notes.
+    // Ledgers and key-value pairs.
 
-    /// Logs the difference between a group's ledger and the home's snapshot.
+    /// Logs the difference between a group's ledger and the primary's snapshot.
     fn put_ledger(
         &mut self,
         ctx: &Ctx,
@@ -339,7 +339,8 @@ impl FollowOps<'_> {
         let mut wanted = GroupLedger::default();
         wanted.apply(&snapshot);
         wanted.trim(partition.start.0);
-        // A former home may have delivered more than the new home. No delta can name an offset beyond its frontier.
+        // A former primary may have delivered more than the new primary.
+        // No delta can name an offset beyond its frontier.
         let is_ahead = known.is_some_and(|known| known.summary().frontier > snapshot.summary.frontier);
         let delta = wanted.changes_from(known.filter(|_| !is_ahead));
         if known.is_some_and(|known| delta.entries.is_empty() && delta.summary == *known.summary()) {
@@ -347,39 +348,40 @@ impl FollowOps<'_> {
         }
         let more_count = wanted.entries().len().saturating_sub(known.map_or(0, |known| known.entries().len()));
         let more_bytes = more_count as u64 * ENTRY_BYTES + if known.is_none() { LEDGER_BYTES } else { 0 };
-        let room = self.journal.ledger_room(ctx.principal.clone(), None);
-        room.check(format_args!("group {group}"), more_bytes).map_err(Error::Full)?;
+        let capacity = self.journal.ledger_capacity(ctx.principal.clone(), None);
+        capacity.check(format_args!("group {group}"), more_bytes).map_err(Error::Full)?;
         let deletion = is_ahead.then(|| Entry::LedgerDelete { partition: id, group: group.clone() });
         let put = Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
         self.journal.log_group(deletion.into_iter().chain([put]).collect());
         Ok(())
     }
 
-    fn put_note(&mut self, ctx: &Ctx, which: u8, note: Note, user: Option<Arc<str>>) -> Result<(), Error> {
+    fn put_pair(&mut self, ctx: &Ctx, which: u8, pair: KvPair, user: Option<Arc<str>>) -> Result<(), Error> {
         let objects = self.objects(ctx);
         let newer = || Error::Newer(format!("a note of coordinator {which}"));
         let machine = &objects.state.coordinators.get(&which).ok_or_else(newer)?.machine;
-        let key: Bytes = objects.key_in(ctx.namespace, which, &note.key).ok_or_else(newer)?;
-        let note = Note { key, ..note };
-        if !machine.knows(&note.key, note.value.as_deref()) {
+        let key: Bytes = objects.key_in(ctx.namespace, which, &pair.key).ok_or_else(newer)?;
+        let pair = KvPair { key, ..pair };
+        if !machine.knows(&pair.key, pair.value.as_deref()) {
             return Err(newer());
         }
-        let is_placed = match machine.mirroring(&note.key) {
+        let is_placed = match machine.mirroring(&pair.key) {
             Mirroring::Partition(topic, index) => objects.log_at(topic, index).is_some(),
-            _ => objects.owns_note(which, &note.key),
+            _ => objects.owns_pair(which, &pair.key),
         };
-        let before = machine.note(&note.key);
-        if !is_placed || before == note.value || !machine.fits_mirrored(&note) {
+        let before = machine.pair(&pair.key);
+        if !is_placed || before == pair.value || !machine.fits_mirrored(&pair) {
             return Ok(());
         }
-        let price = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| machine.note_bytes(&note.key, value));
-        let room = self.journal.payer_room(Some(&Payer { namespace: ctx.namespace, user: None }), which);
-        let more_bytes = price(&note.value).saturating_sub(price(&before));
-        room.check(format_args!("coordinator {which}"), more_bytes).map_err(Error::Full)?;
+        let memory_bytes =
+            |value: &Option<Bytes>| value.as_ref().map_or(0, |value| machine.pair_bytes(&pair.key, value));
+        let capacity = self.journal.account_capacity(Some(&Account { namespace: ctx.namespace, user: None }), which);
+        let more_bytes = memory_bytes(&pair.value).saturating_sub(memory_bytes(&before));
+        capacity.check(format_args!("coordinator {which}"), more_bytes).map_err(Error::Full)?;
 
-        let key = note.key.clone();
-        self.journal.log(Entry::Note { which, note });
-        self.journal.charge_note(which, &key, &Payer { namespace: ctx.namespace, user });
+        let key = pair.key.clone();
+        self.journal.log(Entry::KvPair { which, pair });
+        self.journal.charge_pair(which, &key, &Account { namespace: ctx.namespace, user });
         if let Some(validator) = self.journal.config().validator.as_ref().filter(|it| it.coordinator() == which) {
             validator.forget(Some(ctx.namespace));
         }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The home compares a mirror's inventory with its own objects, and marks the differences.
+//! The primary compares a mirror's inventory with its own objects, and marks the differences.
 //!
 //! Owns: the rule for a queue that continues, starts afresh or leaves orphans. Must not know: rounds.
 //!
 //! ```text
-//! each row of the mirror    the home lacks the object -> mark its deletion;  else remember the row's digest
-//! each object of the home   its digest is not remembered -> mark the object
+//! each row of the mirror    the primary lacks the object -> mark its deletion;  else remember the row's digest
+//! each object of the primary   its digest is not remembered -> mark the object
 //! ```
 //! Changes during the comparison set their own marks. Nothing leaves before the walk is over.
 //!
-//! Bound: the home remembers one number for each of its own objects.
+//! Bound: the primary remembers one number for each of its own objects.
 
 use super::walk::{Object, Objects};
 use crate::api::coordinator::Mirroring;
-use crate::format::v1::change::{Fact, History, QueueRow};
+use crate::format::v1::change::{Change, History, QueueRow};
 use crate::mirror::state::Error;
 use crate::routing::Destination;
 use crate::state::replicated::{DELETED_BYTES_MAX, MARK_BYTES, Marks};
@@ -33,9 +33,15 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    pub fn take_row(&mut self, objects: Objects<'_>, marks: &mut Marks, row: Fact, bytes: usize) -> Result<(), Error> {
+    pub fn take_row(
+        &mut self,
+        objects: Objects<'_>,
+        marks: &mut Marks,
+        row: Change,
+        bytes: usize,
+    ) -> Result<(), Error> {
         let deletion = match row {
-            Fact::HasQueue(row) => match objects.queue_named(&row.name) {
+            Change::HasQueue(row) => match objects.queue_named(&row.name) {
                 Some(id) => {
                     self.compare_queue(objects, marks, id, &row);
                     return Ok(());
@@ -45,24 +51,24 @@ impl Comparison {
                     let namespace = objects.namespace;
                     let fork = lineages.branch(namespace).fork;
                     let orphans_from = (row.lineage.fork != fork).then(|| lineages.shared_end(namespace, row.lineage));
-                    Fact::QueueGone { name: row.name, fork, orphans_from }
+                    Change::QueueGone { name: row.name, fork, orphans_from }
                 }
             },
-            Fact::Has { digest, deletion } if exists(objects, &deletion)? => {
+            Change::Has { digest, deletion } if exists(objects, &deletion)? => {
                 mark_unseen(objects, marks, digest, &deletion);
                 if self.digests.len() < DIGESTS_MAX {
                     self.digests.insert(digest);
                 }
                 return Ok(());
             }
-            Fact::Has { digest, deletion } => {
+            Change::Has { digest, deletion } => {
                 if marks.deleted_bytes <= DELETED_BYTES_MAX {
                     mark_unseen(objects, marks, digest, &deletion);
                 }
                 *deletion
             }
             // `stamps.rs` has judged this row.
-            Fact::Stamp { .. } => return Ok(()),
+            Change::Stamp { .. } => return Ok(()),
             _ => return Err(Error::Malformed),
         };
         if marks.deleted_bytes > DELETED_BYTES_MAX {
@@ -82,12 +88,12 @@ impl Comparison {
         let orphans_from = if row.lineage.fork != own.lineage.fork {
             Some(objects.state.lineages().shared_end(objects.namespace, row.lineage))
         } else {
-            // A home that was restored from a backup is behind its mirror.
+            // A primary that was restored from a backup is behind its mirror.
             (is_same_queue && row.end > own.end).then_some(0)
         };
         // Delayed records name their queues by local ids, which change when those queues start afresh.
         let has_diverged = orphans_from.is_some_and(|from| row.end > from || row.name.is_delay);
-        // A former home may have freed records that are still unsettled here.
+        // A former primary may have freed records that are still unsettled here.
         if !is_same_queue || has_diverged || row.start > own.start {
             return marks.mark_new_queue(id, orphans_from);
         }
@@ -100,7 +106,7 @@ impl Comparison {
         }
     }
 
-    /// Marks one of the home's objects, unless the mirror has the object as it is.
+    /// Marks one of the primary's objects, unless the mirror has the object as it is.
     pub fn visit(&self, objects: Objects<'_>, marks: &mut Marks, object: Object<'_>) {
         let is_new = |marks: &Marks, destination| match destination {
             Destination::Queue(id) => matches!(marks.queues.get(&id), Some(History::Replaces { .. })),
@@ -109,7 +115,7 @@ impl Comparison {
             }
         };
         let differs =
-            || !matches!(objects.row(&object), Some(Fact::Has { digest, .. }) if self.digests.contains(&digest));
+            || !matches!(objects.row(&object), Some(Change::Has { digest, .. }) if self.digests.contains(&digest));
         match object {
             Object::Queue(id) if !self.queues.contains(&id) => marks.mark_new_queue(id, None),
             Object::Ledger(id, group) if differs() => marks.ledgers.mark((id, group.clone())),
@@ -128,55 +134,55 @@ impl Comparison {
             {
                 marks.bound.insert(binding.number, binding.clone());
             }
-            Object::Note(which, key) if differs() => marks.mark_note(objects.precedes_records(which), which, key),
+            Object::KvPair(which, key) if differs() => marks.mark_pair(objects.precedes_records(which), which, key),
             _ => {}
         }
     }
 }
 
-/// True if the home has the object that a row names, or has no opinion about the object.
-fn exists(objects: Objects<'_>, deletion: &Fact) -> Result<bool, Error> {
+/// True if the primary has the object that a row names, or has no opinion about the object.
+fn exists(objects: Objects<'_>, deletion: &Change) -> Result<bool, Error> {
     Ok(match deletion {
-        Fact::RoutedGone(name) => objects.routed(name).is_some(),
-        Fact::TopicGone { id, .. } => objects.topic(*id).is_some(),
-        Fact::Unbound(named) => objects.binding(named).is_some(),
-        Fact::Ledger { topic, index, group, .. } => objects
+        Change::RoutedGone(name) => objects.routed(name).is_some(),
+        Change::TopicGone { id, .. } => objects.topic(*id).is_some(),
+        Change::Unbound(named) => objects.binding(named).is_some(),
+        Change::Ledger { topic, index, group, .. } => objects
             .log_at(*topic, *index)
             .is_none_or(|partition| partition.ledgers.as_ref().is_some_and(|ledgers| ledgers.contains_key(group))),
         // A mirror may name any topic, and must learn nothing about the topics of other namespaces.
-        Fact::Note { which, note, .. } => objects
-            .key_in(objects.namespace, *which, &note.key)
-            .filter(|key| objects.owns_note(*which, key))
-            .is_none_or(|key| objects.note_value(*which, &key).is_some()),
+        Change::KvPair { which, pair, .. } => objects
+            .key_in(objects.namespace, *which, &pair.key)
+            .filter(|key| objects.owns_pair(*which, key))
+            .is_none_or(|key| objects.pair_value(*which, &key).is_some()),
         _ => return Err(Error::Malformed),
     })
 }
 
-/// Marks a row that stands for a message, unless the home has that message or had it at the forced promotion.
-fn mark_unseen(objects: Objects<'_>, marks: &mut Marks, digest: u64, deletion: &Fact) {
-    if let Fact::Note { which, note, .. } = deletion
-        && let Mirroring::Message(_) = objects.mirroring(*which, &note.key)
-        && let Some(key) = objects.key_in(objects.namespace, *which, &note.key)
+/// Marks a row that stands for a message, unless the primary has that message or had it at the forced promotion.
+fn mark_unseen(objects: Objects<'_>, marks: &mut Marks, digest: u64, deletion: &Change) {
+    if let Change::KvPair { which, pair, .. } = deletion
+        && let Mirroring::Message(_) = objects.mirroring(*which, &pair.key)
+        && let Some(key) = objects.key_in(objects.namespace, *which, &pair.key)
         && !objects.state.lineages().has_had(objects.namespace, digest)
-        && objects.note(*which, &key).is_none_or(|own| own.digest() != digest)
+        && objects.pair(*which, &key).is_none_or(|own| own.digest() != digest)
     {
         marks.unseen.insert((*which, key));
     }
 }
 
-fn mark_deletion(objects: Objects<'_>, marks: &mut Marks, deletion: Fact) {
+fn mark_deletion(objects: Objects<'_>, marks: &mut Marks, deletion: Change) {
     match deletion {
-        Fact::RoutedGone(name) => drop(marks.routed_gone.insert(name)),
-        Fact::Unbound(named) => marks.unbound.push_back(named),
-        Fact::Ledger { topic, index, group, .. } => {
+        Change::RoutedGone(name) => drop(marks.routed_gone.insert(name)),
+        Change::Unbound(named) => marks.unbound.push_back(named),
+        Change::Ledger { topic, index, group, .. } => {
             objects.log_at(topic, index).into_iter().for_each(|found| marks.ledgers.mark((found.id, group.clone())));
         }
-        Fact::Note { which, note, .. } => {
-            if let Some(key) = objects.key_in(objects.namespace, which, &note.key) {
-                marks.mark_note(objects.precedes_records(which), which, &key);
+        Change::KvPair { which, pair, .. } => {
+            if let Some(key) = objects.key_in(objects.namespace, which, &pair.key) {
+                marks.mark_pair(objects.precedes_records(which), which, &key);
             }
         }
-        Fact::TopicGone { id, .. } => marks.deletions.push_back(Fact::TopicGone { id, fork: objects.fork() }),
+        Change::TopicGone { id, .. } => marks.deletions.push_back(Change::TopicGone { id, fork: objects.fork() }),
         deletion => marks.deletions.push_back(deletion),
     }
 }

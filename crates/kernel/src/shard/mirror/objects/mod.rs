@@ -6,11 +6,11 @@
 //!
 //! | file | site | owns |
 //! |---|---|---|
-//! | `walk.rs` | both | objects as facts, and the walk over a namespace |
-//! | `compare.rs` | home | the differences to a mirror's inventory |
-//! | `rounds.rs`, `records.rs` | home | the order of facts; the records of queues |
-//! | `apply.rs` | mirror | facts become entries |
-//! | `orphans.rs` | both | the records that a former home has kept |
+//! | `walk.rs` | both | objects as changes, and the walk over a namespace |
+//! | `compare.rs` | primary | the differences to a mirror's inventory |
+//! | `rounds.rs`, `records.rs` | primary | the order of changes; the records of queues |
+//! | `apply.rs` | mirror | changes become entries |
+//! | `orphans.rs` | both | the records that a former primary has kept |
 //! | `suspension.rs` | both | the effect of a new role on queues and lineages |
 //! | `stamps.rs` | both | whether a site has gone back to a backup |
 //!
@@ -29,7 +29,7 @@ mod walk;
 use crate::api::command::Ctx;
 use crate::api::reply::Reply;
 use crate::format::FormatError;
-use crate::format::v1::change::Fact;
+use crate::format::v1::change::Change;
 use crate::journal::{Journal, MirrorRead, QueueRead};
 use crate::mirror::state::{Answer, Error, PAGE_BYTES, Request, has_records};
 use crate::mirror::{self, MirrorError, SiteRole};
@@ -40,7 +40,7 @@ use crate::tables::lineages::Branch;
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::partitioner::stable_hash;
-use model::{HolderId, Lsn, NamespaceId, Now, Ticket, TopicId};
+use model::{ConnectionId, Lsn, NamespaceId, Now, RequestId, TopicId};
 use orphans::OrphanRead;
 use rounds::{Follower, Progress, STEPS_MAX};
 use std::collections::BTreeMap;
@@ -53,10 +53,10 @@ const HELD_MAX: usize = 4_096;
 
 /// A shard's links.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Follows {
-    followers: BTreeMap<(NamespaceId, HolderId), Following>,
-    /// The one holder that may feed each namespace, with the walk of its inventory.
-    feeders: BTreeMap<NamespaceId, (HolderId, Walk)>,
+pub(in crate::shard) struct Replication {
+    followers: BTreeMap<(NamespaceId, ConnectionId), Following>,
+    /// The one connection that may feed each namespace, with the walk of its inventory.
+    feeders: BTreeMap<NamespaceId, (ConnectionId, Walk)>,
     orphan_reads: Vec<OrphanRead>,
     held: Vec<Held>,
     /// Numbers the reads from segments.
@@ -67,7 +67,7 @@ pub(in crate::shard) struct Follows {
 struct Following {
     follower: Follower,
     /// The open `Follow`.
-    ticket: Option<Ticket>,
+    request_id: Option<RequestId>,
     /// The number of the read that the follower waits for.
     read: Option<u64>,
 }
@@ -75,7 +75,7 @@ struct Following {
 /// An answer that waits for other shards.
 #[derive(Debug)]
 struct Held {
-    to: (HolderId, Ticket),
+    to: (ConnectionId, RequestId),
     answer: Answer,
     after: Lsn,
     /// The siblings must confirm the transfers up to this number, and must place these topics.
@@ -84,15 +84,15 @@ struct Held {
 }
 
 /// The links with the parts that they borrow.
-pub(in crate::shard) struct FollowOps<'a> {
+pub(in crate::shard) struct ReplicationOps<'a> {
     pub now: Now,
-    pub follows: &'a mut Follows,
+    pub replication: &'a mut Replication,
     pub journal: &'a mut Journal,
     pub placements: &'a mut Placements,
     pub queues: &'a mut Queues,
 }
 
-impl Follows {
+impl Replication {
     /// False if the end of a drain has nothing to do here.
     #[inline]
     pub(in crate::shard) fn is_in_use(&self) -> bool {
@@ -108,95 +108,97 @@ fn forgotten() -> Error {
     Error::OutOfStep("a shard has restarted, has moved, or serves another connection".into())
 }
 
-fn decode(piece: &Bytes) -> Result<Fact, Error> {
-    Fact::decode(piece).map_err(|error| match error {
+fn decode(chunk: &Bytes) -> Result<Change, Error> {
+    Change::decode(chunk).map_err(|error| match error {
         FormatError::Newer { feature } => Error::Newer(feature),
         FormatError::Damaged { .. } => Error::Malformed,
     })
 }
 
-impl FollowOps<'_> {
-    pub(in crate::shard) fn handle(&mut self, ctx: &Ctx, ticket: Ticket, request: Request) {
+impl ReplicationOps<'_> {
+    pub(in crate::shard) fn handle(&mut self, ctx: &Ctx, request_id: RequestId, request: Request) {
         if !ctx.principal.has_every_right() {
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Mirror(Err(MirrorError::Denied)));
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(MirrorError::Denied)));
         }
         let answer = match request {
-            _ if self.follows.held.len() >= HELD_MAX => Err(Error::Busy),
+            _ if self.replication.held.len() >= HELD_MAX => Err(Error::Busy),
             Request::Begin => self.begin(ctx).map(|()| Some(Answer::Done)),
             Request::Inventory { is_first } => self.inventory(ctx, is_first).map(Some),
             Request::Compare(rows) => self.compare(ctx, &rows).map(|()| Some(Answer::Done)),
-            Request::Follow => self.follow(ctx, ticket).map(|()| None),
-            Request::Apply(pieces) => self.apply(ctx, ticket, &pieces).map(|()| None),
+            Request::Follow => self.follow(ctx, request_id).map(|()| None),
+            Request::Apply(chunks) => self.apply(ctx, request_id, &chunks).map(|()| None),
             Request::ListOrphans { from } => Ok(Some(self.list_orphans(ctx, from))),
-            Request::ReadOrphans { id, from } => self.read_orphans(ctx, ticket, id, from).map(|()| None),
+            Request::ReadOrphans { id, from } => self.read_orphans(ctx, request_id, id, from).map(|()| None),
             Request::DropOrphans { id, before } => self.drop_orphans(ctx, id, before).map(|()| Some(Answer::Done)),
         };
         if let Some(answer) = answer.transpose() {
-            self.answer((ctx.holder, ticket), answer);
+            self.answer((ctx.connection, request_id), answer);
         }
     }
 
     /// An answer shows only durable state.
-    fn answer(&mut self, (holder, ticket): (HolderId, Ticket), answer: Result<Answer, Error>) {
-        self.journal.reply_after(self.journal.state().applied, holder, ticket, reply(answer));
+    fn answer(&mut self, (connection, request_id): (ConnectionId, RequestId), answer: Result<Answer, Error>) {
+        self.journal.reply_after(self.journal.state().applied, connection, request_id, reply(answer));
     }
 
-    fn is_cell(&self, namespace: NamespaceId) -> bool {
-        self.placements.cell_of(namespace) == Some(self.journal.config().shard)
+    fn is_home_shard(&self, namespace: NamespaceId) -> bool {
+        self.placements.home_shard_of(namespace) == Some(self.journal.config().shard)
     }
 
     /// A number that is never 0, and that no other site or promotion draws.
     fn random(&self, namespace: NamespaceId, seed: u64) -> u64 {
         let epoch = self.journal.epoch().0.into();
         let frame = self.journal.state().applied.0;
-        // Two mirrors of one home can be alike in everything but their prefixes.
+        // Two mirrors of one primary can be alike in everything but their prefixes.
         let site = self.journal.config().producer_prefix.into();
         let numbers = [self.now.wall_ms, self.now.mono_us, site, namespace.0, epoch, frame, seed];
         stable_hash(numbers.map(u64::to_le_bytes).as_flattened()).max(1)
     }
 
-    /// Entries without records share the room of consumers, because a settlement frees space.
-    fn check_log_room(&self) -> Result<(), Error> {
-        match self.journal.has_room_for_consumers() {
+    /// Entries without records share the capacity of consumers, because a settlement frees space.
+    fn check_log_capacity(&self) -> Result<(), Error> {
+        match self.journal.has_capacity_for_consumers() {
             true => Ok(()),
             false if self.journal.is_storage_full() => Err(Error::StorageFull),
             false => Err(Error::Busy),
         }
     }
 
-    // At the home.
+    // At the primary.
 
     fn begin(&mut self, ctx: &Ctx) -> Result<(), Error> {
         let namespace = ctx.namespace;
-        let key = (ctx.namespace, ctx.holder);
+        let key = (ctx.namespace, ctx.connection);
         self.forget_follower(key);
-        if self.follows.followers.keys().filter(|(of, _)| *of == namespace).count() >= FOLLOWERS_MAX {
+        if self.replication.followers.keys().filter(|(of, _)| *of == namespace).count() >= FOLLOWERS_MAX {
             return Err(Error::TooManyLinks);
         }
-        if self.is_cell(namespace) && self.journal.state().lineages().branch(namespace) == Branch::default() {
-            self.check_log_room()?;
+        if self.is_home_shard(namespace) && self.journal.state().lineages().branch(namespace) == Branch::default() {
+            self.check_log_capacity()?;
             let branch = Branch { salt: self.random(namespace, 0), fork: self.random(namespace, 1) };
             self.journal.log(branch.entry(namespace));
         }
         self.journal.followed().0.insert(key, Marks::default());
-        self.follows.followers.insert(key, Following { follower: Follower::new(namespace), ticket: None, read: None });
+        self.replication
+            .followers
+            .insert(key, Following { follower: Follower::new(namespace), request_id: None, read: None });
         Ok(())
     }
 
-    fn forget_follower(&mut self, key: (NamespaceId, HolderId)) {
+    fn forget_follower(&mut self, key: (NamespaceId, ConnectionId)) {
         self.journal.followed().0.remove(&key);
-        if let Some(ticket) = self.follows.followers.remove(&key).and_then(|following| following.ticket) {
-            self.answer((key.1, ticket), Err(forgotten()));
+        if let Some(request_id) = self.replication.followers.remove(&key).and_then(|following| following.request_id) {
+            self.answer((key.1, request_id), Err(forgotten()));
         }
     }
 
     /// Lends a follower its marks. An error ends the follower.
     fn with_follower<T>(
         &mut self,
-        key: (NamespaceId, HolderId),
+        key: (NamespaceId, ConnectionId),
         work: impl FnOnce(&mut Follower, &Journal, &mut Marks) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let following = self.follows.followers.get_mut(&key).ok_or_else(forgotten)?;
+        let following = self.replication.followers.get_mut(&key).ok_or_else(forgotten)?;
         let too_many = || Error::OutOfStep("the home has deleted too many objects since the last round".into());
         let outcome = self.journal.followed().0.remove(&key).ok_or_else(too_many).and_then(|mut marks| {
             let outcome = work(&mut following.follower, self.journal, &mut marks)?;
@@ -204,36 +206,36 @@ impl FollowOps<'_> {
             Ok(outcome)
         });
         if let Err(error) = &outcome
-            && let Some(ticket) = self.follows.followers.remove(&key).and_then(|following| following.ticket)
+            && let Some(request_id) = self.replication.followers.remove(&key).and_then(|following| following.request_id)
         {
-            self.answer((key.1, ticket), Err(error.clone()));
+            self.answer((key.1, request_id), Err(error.clone()));
         }
         outcome
     }
 
     fn compare(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
         self.compare_stamps(ctx, rows)?;
-        self.with_follower((ctx.namespace, ctx.holder), |follower, journal, marks| {
+        self.with_follower((ctx.namespace, ctx.connection), |follower, journal, marks| {
             rows.iter().try_for_each(|row| match decode(row) {
                 // A newer mirror keeps the objects that this version does not know.
                 Err(Error::Newer(_)) => Ok(()),
-                fact => follower.compare(journal, marks, fact?, row.len()),
+                change => follower.compare(journal, marks, change?, row.len()),
             })
         })
     }
 
-    fn follow(&mut self, ctx: &Ctx, ticket: Ticket) -> Result<(), Error> {
-        let following = self.follows.followers.get_mut(&(ctx.namespace, ctx.holder)).ok_or_else(forgotten)?;
-        if following.ticket.is_some() {
+    fn follow(&mut self, ctx: &Ctx, request_id: RequestId) -> Result<(), Error> {
+        let following = self.replication.followers.get_mut(&(ctx.namespace, ctx.connection)).ok_or_else(forgotten)?;
+        if following.request_id.is_some() {
             return Err(Error::Busy);
         }
-        following.ticket = Some(ticket);
+        following.request_id = Some(request_id);
         Ok(())
     }
 
     /// Continues an open `Follow` until the page is ready or a read has started.
-    fn advance(&mut self, key: (NamespaceId, HolderId), mut read: Option<MirrorRead>) {
-        let is_cell = self.is_cell(key.0);
+    fn advance(&mut self, key: (NamespaceId, ConnectionId), mut read: Option<MirrorRead>) {
+        let is_home_shard = self.is_home_shard(key.0);
         if self.journal.state().followed.0.get(&key).is_some_and(|marks| !marks.records.is_empty()) {
             self.journal.close_frame();
         }
@@ -243,96 +245,110 @@ impl FollowOps<'_> {
                 if has_read {
                     follower.take_blocks(journal, marks, read.take());
                 }
-                follower.advance(journal, marks, is_cell)
+                follower.advance(journal, marks, is_home_shard)
             });
             match progress {
                 Err(_) => return,
                 Ok(Progress::Page(page, transfer)) => break (page, transfer),
                 Ok(Progress::Cold(queue, from)) => match self.start_read(queue, from) {
                     Some(number) => {
-                        return self.follows.followers.get_mut(&key).into_iter().for_each(|it| it.read = Some(number));
+                        return self
+                            .replication
+                            .followers
+                            .get_mut(&key)
+                            .into_iter()
+                            .for_each(|it| it.read = Some(number));
                     }
                     None => has_read = true,
                 },
             }
         };
-        if let Some(ticket) = self.follows.followers.get_mut(&key).and_then(|following| following.ticket.take()) {
-            if is_cell {
+        if let Some(request_id) =
+            self.replication.followers.get_mut(&key).and_then(|following| following.request_id.take())
+        {
+            if is_home_shard {
                 self.stamp(key.0, &mut page);
             }
             let answer = Answer::Page(page);
             let after = self.journal.state().applied;
-            self.follows.held.push(Held { to: (key.1, ticket), answer, after, transfer, topics: Vec::new() });
+            self.replication.held.push(Held { to: (key.1, request_id), answer, after, transfer, topics: Vec::new() });
         }
     }
 
     /// Returns the number of the read, or `None` if the read cannot start.
     fn start_read(&mut self, queue: model::PartitionId, key: u64) -> Option<u64> {
-        self.follows.read_count += 1;
-        let number = self.follows.read_count;
+        self.replication.read_count += 1;
+        let number = self.replication.read_count;
         (self.journal.read_for_mirror(queue, key, number) == QueueRead::Started).then_some(number)
     }
 
     // At the mirror.
 
     fn inventory(&mut self, ctx: &Ctx, is_first: bool) -> Result<Answer, Error> {
-        if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror && self.is_cell(ctx.namespace) {
+        if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror && self.is_home_shard(ctx.namespace) {
             return Err(Error::NotMirror);
         }
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let mut bytes = 0;
         if is_first {
-            pieces = self.stamp_rows(ctx);
-            self.follows.feeders.insert(ctx.namespace, (ctx.holder, Walk::START));
+            chunks = self.stamp_rows(ctx);
+            self.replication.feeders.insert(ctx.namespace, (ctx.connection, Walk::START));
         }
-        let feeder = self.follows.feeders.get_mut(&ctx.namespace).filter(|(holder, _)| *holder == ctx.holder);
+        let feeder =
+            self.replication.feeders.get_mut(&ctx.namespace).filter(|(connection, _)| *connection == ctx.connection);
         let (_, walk) = feeder.ok_or_else(forgotten)?;
         let objects = walk::Objects { state: self.journal.state(), namespace: ctx.namespace };
         for _ in 0..STEPS_MAX {
             walk.step(objects, &mut |object| {
-                let piece = objects.row(&object).map(|row| objects.piece(&row));
-                pieces.extend(piece.inspect(|piece| bytes += piece.bytes.len()));
+                let chunk = objects.row(&object).map(|row| objects.chunk(&row));
+                chunks.extend(chunk.inspect(|chunk| bytes += chunk.bytes.len()));
             });
             if bytes >= PAGE_BYTES {
                 break;
             }
         }
-        Ok(Answer::Inventory { pieces, is_last: matches!(walk, Walk::Over) })
+        Ok(Answer::Inventory { chunks, is_last: matches!(walk, Walk::Over) })
     }
 
-    fn apply(&mut self, ctx: &Ctx, ticket: Ticket, pieces: &[Bytes]) -> Result<(), Error> {
+    fn apply(&mut self, ctx: &Ctx, request_id: RequestId, chunks: &[Bytes]) -> Result<(), Error> {
         if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror {
             return Err(Error::NotMirror);
         }
         // A shard that has got its first partition since the inventory has no feeder.
-        match self.follows.feeders.get(&ctx.namespace) {
-            Some((holder, _)) if *holder == ctx.holder => {}
-            None if !self.is_cell(ctx.namespace) => {}
+        match self.replication.feeders.get(&ctx.namespace) {
+            Some((connection, _)) if *connection == ctx.connection => {}
+            None if !self.is_home_shard(ctx.namespace) => {}
             _ => return Err(forgotten()),
         }
         // Admission has judged a request with records.
-        if !pieces.iter().any(|piece| has_records(piece)) {
-            self.check_log_room()?;
+        if !chunks.iter().any(|chunk| has_records(chunk)) {
+            self.check_log_capacity()?;
         }
         let mut topics = Vec::new();
         let transfer_before = self.journal.last_transfer();
-        // One frame keeps a round's settlements and notes together, as far as they fit.
-        self.journal.begin_group(pieces.iter().map(Bytes::len).sum::<usize>().min(FRAME_BODY_BYTES_MAX));
-        let applied = pieces.iter().try_for_each(|piece| {
-            let fact = decode(piece)?;
-            if let Fact::Topic { topic, .. } = &fact {
+        // One frame keeps a round's settlements and key-value pairs together, as far as they fit.
+        self.journal.begin_group(chunks.iter().map(Bytes::len).sum::<usize>().min(FRAME_BODY_BYTES_MAX));
+        let applied = chunks.iter().try_for_each(|chunk| {
+            let change = decode(chunk)?;
+            if let Change::Topic { topic, .. } = &change {
                 topics.push(topic.id);
             }
-            self.apply_fact(ctx, fact)
+            self.apply_change(ctx, change)
         });
         self.journal.end_group();
         if applied.is_err() {
-            self.follows.feeders.remove(&ctx.namespace);
+            self.replication.feeders.remove(&ctx.namespace);
         }
         applied?;
         let transfer = Some(self.journal.last_transfer()).filter(|last| *last > transfer_before).unwrap_or(0);
         let after = self.journal.state().applied;
-        self.follows.held.push(Held { to: (ctx.holder, ticket), answer: Answer::Done, after, transfer, topics });
+        self.replication.held.push(Held {
+            to: (ctx.connection, request_id),
+            answer: Answer::Done,
+            after,
+            transfer,
+            topics,
+        });
         Ok(())
     }
 
@@ -342,13 +358,13 @@ impl FollowOps<'_> {
     #[inline(never)]
     pub(in crate::shard) fn serve(&mut self) {
         while let Some(read) = self.journal.poll_mirror_read() {
-            let mut followers = self.follows.followers.iter_mut();
+            let mut followers = self.replication.followers.iter_mut();
             match followers.find_map(|(key, it)| it.read.take_if(|number| *number == read.number).map(|_| *key)) {
                 Some(key) => self.advance(key, Some(read)),
                 None => self.take_orphan_blocks(read),
             }
         }
-        let due = self.follows.followers.iter().filter(|(_, it)| it.ticket.is_some() && it.read.is_none());
+        let due = self.replication.followers.iter().filter(|(_, it)| it.request_id.is_some() && it.read.is_none());
         for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.advance(key, None);
         }
@@ -358,35 +374,38 @@ impl FollowOps<'_> {
             held.topics.retain(|topic| placements.is_pending(*topic));
             held.topics.is_empty() && journal.has_confirmed(held.transfer)
         };
-        for Held { to: (holder, ticket), answer, after, .. } in
-            self.follows.held.extract_if(.., is_ready).collect::<Vec<_>>()
+        for Held { to: (connection, request_id), answer, after, .. } in
+            self.replication.held.extract_if(.., is_ready).collect::<Vec<_>>()
         {
             // The catalog leaves after the last frame that changed a topic.
             let after = after.max(self.journal.state().topics.last_lsn);
-            self.journal.reply_after(after, holder, ticket, reply(Ok(answer)));
+            self.journal.reply_after(after, connection, request_id, reply(Ok(answer)));
         }
     }
 
-    pub(in crate::shard) fn holder_gone(&mut self, holder: HolderId) {
-        let Follows { followers, feeders, orphan_reads, held, read_count: _ } = &mut *self.follows;
-        followers.retain(|(_, of), _| *of != holder);
-        feeders.retain(|_, (of, _)| *of != holder);
-        orphan_reads.retain(|read| read.to.0 != holder);
-        held.retain(|held| held.to.0 != holder);
-        self.journal.followed().0.retain(|(_, of), _| *of != holder);
-        if !self.follows.is_in_use() {
+    pub(in crate::shard) fn connection_gone(&mut self, connection: ConnectionId) {
+        let Replication { followers, feeders, orphan_reads, held, read_count: _ } = &mut *self.replication;
+        followers.retain(|(_, of), _| *of != connection);
+        feeders.retain(|_, (of, _)| *of != connection);
+        orphan_reads.retain(|read| read.to.0 != connection);
+        held.retain(|held| held.to.0 != connection);
+        self.journal.followed().0.retain(|(_, of), _| *of != connection);
+        if !self.replication.is_in_use() {
             while self.journal.poll_mirror_read().is_some() {}
         }
     }
 
     /// Ends every link's work, before a hand-over or after a failure of the log.
     pub(in crate::shard) fn turn_away(&mut self) {
-        let Follows { followers, orphan_reads, held, read_count, .. } = std::mem::take(self.follows);
-        self.follows.read_count = read_count;
+        let Replication { followers, orphan_reads, held, read_count, .. } = std::mem::take(self.replication);
+        self.replication.read_count = read_count;
         self.journal.followed().0.clear();
-        let open = followers.into_iter().filter_map(|((_, holder), following)| Some((holder, following.ticket?)));
-        for (holder, ticket) in open.chain(orphan_reads.iter().map(|read| read.to)).chain(held.iter().map(|it| it.to)) {
-            self.journal.reply_now(holder, ticket, Reply::Mirror(Err(MirrorError::LogFailed)));
+        let open =
+            followers.into_iter().filter_map(|((_, connection), following)| Some((connection, following.request_id?)));
+        for (connection, request_id) in
+            open.chain(orphan_reads.iter().map(|read| read.to)).chain(held.iter().map(|it| it.to))
+        {
+            self.journal.reply_now(connection, request_id, Reply::Mirror(Err(MirrorError::LogFailed)));
         }
     }
 }

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lists, reads and deletes the orphans of queues, and makes orphans of the messages in notes.
+//! Lists, reads and deletes the orphans of queues, and makes orphans of the messages in key-value pairs.
 //!
 //! Owns: the publish that an orphan stands for. Must not know: how a queue has come to keep orphans.
 //!
 //! Orphans stay until an operator or the deletion of their namespace removes them. No TTL or limit applies.
 
-use super::FollowOps;
+use super::ReplicationOps;
 use super::records::{Span, Stop};
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Mirroring, Note};
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::api::queue::{Queue, Route};
 use crate::api::record_meta::{self, DelayedRoute, RecordMeta};
-use crate::format::v1::change::{Fact, QueueName, QueueRecords, QueueRef};
+use crate::format::v1::change::{Change, QueueName, QueueRecords, QueueRef};
 use crate::format::v1::entry::Entry;
 use crate::journal::MirrorRead;
 use crate::ledger::queue::Ledger;
@@ -20,7 +20,7 @@ use crate::state::replicated::ORPHANS_PREFIX;
 use crate::tables::lineages::{self, Key, Uid};
 use bytes::Bytes;
 use model::batch::{Builder, HEADER_BYTES, Record, Records};
-use model::{HolderId, PartitionId, Ticket};
+use model::{ConnectionId, PartitionId, RequestId};
 use std::sync::Arc;
 
 const ROWS_MAX: usize = 1_000;
@@ -33,23 +33,24 @@ const READS_MAX: usize = 16;
 /// A `ReadOrphans` that may wait for a segment.
 #[derive(Debug)]
 pub(super) struct OrphanRead {
-    pub to: (HolderId, Ticket),
+    pub to: (ConnectionId, RequestId),
     queue: Option<Arc<str>>,
     span: Span,
     number: u64,
 }
 
-impl FollowOps<'_> {
-    /// Moves the message of a note among the orphans. The note ends, so a repeat changes nothing.
+impl ReplicationOps<'_> {
+    /// Moves the message of a key-value pair among the orphans. The pair ends, so a repeat changes nothing.
     pub(super) fn keep_message(&mut self, ctx: &Ctx, which: u8, key: &[u8]) -> Result<(), Error> {
         let objects = self.objects(ctx);
         let Mirroring::Message(route_of) = objects.mirroring(which, key) else { return Ok(()) };
         let key = objects.key_in(ctx.namespace, which, key).ok_or(Error::Malformed)?;
-        let Some(route) = objects.note_value(which, &key).and_then(|value| route_of(&value, self.now.wall_ms)) else {
+        let Some(route) = objects.pair_value(which, &key).and_then(|value| route_of(&value, self.now.wall_ms)) else {
             return Ok(());
         };
-        // A small piece can stand for a large message. After a refusal, the next comparison finds the other notes.
-        self.check_log_room()?;
+        // A small chunk can stand for a large message.
+        // After a refusal, the next comparison finds the other key-value pairs.
+        self.check_log_capacity()?;
         let Route { topic, keys, batch, origin, priority, ttl_ms, partition, id, sender, client, .. } = route;
         let later = DelayedRoute { due_ms: 0, topic, ttl_ms, partition, id, sender, client, queue: None };
         let record_meta = RecordMeta { keys, priority, later: Some(later), ..RecordMeta::default() };
@@ -58,11 +59,12 @@ impl FollowOps<'_> {
         let end = self.orphans(ctx, queue)?.1.end();
         self.log_batch(queue, (origin, 0), self.now.wall_ms, &batch, end);
         self.queues.with(self.journal).recount(queue);
-        self.journal.log(Entry::Note { which, note: Note { key, value: None } });
+        self.journal.log(Entry::KvPair { which, pair: KvPair { key, value: None } });
         Ok(())
     }
 
-    /// Finds or creates the namespace's queue for the messages of notes. Its records carry their routes, as delays do.
+    /// Finds or creates the namespace's queue for the messages of key-value pairs.
+    /// Its records carry their routes, as delays do.
     fn queue_for_messages(&mut self, ctx: &Ctx) -> Result<PartitionId, Error> {
         let name: Arc<str> = format!("{ORPHANS_PREFIX}notes").into();
         let hidden = self.objects(ctx).filed_under(true);
@@ -97,7 +99,7 @@ impl FollowOps<'_> {
         let (queue, ledger) = self.orphans(ctx, id)?;
         let outcomes = ledger.settling_below(before);
         let has_more = ledger.unsettled_ranges(before.min(ledger.end()), 0).1;
-        self.check_log_room()?;
+        self.check_log_capacity()?;
         let object = queue.map_or("messages without a queue".to_owned(), |name| format!("queue {name}"));
         if has_more.is_none() {
             ctx.audit(format_args!("orphans of {object}"), "deleted");
@@ -110,9 +112,15 @@ impl FollowOps<'_> {
         Ok(())
     }
 
-    pub(super) fn read_orphans(&mut self, ctx: &Ctx, ticket: Ticket, id: PartitionId, from: u64) -> Result<(), Error> {
+    pub(super) fn read_orphans(
+        &mut self,
+        ctx: &Ctx,
+        request_id: RequestId,
+        id: PartitionId,
+        from: u64,
+    ) -> Result<(), Error> {
         let (queue, ledger) = self.orphans(ctx, id)?;
-        if self.follows.orphan_reads.len() >= READS_MAX {
+        if self.replication.orphan_reads.len() >= READS_MAX {
             return Err(Error::Busy);
         }
         let offsets = from.min(ledger.end())..ledger.end();
@@ -120,13 +128,15 @@ impl FollowOps<'_> {
         let nameless = QueueRef { name: QueueName { is_delay: false, text: "".into() }, uid: Uid(0, 0) };
         let span = Span::new(id, nameless, offsets, wanted);
         self.journal.close_frame();
-        self.continue_orphan_read(OrphanRead { to: (ctx.holder, ticket), queue, span, number: 0 });
+        self.continue_orphan_read(OrphanRead { to: (ctx.connection, request_id), queue, span, number: 0 });
         Ok(())
     }
 
     pub(super) fn take_orphan_blocks(&mut self, blocks: MirrorRead) {
-        let Some(at) = self.follows.orphan_reads.iter().position(|read| read.number == blocks.number) else { return };
-        let mut read = self.follows.orphan_reads.swap_remove(at);
+        let Some(at) = self.replication.orphan_reads.iter().position(|read| read.number == blocks.number) else {
+            return;
+        };
+        let mut read = self.replication.orphan_reads.swap_remove(at);
         if read.span.take_blocks(self.journal, blocks) {
             self.continue_orphan_read(read);
         } else {
@@ -135,12 +145,12 @@ impl FollowOps<'_> {
     }
 
     fn continue_orphan_read(&mut self, mut read: OrphanRead) {
-        let mut facts = Vec::new();
-        let stop = read.span.copy(self.journal, READ_BYTES, &mut facts);
+        let mut changes = Vec::new();
+        let stop = read.span.copy(self.journal, READ_BYTES, &mut changes);
         let mut orphans = Vec::new();
         let now_ms = self.queues.with(self.journal).queue_time(self.now).wall_ms;
-        for fact in &facts {
-            let Fact::Records(_, run) = fact else { continue };
+        for change in &changes {
+            let Change::Records(_, run) = change else { continue };
             let records = Records::of(&run.batch.bytes()[HEADER_BYTES..], run.batch.header()).map_while(Result::ok);
             let orphan =
                 |(offset, record)| Orphan { offset, route: route(read.queue.as_deref(), run, &record, now_ms) };
@@ -148,7 +158,7 @@ impl FollowOps<'_> {
         }
         match stop {
             Stop::Cold(key) if orphans.is_empty() => match self.start_read(read.span.id, key) {
-                Some(number) => self.follows.orphan_reads.push(OrphanRead { number, ..read }),
+                Some(number) => self.replication.orphan_reads.push(OrphanRead { number, ..read }),
                 None => self.answer(read.to, Err(Error::Busy)),
             },
             _ => self.answer(read.to, Ok(Answer::Orphans(orphans))),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads the unsettled records of a queue, from memory or from segments, into facts.
+//! Reads the unsettled records of a queue, from memory or from segments, into changes.
 //!
-//! Owns: how records are grouped. Must not know: who gets the facts.
+//! Owns: how records are grouped. Must not know: who gets the changes.
 //!
 //! A spill packs batches of several lanes into one, and a mirror's end can lie inside such a batch. Records therefore
 //! leave one by one, in new batches. Settled records do not leave at all.
@@ -9,7 +9,7 @@
 use crate::api::origin::Origin;
 use crate::api::provenance;
 use crate::api::record_meta::{RecordMeta, Times};
-use crate::format::v1::change::{Fact, QueueRecords, QueueRef};
+use crate::format::v1::change::{Change, QueueRecords, QueueRef};
 use crate::journal::{Journal, MirrorRead};
 use crate::log::read::Walk;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ const ARRIVAL_SLACK_MS: u64 = 1_000;
 pub(super) struct Span {
     pub id: PartitionId,
     pub queue: QueueRef,
-    /// The facts so far cover the offsets below this one.
+    /// The changes so far cover the offsets below this one.
     pub covered: u64,
     pub end: u64,
     /// The keys that were unsettled when the span was planned, with their lanes.
@@ -91,8 +91,8 @@ impl Span {
         Span { id, queue, covered, end, wanted: wanted.into(), has_lost: false, cold: Cold::default() }
     }
 
-    /// Adds facts of about `bytes_max` to `out`. The span's frames must be closed.
-    pub fn copy(&mut self, journal: &Journal, bytes_max: usize, out: &mut Vec<Fact>) -> Stop {
+    /// Adds changes of about `bytes_max` to `out`. The span's frames must be closed.
+    pub fn copy(&mut self, journal: &Journal, bytes_max: usize, out: &mut Vec<Change>) -> Stop {
         let mut run = None;
         let mut bytes = 0;
         let stop = loop {
@@ -136,9 +136,9 @@ impl Span {
     /// Takes the blocks of a read. Returns false if the wanted record is unreadable.
     pub fn take_blocks(&mut self, journal: &Journal, MirrorRead { key, range, checked, .. }: MirrorRead) -> bool {
         let mut batches = Vec::new();
-        for piece in &checked.pieces {
-            let found = Walk::of(&piece.bytes).map_while(Result::ok);
-            batches.extend(found.map(|(at, header)| (header, piece.bytes.slice(at..at + header.bytes))));
+        for chunk in &checked.chunks {
+            let found = Walk::of(&chunk.bytes).map_while(Result::ok);
+            batches.extend(found.map(|(at, header)| (header, chunk.bytes.slice(at..at + header.bytes))));
         }
         let last = batches.last().map_or(0, |(header, _)| header.next_offset().0);
         self.cold = Cold { keys: key..if checked.stopped.is_none() { range.end.0 } else { last }, batches };
@@ -200,7 +200,7 @@ impl Span {
         run: &'r mut Option<Run>,
         (key, lane, origin, numbering): (u64, u8, Origin, Numbering),
         (record, arrival_ms): (&Record<'_>, Option<u64>),
-        out: &mut Vec<Fact>,
+        out: &mut Vec<Change>,
     ) -> &'r mut Run {
         let at_ms = arrival_ms.or_else(|| Times::of(record)?.arrival_ms).unwrap_or(record.timestamp_ms.max(0) as u64);
         let with = |arrivals_ms: &Range<u64>| arrivals_ms.start.min(at_ms)..arrivals_ms.end.max(at_ms);
@@ -225,19 +225,19 @@ impl Span {
         run
     }
 
-    fn finish(&mut self, run: Option<Run>, out: &mut Vec<Fact>) {
+    fn finish(&mut self, run: Option<Run>, out: &mut Vec<Change>) {
         let Some(Run { builder, first, lane, origin, numbering, arrivals_ms, awaiting }) = run else { return };
         self.skip_to(first, out);
         self.covered = first + builder.count() as u64;
         let batch = builder.finish(numbering);
         let awaiting = awaiting.into_iter().collect();
         let records = QueueRecords { first, lane, origin, arrival_ms: arrivals_ms.end, awaiting, batch };
-        out.push(Fact::Records(self.queue.clone(), records));
+        out.push(Change::Records(self.queue.clone(), records));
     }
 
-    fn skip_to(&mut self, end: u64, out: &mut Vec<Fact>) {
+    fn skip_to(&mut self, end: u64, out: &mut Vec<Change>) {
         if self.covered < end {
-            out.push(Fact::Skip { queue: self.queue.clone(), first: self.covered, end });
+            out.push(Change::Skip { queue: self.queue.clone(), first: self.covered, end });
             self.covered = end;
         }
     }

@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One link's rounds at the home, in one shard.
+//! One link's rounds at the primary, in one shard.
 //!
-//! Owns: the order of a round's facts, and when a round may remove something. Must not know: the link.
+//! Owns: the order of a round's changes, and when a round may remove something. Must not know: the link.
 //!
 //! ```text
-//! definitions, until none is marked -> the cut, in one call -> the queues' records up to the cut -> the closing pieces
+//! definitions, until none is marked -> the cut, in one call -> the queues' records up to the cut -> the closing chunks
 //! ```
-//! The **cut** encodes settlements, notes and deletions, and lists each changed queue's unsettled records.
+//! The **cut** encodes settlements, key-value pairs and deletions, and lists each changed queue's unsettled records.
 //!
-//! Invariant: the closing pieces leave only if every record that was unsettled at the cut has left. A record may move
+//! Invariant: the closing chunks leave only if every record that was unsettled at the cut has left. A record may move
 //! on before the round reads it, from a delay to its queue or from a queue to its dead letters. Its copy then lies
-//! behind the cut, so the round drops its closing pieces, and the next round makes them again.
+//! behind the cut, so the round drops its closing chunks, and the next round makes them again.
 //!
-//! Bound: a cut lists `RANGES_MAX` queues and ranges. A larger backlog takes rounds without closing pieces.
+//! Bound: a cut lists `RANGES_MAX` queues and ranges. A larger backlog takes rounds without closing chunks.
 
 use super::compare::Comparison;
 use super::records::{Span, Stop};
 use super::walk::{Objects, Walk};
-use crate::format::v1::change::Fact;
+use crate::format::v1::change::Change;
 use crate::journal::{Journal, MirrorRead};
-use crate::mirror::state::{Error, PAGE_BYTES, PIECE_BYTES_MAX, Page, Piece, RoundEnd};
+use crate::mirror::state::{CHUNK_BYTES_MAX, ChangeChunk, Error, PAGE_BYTES, Page, RoundEnd};
 use crate::state::replicated::Marks;
 use bytes::Bytes;
 use model::{NamespaceId, PartitionId};
@@ -39,7 +39,7 @@ pub(super) struct Follower {
     page: Draft,
     /// The comparison has left deletions out.
     is_partial: bool,
-    /// Rotates the kinds of closing pieces, so that no kind starves another.
+    /// Rotates the kinds of closing chunks, so that no kind starves another.
     round_count: usize,
 }
 
@@ -48,7 +48,7 @@ enum Phase {
     Comparing(Comparison),
     Walking(Comparison, Walk),
     Defining,
-    Copying(Box<Round>),
+    Copying(Box<ReplicationRound>),
 }
 
 /// The page in the making.
@@ -60,9 +60,9 @@ struct Draft {
 }
 
 #[derive(Debug, Default)]
-struct Round {
+struct ReplicationRound {
     spans: VecDeque<Span>,
-    closing: Vec<(Closing, Piece)>,
+    closing: Vec<(Closing, ChangeChunk)>,
     /// A record that was unsettled at the cut does not leave in this round.
     is_torn: bool,
     /// Marks were left at the cut.
@@ -72,13 +72,13 @@ struct Round {
     transfer: u64,
 }
 
-/// The mark behind a closing piece.
+/// The mark behind a closing chunk.
 #[derive(Debug)]
 enum Closing {
-    Note((u8, Bytes)),
+    KvPair((u8, Bytes)),
     State(PartitionId),
     Ledger((PartitionId, Arc<str>)),
-    Deletion(Box<Fact>),
+    Deletion(Box<Change>),
 }
 
 /// The result of [`Follower::advance`].
@@ -95,7 +95,7 @@ impl Follower {
         Follower { namespace, phase, page: Draft::default(), is_partial: false, round_count: 0 }
     }
 
-    pub fn compare(&mut self, journal: &Journal, marks: &mut Marks, row: Fact, bytes: usize) -> Result<(), Error> {
+    pub fn compare(&mut self, journal: &Journal, marks: &mut Marks, row: Change, bytes: usize) -> Result<(), Error> {
         let Phase::Comparing(comparison) = &mut self.phase else {
             return Err(Error::OutOfStep("an inventory has arrived after the first round".into()));
         };
@@ -104,7 +104,7 @@ impl Follower {
     }
 
     /// Continues the round. No marked queue may have changed in the open frame, or its next change would set no mark.
-    pub fn advance(&mut self, journal: &Journal, marks: &mut Marks, is_cell: bool) -> Result<Progress, Error> {
+    pub fn advance(&mut self, journal: &Journal, marks: &mut Marks, is_home_shard: bool) -> Result<Progress, Error> {
         let objects = Objects { state: journal.state(), namespace: self.namespace };
         if let Phase::Comparing(comparison) = &mut self.phase {
             self.phase = Phase::Walking(std::mem::take(comparison), Walk::START);
@@ -117,8 +117,8 @@ impl Follower {
                 return Ok(Progress::Page(Page::default(), 0));
             }
             self.is_partial = comparison.is_partial;
-            if is_cell && !self.is_partial {
-                marks.deletions.push_back(Fact::Fork(objects.fork()));
+            if is_home_shard && !self.is_partial {
+                marks.deletions.push_back(Change::Fork(objects.fork()));
             }
             self.phase = Phase::Defining;
         }
@@ -130,8 +130,8 @@ impl Follower {
                 return Err(Error::OutOfStep("the mirror has more objects to delete".into()));
             }
             self.round_count += 1;
-            let round = Round::cut(objects, marks, self.round_count);
-            self.phase = Phase::Copying(Box::new(Round { transfer: journal.last_transfer(), ..round }));
+            let round = ReplicationRound::cut(objects, marks, self.round_count);
+            self.phase = Phase::Copying(Box::new(ReplicationRound { transfer: journal.last_transfer(), ..round }));
         }
         Ok(self.copy(journal, marks))
     }
@@ -157,28 +157,32 @@ impl Follower {
     /// Adds the marked definitions to the page. Returns false if the page is full first.
     fn define(&mut self, objects: Objects<'_>, marks: &mut Marks) -> bool {
         while self.page.bytes < PAGE_BYTES {
-            // The messages go first, because a displaced topic takes its notes along.
-            let fact = if let Some((which, key)) = marks.unseen.pop_first() {
-                objects.key_in(NamespaceId(0), which, &key).map(|key| Fact::Unseen { which, key, fork: objects.fork() })
+            // The messages go first, because a displaced topic takes its key-value pairs along.
+            let change = if let Some((which, key)) = marks.unseen.pop_first() {
+                objects.key_in(NamespaceId(0), which, &key).map(|key| Change::Unseen {
+                    which,
+                    key,
+                    fork: objects.fork(),
+                })
             } else if let Some(name) = marks.routed_gone.pop_first() {
-                Some(Fact::RoutedGone(name))
+                Some(Change::RoutedGone(name))
             } else if let Some(name) = marks.routed.pop_first() {
-                objects.routed(&name).map(|topic| Fact::Routed((**topic).clone()))
+                objects.routed(&name).map(|topic| Change::Routed((**topic).clone()))
             } else if let Some(id) = marks.topics.pop_first() {
-                objects.topic(id).map(|topic| Objects::topic_fact(topic, objects.fork()))
+                objects.topic(id).map(|topic| Objects::topic_change(topic, objects.fork()))
             } else if let Some((id, history)) = marks.queues.pop_first() {
                 objects.definition(id, history)
             } else if let Some(named) = marks.unbound.pop_front() {
-                Some(Fact::Unbound(named))
+                Some(Change::Unbound(named))
             } else if let Some((number, binding)) = marks.bound.pop_first() {
                 let named = objects.state.named_binding(&binding).map(|(_, named)| named);
-                named.filter(|named| objects.binding(named).is_some_and(|it| it.number == number)).map(Fact::Bound)
-            } else if let Some((which, key)) = marks.early_notes.pop() {
-                objects.note(which, &key)
+                named.filter(|named| objects.binding(named).is_some_and(|it| it.number == number)).map(Change::Bound)
+            } else if let Some((which, key)) = marks.early_pairs.pop() {
+                objects.pair(which, &key)
             } else {
                 return true;
             };
-            fact.iter().for_each(|fact| self.page.push(objects, fact));
+            change.iter().for_each(|change| self.page.push(objects, change));
         }
         false
     }
@@ -186,10 +190,10 @@ impl Follower {
     fn copy(&mut self, journal: &Journal, marks: &mut Marks) -> Progress {
         let objects = Objects { state: journal.state(), namespace: self.namespace };
         let Phase::Copying(round) = &mut self.phase else { return Progress::Page(Page::default(), 0) };
-        let mut facts = Vec::new();
+        let mut changes = Vec::new();
         while let Some(span) = round.spans.front_mut() {
-            let stop = span.copy(journal, PAGE_BYTES.saturating_sub(self.page.bytes), &mut facts);
-            facts.drain(..).for_each(|fact| self.page.push(objects, &fact));
+            let stop = span.copy(journal, PAGE_BYTES.saturating_sub(self.page.bytes), &mut changes);
+            changes.drain(..).for_each(|change| self.page.push(objects, &change));
             match stop {
                 Stop::Cold(key) if self.page.read_count < READS_MAX => {
                     self.page.read_count += 1;
@@ -202,13 +206,13 @@ impl Follower {
                 return Progress::Page(std::mem::take(&mut self.page).page, 0);
             }
         }
-        let Round { closing, is_torn, has_more, obstacle, transfer, .. } = std::mem::take(&mut **round);
+        let ReplicationRound { closing, is_torn, has_more, obstacle, transfer, .. } = std::mem::take(&mut **round);
         let mut end =
             RoundEnd { closing: Vec::new(), is_complete: !is_torn && !has_more && !self.is_partial, obstacle };
         if is_torn {
             closing.into_iter().rev().for_each(|(mark, _)| mark.put_back(marks));
         } else {
-            end.closing = closing.into_iter().map(|(_, piece)| piece).collect();
+            end.closing = closing.into_iter().map(|(_, chunk)| chunk).collect();
         }
         if !is_torn && !has_more {
             marks.deleted_bytes = 0;
@@ -219,19 +223,19 @@ impl Follower {
 }
 
 impl Draft {
-    fn push(&mut self, objects: Objects<'_>, fact: &Fact) {
-        if let Fact::Records(_, records) = fact {
+    fn push(&mut self, objects: Objects<'_>, change: &Change) {
+        if let Change::Records(_, records) = change {
             self.page.record_count += records.batch.header().record_count as u64;
         }
-        let piece = objects.piece(fact);
-        self.bytes += piece.bytes.len() + size_of::<Piece>();
-        self.page.pieces.push(piece);
+        let chunk = objects.chunk(change);
+        self.bytes += chunk.bytes.len() + size_of::<ChangeChunk>();
+        self.page.chunks.push(chunk);
     }
 }
 
-impl Round {
-    fn cut(objects: Objects<'_>, marks: &mut Marks, round_count: usize) -> Round {
-        let mut round = Round::default();
+impl ReplicationRound {
+    fn cut(objects: Objects<'_>, marks: &mut Marks, round_count: usize) -> ReplicationRound {
+        let mut round = ReplicationRound::default();
         let mut left = RANGES_MAX;
         while left > 0
             && let Some((id, from)) = marks.records.pop_first()
@@ -260,13 +264,13 @@ impl Round {
             while bytes < PAGE_BYTES
                 && let Some(mark) = Closing::pop(marks, kind)
             {
-                let Some(piece) = mark.fact(objects).map(|fact| objects.piece(&fact)) else { continue };
-                if piece.bytes.len() > PIECE_BYTES_MAX {
+                let Some(chunk) = mark.change(objects).map(|change| objects.chunk(&change)) else { continue };
+                if chunk.bytes.len() > CHUNK_BYTES_MAX {
                     self.obstacle = Some(mark.too_large(objects));
                     too_large.push(mark);
                 } else {
-                    bytes += piece.bytes.len() + size_of::<Piece>();
-                    self.closing.push((mark, piece));
+                    bytes += chunk.bytes.len() + size_of::<ChangeChunk>();
+                    self.closing.push((mark, chunk));
                 }
             }
         }
@@ -280,7 +284,7 @@ impl Closing {
 
     fn pop(marks: &mut Marks, kind: usize) -> Option<Closing> {
         match kind {
-            0 => marks.notes.pop().map(Closing::Note),
+            0 => marks.pairs.pop().map(Closing::KvPair),
             1 => marks.states.pop().map(Closing::State),
             2 => marks.ledgers.pop().map(Closing::Ledger),
             _ => marks.deletions.pop_front().map(Box::new).map(Closing::Deletion),
@@ -289,23 +293,23 @@ impl Closing {
 
     fn put_back(self, marks: &mut Marks) {
         match self {
-            Closing::Note(key) => marks.notes.put_back(key),
+            Closing::KvPair(key) => marks.pairs.put_back(key),
             Closing::State(id) => marks.states.put_back(id),
             Closing::Ledger(key) => marks.ledgers.put_back(key),
-            Closing::Deletion(fact) => marks.deletions.push_front(*fact),
+            Closing::Deletion(change) => marks.deletions.push_front(*change),
         }
     }
 
     /// `None` if the mark is obsolete. A definition has already replaced a deleted object whose name is taken again.
-    fn fact(&self, objects: Objects<'_>) -> Option<Fact> {
+    fn change(&self, objects: Objects<'_>) -> Option<Change> {
         match self {
-            Closing::Note((which, key)) => objects.note(*which, key),
+            Closing::KvPair((which, key)) => objects.pair(*which, key),
             Closing::State(id) => objects.queue_state(*id),
             Closing::Ledger((id, group)) => objects.ledger(*id, group),
-            Closing::Deletion(fact) => match &**fact {
-                Fact::QueueGone { name, .. } if objects.queue_named(name).is_some() => None,
-                Fact::TopicGone { id, .. } if objects.topic(*id).is_some() => None,
-                fact => Some(fact.clone()),
+            Closing::Deletion(change) => match &**change {
+                Change::QueueGone { name, .. } if objects.queue_named(name).is_some() => None,
+                Change::TopicGone { id, .. } if objects.topic(*id).is_some() => None,
+                change => Some(change.clone()),
             },
         }
     }

@@ -5,61 +5,61 @@
 //!
 //! A site's count grows only while a link works, so new publishes cannot hide a restore, as they do with a queue's end.
 
-use super::{FollowOps, decode};
+use super::{ReplicationOps, decode};
 use crate::api::command::Ctx;
-use crate::format::v1::change::{Fact, STAMP_KIND};
-use crate::mirror::state::{Error, Page, Piece, Place};
+use crate::format::v1::change::{Change, STAMP_KIND};
+use crate::mirror::state::{ChangeChunk, Error, Page, TargetShard};
 use crate::tables::lineages::{Branch, Key, Stamp};
 use bytes::Bytes;
 use model::NamespaceId;
 
-fn piece(stamp: Stamp, is_own: bool) -> Piece {
-    Piece { place: Place::Cell, bytes: Fact::Stamp { stamp, is_own }.encode().into() }
+fn chunk(stamp: Stamp, is_own: bool) -> ChangeChunk {
+    ChangeChunk { place: TargetShard::Cell, bytes: Change::Stamp { stamp, is_own }.encode().into() }
 }
 
-impl FollowOps<'_> {
-    /// Stamps a cell's page of definitions and records. A log without room must not hold the page back.
+impl ReplicationOps<'_> {
+    /// Stamps a home shard's page of definitions and records. A log without room must not hold the page back.
     pub(super) fn stamp(&mut self, namespace: NamespaceId, page: &mut Page) {
-        if page.pieces.is_empty() || self.journal.has_failed() || !self.journal.has_room_for_consumers() {
+        if page.chunks.is_empty() || self.journal.has_failed() || !self.journal.has_capacity_for_consumers() {
             return;
         }
         let last = self.journal.state().lineages().sent(namespace);
         let stamp = Stamp { count: last.count.saturating_add(1), ..last };
         self.journal.log(stamp.sent(namespace));
-        page.pieces.insert(0, piece(stamp, true));
+        page.chunks.insert(0, chunk(stamp, true));
     }
 
     /// The first rows of an inventory.
-    pub(super) fn stamp_rows(&self, ctx: &Ctx) -> Vec<Piece> {
-        if !self.is_cell(ctx.namespace) {
+    pub(super) fn stamp_rows(&self, ctx: &Ctx) -> Vec<ChangeChunk> {
+        if !self.is_home_shard(ctx.namespace) {
             return Vec::new();
         }
         let lineages = self.journal.state().lineages();
-        let heard = lineages.heard(ctx.namespace).map(|stamp| piece(stamp, false));
-        heard.into_iter().chain([piece(lineages.sent(ctx.namespace), true)]).collect()
+        let peer_stamp = lineages.peer_stamp(ctx.namespace).map(|stamp| chunk(stamp, false));
+        peer_stamp.into_iter().chain([chunk(lineages.sent(ctx.namespace), true)]).collect()
     }
 
     /// Begins a new fork if either site has forgotten a page that the other site has got.
     ///
-    /// The mirror then keeps its queues' records, and the topics that the home lacks, as orphans.
+    /// The mirror then keeps its queues' records, and the topics that the primary lacks, as orphans.
     pub(super) fn compare_stamps(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
         let namespace = ctx.namespace;
         for row in rows.iter().filter(|row| row.first() == Some(&STAMP_KIND)) {
-            let Ok(Fact::Stamp { stamp: theirs, is_own }) = decode(row) else { continue };
+            let Ok(Change::Stamp { stamp: theirs, is_own }) = decode(row) else { continue };
             let lineages = self.journal.state().lineages();
             let branch = lineages.branch(namespace);
             // Each of these entries keeps the next comparison from finding the same loss.
             let (entry, change) = if branch.salt == 0 {
                 continue;
-            } else if theirs.follows(lineages.sent(namespace)) {
+            } else if theirs.continues(lineages.sent(namespace)) {
                 (theirs.sent(namespace), "has lost data that its mirror has, and copies its queues afresh")
-            } else if is_own && lineages.heard(namespace).is_some_and(|heard| heard.follows(theirs)) {
+            } else if is_own && lineages.peer_stamp(namespace).is_some_and(|peer_stamp| peer_stamp.continues(theirs)) {
                 // A stamp that the other site has only got proves nothing, because two mirrors get different stamps.
-                (Key::Heard(namespace).removal(), "copies its queues afresh, because its former home has lost data")
+                (Key::PeerStamp(namespace).removal(), "copies its queues afresh, because its former home has lost data")
             } else {
                 continue;
             };
-            self.check_log_room()?;
+            self.check_log_capacity()?;
             ctx.audit("the vhost", change);
             let fork = self.random(namespace, branch.fork);
             self.journal.log_group(vec![Branch { fork, ..branch }.entry(namespace), entry]);

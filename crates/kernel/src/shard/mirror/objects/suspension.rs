@@ -4,16 +4,16 @@
 //! Owns: the fork of a forced promotion, the waking of queues, and the cleanup after a namespace.
 //! Must not know: how a role changes.
 
-use super::FollowOps;
+use super::ReplicationOps;
 use super::walk::Objects;
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::auth::Access;
 use crate::format::v1::entry::Entry;
 use crate::tables::lineages::{self, Branch, Key};
-use crate::tables::transactions::{self, WRITERS, Writers};
+use crate::tables::transactions::{self, TRANSACTIONS, TransactionTable};
 use model::{NamespaceId, PartitionId};
 
-impl FollowOps<'_> {
+impl ReplicationOps<'_> {
     /// The namespace's durable queues, with its delay queues.
     fn queue_ids(&self, namespace: NamespaceId) -> Vec<PartitionId> {
         let objects = Objects { state: self.journal.state(), namespace };
@@ -22,13 +22,20 @@ impl FollowOps<'_> {
 
     /// Begins a new fork, before the namespace takes its first record after a forced promotion.
     ///
-    /// Returns the entry of the fork itself, for the frame that ends the promotion. Nothing reads the other notes
-    /// before that frame.
+    /// Returns the entry of the fork itself, for the frame that ends the promotion. Nothing reads the other key-value
+    /// pairs before that frame.
     pub(in crate::shard) fn fork(&mut self, namespace: NamespaceId) -> Entry {
         // A client may be further than its writer here, and a lost transaction would then pass for a committed one.
-        let writers = self.journal.state().machine::<Writers>(WRITERS).into_iter().flat_map(|all| all.of(namespace));
-        for note in writers.map(|(name, _)| transactions::Key::Writer(name.clone()).note(None)).collect::<Vec<_>>() {
-            self.journal.log(Entry::Note { which: WRITERS, note });
+        let transaction_table = self
+            .journal
+            .state()
+            .machine::<TransactionTable>(TRANSACTIONS)
+            .into_iter()
+            .flat_map(|all| all.of(namespace));
+        for pair in
+            transaction_table.map(|(name, _)| transactions::Key::Metadata(name.clone()).pair(None)).collect::<Vec<_>>()
+        {
+            self.journal.log(Entry::KvPair { which: TRANSACTIONS, pair });
         }
         self.skip_unseen(namespace);
         let before = self.journal.state().lineages().branch(namespace);
@@ -37,7 +44,7 @@ impl FollowOps<'_> {
         for id in self.queue_ids(namespace) {
             let objects = Objects { state: self.journal.state(), namespace };
             let Some((partition, live, _)) = objects.queue(id).filter(|(found, ..)| found.next.0 > 0) else { continue };
-            // The former home may have delivered any record that the mirror has.
+            // The former primary may have delivered any record that the mirror has.
             let granted = live.ledger.granting_all().into_iter().map(|outcome| Entry::Outcome { queue: id, outcome });
             let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
             self.journal.log_group(entries);
@@ -53,11 +60,11 @@ impl FollowOps<'_> {
     fn skip_unseen(&mut self, namespace: NamespaceId) {
         let machines = self.journal.state().coordinators.iter();
         let skips: Vec<_> = machines.map(|(which, hosted)| (*which, hosted.machine.skip_unseen(namespace))).collect();
-        for (which, notes) in skips {
-            for note in notes {
-                let key = note.key.clone();
-                self.journal.log(Entry::Note { which, note });
-                self.journal.charge_note(which, &key, &Payer { namespace, user: None });
+        for (which, pairs) in skips {
+            for pair in pairs {
+                let key = pair.key.clone();
+                self.journal.log(Entry::KvPair { which, pair });
+                self.journal.charge_pair(which, &key, &Account { namespace, user: None });
             }
         }
     }
@@ -68,9 +75,9 @@ impl FollowOps<'_> {
         }
     }
 
-    /// Lets the queues of a namespace that has become home continue, as after a start.
+    /// Lets the queues of a namespace that has become primary continue, as after a start.
     pub(in crate::shard) fn wake_queues(&mut self, namespace: NamespaceId) {
-        self.follows.feeders.remove(&namespace);
+        self.replication.feeders.remove(&namespace);
         let ids = self.queue_ids(namespace);
         self.queues.with(self.journal).wake_mirrored(self.now, &ids);
     }
@@ -91,7 +98,7 @@ impl FollowOps<'_> {
                 self.queues.with(self.journal).delete_mirrored(namespace, id);
             }
             self.forget_forked(namespace);
-            for key in [Key::Sent(namespace), Key::Heard(namespace), Key::Branch(namespace)] {
+            for key in [Key::Sent(namespace), Key::PeerStamp(namespace), Key::Branch(namespace)] {
                 if self.journal.state().lineages().has(key) {
                     self.journal.log(key.removal());
                 }

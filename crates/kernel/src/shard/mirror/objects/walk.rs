@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A namespace's objects in one shard, as facts that any site understands, and the walk over all of them.
+//! A namespace's objects in one shard, as changes that any site understands, and the walk over all of them.
 //!
-//! Owns: the translation between local ids and names. Must not know: whether the shard is the home or the mirror.
+//! Owns: the translation between local ids and names. Must not know: whether the shard is the primary or the mirror.
 
-use crate::api::coordinator::{Mirroring, Note};
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::api::lease::QUEUE_GROUP;
-use crate::api::queue::{Lifetime, RoutedTopic};
+use crate::api::queue::{Exchange, Lifetime};
 use crate::catalog::Topic;
-use crate::format::v1::change::{Fact, History, NamedBinding, NamedDestination, QueueDefinition, QueueName};
+use crate::format::v1::change::{Change, History, NamedBinding, NamedDestination, QueueDefinition, QueueName};
 use crate::format::v1::change::{QueueRef, QueueRow, QueueState};
 use crate::ledger::live_queue::LiveQueue;
 use crate::log::partition::Partition;
-use crate::mirror::state::{Piece, Place};
+use crate::mirror::state::{ChangeChunk, TargetShard};
 use crate::routing::{Binding, Destination, Kind};
 use crate::state::State;
 use crate::state::replicated::name_of;
@@ -36,19 +36,19 @@ pub(super) enum Object<'a> {
     Queue(PartitionId),
     Ledger(PartitionId, &'a Arc<str>),
     Topic(&'a Topic),
-    Routed(&'a RoutedTopic),
+    Routed(&'a Exchange),
     Binding(Arc<Binding>),
-    Note(u8, &'a [u8]),
+    KvPair(u8, &'a [u8]),
 }
 
-/// The position of a walk. Queues and routed topics come before their bindings.
+/// The position of a walk. Queues and exchanges come before their bindings.
 #[derive(Debug)]
 pub(super) enum Walk {
     Partitions { from: PartitionId },
     Topics { after: Arc<str> },
     Routed { after: Option<Arc<str>> },
     Bindings(Box<RoutesWalk>),
-    Notes { which: u8, after: Option<Box<[u8]>> },
+    Pairs { which: u8, after: Option<Box<[u8]>> },
     Over,
 }
 
@@ -95,15 +95,16 @@ impl Walk {
                 if count > 0 {
                     return;
                 }
-                Walk::Notes { which: 0, after: None }
+                Walk::Pairs { which: 0, after: None }
             }
-            Walk::Notes { which, after } => {
-                match state.holdings().and_then(|holdings| holdings.next_note(*which, after.as_deref())) {
+            Walk::Pairs { which, after } => {
+                match state.account_usage().and_then(|account_usage| account_usage.next_pair(*which, after.as_deref()))
+                {
                     Some((which, key)) => {
-                        if objects.owns_note(which, key) {
-                            visit(Object::Note(which, key));
+                        if objects.owns_pair(which, key) {
+                            visit(Object::KvPair(which, key));
                         }
-                        Walk::Notes { which, after: Some(key.into()) }
+                        Walk::Pairs { which, after: Some(key.into()) }
                     }
                     None => Walk::Over,
                 }
@@ -160,7 +161,7 @@ impl<'a> Objects<'a> {
         self.state.topics.get(id).filter(|topic| topic.namespace == self.namespace)
     }
 
-    pub fn routed(self, name: &Arc<str>) -> Option<&'a Arc<RoutedTopic>> {
+    pub fn routed(self, name: &Arc<str>) -> Option<&'a Arc<Exchange>> {
         self.state.routes.named(self.namespace, name).filter(|topic| topic.settings.life == Lifetime::Durable)
     }
 
@@ -183,14 +184,14 @@ impl<'a> Objects<'a> {
         self.state.coordinators.get(&which).map_or(Mirroring::Stays, |hosted| hosted.machine.mirroring(key))
     }
 
-    pub fn owns_note(self, which: u8, key: &[u8]) -> bool {
+    pub fn owns_pair(self, which: u8, key: &[u8]) -> bool {
         match self.mirroring(which, key) {
             Mirroring::Topic(id) => self.topic(id).is_some(),
-            mirroring => self.state.namespace_of_note(mirroring, key) == Some(self.namespace),
+            mirroring => self.state.namespace_of_pair(mirroring, key) == Some(self.namespace),
         }
     }
 
-    /// A note's key with `namespace` in the place of its own. `None` for a note that stays.
+    /// A key-value pair's key with `namespace` in the place of its own. `None` for a pair that stays.
     pub fn key_in(self, namespace: NamespaceId, which: u8, key: &[u8]) -> Option<Bytes> {
         let (at, id) = match self.mirroring(which, key) {
             Mirroring::Stays => return None,
@@ -202,25 +203,25 @@ impl<'a> Objects<'a> {
         Some([key.get(..at)?, &id, key.get(at + id.len()..)?].concat().into())
     }
 
-    pub fn note_value(self, which: u8, key: &Bytes) -> Option<Bytes> {
-        self.state.coordinators.get(&which)?.machine.note(key)
+    pub fn pair_value(self, which: u8, key: &Bytes) -> Option<Bytes> {
+        self.state.coordinators.get(&which)?.machine.pair(key)
     }
 
     pub fn precedes_records(self, which: u8) -> bool {
         self.state.coordinators.get(&which).is_some_and(|hosted| hosted.machine.precedes_records())
     }
 
-    // Facts.
+    // Changes.
 
-    pub fn definition(self, id: PartitionId, history: History) -> Option<Fact> {
+    pub fn definition(self, id: PartitionId, history: History) -> Option<Change> {
         let (_, live, QueueName { is_delay, .. }) = self.queue(id)?;
         let queue = (*live.queue).clone();
         let lineage = self.lineage(id);
         let generation = self.delay_count(id).generation;
-        Some(Fact::Queue(QueueDefinition { queue, is_delay, lineage, generation, history }))
+        Some(Change::Queue(QueueDefinition { queue, is_delay, lineage, generation, history }))
     }
 
-    pub fn queue_state(self, id: PartitionId) -> Option<Fact> {
+    pub fn queue_state(self, id: PartitionId) -> Option<Change> {
         let (partition, live, _) = self.queue(id)?;
         let mut ledger = Vec::new();
         live.ledger.encode(&mut ledger);
@@ -231,7 +232,7 @@ impl<'a> Objects<'a> {
             ledger: ledger.into(),
             group: partition.ledgers.as_ref().and_then(|all| Some(all.get(QUEUE_GROUP)?.ledger.snapshot())),
         };
-        Some(Fact::QueueState(self.queue_ref(id)?, state))
+        Some(Change::QueueState(self.queue_ref(id)?, state))
     }
 
     pub fn queue_row(self, id: PartitionId) -> Option<QueueRow> {
@@ -247,42 +248,44 @@ impl<'a> Objects<'a> {
     }
 
     /// A group's ledger, or its deletion.
-    pub fn ledger(self, id: PartitionId, group: &Arc<str>) -> Option<Fact> {
+    pub fn ledger(self, id: PartitionId, group: &Arc<str>) -> Option<Change> {
         let partition = self.log(id)?;
         let snapshot = partition.ledgers.as_ref().and_then(|all| Some(all.get(group)?.ledger.snapshot()));
-        Some(Fact::Ledger { topic: partition.hosted.topic, index: partition.index, group: group.clone(), snapshot })
+        Some(Change::Ledger { topic: partition.hosted.topic, index: partition.index, group: group.clone(), snapshot })
     }
 
-    /// A note, or its deletion.
-    pub fn note(self, which: u8, key: &Bytes) -> Option<Fact> {
-        let payer =
-            self.state.holdings().and_then(|holdings| holdings.payer_of(which, Life::Durable, key)?.user.clone());
-        let note = Note { key: self.key_in(NamespaceId(0), which, key)?, value: self.note_value(which, key) };
-        Some(Fact::Note { which, note, payer })
+    /// A key-value pair, or its deletion.
+    pub fn pair(self, which: u8, key: &Bytes) -> Option<Change> {
+        let account = self
+            .state
+            .account_usage()
+            .and_then(|account_usage| account_usage.account_of(which, Life::Durable, key)?.user.clone());
+        let pair = KvPair { key: self.key_in(NamespaceId(0), which, key)?, value: self.pair_value(which, key) };
+        Some(Change::KvPair { which, pair, account })
     }
 
-    /// The digests of the namespace's notes that hold a client's message.
+    /// The digests of the namespace's key-value pairs that hold a client's message.
     pub fn message_digests(self) -> Vec<u64> {
-        let mut walk = Walk::Notes { which: 0, after: None };
+        let mut walk = Walk::Pairs { which: 0, after: None };
         let mut digests = Vec::new();
         while !matches!(walk, Walk::Over) {
             walk.step(self, &mut |object| {
-                if let Object::Note(which, key) = object
+                if let Object::KvPair(which, key) = object
                     && let Mirroring::Message(_) = self.mirroring(which, key)
                 {
-                    digests.extend(self.note(which, &Bytes::copy_from_slice(key)).map(|note| note.digest()));
+                    digests.extend(self.pair(which, &Bytes::copy_from_slice(key)).map(|pair| pair.digest()));
                 }
             });
         }
         digests
     }
 
-    pub fn topic_fact(topic: &Topic, fork: u64) -> Fact {
-        Fact::Topic { topic: topic.clone(), partition_count: topic.partitions.len() as u32, fork }
+    pub fn topic_change(topic: &Topic, fork: u64) -> Change {
+        Change::Topic { topic: topic.clone(), partition_count: topic.partitions.len() as u32, fork }
     }
 
     /// The durable bindings of a hash topic in the order of its buckets. Empty for other kinds.
-    pub fn buckets(self, topic: &RoutedTopic) -> Vec<&'a Arc<Binding>> {
+    pub fn buckets(self, topic: &Exchange) -> Vec<&'a Arc<Binding>> {
         if !matches!(topic.settings.kind, Kind::Hash(_)) {
             return Vec::new();
         }
@@ -293,48 +296,50 @@ impl<'a> Objects<'a> {
     }
 
     /// The object's row in an inventory.
-    pub fn row(self, object: &Object<'_>) -> Option<Fact> {
+    pub fn row(self, object: &Object<'_>) -> Option<Change> {
         let (digest, deletion) = match *object {
-            Object::Queue(id) => return self.queue_row(id).map(Fact::HasQueue),
+            Object::Queue(id) => return self.queue_row(id).map(Change::HasQueue),
             Object::Ledger(id, group) => {
                 let partition = self.log(id)?;
                 let digest = self.ledger(id, group)?.digest();
                 let topic = partition.hosted.topic;
                 let index = partition.index;
-                (digest, Fact::Ledger { topic, index, group: group.clone(), snapshot: None })
+                (digest, Change::Ledger { topic, index, group: group.clone(), snapshot: None })
             }
-            Object::Topic(topic) => (Objects::topic_fact(topic, 0).digest(), Fact::TopicGone { id: topic.id, fork: 0 }),
+            Object::Topic(topic) => {
+                (Objects::topic_change(topic, 0).digest(), Change::TopicGone { id: topic.id, fork: 0 })
+            }
             Object::Routed(topic) => {
                 let buckets = self.buckets(topic).into_iter().filter_map(|binding| self.state.named_binding(binding));
-                let facts = buckets.map(|(_, named)| Fact::Bound(named)).chain([Fact::Routed(topic.clone())]);
-                let digests: Vec<u8> = facts.flat_map(|fact| fact.digest().to_le_bytes()).collect();
-                (stable_hash(&digests), Fact::RoutedGone(topic.name.clone()))
+                let changes = buckets.map(|(_, named)| Change::Bound(named)).chain([Change::Routed(topic.clone())]);
+                let digests: Vec<u8> = changes.flat_map(|change| change.digest().to_le_bytes()).collect();
+                (stable_hash(&digests), Change::RoutedGone(topic.name.clone()))
             }
             Object::Binding(ref binding) => {
                 let (_, named) = self.state.named_binding(binding)?;
-                (Fact::Bound(named.clone()).digest(), Fact::Unbound(named))
+                (Change::Bound(named.clone()).digest(), Change::Unbound(named))
             }
-            Object::Note(which, key) => {
-                let digest = self.note(which, &Bytes::copy_from_slice(key))?.digest();
-                let note = Note { key: self.key_in(NamespaceId(0), which, key)?, value: None };
-                (digest, Fact::Note { which, note, payer: None })
+            Object::KvPair(which, key) => {
+                let digest = self.pair(which, &Bytes::copy_from_slice(key))?.digest();
+                let pair = KvPair { key: self.key_in(NamespaceId(0), which, key)?, value: None };
+                (digest, Change::KvPair { which, pair, account: None })
             }
         };
-        Some(Fact::Has { digest, deletion: Box::new(deletion) })
+        Some(Change::Has { digest, deletion: Box::new(deletion) })
     }
 
-    pub fn piece(self, fact: &Fact) -> Piece {
-        Piece { place: self.place(fact), bytes: fact.encode().into() }
+    pub fn chunk(self, change: &Change) -> ChangeChunk {
+        ChangeChunk { place: self.place(change), bytes: change.encode().into() }
     }
 
-    pub fn place(self, fact: &Fact) -> Place {
-        match if let Fact::Has { deletion, .. } = fact { deletion } else { fact } {
-            Fact::Ledger { topic, index, .. } => Place::Partition(*topic, *index),
-            Fact::Note { which, note, .. } => match self.mirroring(*which, &note.key) {
-                Mirroring::Partition(topic, index) => Place::Partition(topic, index),
-                _ => Place::Cell,
+    pub fn place(self, change: &Change) -> TargetShard {
+        match if let Change::Has { deletion, .. } = change { deletion } else { change } {
+            Change::Ledger { topic, index, .. } => TargetShard::Partition(*topic, *index),
+            Change::KvPair { which, pair, .. } => match self.mirroring(*which, &pair.key) {
+                Mirroring::Partition(topic, index) => TargetShard::Partition(topic, index),
+                _ => TargetShard::Cell,
             },
-            _ => Place::Cell,
+            _ => TargetShard::Cell,
         }
     }
 }

@@ -7,7 +7,7 @@
 //! A reservation lasts for one turn of its queue, and through the disk read that this turn may need first.
 
 use super::consume::Taker;
-use crate::api::demand::{PORTION_BYTES_MAX, RECORD_OVERHEAD_BYTES, record_price};
+use crate::api::demand::{PORTION_BYTES_MAX, RECORD_OVERHEAD_BYTES, record_memory_bytes};
 use crate::api::queue::VOLATILE_FROM;
 use crate::journal::{Reservation, Starved};
 use crate::ledger::queue::{ConsumerId, RecordLookup, Records, Starving};
@@ -21,36 +21,36 @@ use std::collections::BTreeMap;
 /// The reservations of a shard's consumers.
 #[derive(Debug, Default)]
 pub(in crate::shard::queues) struct Reservations {
-    by_queue: BTreeMap<PartitionId, BTreeMap<ConsumerId, Funds>>,
+    by_queue: BTreeMap<PartitionId, BTreeMap<ConsumerId, ReservedMemory>>,
     /// These reservations get their replies behind the deliveries of the current drain.
     ended: Vec<Reservation>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Funds {
+struct ReservedMemory {
     reservation: Reservation,
     spent_bytes: u64,
 }
 
 /// The memory of one turn or take.
 #[derive(Debug)]
-pub(in crate::shard::queues) struct Purse {
+pub(in crate::shard::queues) struct FetchBudget {
     spare_bytes: u64,
     spent_bytes: Cell<u64>,
-    funds: Option<RefCell<BTreeMap<ConsumerId, Funds>>>,
-    /// The price of the last record that found no memory.
+    reserved: Option<RefCell<BTreeMap<ConsumerId, ReservedMemory>>>,
+    /// The memory charge of the last record that found no memory.
     lacking_bytes: Cell<u64>,
 }
 
-/// A queue's records together with the purse that pays for them.
+/// A queue's records together with the budget that pays for them.
 pub(in crate::shard::queues) struct PaidRecords<'a, 'r> {
     pub records: &'a QueueRecords<'r>,
-    pub purse: &'a Purse,
+    pub budget: &'a FetchBudget,
 }
 
-impl Purse {
-    pub(in crate::shard::queues) fn new(spare_bytes: u64) -> Purse {
-        Purse { spare_bytes, spent_bytes: Cell::new(0), funds: None, lacking_bytes: Cell::new(0) }
+impl FetchBudget {
+    pub(in crate::shard::queues) fn new(spare_bytes: u64) -> FetchBudget {
+        FetchBudget { spare_bytes, spent_bytes: Cell::new(0), reserved: None, lacking_bytes: Cell::new(0) }
     }
 
     pub(super) fn spent_bytes(&self) -> u64 {
@@ -62,10 +62,10 @@ impl Purse {
     }
 
     #[cold]
-    fn pay_from_funds(&self, consumer: Option<ConsumerId>, bytes: u64) -> bool {
-        let Some((consumer, funds)) = consumer.zip(self.funds.as_ref()) else { return false };
-        let mut funds = funds.borrow_mut();
-        let own = funds.get_mut(&consumer).filter(|own| own.spent_bytes + bytes <= own.reservation.bytes);
+    fn pay_from_reservation(&self, consumer: Option<ConsumerId>, bytes: u64) -> bool {
+        let Some((consumer, reserved)) = consumer.zip(self.reserved.as_ref()) else { return false };
+        let mut reserved = reserved.borrow_mut();
+        let own = reserved.get_mut(&consumer).filter(|own| own.spent_bytes + bytes <= own.reservation.bytes);
         own.map(|own| own.spent_bytes += bytes).is_some()
     }
 }
@@ -84,17 +84,17 @@ impl Records for PaidRecords<'_, '_> {
     }
 
     fn pay(&self, consumer: Option<ConsumerId>) -> bool {
-        let purse = self.purse;
-        let bytes = record_price(self.records.last_bytes());
-        if purse.funds.is_some() && purse.pay_from_funds(consumer, bytes) {
+        let budget = self.budget;
+        let bytes = record_memory_bytes(self.records.last_bytes());
+        if budget.reserved.is_some() && budget.pay_from_reservation(consumer, bytes) {
             return true;
         }
-        let spent_bytes = purse.spent_bytes.get() + bytes;
-        let is_spare = spent_bytes <= purse.spare_bytes;
+        let spent_bytes = budget.spent_bytes.get() + bytes;
+        let is_spare = spent_bytes <= budget.spare_bytes;
         if is_spare {
-            purse.spent_bytes.set(spent_bytes)
+            budget.spent_bytes.set(spent_bytes)
         } else {
-            purse.lacking_bytes.set(bytes)
+            budget.lacking_bytes.set(bytes)
         }
         is_spare
     }
@@ -106,33 +106,33 @@ impl QueueOps<'_> {
         if let Some(live) = self.queue_with_turn(queue) {
             live.ledger.feed(consumer);
         }
-        let funds = self.queues.reservations.by_queue.entry(queue).or_default();
-        let replaced = funds.insert(consumer, Funds { reservation, spent_bytes: 0 });
-        self.queues.reservations.ended.extend(replaced.map(|funds| funds.reservation));
+        let reserved = self.queues.reservations.by_queue.entry(queue).or_default();
+        let replaced = reserved.insert(consumer, ReservedMemory { reservation, spent_bytes: 0 });
+        self.queues.reservations.ended.extend(replaced.map(|reserved| reserved.reservation));
     }
 
-    pub(super) fn open_purse(&mut self, queue: PartitionId) -> Purse {
+    pub(super) fn open_budget(&mut self, queue: PartitionId) -> FetchBudget {
         let by_queue = &mut self.queues.reservations.by_queue;
-        let funds = if by_queue.is_empty() { None } else { by_queue.remove(&queue).map(RefCell::new) };
-        Purse { funds, ..Purse::new(self.journal.spare_bytes()) }
+        let reserved = if by_queue.is_empty() { None } else { by_queue.remove(&queue).map(RefCell::new) };
+        FetchBudget { reserved, ..FetchBudget::new(self.journal.spare_bytes()) }
     }
 
     /// Ends the turn's reservations. If the first record `is_cold`, the unused reservations wait for that record.
-    pub(super) fn close_purse(&mut self, queue: PartitionId, purse: Purse, is_cold: bool) {
-        self.journal.spend_spare(purse.spent_bytes());
-        let Some(mut funds) = purse.funds.map(RefCell::into_inner) else { return };
-        let ended = funds.extract_if(.., |_, funds| !is_cold || funds.spent_bytes > 0);
-        self.queues.reservations.ended.extend(ended.map(|(_, funds)| funds.reservation));
-        if !funds.is_empty() {
-            self.queues.reservations.by_queue.insert(queue, funds);
+    pub(super) fn close_budget(&mut self, queue: PartitionId, budget: FetchBudget, is_cold: bool) {
+        self.journal.spend_spare(budget.spent_bytes());
+        let Some(mut reserved) = budget.reserved.map(RefCell::into_inner) else { return };
+        let ended = reserved.extract_if(.., |_, reserved| !is_cold || reserved.spent_bytes > 0);
+        self.queues.reservations.ended.extend(ended.map(|(_, reserved)| reserved.reservation));
+        if !reserved.is_empty() {
+            self.queues.reservations.by_queue.insert(queue, reserved);
         }
     }
 
     /// Asks the consumer's driver for at least `bytes_min`, and for a portion of the records behind.
     pub(super) fn demand_for(&mut self, queue: PartitionId, starving: Starving, bytes_min: u64) {
-        let Starving { consumer, holder, wanted_bytes } = starving;
+        let Starving { consumer, connection, wanted_bytes } = starving;
         let bytes = bytes_min.max(wanted_bytes.min(PORTION_BYTES_MAX));
-        self.journal.demand(holder, bytes, Starved::Consumer { queue, consumer });
+        self.journal.demand(connection, bytes, Starved::Consumer { queue, consumer });
     }
 
     /// Reads the first record from disk, once memory for the read exists.
@@ -145,8 +145,8 @@ impl QueueOps<'_> {
             self.journal.spend_spare(whole_bytes);
             return self.read_wanted(id, key);
         }
-        if let Some(funds) = self.queues.reservations.by_queue.get(&id) {
-            let reserved_bytes = funds.values().map(|funds| funds.reservation.bytes).sum();
+        if let Some(reserved) = self.queues.reservations.by_queue.get(&id) {
+            let reserved_bytes = reserved.values().map(|reserved| reserved.reservation.bytes).sum();
             return self.read_up_to(id, key, reserved_bytes);
         }
         let Some(live) = self.queue_uncaptured(id) else { return };
@@ -164,11 +164,11 @@ impl QueueOps<'_> {
 
     /// Makes a take or a peek wait for its record, which is on disk.
     pub(in crate::shard::queues) fn read_for_take(&mut self, taker: Taker, key: u64) {
-        let Taker { queue, holder, ticket, .. } = taker;
+        let Taker { queue, connection, request_id, .. } = taker;
         let bytes = self.read_bytes(queue, key, 0);
-        let bytes_max = self.journal.price_max(holder, ticket);
+        let bytes_max = self.journal.memory_bytes_max(connection, request_id);
         if bytes > bytes_max {
-            return self.journal.demand(holder, bytes + RECORD_OVERHEAD_BYTES, taker.starved());
+            return self.journal.demand(connection, bytes + RECORD_OVERHEAD_BYTES, taker.starved());
         }
         self.journal.spend_spare(self.read_bytes(queue, key, bytes_max));
         self.queues.takers.push_back(taker);
@@ -190,7 +190,8 @@ impl QueueOps<'_> {
             let can_deliver = self.can_deliver();
             let has_turn = |id| can_deliver && self.queue(id).is_some_and(|live| live.has_turn || live.is_postponed);
             let idle = by_queue.extract_if(.., |id, _| !has_turn(*id) && !self.queues.reading.contains(id));
-            let idle: Vec<_> = idle.flat_map(|(_, funds)| funds.into_values()).map(|funds| funds.reservation).collect();
+            let idle: Vec<_> =
+                idle.flat_map(|(_, reserved)| reserved.into_values()).map(|reserved| reserved.reservation).collect();
             self.queues.reservations.ended.extend(idle);
             self.queues.reservations.by_queue = by_queue;
         }

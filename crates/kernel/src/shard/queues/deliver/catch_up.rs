@@ -18,7 +18,7 @@ impl QueueOps<'_> {
         match command {
             // These commands only add records or credit, and batching them is the purpose of a drain.
             Command::Route(_)
-            | Command::Credit(Credit::Room { .. })
+            | Command::Credit(Credit::Capacity { .. })
             | Command::Settle(Settle { how: SettleAction::Ack, .. })
             | Command::Handshake(_) => {}
             _ => self.catch_up_for_other(now, ctx, command),
@@ -40,10 +40,10 @@ impl QueueOps<'_> {
             }
             Command::Cancel { consumer, is_listening: true }
             | Command::Credit(Credit::Records { consumer, .. } | Credit::Join { consumer, .. }) => {
-                Vec::from_iter(table.of(ctx.holder, *consumer).and_then(|number| Some(table.get(number)?.queue)))
+                Vec::from_iter(table.of(ctx.connection, *consumer).and_then(|number| Some(table.get(number)?.queue)))
             }
             Command::Credit(Credit::Pool(pool)) => {
-                table.pauses(ctx.holder, pool.id).iter().map(|member| member.queue).collect()
+                table.pauses(ctx.connection, pool.id).iter().map(|member| member.queue).collect()
             }
             Command::Settle(settle) => requeued_to(settle).collect(),
             Command::Atomic(atomic) => atomic.settles.iter().flat_map(requeued_to).collect(),

@@ -16,7 +16,7 @@ use crate::shard::queues::{Outcome, QueueOps};
 use crate::telemetry::trace::{Event, Step};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::planted::{Bug, planted};
-use model::{HolderId, Now, PartitionId, Ticket};
+use model::{ConnectionId, Now, PartitionId, RequestId};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,34 +25,34 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(in crate::shard) struct Taker {
     pub queue: PartitionId,
-    pub holder: HolderId,
-    pub ticket: Ticket,
+    pub connection: ConnectionId,
+    pub request_id: RequestId,
     pub how: Taking,
 }
 
 impl Taker {
     pub(in crate::shard::queues) fn starved(self) -> Starved {
-        Starved::Take { ticket: self.ticket, queue: self.queue, how: self.how }
+        Starved::Take { request_id: self.request_id, queue: self.queue, how: self.how }
     }
 }
 
 impl QueueOps<'_> {
     pub(in crate::shard::queues) fn consume(&mut self, now: Now, ctx: &Ctx, consume: &Consume) -> Outcome<u64> {
         let id = self.find_queue(ctx, &consume.queue, Action::Read).and_then(|id| self.without_leases(now, id))?;
-        if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
+        if self.queues.consumer_table.of(ctx.connection, consume.consumer).is_some() {
             return Err(QueueError::ConsumerExists);
         }
         self.check_acknowledgement(id, consume.no_ack)?;
         let number = self.queues.consumer_table.number();
         let attach = Attach {
             consumer: number,
-            holder: ctx.holder,
+            connection: ctx.connection,
             priority: consume.priority,
             no_ack: consume.no_ack,
             exclusive: consume.exclusive,
             records_max: consume.records_max,
             bytes_max: None,
-            room_bytes: Some(consume.room_bytes),
+            available_bytes: Some(consume.available_bytes),
         };
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
         live.used_us = now.mono_us;
@@ -65,10 +65,11 @@ impl QueueOps<'_> {
                 QueueError::Overloaded { retry_after_ms: None }
             }
         })?;
-        let consumer_entry = ConsumerEntry { holder: ctx.holder, consumer: consume.consumer, queue: id, pool: None };
+        let consumer_entry =
+            ConsumerEntry { connection: ctx.connection, consumer: consume.consumer, queue: id, pool: None };
         self.queues.consumer_table.insert(number, consumer_entry);
         if let Some(pool) = consume.pool {
-            self.queues.consumer_table.set_pool(ctx.holder, pool);
+            self.queues.consumer_table.set_pool(ctx.connection, pool);
             let pauses = self.queues.consumer_table.join(number, pool.id, std::iter::empty());
             self.pause(&pauses);
         }
@@ -89,7 +90,7 @@ impl QueueOps<'_> {
 
     /// Stops a consumer. Its in-flight deliveries arrive before the reply.
     pub(in crate::shard::queues) fn cancel(&mut self, now: Now, ctx: &Ctx, consumer: ConsumerId) -> Outcome<u64> {
-        if let Some(number) = self.queues.consumer_table.of(ctx.holder, consumer)
+        if let Some(number) = self.queues.consumer_table.of(ctx.connection, consumer)
             && let Some(consumer_entry) = self.queues.consumer_table.leave(number)
             && let Some(live) = self.queue_with_turn(consumer_entry.queue)
         {
@@ -110,7 +111,7 @@ impl QueueOps<'_> {
     fn left(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.queue_for_change(id).filter(|live| live.ledger.consumer_count() == 0) else { return };
         live.used_us = now.mono_us;
-        if live.queue.settings.auto_delete && !self.is_resting(id) {
+        if live.queue.settings.auto_delete && !self.is_suspended(id) {
             self.remove_queue(id);
         }
     }
@@ -118,12 +119,12 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn credit(&mut self, ctx: &Ctx, credit: Credit) {
         let consumer_table = &mut self.queues.consumer_table;
         let number = match credit {
-            Credit::Room { consumer, .. }
+            Credit::Capacity { consumer, .. }
             | Credit::Records { consumer, .. }
             | Credit::Join { consumer, .. }
-            | Credit::Batches { consumer, .. } => consumer_table.of(ctx.holder, consumer),
+            | Credit::Batches { consumer, .. } => consumer_table.of(ctx.connection, consumer),
             Credit::Pool(pool) => {
-                let pauses = consumer_table.set_pool(ctx.holder, pool);
+                let pauses = consumer_table.set_pool(ctx.connection, pool);
                 return self.pause(&pauses);
             }
         };
@@ -132,18 +133,18 @@ impl QueueOps<'_> {
         };
         let Some(live) = self.queue_with_turn(queue) else { return };
         match credit {
-            Credit::Room { bytes, .. } => live.ledger.add_room(number, bytes),
+            Credit::Capacity { bytes, .. } => live.ledger.add_capacity(number, bytes),
             Credit::Records { records_max, .. } => live.ledger.set_credit(number, records_max, None),
             Credit::Join { pool, .. } => {
                 let held = live.ledger.leases_of(number).into_iter().map(|handle| Lease { queue, handle });
                 let consumer_table = &mut self.queues.consumer_table;
-                consumer_table.set_pool(ctx.holder, pool);
+                consumer_table.set_pool(ctx.connection, pool);
                 let pauses = consumer_table.join(number, pool.id, held);
                 self.pause(&pauses);
             }
-            Credit::Batches { batching, room_bytes, .. } => {
+            Credit::Batches { batching, available_bytes, .. } => {
                 live.ledger.set_batching(number, batching);
-                live.ledger.add_room(number, room_bytes);
+                live.ledger.add_capacity(number, available_bytes);
             }
             Credit::Pool(_) => {}
         }
@@ -161,7 +162,7 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         ctx: &Ctx,
-        ticket: Ticket,
+        request_id: RequestId,
         name: &Arc<str>,
         no_ack: bool,
     ) {
@@ -171,17 +172,24 @@ impl QueueOps<'_> {
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });
         match found.and_then(|id| self.check_acknowledgement(id, no_ack).map(|()| id)) {
             Ok(queue) => {
-                self.queues.consumer_table.holder(ctx.holder).queues.insert(queue, ());
-                self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how: Taking::Head { no_ack } });
+                self.queues.consumer_table.connection(ctx.connection).queues.insert(queue, ());
+                self.take_one(
+                    now,
+                    Taker { queue, connection: ctx.connection, request_id, how: Taking::Head { no_ack } },
+                );
             }
-            Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
+            Err(error) => self.answer(ctx, request_id, Err(error), Reply::Taken),
         }
     }
 
     /// Serves a take whose memory is reserved.
     pub(in crate::shard) fn take_again(&mut self, now: Now, taker: Taker) {
         if self.journal.has_failed() {
-            return self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::LogFailed)));
+            return self.journal.reply_now(
+                taker.connection,
+                taker.request_id,
+                Reply::Taken(Err(QueueError::LogFailed)),
+            );
         }
         let now = self.queues.clock.at(now);
         self.take_one(now, taker);
@@ -192,9 +200,9 @@ impl QueueOps<'_> {
         if self.journal.has_failed() {
             return;
         }
-        self.trace_settle(ctx.holder, settle);
+        self.trace_settle(ctx.connection, settle);
         // Resume the pools first. Otherwise the settling consumer lines up first and takes the freed credit again.
-        let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
+        let pauses = self.queues.consumer_table.ended(ctx.connection, &settle.leases);
         self.pause(&pauses);
         for leases in self.own_leases(ctx, &settle.leases).chunk_by(|one, next| one.queue == next.queue) {
             let Some(live) = leases.first().and_then(|lease| self.queue_with_turn(lease.queue)) else { continue };
@@ -222,10 +230,11 @@ impl QueueOps<'_> {
     }
 
     /// Leaves out the leases that the sender does not hold. In a bucket, a session can outlive the shard's owner, and
-    /// the next owner gives the same lease numbers to other holders.
+    /// the next owner gives the same lease numbers to other connections.
     pub(in crate::shard::queues) fn own_leases<'l>(&self, ctx: &Ctx, leases: &'l [Lease]) -> Cow<'l, [Lease]> {
-        let is_own =
-            |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held_by(lease.handle, ctx.holder));
+        let is_own = |lease: &Lease| {
+            self.queue(lease.queue).is_none_or(|live| live.ledger.is_held_by(lease.handle, ctx.connection))
+        };
         match !self.journal.config().is_in_bucket || leases.iter().all(is_own) {
             true => Cow::Borrowed(leases),
             false => leases.iter().copied().filter(is_own).collect(),
@@ -235,7 +244,7 @@ impl QueueOps<'_> {
     /// Advances two-step acknowledgements. Repeating a step changes nothing.
     pub(in crate::shard::queues) fn handshake(&mut self, ctx: &Ctx, handshake: &Handshake) -> Outcome<Vec<u64>> {
         let id = self.find_queue(ctx, &handshake.queue, Action::Read)?;
-        let pauses = self.queues.consumer_table.ended(ctx.holder, &handshake.received);
+        let pauses = self.queues.consumer_table.ended(ctx.connection, &handshake.received);
         self.pause(&pauses);
         let received = self.own_leases(ctx, &handshake.received);
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
@@ -252,18 +261,18 @@ impl QueueOps<'_> {
         }
         let mut keys: Vec<u64> = ledger.received().take_while(|_| handshake.lists).map(|(_, key)| key).collect();
         keys.sort_unstable();
-        if acked > 0 && self.is_traced(id, ctx.holder) {
-            let step = Step::of(Event::Acknowledged, ctx.holder);
+        if acked > 0 && self.is_traced(id, ctx.connection) {
+            let step = Step::of(Event::Acknowledged, ctx.connection);
             handshake.completed.iter().for_each(|key| self.trace(id, step, *key..key.saturating_add(1), None));
         }
         self.count_flow(id, Flow { acked, ..Flow::default() });
         Ok((keys, self.log_decided(id)))
     }
 
-    /// Handles a disconnect: removes the holder's consumers and exclusive queues, and requeues its leases.
-    pub(in crate::shard) fn leave_queues(&mut self, now: Now, holder: HolderId) {
+    /// Handles a disconnect: removes the connection's consumers and exclusive queues, and requeues its leases.
+    pub(in crate::shard) fn leave_queues(&mut self, now: Now, connection: ConnectionId) {
         let takers = std::mem::take(&mut self.queues.takers);
-        let (own, others) = takers.into_iter().partition(|taker| taker.holder == holder);
+        let (own, others) = takers.into_iter().partition(|taker| taker.connection == connection);
         self.queues.takers = others;
         let own: VecDeque<Taker> = own;
         for taker in own {
@@ -271,9 +280,9 @@ impl QueueOps<'_> {
                 Taking::Browse { .. } => taker.how.refusal(QueueError::Unreadable),
                 Taking::Head { .. } | Taking::Peek { .. } => Reply::Taken(Ok(None)),
             };
-            self.journal.reply_now(holder, taker.ticket, reply);
+            self.journal.reply_now(connection, taker.request_id, reply);
         }
-        let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.journal.has_failed()) else {
+        let Some(known) = self.queues.consumer_table.gone(connection).filter(|_| !self.journal.has_failed()) else {
             return;
         };
         for id in known.owned.keys().copied() {
@@ -292,7 +301,7 @@ impl QueueOps<'_> {
                     let _ended = live.ledger.ack(handle, &mut live.decided);
                 }
             }
-            live.ledger.gone(holder, &mut live.decided);
+            live.ledger.gone(connection, &mut live.decided);
             if live.ledger.consumer_count() < consumers {
                 self.left(now, id);
             }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tracks the holders that use queues, their consumers, and shared prefetch pools.
+//! Tracks the connections that use queues, their consumers, and shared prefetch pools.
 //!
-//! Owns: shard-wide consumer numbers, and everything that must be cleaned up when a holder disconnects.
+//! Owns: shard-wide consumer numbers, and everything that must be cleaned up when a connection disconnects.
 //! Must not know: records.
 //!
-//! Each holder chooses its own consumer ids, but a ledger serves many holders. Every consumer therefore gets a
+//! Each connection chooses its own consumer ids, but a ledger serves many connections. Every consumer therefore gets a
 //! shard-wide number that is never reused. Pools span queues, so their leases are counted here. The members of a full
 //! pool are paused.
 
@@ -14,27 +14,27 @@ use crate::ledger::queue::{ConsumerId, SharedCredit};
 use borsh::{BorshDeserialize, BorshSerialize};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use model::{HolderId, PartitionId};
+use model::{ConnectionId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A consumer.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(in crate::shard::queues) struct ConsumerEntry {
-    pub holder: HolderId,
-    /// The holder's own id for the consumer.
+    pub connection: ConnectionId,
+    /// The connection's own id for the consumer.
     pub consumer: ConsumerId,
     pub queue: PartitionId,
     pub pool: Option<u64>,
 }
 
-/// One holder's consumers, queues and pools.
+/// One connection's consumers, queues and pools.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
-pub(in crate::shard::queues) struct Holder {
-    /// Maps the holder's consumer ids to shard-wide numbers.
+pub(in crate::shard::queues) struct ConnectionConsumers {
+    /// Maps the connection's consumer ids to shard-wide numbers.
     pub consumers: SmallMap<ConsumerId, ConsumerId>,
-    /// Queues that the holder has consumed or taken from.
+    /// Queues that the connection has consumed or taken from.
     pub queues: SmallMap<PartitionId, ()>,
-    /// Exclusive queues, deleted when the holder disconnects.
+    /// Exclusive queues, deleted when the connection disconnects.
     pub owned: SmallMap<PartitionId, ()>,
     pools: BTreeMap<u64, CreditPool>,
 }
@@ -63,11 +63,11 @@ pub(in crate::shard::queues) struct Pause {
     pub paused: bool,
 }
 
-/// All consumers of a shard, by number and by holder.
+/// All consumers of a shard, by number and by connection.
 #[derive(Debug, Default)]
 pub(in crate::shard::queues) struct ConsumerTable {
     by_number: HashMap<ConsumerId, ConsumerEntry, FixedState>,
-    holders: HashMap<HolderId, Holder, FixedState>,
+    connections: HashMap<ConnectionId, ConnectionConsumers, FixedState>,
     number: u64,
 }
 
@@ -80,19 +80,19 @@ impl ConsumerTable {
         self.by_number.get(&consumer_entry)
     }
 
-    /// The shard-wide number of a holder's consumer.
-    pub(in crate::shard::queues) fn of(&self, holder: HolderId, consumer: ConsumerId) -> Option<ConsumerId> {
-        self.holders.get(&holder)?.consumers.get(&consumer).copied()
+    /// The shard-wide number of a connection's consumer.
+    pub(in crate::shard::queues) fn of(&self, connection: ConnectionId, consumer: ConsumerId) -> Option<ConsumerId> {
+        self.connections.get(&connection)?.consumers.get(&consumer).copied()
     }
 
-    pub(in crate::shard::queues) fn holder(&mut self, holder: HolderId) -> &mut Holder {
-        self.holders.entry(holder).or_default()
+    pub(in crate::shard::queues) fn connection(&mut self, connection: ConnectionId) -> &mut ConnectionConsumers {
+        self.connections.entry(connection).or_default()
     }
 
     /// Forgets an exclusive queue that has been deleted.
-    pub(in crate::shard::queues) fn disown(&mut self, holder: HolderId, queue: PartitionId) {
-        if let Some(holder) = self.holders.get_mut(&holder) {
-            holder.owned.remove(&queue);
+    pub(in crate::shard::queues) fn disown(&mut self, connection: ConnectionId, queue: PartitionId) {
+        if let Some(connection) = self.connections.get_mut(&connection) {
+            connection.owned.remove(&queue);
         }
     }
 
@@ -104,26 +104,26 @@ impl ConsumerTable {
 
     pub(in crate::shard::queues) fn insert(&mut self, number: ConsumerId, consumer_entry: ConsumerEntry) {
         self.by_number.insert(number, consumer_entry);
-        let holder = self.holder(consumer_entry.holder);
-        holder.consumers.insert(consumer_entry.consumer, number);
-        holder.queues.insert(consumer_entry.queue, ());
+        let connection = self.connection(consumer_entry.connection);
+        connection.consumers.insert(consumer_entry.consumer, number);
+        connection.queues.insert(consumer_entry.queue, ());
     }
 
     /// Removes a consumer. Its leases still count against its pool.
     pub(in crate::shard::queues) fn leave(&mut self, number: ConsumerId) -> Option<ConsumerEntry> {
         let consumer_entry = self.by_number.remove(&number)?;
-        if let Some(holder) = self.holders.get_mut(&consumer_entry.holder) {
-            holder.consumers.remove(&consumer_entry.consumer);
-            if let Some(pool) = consumer_entry.pool.and_then(|pool| holder.pools.get_mut(&pool)) {
+        if let Some(connection) = self.connections.get_mut(&consumer_entry.connection) {
+            connection.consumers.remove(&consumer_entry.consumer);
+            if let Some(pool) = consumer_entry.pool.and_then(|pool| connection.pools.get_mut(&pool)) {
                 pool.members.remove(&number);
             }
         }
         Some(consumer_entry)
     }
 
-    /// Removes a holder and all its consumers.
-    pub(super) fn gone(&mut self, holder: HolderId) -> Option<Holder> {
-        let known = self.holders.remove(&holder)?;
+    /// Removes a connection and all its consumers.
+    pub(super) fn gone(&mut self, connection: ConnectionId) -> Option<ConnectionConsumers> {
+        let known = self.connections.remove(&connection)?;
         for consumer_entry in known.consumers.values() {
             self.by_number.remove(consumer_entry);
         }
@@ -131,49 +131,49 @@ impl ConsumerTable {
     }
 
     /// Sets a pool's limit and returns the pause state of its members.
-    pub(super) fn set_pool(&mut self, holder: HolderId, pool: Pool) -> Vec<Pause> {
-        let shared = self.holder(holder).pools.entry(pool.id).or_default();
+    pub(super) fn set_pool(&mut self, connection: ConnectionId, pool: Pool) -> Vec<Pause> {
+        let shared = self.connection(connection).pools.entry(pool.id).or_default();
         shared.records_max = pool.records_max;
-        self.pauses(holder, pool.id)
+        self.pauses(connection, pool.id)
     }
 
     /// Moves a consumer and its leases into a pool.
     pub(super) fn join(&mut self, number: ConsumerId, pool: u64, held: impl Iterator<Item = Lease>) -> Vec<Pause> {
         let Some(consumer_entry) = self.by_number.get_mut(&number) else { return Vec::new() };
         let before = consumer_entry.pool.replace(pool);
-        let holder = consumer_entry.holder;
-        let pools = &mut self.holders.entry(holder).or_default().pools;
+        let connection = consumer_entry.connection;
+        let pools = &mut self.connections.entry(connection).or_default().pools;
         if let Some(before) = before.filter(|before| *before != pool).and_then(|before| pools.get_mut(&before)) {
             before.members.remove(&number);
         }
         let shared = pools.entry(pool).or_default();
         shared.members.entry(number).or_default();
         shared.leases.extend(held);
-        self.pauses(holder, pool)
+        self.pauses(connection, pool)
     }
 
     /// The state of a consumer's pool.
     pub(super) fn shared_credit(&self, number: ConsumerId) -> Option<SharedCredit> {
-        let ConsumerEntry { holder, pool, .. } = self.by_number.get(&number)?;
-        let pool = self.holders.get(holder)?.pools.get(&(*pool)?)?;
+        let ConsumerEntry { connection, pool, .. } = self.by_number.get(&number)?;
+        let pool = self.connections.get(connection)?.pools.get(&(*pool)?)?;
         Some(SharedCredit { leases: pool.leases.len() as u32, leases_max: pool.records_max })
     }
 
     /// Counts a new lease. Returns the consumers to pause if the lease fills the pool.
     pub(super) fn given(&mut self, number: ConsumerId, lease: Lease) -> Vec<Pause> {
-        let Some(ConsumerEntry { holder, pool: Some(pool), .. }) = self.by_number.get(&number).copied() else {
+        let Some(ConsumerEntry { connection, pool: Some(pool), .. }) = self.by_number.get(&number).copied() else {
             return Vec::new();
         };
-        let shared = self.holder(holder).pools.entry(pool).or_default();
+        let shared = self.connection(connection).pools.entry(pool).or_default();
         shared.leases.insert(lease);
         shared.deliveries += 1;
         shared.members.insert(number, shared.deliveries);
-        if shared.is_full() { self.pauses(holder, pool) } else { Vec::new() }
+        if shared.is_full() { self.pauses(connection, pool) } else { Vec::new() }
     }
 
     /// Removes ended leases and returns the consumers to resume.
-    pub(super) fn ended(&mut self, holder: HolderId, leases: &[Lease]) -> Vec<Pause> {
-        let Some(known) = self.holders.get_mut(&holder).filter(|known| !known.pools.is_empty()) else {
+    pub(super) fn ended(&mut self, connection: ConnectionId, leases: &[Lease]) -> Vec<Pause> {
+        let Some(known) = self.connections.get_mut(&connection).filter(|known| !known.pools.is_empty()) else {
             return Vec::new();
         };
         let mut freed = Vec::new();
@@ -186,12 +186,12 @@ impl ConsumerTable {
                 freed.push(*id);
             }
         }
-        freed.into_iter().flat_map(|pool| self.pauses(holder, pool)).collect()
+        freed.into_iter().flat_map(|pool| self.pauses(connection, pool)).collect()
     }
 
     /// The pause state of a pool's members, least recently served first. Resuming in this order rotates the credit.
-    pub(super) fn pauses(&self, holder: HolderId, pool: u64) -> Vec<Pause> {
-        let Some(shared) = self.holders.get(&holder).and_then(|holder| holder.pools.get(&pool)) else {
+    pub(super) fn pauses(&self, connection: ConnectionId, pool: u64) -> Vec<Pause> {
+        let Some(shared) = self.connections.get(&connection).and_then(|connection| connection.pools.get(&pool)) else {
             return Vec::new();
         };
         let paused = shared.is_full();
@@ -207,21 +207,25 @@ impl ConsumerTable {
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(in crate::shard::queues) struct MovedConsumers {
     by_number: BTreeMap<ConsumerId, ConsumerEntry>,
-    holders: BTreeMap<HolderId, Holder>,
+    connections: BTreeMap<ConnectionId, ConnectionConsumers>,
     number: u64,
 }
 
 impl ConsumerTable {
     pub(in crate::shard::queues) fn hand_over(&self) -> MovedConsumers {
-        let ConsumerTable { by_number, holders, number } = self;
+        let ConsumerTable { by_number, connections, number } = self;
         let by_number = by_number.clone().into_iter().collect();
-        let holders = holders.clone().into_iter().collect();
-        MovedConsumers { by_number, holders, number: *number }
+        let connections = connections.clone().into_iter().collect();
+        MovedConsumers { by_number, connections, number: *number }
     }
 
     pub(in crate::shard::queues) fn take_over(
-        MovedConsumers { by_number, holders, number }: MovedConsumers,
+        MovedConsumers { by_number, connections, number }: MovedConsumers,
     ) -> ConsumerTable {
-        ConsumerTable { by_number: by_number.into_iter().collect(), holders: holders.into_iter().collect(), number }
+        ConsumerTable {
+            by_number: by_number.into_iter().collect(),
+            connections: connections.into_iter().collect(),
+            number,
+        }
     }
 }

@@ -8,7 +8,7 @@
 //! ledger: Leave -> backlog -> find or read the record -> copy it with its history (`api/record_meta.rs`)
 //!               -> route it through the dead-letter topic -> one frame { appends, settled }
 //! ```
-//! `build_dead_letter` chooses the destinations. The dead-letter topic is a routed topic (`routing/`), not a log.
+//! `build_dead_letter` chooses the destinations. The dead-letter topic is an exchange (`routing/`), not a log.
 //! Delayed records (`publish/delays.rs`) leave their internal queues through the same backlog.
 //!
 //! A dead letter is dropped if the topic is missing, no binding matches, or the target queue is full. It is also
@@ -21,7 +21,7 @@
 //! letter.
 
 use super::dispatch::Discards;
-use crate::api::coordinator::LogRoom;
+use crate::api::coordinator::LogCapacity;
 use crate::api::origin::Origin;
 use crate::api::queue::{Attributes, DeadLetter, DeadLetterRoute, Death, Deaths, Queue, Route, VOLATILE_FROM};
 use crate::api::record_meta::{DelayedRoute, RecordMeta};
@@ -49,11 +49,12 @@ use std::sync::Arc;
 const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 
 /// Retry delay when the destination has no space.
-const ROOM_AGAIN_MS: u64 = 10;
+const CAPACITY_AGAIN_MS: u64 = 10;
 const DISK_AGAIN_MS: u64 = 1_000;
-/// The refused publishes that may wait for a verdict. Further ones are dropped, as their publishers were told.
+/// The refused publishes that may wait for a validation result.
+/// Further ones are dropped, as their publishers were told.
 const UNVALIDATED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Every verdict routes all waiting publishes again, so this weight keeps their number at 256.
+/// Every validation result routes all waiting publishes again, so this weight keeps their number at 256.
 const UNVALIDATED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
@@ -98,7 +99,7 @@ struct Letter {
 
 impl Letter {
     fn batch(&self, origin: Origin) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen, is_expendable: false }
+        QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen, is_best_effort: false }
     }
 }
 
@@ -142,8 +143,8 @@ impl QueueOps<'_> {
                 return true;
             }
             // A copy must not take the room that a full disk keeps for consumers.
-            if !self.journal.has_room_for_notes() {
-                let again_ms = if self.journal.is_storage_full() { DISK_AGAIN_MS } else { ROOM_AGAIN_MS };
+            if !self.journal.has_capacity_for_pairs() {
+                let again_ms = if self.journal.is_storage_full() { DISK_AGAIN_MS } else { CAPACITY_AGAIN_MS };
                 self.set_queue_timer(id, now.mono_us_after_ms(again_ms));
                 return false;
             }
@@ -161,21 +162,21 @@ impl QueueOps<'_> {
             };
             let origin = found.as_ref().map(|found| found.origin);
             let mut counted_by = None;
-            let mut fate = found.and_then(|found| self.fate(now, (id, why), found, &mut counted_by));
-            if let Some(Disposition::Goes(letter)) = &mut fate
-                && !self.sift_letter(now, id, letter)
+            let mut outcome = found.and_then(|found| self.outcome(now, (id, why), found, &mut counted_by));
+            if let Some(Disposition::Goes(letter)) = &mut outcome
+                && !self.validate_letter(now, id, letter)
             {
                 self.queues.awaiting_verdicts.insert(id);
                 self.set_queue_timer(id, now.mono_us_after_ms(DISK_AGAIN_MS));
                 return is_any;
             }
-            let is_wide = match (&fate, origin) {
+            let is_wide = match (&outcome, origin) {
                 (Some(Disposition::Goes(letter)), Some(origin)) => {
                     self.is_wide_copy(&letter.queues, letter.batch(origin))
                 }
                 _ => false,
             };
-            let letter = match fate.unwrap_or(Disposition::Dropped(DropReason::Unreadable)) {
+            let letter = match outcome.unwrap_or(Disposition::Dropped(DropReason::Unreadable)) {
                 Disposition::Dropped(reason) => {
                     self.count_drop(id, reason, 1);
                     None
@@ -189,7 +190,7 @@ impl QueueOps<'_> {
                     Some(letter)
                 }
                 Disposition::Goes(_) | Disposition::Stays => {
-                    self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
+                    self.set_queue_timer(id, now.mono_us_after_ms(CAPACITY_AGAIN_MS));
                     return is_any;
                 }
             };
@@ -238,14 +239,14 @@ impl QueueOps<'_> {
     ) -> Handover {
         let id = given_up.queue;
         let origin = Origin::of_stored(given_up.batch.header());
-        let fate = match to {
-            _ if self.journal.takes_no_publishes() || !self.journal.has_room_for_notes() => None,
+        let outcome = match to {
+            _ if self.journal.takes_no_publishes() || !self.journal.has_capacity_for_pairs() => None,
             Some(name) => self.letter_for_queue(now, given_up, name).map(Disposition::Goes),
             None => self.letter_for_own_route(now, given_up),
         };
-        match fate {
+        match outcome {
             Some(Disposition::Goes(mut letter)) if self.can_send(&letter) => {
-                if !self.sift_letter(now, id, &mut letter) {
+                if !self.validate_letter(now, id, &mut letter) {
                     return Handover::AwaitsVerdict;
                 }
                 let bytes = self.frame_bytes_of_letter(&letter, origin) + settle_bytes;
@@ -281,14 +282,14 @@ impl QueueOps<'_> {
         let batch = if meta.is_empty() { batch } else { meta.attach_to(&batch)? };
         let record = Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).next()?.ok()?;
         let (namespace, queue) = self.queue(id).map(|live| (live.namespace, live.queue.clone()))?;
-        Some(self.fate_of_letter(now, (namespace, &queue), why, (&record, Origin::of_stored(batch.header()))))
+        Some(self.outcome_of_letter(now, (namespace, &queue), why, (&record, Origin::of_stored(batch.header()))))
     }
 
-    /// Returns false if a letter from this queue must wait for a verdict.
-    fn sift_letter(&mut self, now: Now, from: PartitionId, letter: &mut Letter) -> bool {
+    /// Returns false if a letter from this queue must wait for a validation result.
+    fn validate_letter(&mut self, now: Now, from: PartitionId, letter: &mut Letter) -> bool {
         let Some(namespace) = self.queue(from).map(|live| live.namespace) else { return true };
         let namespace = if namespace.is_hidden() { delays::twin_namespace(namespace) } else { namespace };
-        self.sift_record(now, namespace, (&mut letter.queues, &letter.batch), &mut letter.conversions)
+        self.validate_record(now, namespace, (&mut letter.queues, &letter.batch), &mut letter.conversions)
     }
 
     fn can_send(&self, letter: &Letter) -> bool {
@@ -323,7 +324,7 @@ impl QueueOps<'_> {
 
     /// Routes a discarded or delayed record. `None` if the record is malformed.
     /// Sets `counted_by` to the queue that has counted the record as delayed so far.
-    fn fate(
+    fn outcome(
         &mut self,
         now: Now,
         (id, why): (PartitionId, SettleReason),
@@ -365,11 +366,11 @@ impl QueueOps<'_> {
                     _ => Some(undeliverable(DropReason::Unroutable)),
                 }
             }
-            None => Some(self.fate_of_letter(now, (namespace, &queue), why, (&record, found.origin))),
+            None => Some(self.outcome_of_letter(now, (namespace, &queue), why, (&record, found.origin))),
         }
     }
 
-    fn fate_of_letter(
+    fn outcome_of_letter(
         &mut self,
         now: Now,
         (namespace, queue): (NamespaceId, &Queue),
@@ -509,7 +510,7 @@ impl QueueOps<'_> {
     /// Dead-letters the publishes that full queues rejected, if their overflow policy asks for that.
     pub(super) fn send_refused(&mut self, now: Now) {
         while let Some((id, batch, origin)) = self.queues.refused.pop_front() {
-            let Some(live) = self.queue(id).filter(|_| self.journal.log_room() != LogRoom::ForConsumers) else {
+            let Some(live) = self.queue(id).filter(|_| self.journal.log_capacity() != LogCapacity::ForConsumers) else {
                 continue;
             };
             let namespace = live.namespace;
@@ -518,7 +519,7 @@ impl QueueOps<'_> {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(mut letter) = letter.ok().filter(|letter| self.can_send(letter)) else { continue };
                 let is_behind = self.queues.unvalidated.iter().any(|(queue, ..)| *queue == id);
-                if !is_behind && self.sift_letter(now, id, &mut letter) {
+                if !is_behind && self.validate_letter(now, id, &mut letter) {
                     self.append_letter(now, &letter, origin, WhenFull::DispatchFirst);
                 } else {
                     self.keep_unvalidated(id, batch_of_one(&record, origin), origin);

@@ -13,7 +13,7 @@
 //! No durable queue dispatches while the WAL is full. A queue whose next record is unreadable stalls and retries every
 //! `READ_AGAIN_MS`, so no record is silently skipped.
 
-use super::budget::{PaidRecords, Purse};
+use super::budget::{FetchBudget, PaidRecords};
 use super::consume::Taker;
 use super::consumer_table::{ConsumerTable, Pause};
 use crate::api::effect::Effect;
@@ -23,7 +23,7 @@ use crate::api::reply::Reply;
 use crate::format::v1::entry::Entry;
 use crate::journal::{Alarm, QueueIo, QueueRead, Taking};
 use crate::ledger::live_queue::LiveQueue;
-use crate::ledger::queue::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
+use crate::ledger::queue::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, available_bytes};
 use crate::log::read::{BlockRange, COLD_READ_BYTES_MAX, VerifiedBlocks};
 use crate::mirror::SiteRole;
 use crate::shard::queues::clock::Clock;
@@ -33,7 +33,7 @@ use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
 use crate::telemetry::drops::DropReason;
 use model::planted::{Bug, planted};
 use model::storage::StorageError;
-use model::{HolderId, Lsn, Now, PartitionId};
+use model::{ConnectionId, Lsn, Now, PartitionId};
 use std::collections::VecDeque;
 
 const TURN_RECORDS_MAX: usize = 128;
@@ -45,7 +45,7 @@ const READ_AGAIN_MS: u64 = 1_000;
 /// Maximum ranges per `Settled` entry. More ranges use several entries.
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
 
-/// The fate of the records that a ledger has settled without an acknowledgement.
+/// The outcome of the records that a ledger has settled without an acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard::queues) enum Discards {
     AreDropped,
@@ -60,9 +60,9 @@ impl QueueOps<'_> {
 
     /// True if the queue's namespace is not at home here. Such a queue delivers, expires and deletes nothing.
     #[inline]
-    pub(super) fn is_resting(&self, id: PartitionId) -> bool {
+    pub(super) fn is_suspended(&self, id: PartitionId) -> bool {
         let sites = self.journal.state().sites();
-        !sites.has_no_orders() && self.queue(id).is_some_and(|live| sites.role(live.namespace) != SiteRole::Home)
+        !sites.has_no_orders() && self.queue(id).is_some_and(|live| sites.role(live.namespace) != SiteRole::Primary)
     }
 
     /// Runs the scheduled turns at the end of a drain: logs outcomes and dispatches records.
@@ -154,7 +154,7 @@ impl QueueOps<'_> {
     /// Runs one turn of a queue, and deducts the records that moved from `records_left`.
     /// Returns true if more work may remain.
     pub(in crate::shard::queues) fn turn(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
-        if self.is_resting(id) {
+        if self.is_suspended(id) {
             self.log_decided(id);
             return false;
         }
@@ -164,13 +164,13 @@ impl QueueOps<'_> {
         let mut given_up = Vec::new();
         let records_max = TURN_RECORDS_MAX.min(*records_left);
         let waits_for_delays = self.waits_for_intervals(id);
-        let purse = self.open_purse(id);
+        let budget = self.open_budget(id);
         let mut starving = Vec::new();
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
-            self.close_purse(id, purse, false);
+            self.close_budget(id, budget, false);
             return false;
         };
-        let paid_records = PaidRecords { records: &queue_records, purse: &purse };
+        let paid_records = PaidRecords { records: &queue_records, budget: &budget };
         let mut inspects_head = needs_head(live) && !waits_for_delays;
         let mut has_more = true;
         let mut moved = Flow::default();
@@ -207,7 +207,7 @@ impl QueueOps<'_> {
                     }
                     break;
                 }
-                Step::Starve(consumer) => starving.push((consumer, purse.lacking_bytes())),
+                Step::Starve(consumer) => starving.push((consumer, budget.lacking_bytes())),
                 Step::Pause => break,
                 step => aside(step, &mut late, &mut given_up),
             }
@@ -215,7 +215,7 @@ impl QueueOps<'_> {
         *records_left = records_left.saturating_sub(granted.len() + starving.len() + batch.len());
         // A queue whose head was not inspected needs no disk read.
         let wanted = live.ledger.wanted().filter(|_| inspects_head).map(|(_, key)| key);
-        self.close_purse(id, purse, wanted.is_some());
+        self.close_budget(id, budget, wanted.is_some());
         for (consumer, bytes_min) in starving {
             self.demand_for(id, consumer, bytes_min);
         }
@@ -226,7 +226,7 @@ impl QueueOps<'_> {
         for (grant, found) in granted.drain(..) {
             self.trace_delivery(id, &grant, &found.fields);
             let delivery = self.delivery(id, &grant, &found);
-            self.journal.pack(grant.holder, found.lsn.max(deliver_after), delivery, found.place());
+            self.journal.pack(grant.connection, found.lsn.max(deliver_after), delivery, found.place());
         }
         self.queues.granted = granted;
         if !batch.is_empty() {
@@ -253,7 +253,7 @@ impl QueueOps<'_> {
         for (remaining, (grant, found)) in (0..batch.len()).rev().zip(batch) {
             self.trace_delivery(id, &grant, &found.fields);
             let delivery = Delivery { remaining: u16::try_from(remaining).ok(), ..self.delivery(id, &grant, &found) };
-            self.journal.pack(grant.holder, after, delivery, found.place());
+            self.journal.pack(grant.connection, after, delivery, found.place());
         }
     }
 
@@ -273,7 +273,7 @@ impl QueueOps<'_> {
             failures: grant.failures,
             timestamp_ms: found.timestamp_ms,
             record: bytes::Bytes::new(),
-            room_bytes: room_bytes(grant.bytes),
+            available_bytes: available_bytes(grant.bytes),
             origin: found.origin,
             topic: None,
             deaths: None,
@@ -281,23 +281,23 @@ impl QueueOps<'_> {
         }
     }
 
-    fn notify_late(&mut self, queue: PartitionId, late: Vec<(HolderId, Option<ConsumerId>, Handle)>) {
+    fn notify_late(&mut self, queue: PartitionId, late: Vec<(ConnectionId, Option<ConsumerId>, Handle)>) {
         let lease_ms_max = self.queue(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
-        for (holder, consumer_entry, handle) in late {
+        for (connection, consumer_entry, handle) in late {
             let consumer = consumer_entry
                 .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
                 .map(|consumer_entry| consumer_entry.consumer);
             let notice = Notice::Late { consumer, lease: Lease { queue, handle }, lease_ms_max };
-            self.journal.emit_after(self.journal.deliveries_lsn(), Effect::Notice { holder, notice });
+            self.journal.emit_after(self.journal.deliveries_lsn(), Effect::Notice { connection, notice });
         }
     }
 
     /// Serves a peek, or a take. The queue's consumers get their turn before a take.
     pub(in crate::shard::queues) fn take_one(&mut self, now: Now, taker: Taker) {
-        let Taker { queue: id, holder, ticket, how } = taker;
+        let Taker { queue: id, connection, request_id, how } = taker;
         let no_ack = match how {
-            Taking::Head { .. } if self.is_resting(id) => {
-                return self.journal.reply_now(holder, ticket, how.refusal(QueueError::NotOwner));
+            Taking::Head { .. } if self.is_suspended(id) => {
+                return self.journal.reply_now(connection, request_id, how.refusal(QueueError::NotOwner));
             }
             Taking::Head { no_ack } => no_ack,
             Taking::Browse { from, records_max } => return self.browse_from(now, taker, from, records_max),
@@ -310,13 +310,13 @@ impl QueueOps<'_> {
         }
         let mut late = Vec::new();
         let mut given_up = Vec::new();
-        let purse = Purse::new(self.journal.price_max(holder, ticket));
+        let budget = FetchBudget::new(self.journal.memory_bytes_max(connection, request_id));
         let taken = loop {
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
-                return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
+                return self.journal.reply_now(connection, request_id, Reply::Taken(Err(QueueError::NoQueue)));
             };
-            let paid_records = PaidRecords { records: &queue_records, purse: &purse };
-            match live.ledger.take(now, holder, no_ack, &paid_records, &mut live.decided) {
+            let paid_records = PaidRecords { records: &queue_records, budget: &budget };
+            match live.ledger.take(now, connection, no_ack, &paid_records, &mut live.decided) {
                 Taken::First(step) => aside(step, &mut late, &mut given_up),
                 Taken::Grant(grant) => break queue_records.take(grant.handle.key).map(|found| (grant, found)),
                 Taken::Empty | Taken::Unpaid => break None,
@@ -332,11 +332,13 @@ impl QueueOps<'_> {
         self.notify_late(id, late);
         self.log_decided(id);
         self.queue_dead_letters(id, given_up);
-        if purse.lacking_bytes() > 0 {
-            return self.journal.demand(holder, purse.lacking_bytes(), taker.starved());
+        if budget.lacking_bytes() > 0 {
+            return self.journal.demand(connection, budget.lacking_bytes(), taker.starved());
         }
-        self.journal.spend_spare(purse.spent_bytes());
-        let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
+        self.journal.spend_spare(budget.spent_bytes());
+        let Some((grant, found)) = taken else {
+            return self.journal.reply_now(connection, request_id, Reply::Taken(Ok(None)));
+        };
         let taken = u64::from(!no_ack);
         let taken_no_ack = u64::from(no_ack);
         self.count_flow(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
@@ -345,7 +347,7 @@ impl QueueOps<'_> {
         let ready = live.map_or(0, |live| live.ledger.depth().ready);
         self.trace_delivery(id, &grant, &found.fields);
         let delivery = self.delivery(id, &grant, &found);
-        self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
+        self.journal.answer_take((connection, request_id), after, ready, (delivery, found.place()));
     }
 
     /// Logs a ledger's pending outcomes, and counts the drops among them. Returns the queue's last frame.
@@ -383,7 +385,7 @@ impl QueueOps<'_> {
                 live.deliver_after = last;
             }
             let start = live.ledger.start(u64::MAX);
-            self.queues.pieces.pass(id, start);
+            self.queues.chunks.pass(id, start);
         }
         last
     }
@@ -424,7 +426,7 @@ impl QueueOps<'_> {
         let away = held.free_settled(&live.decided, &mut self.queues.payloads, |key| live.ledger.is_done(key));
         let decided = std::mem::take(&mut live.decided);
         self.queues.volatile_bytes -= before - held.row_bytes();
-        self.queues.pieces.pass(id, live.ledger.start(u64::MAX));
+        self.queues.chunks.pass(id, live.ledger.start(u64::MAX));
         if !away.is_empty() {
             self.delete_scratch(away);
         }
@@ -459,7 +461,7 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn handle_io(&mut self, now: Now, io: QueueIo) {
         match io {
             QueueIo::Blocks { range, key, checked } => self.handle_cold_read(now, &range, key, &checked),
-            QueueIo::Owed { range, checked } => self.handle_owed_read(now, &range, &checked),
+            QueueIo::PendingFeed { range, checked } => self.handle_pending_feed_read(now, &range, &checked),
             QueueIo::ScratchPut { number, is_written } => self.scratch_written(now, number, is_written),
             QueueIo::ScratchGot { away, got } => self.scratch_read(now, &away, got),
         }
@@ -468,12 +470,12 @@ impl QueueOps<'_> {
     /// Handles a finished read of a queue's records starting at `key`.
     fn handle_cold_read(&mut self, now: Now, range: &BlockRange, key: u64, checked: &VerifiedBlocks) {
         let id = range.partition;
-        let bytes = match &checked.pieces[..] {
+        let bytes = match &checked.chunks[..] {
             // The queue retries later, unless it has moved past the key by then.
             [] => return self.handle_failed_read(id, checked.stopped.as_ref()),
-            [piece] => piece.bytes.clone(),
+            [chunk] => chunk.bytes.clone(),
             // The cache has held a part of the blocks.
-            pieces => pieces.iter().map(|piece| &piece.bytes[..]).collect::<Vec<_>>().concat().into(),
+            chunks => chunks.iter().map(|chunk| &chunk.bytes[..]).collect::<Vec<_>>().concat().into(),
         };
         // Any missing or damaged remainder is read again when the queue reaches it.
         let end = checked.stopped.is_none().then_some(range.end.0);
@@ -481,15 +483,15 @@ impl QueueOps<'_> {
     }
 
     /// Caches the records that a ledger waits for, and resumes the queue and its takes.
-    pub(in crate::shard::queues) fn resume_with_records(&mut self, now: Now, id: PartitionId, piece: ColdRecords) {
+    pub(in crate::shard::queues) fn resume_with_records(&mut self, now: Now, id: PartitionId, chunk: ColdRecords) {
         let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
         if let Some(live) = self.queue_with_turn(id) {
-            let piece = match live.ledger.batch_from().zip(self.queues.pieces.get(id)) {
-                Some((from, previous)) => piece.behind(&previous.borrow(), from),
-                None => piece,
+            let chunk = match live.ledger.batch_from().zip(self.queues.chunks.get(id)) {
+                Some((from, previous)) => chunk.behind(&previous.borrow(), from),
+                None => chunk,
             };
-            self.queues.pieces.put(id, piece, self.journal.config().queue_cache_bytes_max);
+            self.queues.chunks.put(id, chunk, self.journal.config().queue_cache_bytes_max);
         }
         for taker in self.takers_of(id) {
             self.take_one(now, taker);
@@ -508,9 +510,9 @@ impl QueueOps<'_> {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
         let is_damage = matches!(cause, Some(StorageError::Corrupt(_) | StorageError::Missing { .. }));
-        self.note_failed_interval_read(id, is_damage);
+        self.track_failed_interval_read(id, is_damage);
         for taker in self.takers_of(id) {
-            self.journal.reply_now(taker.holder, taker.ticket, taker.how.refusal(QueueError::Unreadable));
+            self.journal.reply_now(taker.connection, taker.request_id, taker.how.refusal(QueueError::Unreadable));
         }
     }
 
@@ -598,7 +600,7 @@ fn needs_head(live: &LiveQueue) -> bool {
     live.ledger.consumer_count() > 0 || settings.ttl_ms.is_some() || live.expires || live.ledger.exceeds_limit()
 }
 
-/// Counts a delivery in the queue's figures and in its consumer's pool. `pauses` gets the pauses of other queues.
+/// Counts a delivery in the queue's stats and in its consumer's pool. `pauses` gets the pauses of other queues.
 #[inline]
 fn count_grant(
     id: PartitionId,
@@ -622,12 +624,12 @@ fn count_grant(
 /// Collects a ledger step that is not a delivery.
 fn aside(
     step: Step,
-    late: &mut Vec<(HolderId, Option<ConsumerId>, Handle)>,
+    late: &mut Vec<(ConnectionId, Option<ConsumerId>, Handle)>,
     given_up: &mut Vec<(Handle, SettleReason)>,
 ) {
     match step {
         Step::Leave { handle, why } => given_up.push((handle, why)),
-        Step::Late { holder, consumer, handle } => late.push((holder, consumer, handle)),
+        Step::Late { connection, consumer, handle } => late.push((connection, consumer, handle)),
         step => debug_assert!(false, "{step:?} cannot be deferred"),
     }
 }

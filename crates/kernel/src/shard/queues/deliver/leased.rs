@@ -20,7 +20,7 @@ use crate::ledger::queue::{Depth, Grant, Handle, RecordState, SettleReason};
 use crate::shard::queues::denials::absent;
 use crate::shard::queues::publish::intake::OUTCOME_BYTES;
 use crate::shard::queues::{QueueOps, Queues};
-use model::{HolderId, Now, PartitionId};
+use model::{ConnectionId, Now, PartitionId};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -130,21 +130,21 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn peek_with_timed_leases(
         &self,
         now: Now,
-        (id, holder): (PartitionId, HolderId),
+        (id, connection): (PartitionId, ConnectionId),
         state: RecordState,
         after: Option<Handle>,
     ) -> Option<Grant> {
         let ledger = &self.queue(id)?.ledger;
-        let held_after = |after| ledger.peek(holder, RecordState::Held, after);
+        let held_after = |after| ledger.peek(connection, RecordState::Held, after);
         let first_held = |is_leased: bool| {
             let mut held = std::iter::successors(held_after(after), |grant| held_after(Some(grant.handle)));
             held.find(|grant| self.has_timed_lease(now, id, grant.handle.key) == is_leased)
         };
         match (state, self.group_ledger(id)) {
-            (RecordState::Ready, _) | (_, None) => ledger.peek(holder, state, after),
+            (RecordState::Ready, _) | (_, None) => ledger.peek(connection, state, after),
             (RecordState::Held, Some(_)) => first_held(false),
             (RecordState::Leased, Some(_)) => {
-                let both = ledger.peek(holder, state, after).into_iter().chain(first_held(true));
+                let both = ledger.peek(connection, state, after).into_iter().chain(first_held(true));
                 both.min_by_key(|grant| (Reverse(grant.handle.lane), grant.handle.key))
             }
         }

@@ -59,9 +59,12 @@ impl QueueOps<'_> {
         let mut outcomes = Vec::new();
         let mut bytes = 0;
         for key in request.offsets.iter().copied().take(RECORDS_MAX) {
-            let has_room =
-                if destination.is_some() { self.journal.has_room() } else { self.journal.has_room_for_consumers() };
-            if bytes >= BYTES_MAX || !has_room {
+            let has_capacity = if destination.is_some() {
+                self.journal.has_capacity()
+            } else {
+                self.journal.has_capacity_for_consumers()
+            };
+            if bytes >= BYTES_MAX || !has_capacity {
                 break;
             }
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(source) else { break };
@@ -136,7 +139,7 @@ impl QueueOps<'_> {
         if self.queue_for_change(destination).is_none_or(|live| live.ledger.is_full_for(bytes.into())) {
             return MoveOutcome::Full;
         }
-        let incoming = QueueBatch { batch: &batch, origin, priority, chosen: None, is_expendable: false };
+        let incoming = QueueBatch { batch: &batch, origin, priority, chosen: None, is_best_effort: false };
         self.in_one_frame(self.frame_bytes_of(&[destination], incoming) + 2 * OUTCOME_BYTES, |ops| {
             match ops.append_to_queue(now, destination, incoming) {
                 Some(_) => ops.settle_chosen(chosen, SettleReason::Acked),

@@ -4,7 +4,7 @@
 //! Owns: choosing each record's queues, and building the copies.
 //! Must not know: how a route is computed, or what a queue does with a record.
 //!
-//! A partitioned topic and a routed topic with the same name are one topic (`State::join`). A routed publish is also
+//! A partitioned topic and an exchange with the same name are one topic (`State::join`). A routed publish is also
 //! stored in the log (`routing/`). A log append is routed here, record by record, by the `subject` header or else the
 //! key.
 //!
@@ -15,7 +15,8 @@
 //! frame are logged before the batch. A crash in between can duplicate them, because the producer resends the batch.
 //! For thousands of queues, the frame stores the copies once, and the queues get them in slices (`publish/fanout.rs`).
 //!
-//! A partition outside the cell logs a transfer in place of the copies, and the cell routes the transfer (`spread.rs`).
+//! A partition outside the home shard logs a transfer in place of the copies, and the home shard routes the
+//! transfer (`spread.rs`).
 //!
 //! A transactional batch, and each batch behind it, is only marked as owed here. `pending.rs` feeds those batches
 //! later.
@@ -29,9 +30,9 @@ use crate::log::hosted::Hosted;
 use crate::log::transactions::Change;
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::publish::copies::{Conversions, Passing, QueueCopy, Screened, is_conversion};
+use crate::shard::queues::publish::copies::{Conversions, Passing, QueueCopy, Validation, is_conversion};
 use crate::shard::queues::publish::intake::{WhenFull, numbered_batch_of_one};
-use crate::tables::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::tables::outbox::{Link, PAIR_BYTES, Stage, Transfer};
 use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Numbering, Record, Records};
@@ -63,7 +64,7 @@ struct OpenCopy {
 struct Source {
     namespace: NamespaceId,
     name: Arc<str>,
-    routed_topic: TopicId,
+    exchange: TopicId,
     /// The topic's own log, which already has the records.
     log: Option<PartitionId>,
     /// The origin of the copies.
@@ -73,7 +74,7 @@ struct Source {
 /// The entries that bring one batch to a topic's bindings.
 enum Feed {
     Copies(Vec<QueueCopy>, Conversions),
-    ToCell(ShardId, Transfer),
+    ToHomeShard(ShardId, Transfer),
 }
 
 impl Feed {
@@ -94,7 +95,7 @@ impl QueueOps<'_> {
         publish: &Publish,
         place: (Offset, LeaderEpoch),
     ) -> Lsn {
-        if self.is_owed(publish) {
+        if self.is_pending_feed(publish) {
             return self.append_and_feed_with(now, publish, place, 0, |_| {});
         }
         let Publish { partition, origin, batch, .. } = publish;
@@ -123,7 +124,7 @@ impl QueueOps<'_> {
         let Some(feed) = self.feed_of(now, publish) else { return (append(self.journal), Ack::Written) };
         let ack = match &feed {
             Feed::Copies(copies, conversions) if self.are_all_written(&[], copies, Some(conversions)) => Ack::Written,
-            Feed::Copies(..) | Feed::ToCell(..) => Ack::Synced,
+            Feed::Copies(..) | Feed::ToHomeShard(..) => Ack::Synced,
         };
         (self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append), ack)
     }
@@ -138,13 +139,14 @@ impl QueueOps<'_> {
         mark: impl FnOnce(&mut Journal),
     ) -> Lsn {
         let Publish { partition, origin, batch, .. } = publish;
-        let is_owed = self.is_owed(publish);
-        let feed = if is_owed { None } else { self.feed_of(now, publish) };
+        let is_pending_feed = self.is_pending_feed(publish);
+        let feed = if is_pending_feed { None } else { self.feed_of(now, publish) };
         let bytes = entry_bytes(batch.bytes().len()) + entry_bytes(16) + mark_bytes;
         self.log_feed(now, &feed.unwrap_or_else(Feed::nothing), bytes, |journal| {
             let lsn = journal.log_append(now, *partition, (*origin, 0), batch, place);
-            if is_owed {
-                journal.log(Entry::Transactions { partition: *partition, change: Change::Owed { from: place.0 } });
+            if is_pending_feed {
+                journal
+                    .log(Entry::Transactions { partition: *partition, change: Change::PendingFeed { from: place.0 } });
             }
             mark(journal);
             lsn
@@ -152,7 +154,7 @@ impl QueueOps<'_> {
     }
 
     /// Routes records that a partition holds already, and lets `mark` log up to `mark_bytes` in the same frame.
-    /// Returns false, and logs nothing, if a copy must wait for a verdict.
+    /// Returns false, and logs nothing, if a copy must wait for a validation result.
     pub(super) fn feed_stored(
         &mut self,
         now: Now,
@@ -170,8 +172,8 @@ impl QueueOps<'_> {
         true
     }
 
-    /// Routes a batch that another shard has appended, and lets `mark` log one note of the outbox in the same frame.
-    /// Returns false, and logs nothing, if a copy must wait for a verdict.
+    /// Routes a batch that another shard has appended, and lets `mark` log one key-value pair of the outbox in the same
+    /// frame. Returns false, and logs nothing, if a copy must wait for a validation result.
     pub(in crate::shard) fn feed_from_owner(
         &mut self,
         now: Now,
@@ -185,33 +187,34 @@ impl QueueOps<'_> {
             let topic = topic.clone();
             self.journal.stop_feed(&topic, owner);
         }
-        let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_cell(now, &source, batch));
+        let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_home_shard(now, &source, batch));
         if feed.awaits_verdict() {
             return false;
         }
-        self.log_feed(now, &feed, NOTE_BYTES, mark);
+        self.log_feed(now, &feed, PAIR_BYTES, mark);
         true
     }
 
-    /// Fetches the verdicts on the copies of a publish. An invalid copy is dropped, and does not fail the publish.
-    pub(in crate::shard::queues) fn screen_feed(&mut self, now: Now, publish: &Publish) -> Screened {
-        match if self.is_owed(publish) { None } else { self.feed_of(now, publish) } {
-            Some(Feed::Copies(_, conversions)) if conversions.is_unavailable => Screened::Unavailable,
-            Some(feed) if feed.awaits_verdict() => Screened::Waits,
-            _ => Screened::Passes,
+    /// Fetches the validation results on the copies of a publish.
+    /// An invalid copy is dropped, and does not fail the publish.
+    pub(in crate::shard::queues) fn validate_feed(&mut self, now: Now, publish: &Publish) -> Validation {
+        match if self.is_pending_feed(publish) { None } else { self.feed_of(now, publish) } {
+            Some(Feed::Copies(_, conversions)) if conversions.is_unavailable => Validation::Unavailable,
+            Some(feed) if feed.awaits_verdict() => Validation::Waits,
+            _ => Validation::Passes,
         }
     }
 
     /// True if the outbox has room for the transfers that this publish causes.
     pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
-        if self.journal.has_stage_room(Stage::Feed) && self.journal.has_stage_room(Stage::Append) {
+        if self.journal.has_stage_capacity(Stage::Feed) && self.journal.has_stage_capacity(Stage::Append) {
             return true;
         }
         self.feed_of(now, publish).is_none_or(|feed| match feed {
             Feed::Copies(copies, conversions) => {
                 copies.iter().all(|copy| self.can_reach(&copy.queues)) && self.can_reach_conversions(&conversions)
             }
-            Feed::ToCell(sibling, _) => self.journal.has_outbox_room(Link { sibling, stage: Stage::Feed }),
+            Feed::ToHomeShard(sibling, _) => self.journal.has_outbox_capacity(Link { sibling, stage: Stage::Feed }),
         })
     }
 
@@ -226,7 +229,7 @@ impl QueueOps<'_> {
                 let copied = copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
                 copied.sum::<usize>() + self.frame_bytes_of_conversions(conversions)
             }
-            Feed::ToCell(_, transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
+            Feed::ToHomeShard(_, transfer) => transfer.batch_bytes().len() + PAIR_BYTES,
         };
         let log = |ops: &mut Self| {
             match feed {
@@ -234,7 +237,7 @@ impl QueueOps<'_> {
                     copies.iter().for_each(|copy| ops.append_copy(now, copy));
                     ops.log_conversions(ops.queues.clock.at(now), conversions);
                 }
-                Feed::ToCell(cell, transfer) => drop(ops.journal.send_transfer(*cell, transfer)),
+                Feed::ToHomeShard(home_shard, transfer) => drop(ops.journal.send_transfer(*home_shard, transfer)),
             }
             ops.in_one_frame(cause_bytes, |ops| cause(ops.journal))
         };
@@ -251,8 +254,8 @@ impl QueueOps<'_> {
     fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
         let has_bindings = self.journal.state().routes.router().binding_count() > 0;
         // This test spares the commonest case a lookup.
-        let is_at_home = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
-        if !publish.feeds_queues || (is_at_home && !has_bindings) {
+        let is_primary = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
+        if !publish.feeds_queues || (is_primary && !has_bindings) {
             return None;
         }
         self.feed_from(now, publish.partition, publish.origin, &publish.batch)
@@ -260,29 +263,29 @@ impl QueueOps<'_> {
 
     fn feed_from(&mut self, now: Now, partition: PartitionId, origin: Origin, batch: &Batch) -> Option<Feed> {
         let hosted = &self.journal.state().partitions.get(partition)?.hosted;
-        if self.feeds_cell(hosted, partition) {
+        if self.feeds_home_shard(hosted, partition) {
             let namespace = hosted.namespace;
             let topic = hosted.name.clone();
             let batch = batch.clone();
-            return Some(Feed::ToCell(hosted.home(partition), Transfer::Feed { namespace, topic, origin, batch }));
+            return Some(Feed::ToHomeShard(hosted.home(partition), Transfer::Feed { namespace, topic, origin, batch }));
         }
         let source = self.source(hosted.namespace, &hosted.name, origin)?;
-        Some(self.feed_in_cell(now, &source, batch))
+        Some(self.feed_in_home_shard(now, &source, batch))
     }
 
-    fn feeds_cell(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+    fn feeds_home_shard(&self, hosted: &Hosted, partition: PartitionId) -> bool {
         hosted.home(partition) != self.journal.config().shard && self.journal.outbox().feeds(hosted.topic)
     }
 
     pub(super) fn has_bindings(&self, hosted: &Hosted, partition: PartitionId) -> bool {
-        self.feeds_cell(hosted, partition) || self.leads_on(hosted.namespace, &hosted.name).is_some()
+        self.feeds_home_shard(hosted, partition) || self.leads_on(hosted.namespace, &hosted.name).is_some()
     }
 
-    fn feed_in_cell(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {
+    fn feed_in_home_shard(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {
         let mut conversions = Conversions::fed_by(source.log);
         let mut copies = self.copies(now, source, batch, Some(&mut conversions));
         if self.journal.state().topics.has_checks(source.namespace) {
-            self.sift(now, source.namespace, &mut copies, &mut conversions);
+            self.without_invalid(now, source.namespace, &mut copies, &mut conversions);
         }
         Feed::Copies(copies, conversions)
     }
@@ -298,7 +301,7 @@ impl QueueOps<'_> {
         self.source(namespace, name, origin).map_or_else(Vec::new, |source| self.copies(now, &source, batch, None))
     }
 
-    /// The routed topic of this name, if that topic has a binding or an alternate.
+    /// The exchange of this name, if that topic has a binding or an alternate.
     pub(in crate::shard::queues) fn leads_on(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<TopicId> {
         let routes = &self.journal.state().routes;
         let topic = routes.named(namespace, name)?;
@@ -306,14 +309,14 @@ impl QueueOps<'_> {
     }
 
     fn source(&self, namespace: NamespaceId, name: &Arc<str>, writer: Origin) -> Option<Source> {
-        let routed_topic = self.leads_on(namespace, name)?;
-        // A transfer can outlive its topic. A stream does not join the routed topic of its name.
+        let exchange = self.leads_on(namespace, name)?;
+        // A transfer can outlive its topic. A stream does not join the exchange of its name.
         let log = match self.journal.state().topics.catalog.named(namespace, name) {
             Some(topic) => Some(topic.routed_log()?),
             None => None,
         };
         let origin = if writer == Origin::VERBATIM { Origin::COPIED } else { writer };
-        Some(Source { namespace, name: name.clone(), routed_topic, log, origin })
+        Some(Source { namespace, name: name.clone(), exchange, log, origin })
     }
 
     /// Builds the queue copies of a batch, in record order. Without `conversions`, converting bindings get nothing.
@@ -339,7 +342,7 @@ impl QueueOps<'_> {
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
             let asked = if record.header_count > 0 { Attributes::of(&record) } else { Attributes::default() };
-            let Ok(mut set) = self.route_set(source.routed_topic, &[subject], &asked) else {
+            let Ok(mut set) = self.route_set(source.exchange, &[subject], &asked) else {
                 self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unroutable, 1);
                 continue;
             };
@@ -389,7 +392,7 @@ impl QueueOps<'_> {
         let batch = records.finish(numbering);
         let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
         let batch = self.with_record_meta(now, &queues, &route, true).into_owned();
-        QueueCopy { queues, batch, chosen: None, is_expendable: false }
+        QueueCopy { queues, batch, chosen: None, is_best_effort: false }
     }
 }
 

@@ -38,7 +38,7 @@ const TURN_RECORDS_MAX: u64 = 128 * 1_024;
 const READS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-pub(in crate::shard::queues) struct OwedFeeds {
+pub(in crate::shard::queues) struct PendingFeeds {
     reading: BTreeSet<PartitionId>,
     /// The partitions that wait for one of those reads to end.
     waiting: BTreeSet<PartitionId>,
@@ -53,41 +53,41 @@ enum Fed {
     Bytes(usize),
     /// A part of the batch is fed, and the partition's next turn goes on.
     Paused,
-    /// The batch has no durable outcome yet, or waits for a verdict.
+    /// The batch has no durable outcome yet, or waits for a validation result.
     Undecided,
 }
 
-fn has_room(journal: &Journal) -> bool {
-    let has_links = journal.has_stage_room(Stage::Append) && journal.has_stage_room(Stage::Feed);
-    journal.has_room() && !journal.takes_no_publishes() && has_links
+fn has_capacity(journal: &Journal) -> bool {
+    let has_links = journal.has_stage_capacity(Stage::Append) && journal.has_stage_capacity(Stage::Feed);
+    journal.has_capacity() && !journal.takes_no_publishes() && has_links
 }
 
 impl Queues {
-    pub(in crate::shard) fn has_owed_work(journal: &Journal) -> bool {
-        !journal.state().transactions.due.is_empty() && has_room(journal)
+    pub(in crate::shard) fn has_pending_feeds(journal: &Journal) -> bool {
+        !journal.state().transactions.due.is_empty() && has_capacity(journal)
     }
 }
 
 impl QueueOps<'_> {
     /// True if the batch must wait for a transaction before it reaches the bound queues.
-    pub(in crate::shard::queues) fn is_owed(&self, publish: &Publish) -> bool {
+    pub(in crate::shard::queues) fn is_pending_feed(&self, publish: &Publish) -> bool {
         let state = self.journal.state();
-        let owes = || state.partitions.get(publish.partition).is_some_and(|found| found.owed_from().is_some());
+        let owes = || state.partitions.get(publish.partition).is_some_and(|found| found.pending_feed_from().is_some());
         let is_held = || match publish.batch.header().transactional() {
             true => !planted(Bug::FedAtAppend),
-            false => owes() && !planted(Bug::OwedOvertaken),
+            false => owes() && !planted(Bug::PendingFeedOvertaken),
         };
         state.transactions.bytes > 0 && publish.feeds_queues && is_held()
     }
 
     /// Gives the partitions that owe records their turns, at the end of a drain.
-    pub(in crate::shard) fn feed_owed(&mut self, now: Now) {
+    pub(in crate::shard) fn feed_pending(&mut self, now: Now) {
         let mut bytes = 0;
         while bytes < TURN_BYTES_MAX
-            && Queues::has_owed_work(self.journal)
-            && let Some(id) = self.journal.take_due_feed(self.queues.owed.turn)
+            && Queues::has_pending_feeds(self.journal)
+            && let Some(id) = self.journal.take_due_feed(self.queues.pending_feed.turn)
         {
-            self.queues.owed.turn = PartitionId(id.0 + 1);
+            self.queues.pending_feed.turn = PartitionId(id.0 + 1);
             bytes += STEP_BYTES + self.feed_next(now, id);
         }
     }
@@ -95,14 +95,16 @@ impl QueueOps<'_> {
     /// Feeds the partition's first owed batch, which makes the partition due again. Returns the work in bytes.
     fn feed_next(&mut self, now: Now, id: PartitionId) -> usize {
         let Some(partition) = self.journal.state().partitions.get(id) else { return 0 };
-        let Some(from) = partition.owed_from().filter(|from| *from < partition.decided_stable()) else { return 0 };
+        let Some(from) = partition.pending_feed_from().filter(|from| *from < partition.decided_stable()) else {
+            return 0;
+        };
         if !self.has_bindings(&partition.hosted, partition.id) {
             // Nothing leaves the shard, so the entry can share the frame of the marker, and costs no further sync.
             self.log_fed(id, partition.decided_stable());
             return 0;
         }
         if from < partition.tail_start() {
-            self.read_owed(id, from);
+            self.read_pending_feed(id, from);
             return 0;
         }
         let Some(entry) = partition.tail.get(partition.tail_index(from)) else { return 0 };
@@ -118,18 +120,18 @@ impl QueueOps<'_> {
         }
     }
 
-    fn read_owed(&mut self, id: PartitionId, from: Offset) {
-        let owed = &mut self.queues.owed;
-        if owed.reading.contains(&id) {
+    fn read_pending_feed(&mut self, id: PartitionId, from: Offset) {
+        let pending_feed = &mut self.queues.pending_feed;
+        if pending_feed.reading.contains(&id) {
             return;
         }
-        if owed.reading.len() >= READS_MAX {
-            owed.waiting.insert(id);
+        if pending_feed.reading.len() >= READS_MAX {
+            pending_feed.waiting.insert(id);
             return;
         }
-        match self.journal.read_owed(id, from, TURN_BYTES_MAX as u64) {
+        match self.journal.read_pending_feed(id, from, TURN_BYTES_MAX as u64) {
             QueueRead::Started => {
-                owed.reading.insert(id);
+                pending_feed.reading.insert(id);
             }
             // A salvage has left a gap before the tail.
             QueueRead::NothingStored => {
@@ -141,34 +143,35 @@ impl QueueOps<'_> {
     }
 
     /// Feeds the owed batches of a finished read. The next check of retention repeats a failed read.
-    pub(in crate::shard::queues) fn handle_owed_read(
+    pub(in crate::shard::queues) fn handle_pending_feed_read(
         &mut self,
         now: Now,
         range: &BlockRange,
         checked: &VerifiedBlocks,
     ) {
         let id = range.partition;
-        self.queues.owed.reading.remove(&id);
-        if let Some(next) = self.queues.owed.waiting.pop_first() {
+        self.queues.pending_feed.reading.remove(&id);
+        if let Some(next) = self.queues.pending_feed.waiting.pop_first() {
             self.journal.set_feed_due(next);
         }
         if self.journal.has_failed() {
             return;
         }
-        for piece in &checked.pieces {
-            for batch in Walk::of(&piece.bytes) {
+        for chunk in &checked.chunks {
+            for batch in Walk::of(&chunk.bytes) {
                 let Ok((pos, header)) = batch else { return };
-                if !has_room(self.journal) {
+                if !has_capacity(self.journal) {
                     return self.journal.set_feed_due(id);
                 }
-                match self.feed_batch(now, id, &header, &piece.bytes.slice(pos..pos + header.bytes)) {
+                match self.feed_batch(now, id, &header, &chunk.bytes.slice(pos..pos + header.bytes)) {
                     Fed::Bytes(_) => {}
                     Fed::Paused | Fed::Undecided => return,
                 }
             }
         }
-        let owed_from = self.journal.state().partitions.get(id).and_then(|partition| partition.owed_from());
-        if checked.stopped.is_none() && owed_from.is_some_and(|from| from < range.end) {
+        let pending_feed_from =
+            self.journal.state().partitions.get(id).and_then(|partition| partition.pending_feed_from());
+        if checked.stopped.is_none() && pending_feed_from.is_some_and(|from| from < range.end) {
             self.log_fed(id, range.end);
         }
     }
@@ -178,9 +181,9 @@ impl QueueOps<'_> {
         let end = header.next_offset();
         let Some(partition) = self.journal.state().partitions.get(id) else { return Fed::Undecided };
         // A salvage can leave a gap where an owed range was, so the batch itself must be owed.
-        let mut ranges = partition.transactions.iter().flat_map(|transactions| &transactions.owed);
-        let owed = ranges.find(|range| range.end > header.base_offset).filter(|range| range.start < end);
-        let Some((from, first_end)) = owed.map(|range| (range.start, range.end)) else { return Fed::Bytes(0) };
+        let mut ranges = partition.transactions.iter().flat_map(|transactions| &transactions.pending_feed);
+        let pending_feed = ranges.find(|range| range.end > header.base_offset).filter(|range| range.start < end);
+        let Some((from, first_end)) = pending_feed.map(|range| (range.start, range.end)) else { return Fed::Bytes(0) };
         // A volatile queue would deliver a record whose commit a crash can still undo.
         if header.transactional() && !header.control() && end > partition.stable() {
             return Fed::Undecided;
@@ -209,7 +212,7 @@ impl QueueOps<'_> {
                 if !self.feed_slice(now, id, (header, std::mem::take(&mut slice)), offset) {
                     return Fed::Undecided;
                 }
-                if !has_room(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
+                if !has_capacity(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
                     return Fed::Paused;
                 }
             }
@@ -225,12 +228,12 @@ impl QueueOps<'_> {
     fn owes_record(&self, id: PartitionId, offset: Offset) -> bool {
         let partition = self.journal.state().partitions.get(id);
         let Some(transactions) = partition.and_then(|found| found.transactions.as_ref()) else { return false };
-        let at = transactions.owed.partition_point(|range| range.end <= offset);
-        transactions.owed.get(at).is_some_and(|range| range.start <= offset)
+        let at = transactions.pending_feed.partition_point(|range| range.end <= offset);
+        transactions.pending_feed.get(at).is_some_and(|range| range.start <= offset)
     }
 
     /// Logs the copies of the records before `before` together with the entry that says so.
-    /// Returns false if the records must wait for a verdict.
+    /// Returns false if the records must wait for a validation result.
     fn feed_slice(&mut self, now: Now, id: PartitionId, (source, records): (&Header, Builder), before: Offset) -> bool {
         if records.count() == 0 {
             self.log_fed(id, before);
@@ -239,7 +242,7 @@ impl QueueOps<'_> {
         let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
         let origin = Origin::of_stored(source);
         let batch = records.finish(provenance::kept(source));
-        if planted(Bug::OwedFedTwice) {
+        if planted(Bug::PendingFedTwice) {
             self.feed_stored(now, id, (origin, &batch), 0, |_| {});
             self.journal.close_frame();
             self.log_fed(id, before);

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bindings of *spread* topics, whose partitions lie on other shards than the cell.
+//! Bindings of *spread* topics, whose partitions lie on other shards than the home shard.
 //!
-//! Owns: when the owners of those partitions feed the cell, and whether the outbox has room for a publish.
+//! Owns: when the owners of those partitions feed the home shard, and whether the outbox has room for a publish.
 //! Must not know: how transfers travel (`tables/outbox.rs`).
 //!
-//! The first binding subscribes the cell to the topic. The reply waits until every owner has stored the subscription,
-//! so the binding gets every record that is appended after the reply. The cell unsubscribes when a fed record finds
-//! the topic without bindings.
+//! The first binding subscribes the home shard to the topic. The reply waits until every owner has stored the
+//! subscription, so the binding gets every record that is appended after the reply. The home shard unsubscribes when a
+//! fed record finds the topic without bindings.
 
 use crate::api::command::{Command, Ctx};
 use crate::api::reply::Reply;
@@ -21,8 +21,8 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn spread_source(&self, ctx: &Ctx, command: &Command) -> Option<Arc<Topic>> {
         let name = match command {
             Command::Bind(bind) => &bind.source,
-            Command::DeclareRoutedTopic(declare) if declare.settings.as_ref()?.alternate.is_some() => &declare.name,
-            Command::AlterRoutedTopic(alter) if alter.settings.alternate.is_some() => &alter.name,
+            Command::DeclareExchange(declare) if declare.settings.as_ref()?.alternate.is_some() => &declare.name,
+            Command::AlterExchange(alter) if alter.settings.alternate.is_some() => &alter.name,
             _ => return None,
         };
         let topic = self.journal.state().topics.catalog.named(ctx.namespace, name)?;
@@ -50,7 +50,7 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn can_reach(&self, destinations: &[PartitionId]) -> bool {
         let logs = destinations.iter().filter_map(|id| self.journal.state().topics.of_log(*id));
         let mut owners = logs.flat_map(|topic| topic.partitions.iter().map(|placement| placement.shard));
-        self.journal.has_stage_room(Stage::Append)
-            || owners.all(|sibling| self.journal.has_outbox_room(Link { sibling, stage: Stage::Append }))
+        self.journal.has_stage_capacity(Stage::Append)
+            || owners.all(|sibling| self.journal.has_outbox_capacity(Link { sibling, stage: Stage::Append }))
     }
 }

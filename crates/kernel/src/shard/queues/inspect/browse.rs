@@ -6,7 +6,7 @@
 
 use crate::api::browse::{BYTES_MAX, Browse, Browsed, BrowsedRecord, RECORDS_MAX};
 use crate::api::command::Ctx;
-use crate::api::demand::record_price;
+use crate::api::demand::record_memory_bytes;
 use crate::api::queue::QueueError;
 use crate::api::record_meta;
 use crate::api::reply::Reply;
@@ -14,30 +14,30 @@ use crate::journal::{RecordBytes, Taking};
 use crate::ledger::queue::{RecordLookup, RecordState};
 use crate::shard::queues::deliver::consume::Taker;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
-use model::{Now, Ticket};
+use model::{Now, RequestId};
 
 impl QueueOps<'_> {
-    pub(in crate::shard::queues) fn browse(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, browse: &Browse) {
+    pub(in crate::shard::queues) fn browse(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, browse: &Browse) {
         let how = Taking::Browse { from: browse.from, records_max: browse.records_max.min(RECORDS_MAX) };
         match self.queue_to_look_at(ctx, &browse.queue) {
-            Ok(queue) => self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how }),
-            Err(error) => self.answer(ctx, ticket, Err(error), Reply::Browsed),
+            Ok(queue) => self.take_one(now, Taker { queue, connection: ctx.connection, request_id, how }),
+            Err(error) => self.answer(ctx, request_id, Err(error), Reply::Browsed),
         }
     }
 
     pub(in crate::shard::queues) fn browse_from(&mut self, now: Now, taker: Taker, mut next: u64, records_max: u32) {
-        let Taker { queue: id, holder, ticket, .. } = taker;
+        let Taker { queue: id, connection, request_id, .. } = taker;
         let mut after = self.queue_lsn(id);
-        let price_max = self.journal.price_max(holder, ticket).min(BYTES_MAX);
+        let memory_bytes_max = self.journal.memory_bytes_max(connection, request_id).min(BYTES_MAX);
         let logged_end = self.journal.state().partitions.get(id).map_or(0, |partition| partition.next.0);
         let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
-            return self.journal.reply_now(holder, ticket, Reply::Browsed(Err(QueueError::NoQueue)));
+            return self.journal.reply_now(connection, request_id, Reply::Browsed(Err(QueueError::NoQueue)));
         };
         let end = live.ledger.end().max(logged_end);
-        let mut price = 0;
+        let mut memory_bytes = 0;
         let mut collected = Vec::new();
         for step in 0..=records_max {
-            let Some((grant, standing)) = live.ledger.unsettled_from(holder, next) else {
+            let Some((grant, status)) = live.ledger.unsettled_from(connection, next) else {
                 next = next.max(end);
                 break;
             };
@@ -50,12 +50,12 @@ impl QueueOps<'_> {
                     after = after.max(found.lsn);
                     // The bytes of the open frame are not shareable yet. The next command finds that frame closed.
                     let is_open = matches!(found.fields, RecordBytes::Open(_));
-                    let new_price = price + record_price(found.fields.bytes());
-                    if is_open || (new_price > price_max && !collected.is_empty()) {
+                    let new_memory_bytes = memory_bytes + record_memory_bytes(found.fields.bytes());
+                    if is_open || (new_memory_bytes > memory_bytes_max && !collected.is_empty()) {
                         break;
                     }
-                    price = new_price;
-                    collected.push((grant, standing, found));
+                    memory_bytes = new_memory_bytes;
+                    collected.push((grant, status, found));
                 }
                 Err(RecordLookup::Cold) if collected.is_empty() => return self.read_for_take(taker, next),
                 Err(RecordLookup::Cold) => break,
@@ -64,12 +64,12 @@ impl QueueOps<'_> {
             }
             next += 1;
         }
-        if !self.journal.pay(holder, ticket, price) {
-            return self.journal.demand(holder, price, taker.starved());
+        if !self.journal.pay(connection, request_id, memory_bytes) {
+            return self.journal.demand(connection, memory_bytes, taker.starved());
         }
-        let records = collected.into_iter().map(|(grant, mut standing, found)| {
+        let records = collected.into_iter().map(|(grant, mut status, found)| {
             if self.has_timed_lease(now, id, grant.handle.key) {
-                (standing.state, standing.due_ms) = (RecordState::Leased, None);
+                (status.state, status.due_ms) = (RecordState::Leased, None);
             }
             let mut delivery = self.delivery(id, &grant, &found);
             let place = found.place();
@@ -81,9 +81,9 @@ impl QueueOps<'_> {
             {
                 (delivery.topic, delivery.deaths, delivery.record) = (meta.topic, meta.deaths, record);
             }
-            BrowsedRecord { delivery, standing }
+            BrowsedRecord { delivery, status }
         });
         let browsed = Browsed { records: records.collect(), next, end };
-        self.journal.reply_after(after, holder, ticket, Reply::Browsed(Ok(browsed)));
+        self.journal.reply_after(after, connection, request_id, Reply::Browsed(Ok(browsed)));
     }
 }

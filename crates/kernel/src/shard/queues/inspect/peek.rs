@@ -7,7 +7,7 @@
 //! A peek waits for fetch memory and for disk reads as a take does (`deliver/budget.rs`).
 
 use crate::api::command::Ctx;
-use crate::api::demand::record_price;
+use crate::api::demand::record_memory_bytes;
 use crate::api::queue::{Peek, QueueError};
 use crate::api::reply::Reply;
 use crate::auth::Action;
@@ -15,18 +15,18 @@ use crate::journal::Taking;
 use crate::ledger::queue::{Grant, Handle, RecordLookup, RecordState, Records};
 use crate::shard::queues::deliver::consume::Taker;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
-use model::{Now, PartitionId, Ticket};
+use model::{Now, PartitionId, RequestId};
 use std::sync::Arc;
 
 /// Only damage leaves a key without its record. A peek that passes this many such keys fails as unreadable.
 const ABSENT_KEYS_MAX: usize = 4_096;
 
 impl QueueOps<'_> {
-    pub(in crate::shard::queues) fn peek(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, peek: &Peek) {
+    pub(in crate::shard::queues) fn peek(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, peek: &Peek) {
         let how = Taking::Peek { state: peek.state, after: peek.after };
         match self.queue_to_look_at(ctx, &peek.queue) {
-            Ok(queue) => self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how }),
-            Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
+            Ok(queue) => self.take_one(now, Taker { queue, connection: ctx.connection, request_id, how }),
+            Err(error) => self.answer(ctx, request_id, Err(error), Reply::Taken),
         }
     }
 
@@ -47,32 +47,32 @@ impl QueueOps<'_> {
         state: RecordState,
         mut after: Option<Handle>,
     ) {
-        let Taker { queue: id, holder, ticket, .. } = taker;
+        let Taker { queue: id, connection, request_id, .. } = taker;
         let lsn = self.queue_lsn(id);
         for _ in 0..ABSENT_KEYS_MAX {
-            let grant = self.peek_with_timed_leases(now, (id, holder), state, after);
+            let grant = self.peek_with_timed_leases(now, (id, connection), state, after);
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
-                return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
+                return self.journal.reply_now(connection, request_id, Reply::Taken(Err(QueueError::NoQueue)));
             };
             let ready = live.ledger.depth().ready;
             let Some(grant) = grant else {
-                return self.journal.reply_after(lsn, holder, ticket, Reply::Taken(Ok(None)));
+                return self.journal.reply_after(lsn, connection, request_id, Reply::Taken(Ok(None)));
             };
             let Handle { lane, key, .. } = grant.handle;
             match (queue_records.look(lane, key), queue_records.take(key)) {
                 (RecordLookup::Known(meta), Some(found)) => {
-                    let price = record_price(found.fields.bytes());
-                    if !self.journal.pay(holder, ticket, price) {
-                        return self.journal.demand(holder, price, taker.starved());
+                    let memory_bytes = record_memory_bytes(found.fields.bytes());
+                    if !self.journal.pay(connection, request_id, memory_bytes) {
+                        return self.journal.demand(connection, memory_bytes, taker.starved());
                     }
                     let delivery = self.delivery(id, &Grant { bytes: meta.bytes, ..grant }, &found);
                     let after = found.lsn.max(lsn);
-                    return self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
+                    return self.journal.answer_take((connection, request_id), after, ready, (delivery, found.place()));
                 }
                 (RecordLookup::Cold, _) => return self.read_for_take(taker, key),
                 _ => after = Some(grant.handle),
             }
         }
-        self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::Unreadable)));
+        self.journal.reply_now(connection, request_id, Reply::Taken(Err(QueueError::Unreadable)));
     }
 }

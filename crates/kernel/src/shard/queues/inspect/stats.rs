@@ -6,12 +6,12 @@
 
 use crate::api::command::{Command, Ctx};
 use crate::api::query::{
-    BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed, TopicFlow, Usage,
+    BindingStats, ConsumerStats, Flow, QueueMeasure, QueueQuery, QueueReport, QueueStats, TopicFlow, Usage,
 };
 use crate::api::queue::{BindTo, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::api::reply::Reply;
-use crate::api::stats::{Churn, ShardFigures};
-use crate::auth::{self, Action, Resource, Verdict};
+use crate::api::stats::{Churn, ShardStats};
+use crate::auth::{self, Action, AuthDecision, Resource};
 use crate::ledger::live_queue::{Counted, LiveQueue};
 use crate::ledger::queue::Ledger;
 use crate::limits::footprint::Footprint;
@@ -24,7 +24,7 @@ use crate::telemetry::traffic::{Row, Window};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
-use model::{NamespaceId, Now, PartitionId, Ticket};
+use model::{NamespaceId, Now, PartitionId, RequestId};
 use std::sync::Arc;
 
 /// Maximum ids scanned per page.
@@ -39,10 +39,10 @@ const BINDINGS_MAX: usize = 1_000;
 const CONSUMERS_LISTED_MAX: usize = 1_000;
 
 fn may_see(ctx: &Ctx, resource: Resource<'_>) -> bool {
-    auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == Verdict::Allow
+    auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == AuthDecision::Allow
 }
 
-/// Sums over all queues, reported as the `queue_*` fields of [`ShardFigures`].
+/// Sums over all queues, reported as the `queue_*` fields of [`ShardStats`].
 #[derive(Debug, Default)]
 pub(in crate::shard::queues) struct Totals {
     ready: u64,
@@ -56,18 +56,18 @@ pub(in crate::shard::queues) struct Totals {
 }
 
 impl Queues {
-    /// Adds the queues' share to a shard's figures.
-    pub(in crate::shard) fn report(&self, state: &State, figures: &mut ShardFigures) {
-        figures.queues = self.count(state) as u64;
-        figures.queue_consumers = self.consumer_table.len() as u64;
-        figures.scratch_bytes = self.scratch.bytes();
-        figures.queue_ready = self.totals.ready;
-        figures.queue_unsettled = self.totals.unsettled;
-        figures.queue_received = self.totals.received;
-        figures.queue_unroutable = self.totals.unroutable;
-        figures.queue_churn = self.totals.churn;
-        figures.queue_flow = self.totals.flow;
-        figures.malformed_batches += self.totals.malformed_batches;
+    /// Adds the queues' share to a shard's stats.
+    pub(in crate::shard) fn report(&self, state: &State, stats: &mut ShardStats) {
+        stats.queues = self.count(state) as u64;
+        stats.queue_consumers = self.consumer_table.len() as u64;
+        stats.scratch_bytes = self.scratch.bytes();
+        stats.queue_ready = self.totals.ready;
+        stats.queue_unsettled = self.totals.unsettled;
+        stats.queue_received = self.totals.received;
+        stats.queue_unroutable = self.totals.unroutable;
+        stats.queue_churn = self.totals.churn;
+        stats.queue_flow = self.totals.flow;
+        stats.malformed_batches += self.totals.malformed_batches;
     }
 }
 
@@ -119,11 +119,11 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Counts a client's publish for its routed topic.
+    /// Counts a client's publish for its exchange.
     pub(in crate::shard::queues) fn count_publish(&mut self, namespace: NamespaceId, route: &Route, routed: Routed) {
         let by_topic = &mut self.queues.totals.by_topic;
         let routes = &self.journal.state().routes;
-        // Many paths delete a routed topic, so one sweep here bounds the map.
+        // Many paths delete an exchange, so one sweep here bounds the map.
         if by_topic.len() > 2 * routes.len() + TOPICS_MAX {
             by_topic.retain(|(namespace, name), _| name.is_empty() || routes.named(*namespace, name).is_some());
         }
@@ -155,79 +155,95 @@ impl QueueOps<'_> {
         self.queues.totals.unsettled = self.queues.totals.unsettled + after.unsettled - before.unsettled;
     }
 
-    pub(in crate::shard::queues) fn survey(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, survey: &Survey) {
-        if let Survey::Wait(probe) = survey {
-            let wait_ms = self.probe(now, ctx, probe);
-            return self.journal.reply_now(ctx.holder, ticket, Reply::Done(Ok(wait_ms)));
-        }
-        let surveyed = self.surveyed(now, ctx, survey).map(Box::new);
-        // Like every reply, a survey shows only durable queues and routes.
-        let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
-        self.journal.report_after(after, (ctx, ticket), Reply::Surveyed(surveyed), || Command::Survey(survey.clone()));
-    }
-
-    pub(in crate::shard::queues) fn surveyed(
+    pub(in crate::shard::queues) fn describe_queues(
         &mut self,
         now: Now,
         ctx: &Ctx,
-        survey: &Survey,
-    ) -> Result<Surveyed, QueueError> {
-        match survey {
-            Survey::Queue { name } => {
+        request_id: RequestId,
+        query: &QueueQuery,
+    ) {
+        if let QueueQuery::Wait(probe) = query {
+            let wait_ms = self.probe(now, ctx, probe);
+            return self.journal.reply_now(ctx.connection, request_id, Reply::Done(Ok(wait_ms)));
+        }
+        let report = self.report(now, ctx, query).map(Box::new);
+        // Like every reply, a query shows only durable queues and routes.
+        let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
+        self.journal.report_after(after, (ctx, request_id), Reply::QueuesDescribed(report), || {
+            Command::DescribeQueues(query.clone())
+        });
+    }
+
+    pub(in crate::shard::queues) fn report(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        query: &QueueQuery,
+    ) -> Result<QueueReport, QueueError> {
+        match query {
+            QueueQuery::Queue { name } => {
                 let queue = Resource::Queue { namespace: ctx.namespace, name };
                 let id = self.queue_id(ctx.namespace, name).filter(|_| ctx.may(queue, Action::Describe));
-                let figures = id.and_then(|id| self.queue(id)).and_then(|live| self.figures_of(now, ctx, live));
-                figures
+                let stats = id.and_then(|id| self.queue(id)).and_then(|live| self.stats_of(now, ctx, live));
+                stats
                     .ok_or(QueueError::NoQueue)
-                    .map(|figures| Surveyed { queues: vec![figures], ..Surveyed::default() })
+                    .map(|stats| QueueReport { queues: vec![stats], ..QueueReport::default() })
             }
-            Survey::Queues { from } => Ok(self.piece_of_queues(now, ctx, *from)),
-            Survey::QueueIndex { from, measure } => Ok(self.piece_of_index(ctx, *from, *measure)),
-            Survey::Topic { name } => {
+            QueueQuery::Queues { from } => Ok(self.page_of_queues(now, ctx, *from)),
+            QueueQuery::QueueIndex { from, measure } => Ok(self.page_of_index(ctx, *from, *measure)),
+            QueueQuery::Topic { name } => {
                 let is_seen = may_see(ctx, Resource::Topic { namespace: ctx.namespace, name });
                 let topic = self.journal.state().routes.named(ctx.namespace, name).filter(|_| is_seen).cloned();
-                topic.ok_or(QueueError::NoTopic).map(|topic| Surveyed { topics: vec![topic], ..Surveyed::default() })
+                topic
+                    .ok_or(QueueError::NoTopic)
+                    .map(|topic| QueueReport { topics: vec![topic], ..QueueReport::default() })
             }
-            Survey::Topics { behind } => {
+            QueueQuery::Topics { behind } => {
                 let topics = self.journal.state().routes.behind(ctx.namespace, behind);
                 let seen = topics
                     .filter(|topic| may_see(ctx, Resource::Topic { namespace: ctx.namespace, name: &topic.name }));
-                Ok(Surveyed { topics: seen.take(TOPICS_MAX).cloned().collect(), ..Surveyed::default() })
+                Ok(QueueReport { topics: seen.take(TOPICS_MAX).cloned().collect(), ..QueueReport::default() })
             }
-            Survey::TopicFlows { names } => Ok(Surveyed {
+            QueueQuery::TopicFlows { names } => Ok(QueueReport {
                 flows: names.iter().map(|name| self.topic_flow(ctx, name)).collect(),
-                ..Surveyed::default()
+                ..QueueReport::default()
             }),
-            Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
-            Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
-            Survey::Wait(_) => Err(QueueError::Unsupported),
-            Survey::Destinations(route) => self.would_reach(ctx, route),
-            Survey::Conversions { converter } => {
+            QueueQuery::Bindings { topic, behind } => self.page_of_bindings(ctx, topic, behind.as_ref()),
+            QueueQuery::BindingsTo { destination } => self.bindings_to(ctx, destination),
+            QueueQuery::Wait(_) => Err(QueueError::Unsupported),
+            QueueQuery::Destinations(route) => self.would_reach(ctx, route),
+            QueueQuery::Conversions { converter } => {
                 let all = self.journal.state().routes.router().conversions_in(ctx.namespace);
                 let own = all.filter(|binding| binding.arguments.converter == Some(*converter));
                 let is_seen = |name: &str| may_see(ctx, Resource::Topic { namespace: ctx.namespace, name });
                 let seen = own.filter(|binding| is_seen(&self.converted_topic(binding)));
                 // Unchecked: the other end is the head's own topic, on which a user may have only some keys.
                 let system = ctx.as_system();
-                let bindings = seen.filter_map(|binding| self.binding_figures(&system, binding)).collect();
-                Ok(Surveyed { bindings, ..Surveyed::default() })
+                let bindings = seen.filter_map(|binding| self.binding_stats(&system, binding)).collect();
+                Ok(QueueReport { bindings, ..QueueReport::default() })
             }
-            Survey::Traffic => {
+            QueueQuery::Traffic => {
                 let backlog = self.queues.totals.ready + self.queues.totals.unsettled;
                 let window = || Box::new(Window { backlog, ..self.journal.traffic.finished.clone() });
                 // Unchecked: this line is the check, because only the broker itself may see all namespaces.
-                Ok(Surveyed { traffic: (ctx.principal == auth::Principal::System).then(window), ..Surveyed::default() })
+                Ok(QueueReport {
+                    traffic: (ctx.principal == auth::Principal::System).then(window),
+                    ..QueueReport::default()
+                })
             }
-            Survey::Usage => {
+            QueueQuery::Usage => {
                 let Footprint { bytes: declared_bytes, queue_count } = self.journal.footprint(ctx.namespace, None);
                 let usage =
                     Usage { queue_count, declared_bytes, stored_bytes: self.journal.stored_bytes(ctx.namespace) };
-                Ok(Surveyed { usage: may_see(ctx, Resource::Namespace).then(|| usage.into()), ..Surveyed::default() })
+                Ok(QueueReport {
+                    usage: may_see(ctx, Resource::Namespace).then(|| usage.into()),
+                    ..QueueReport::default()
+                })
             }
         }
     }
 
-    fn would_reach(&mut self, ctx: &Ctx, route: &Route) -> Result<Surveyed, QueueError> {
+    fn would_reach(&mut self, ctx: &Ctx, route: &Route) -> Result<QueueReport, QueueError> {
         let namespace = ctx.namespace;
         let Route { topic, keys, attributes, .. } = route;
         if !topic.is_empty() && !may_see(ctx, Resource::Route { namespace, name: topic }) {
@@ -236,14 +252,14 @@ impl QueueOps<'_> {
         let ids = self.destinations_of(namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref())?;
         let name_of = |id: &PartitionId| match self.queue(*id) {
             Some(live) => Some((&*live.queue.name, 0)),
-            None => Some((&*self.journal.state().topics.of_log(*id)?.name, Survey::LOG)),
+            None => Some((&*self.journal.state().topics.of_log(*id)?.name, QueueQuery::LOG)),
         };
         let named = ids.iter().take(SCANNED_MAX).filter_map(name_of);
-        let mut surveyed = Surveyed::default();
-        for (name, figure) in named.filter(|(name, _)| may_see(ctx, Resource::Queue { namespace, name })) {
-            surveyed.index.push(name, figure);
+        let mut report = QueueReport::default();
+        for (name, stat) in named.filter(|(name, _)| may_see(ctx, Resource::Queue { namespace, name })) {
+            report.index.push(name, stat);
         }
-        Ok(surveyed)
+        Ok(report)
     }
 
     /// Returns every id from `from` on that may belong to a queue.
@@ -253,7 +269,7 @@ impl QueueOps<'_> {
         self.journal.state().partitions.ids_from(from).chain(volatile.map(PartitionId))
     }
 
-    fn piece_of_index(&self, ctx: &Ctx, from: PartitionId, measure: Option<QueueMeasure>) -> Surveyed {
+    fn page_of_index(&self, ctx: &Ctx, from: PartitionId, measure: Option<QueueMeasure>) -> QueueReport {
         let mut ids = self.queue_ids_from(from);
         let scanned: Vec<PartitionId> = ids.by_ref().take(SCANNED_MAX).collect();
         let (durable, volatile) = scanned.split_at(scanned.partition_point(|id| id.0 < VOLATILE_FROM));
@@ -267,54 +283,54 @@ impl QueueOps<'_> {
         let names: Vec<&str> = queues.iter().map(|live| &*live.queue.name).collect();
         // Safe Rust has no prefetch instruction, so this loop reads the last byte of each name.
         std::hint::black_box(names.iter().fold(0, |sum, name| sum ^ name.as_bytes().last().unwrap_or(&0)));
-        let figure = |ledger: &Ledger| measure.map_or(0, |by| by.of(&ledger.depth(), ledger.consumer_count() as u64));
-        let figures: Vec<u64> = queues.iter().map(|live| figure(&live.ledger)).collect();
-        let mut piece = Surveyed { next: ids.next(), ..Surveyed::default() };
-        for (name, figure) in names.into_iter().zip(figures) {
+        let stat = |ledger: &Ledger| measure.map_or(0, |by| by.of(&ledger.depth(), ledger.consumer_count() as u64));
+        let stats: Vec<u64> = queues.iter().map(|live| stat(&live.ledger)).collect();
+        let mut chunk = QueueReport { next: ids.next(), ..QueueReport::default() };
+        for (name, stat) in names.into_iter().zip(stats) {
             if may_see(ctx, Resource::Queue { namespace: ctx.namespace, name }) {
-                piece.index.push(name, figure);
+                chunk.index.push(name, stat);
             }
         }
-        piece
+        chunk
     }
 
-    fn piece_of_queues(&self, now: Now, ctx: &Ctx, from: PartitionId) -> Surveyed {
+    fn page_of_queues(&self, now: Now, ctx: &Ctx, from: PartitionId) -> QueueReport {
         let ids = self.queue_ids_from(from);
         let mut queues = Vec::new();
         for (looked_at, id) in ids.enumerate() {
             if looked_at == SCANNED_MAX || queues.len() == QUEUES_MAX {
-                return Surveyed { queues, next: Some(id), ..Surveyed::default() };
+                return QueueReport { queues, next: Some(id), ..QueueReport::default() };
             }
-            queues.extend(self.queue(id).and_then(|live| self.figures_of(now, ctx, live)));
+            queues.extend(self.queue(id).and_then(|live| self.stats_of(now, ctx, live)));
         }
-        Surveyed { queues, ..Surveyed::default() }
+        QueueReport { queues, ..QueueReport::default() }
     }
 
     /// Bindings with the same destination and key stay together, so a page may exceed the limit.
-    fn piece_of_bindings(
+    fn page_of_bindings(
         &self,
         ctx: &Ctx,
         topic: &Arc<str>,
         behind: Option<&BindingPosition>,
-    ) -> Result<Surveyed, QueueError> {
+    ) -> Result<QueueReport, QueueError> {
         let topic = self.journal.state().routes.named(ctx.namespace, topic).ok_or(QueueError::NoTopic)?;
-        let mut surveyed = Surveyed::default();
+        let mut report = QueueReport::default();
         let mut last: Option<BindingPosition> = None;
         for binding in self.journal.state().routes.router().from_behind(topic.id, behind) {
             let place = (binding.destination, binding.key.clone());
-            if surveyed.bindings.len() >= BINDINGS_MAX && last.as_ref() != Some(&place) {
-                surveyed.bindings_behind = last;
+            if report.bindings.len() >= BINDINGS_MAX && last.as_ref() != Some(&place) {
+                report.bindings_behind = last;
                 break;
             }
             last = Some(place);
             if binding.arguments.converter.is_none() {
-                surveyed.bindings.extend(self.binding_figures(ctx, binding));
+                report.bindings.extend(self.binding_stats(ctx, binding));
             }
         }
-        Ok(surveyed)
+        Ok(report)
     }
 
-    fn bindings_to(&self, ctx: &Ctx, destination: &BindTo) -> Result<Surveyed, QueueError> {
+    fn bindings_to(&self, ctx: &Ctx, destination: &BindTo) -> Result<QueueReport, QueueError> {
         let to = match destination {
             BindTo::Queue(name) => {
                 let queue = self.queue_id(ctx.namespace, name).or_else(|| self.log_id(ctx.namespace, name));
@@ -326,12 +342,12 @@ impl QueueOps<'_> {
         };
         let bindings = self.journal.state().routes.router().leading_to(to);
         let plain = bindings.iter().filter(|binding| binding.arguments.converter.is_none());
-        let bindings = plain.filter_map(|binding| self.binding_figures(ctx, binding)).collect();
-        Ok(Surveyed { bindings, ..Surveyed::default() })
+        let bindings = plain.filter_map(|binding| self.binding_stats(ctx, binding)).collect();
+        Ok(QueueReport { bindings, ..QueueReport::default() })
     }
 
     /// Returns `None` if the caller may not describe both ends.
-    fn binding_figures(&self, ctx: &Ctx, binding: &Binding) -> Option<BindingFigures> {
+    fn binding_stats(&self, ctx: &Ctx, binding: &Binding) -> Option<BindingStats> {
         let namespace = ctx.namespace;
         let topic_named = |id| {
             let name = &self.journal.state().routes.get(id)?.name;
@@ -348,11 +364,11 @@ impl QueueOps<'_> {
             }
         };
         let arguments = binding.arguments.stored.clone();
-        Some(BindingFigures { source: topic_named(binding.source)?, destination, key: binding.key.clone(), arguments })
+        Some(BindingStats { source: topic_named(binding.source)?, destination, key: binding.key.clone(), arguments })
     }
 
     /// Returns `None` if the caller may not describe the queue.
-    fn figures_of(&self, now: Now, ctx: &Ctx, live: &LiveQueue) -> Option<QueueFigures> {
+    fn stats_of(&self, now: Now, ctx: &Ctx, live: &LiveQueue) -> Option<QueueStats> {
         let namespace = live.namespace;
         let name = &live.queue.name;
         let resource = Resource::Queue { namespace, name };
@@ -361,8 +377,8 @@ impl QueueOps<'_> {
             let active = ledger.active().filter(|_| ledger.settings().single_active);
             let consumers = ledger.attached().take(CONSUMERS_LISTED_MAX).filter_map(|(attach, leases)| {
                 let consumer_entry = self.queues.consumer_table.get(attach.consumer)?;
-                Some(ConsumerFigures {
-                    holder: consumer_entry.holder,
+                Some(ConsumerStats {
+                    connection: consumer_entry.connection,
                     consumer: consumer_entry.consumer,
                     priority: attach.priority,
                     no_ack: attach.no_ack,
@@ -372,7 +388,7 @@ impl QueueOps<'_> {
                     is_active: active.is_none_or(|active| active == attach.consumer),
                 })
             });
-            QueueFigures {
+            QueueStats {
                 queue: live.queue.clone(),
                 depth: self.with_timed_leases(now, live.queue.id, ledger.depth()),
                 delayed: self.delay_count(live.queue.id).waiting,

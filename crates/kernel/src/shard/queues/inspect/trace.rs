@@ -10,7 +10,7 @@ use crate::ledger::queue::{Grant, Outcome, SettleReason};
 use crate::shard::queues::QueueOps;
 use crate::telemetry::trace::{BROKER, Event, Object, Step};
 use model::batch::{self, Batch, Record, Records};
-use model::{HolderId, PartitionId};
+use model::{ConnectionId, PartitionId};
 use std::ops::Range;
 
 impl QueueOps<'_> {
@@ -18,7 +18,7 @@ impl QueueOps<'_> {
     #[inline]
     pub(in crate::shard::queues) fn trace_append(&mut self, id: PartitionId, first: u64, batch: &Batch) {
         let step = Step::of(Event::Published, self.journal.tracer.actor);
-        if self.is_traced(id, step.holder) {
+        if self.is_traced(id, step.connection) {
             let inflated = batch::inflate(batch.bytes(), batch.header()).unwrap_or_default();
             for (offset, record) in (first..).zip(Records::of(&inflated, batch.header()).map_while(Result::ok)) {
                 self.trace(id, step, offset..offset + 1, message_id(&record));
@@ -28,13 +28,13 @@ impl QueueOps<'_> {
 
     #[inline]
     pub(in crate::shard::queues) fn trace_delivery(&mut self, id: PartitionId, grant: &Grant, fields: &RecordBytes) {
-        if self.is_traced(id, grant.holder) {
+        if self.is_traced(id, grant.connection) {
             let fields = match fields {
                 RecordBytes::Here(bytes) => Some(&bytes[..]),
                 RecordBytes::Open(range) => self.journal.open_frame().get(range.clone()),
             };
             let named = fields.and_then(|fields| message_id(&Record::of(fields, 0)?)).map(<[u8]>::to_vec);
-            let step = Step::of(Event::Delivered, grant.holder);
+            let step = Step::of(Event::Delivered, grant.connection);
             let offset = grant.handle.key;
             self.trace(id, step, offset..offset + 1, named.as_deref());
         }
@@ -42,7 +42,7 @@ impl QueueOps<'_> {
 
     /// Call this before the leases end.
     #[inline]
-    pub(in crate::shard::queues) fn trace_settle(&mut self, holder: HolderId, settle: &Settle) {
+    pub(in crate::shard::queues) fn trace_settle(&mut self, connection: ConnectionId, settle: &Settle) {
         if !self.journal.tracer.has_targets() {
             return;
         }
@@ -53,8 +53,8 @@ impl QueueOps<'_> {
             SettleAction::Drop(_) => Event::Removed(SettleReason::Dropped),
         };
         for lease in &settle.leases {
-            if self.queue(lease.queue).is_some_and(|live| live.ledger.is_held_by(lease.handle, holder)) {
-                self.trace(lease.queue, Step::of(event, holder), lease.handle.key..lease.handle.key + 1, None);
+            if self.queue(lease.queue).is_some_and(|live| live.ledger.is_held_by(lease.handle, connection)) {
+                self.trace(lease.queue, Step::of(event, connection), lease.handle.key..lease.handle.key + 1, None);
             }
         }
     }
@@ -76,11 +76,11 @@ impl QueueOps<'_> {
     }
 
     #[inline]
-    pub(in crate::shard::queues) fn is_traced(&self, partition: PartitionId, holder: HolderId) -> bool {
+    pub(in crate::shard::queues) fn is_traced(&self, partition: PartitionId, connection: ConnectionId) -> bool {
         self.journal.tracer.has_targets()
             && self.queue(partition).is_some_and(|live| {
                 let object = Object { namespace: live.namespace, partition, name: &live.queue.name, index: None };
-                self.journal.tracer.follows(object, holder)
+                self.journal.tracer.is_tracing(object, connection)
             })
     }
 
@@ -93,7 +93,7 @@ impl QueueOps<'_> {
         id: Option<&[u8]>,
     ) {
         if let Some((namespace, name)) = self.queue(partition).map(|live| (live.namespace, live.queue.name.clone())) {
-            self.journal.tracer.note(Object { namespace, partition, name: &name, index: None }, step, offsets, id);
+            self.journal.tracer.record(Object { namespace, partition, name: &name, index: None }, step, offsets, id);
         }
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Plans the routes of a coordinator's atomic act, and finds every route that would lose a record.
+//! Plans the routes of a coordinator's atomic inline command, and finds every route that would lose a record.
 //!
 //! Owns: the refusals that an append would only count. Must not know: frames, or what the coordinator does instead.
 //!
@@ -14,7 +14,7 @@ use crate::journal::Asked;
 use crate::ledger::queue::Overflow;
 use crate::limits::backpressure::DELAY_MS_MAX;
 use crate::shard::queues::store::records::VolatileRecords;
-use crate::shard::queues::{QueueOps, Screened};
+use crate::shard::queues::{QueueOps, Validation};
 use model::batch::{self, HEADER_BYTES, Keys, Records};
 use model::{Now, PartitionId};
 use std::collections::BTreeMap;
@@ -37,7 +37,8 @@ impl QueueOps<'_> {
     /// # Errors
     /// `Overloaded`: the same act may succeed later.
     pub(super) fn plan_all<'a>(&mut self, now: Now, ctx: &Ctx, routes: &'a [Route]) -> Result<Planned<'a>, QueueError> {
-        // The verdicts of a holder would end with this command, before the coordinator can repeat its act.
+        // The validation results of a connection would end with this command, before the coordinator can
+        // repeat its inline command.
         self.journal.ask_for(None);
         let mut plans = Vec::new();
         let mut failed = Vec::new();
@@ -45,9 +46,9 @@ impl QueueOps<'_> {
         let mut busy = None;
         for (index, route) in (0..).zip(routes) {
             let planned = self.plan_checked(now, ctx, route).map_err(RouteFailure::Error);
-            match planned.and_then(|plan| self.take_room(now, &plan, &mut taken).map(|()| plan)) {
+            match planned.and_then(|plan| self.take_capacity(now, &plan, &mut taken).map(|()| plan)) {
                 Ok(plan) => plans.push(plan),
-                // The other routes go on, so that one attempt asks for all verdicts.
+                // The other routes go on, so that one attempt asks for all validation results.
                 Err(RouteFailure::Error(error @ QueueError::Overloaded { .. })) => busy = Some(error),
                 Err(why) => failed.push(FailedRoute { index, why }),
             }
@@ -70,17 +71,17 @@ impl QueueOps<'_> {
         if !self.journal.state().may_check(ctx.namespace) {
             return Ok(plan);
         }
-        match self.screen_routes(now, ctx, std::slice::from_ref(route), Asked::Again) {
-            Screened::Passes => Ok(plan),
-            Screened::Invalid(_, flaws) => Err(QueueError::Invalid(Rejection::new(flaws))),
-            Screened::Waits | Screened::Unavailable => {
+        match self.validate_routes(now, ctx, std::slice::from_ref(route), Asked::Again) {
+            Validation::Passes => Ok(plan),
+            Validation::Invalid(_, violations) => Err(QueueError::Invalid(Rejection::new(violations))),
+            Validation::Waits | Validation::Unavailable => {
                 Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) })
             }
         }
     }
 
     /// Adds a plan to `taken` if every destination accepts all its records.
-    fn take_room(&mut self, now: Now, plan: &Plan<'_>, taken: &mut Taken) -> Result<(), RouteFailure> {
+    fn take_capacity(&mut self, now: Now, plan: &Plan<'_>, taken: &mut Taken) -> Result<(), RouteFailure> {
         let batch = &*plan.batch;
         let mut limited = Vec::new();
         let mut volatile_bytes = taken.volatile_bytes;
@@ -102,7 +103,8 @@ impl QueueOps<'_> {
                 // A queue that may refuse stores each record as a batch of its own.
                 let split_bytes = batch.header().record_count.max(0) as u64 * 2 * HEADER_BYTES as u64;
                 volatile_bytes += VolatileRecords::need(batch) + split_bytes;
-                if !self.queues.has_volatile_room(now, id, volatile_bytes, self.journal.config().volatile_bytes_max) {
+                if !self.queues.has_volatile_capacity(now, id, volatile_bytes, self.journal.config().volatile_bytes_max)
+                {
                     return Err(RouteFailure::Full { fitting_count: 0 });
                 }
             }

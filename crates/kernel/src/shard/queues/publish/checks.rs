@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds the checks that records meet on their way, and keeps invalid records out of checked topics.
 //!
-//! Owns: the questions of each command, and the fate of an invalid record. Must not know: how a verdict is reached.
+//! Owns: the requests of each command, and the outcome of an invalid record. Must not know:
+//! how a validation result is reached.
 //!
-//! - A publisher's invalid record goes nowhere, and the publisher learns the reason (`screen`).
-//! - A record without a publisher misses only the checked topic, which counts a drop (`sift`).
+//! - A publisher's invalid record goes nowhere, and the publisher learns the reason (`validate`).
+//! - A record without a publisher misses only the checked topic, which counts a drop (`without_invalid`).
 
-use super::copies::{Conversions, Passing, QueueCopy, Screened};
-use crate::api::check::{self, FLAWS_MAX, Flaw, Question, Rejection, VALIDATION, Verdict};
+use super::copies::{Conversions, Passing, QueueCopy, Validation};
+use crate::api::check::{self, Rejection, VALIDATION, VIOLATIONS_MAX, ValidationRequest, ValidationResult, Violation};
 use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::PublishError;
 use crate::api::origin::Origin;
@@ -22,31 +23,31 @@ use crate::shard::queues::routes::Publisher;
 use crate::telemetry::drops::{DropReason, Dropped};
 use crate::telemetry::refusal::Requester;
 use model::batch::{self, Batch, Builder, Records};
-use model::{Lsn, NamespaceId, Now, PartitionId, Ticket};
+use model::{Lsn, NamespaceId, Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
 
 impl QueueOps<'_> {
     /// Validates the records of an admitted command. Changes no durable state.
-    pub(in crate::shard) fn screen(&mut self, now: Now, ctx: &Ctx, command: &Command) -> Screened {
+    pub(in crate::shard) fn validate(&mut self, now: Now, ctx: &Ctx, command: &Command) -> Validation {
         let now = self.queues.clock.at(now);
         match command {
-            Command::Publish(publish) if self.would_append(ctx, publish) => self.screen_append(now, publish),
-            Command::Route(route) => self.screen_routes(now, ctx, std::slice::from_ref(&**route), Asked::Once),
-            Command::Atomic(atomic) => self.screen_routes(now, ctx, &atomic.routes, Asked::Once),
+            Command::Publish(publish) if self.would_append(ctx, publish) => self.validate_append(now, publish),
+            Command::Route(route) => self.validate_routes(now, ctx, std::slice::from_ref(&**route), Asked::Once),
+            Command::Atomic(atomic) => self.validate_routes(now, ctx, &atomic.routes, Asked::Once),
             Command::PublishVia { which, input } => {
                 let hosted = self.journal.state().coordinators.get(which);
                 let intent = hosted.and_then(|hosted| hosted.machine.intent(now, ctx, input));
-                let Some(intent) = intent else { return Screened::Passes };
-                match self.screen_routes(now, ctx, &[intent.route], Asked::Again) {
-                    Screened::Invalid(..) if !intent.may_be_refused => Screened::Passes,
-                    screened => screened,
+                let Some(intent) = intent else { return Validation::Passes };
+                match self.validate_routes(now, ctx, &[intent.route], Asked::Again) {
+                    Validation::Invalid(..) if !intent.may_be_refused => Validation::Passes,
+                    validation => validation,
                 }
             }
-            _ => Screened::Passes,
+            _ => Validation::Passes,
         }
     }
 
-    /// A repeated batch is in the log already, and a stranger must learn nothing about a schema.
+    /// A repeated batch is in the log already, and an unauthenticated client must learn nothing about a schema.
     fn would_append(&self, ctx: &Ctx, publish: &Publish) -> bool {
         self.journal.state().partitions.get(publish.partition).is_some_and(|partition| {
             let hosted = &partition.hosted;
@@ -54,47 +55,53 @@ impl QueueOps<'_> {
             ctx.allows(auth::Resource::Topic { namespace: hosted.namespace, name: &hosted.name }, Action::Write)
                 && batch.bytes().len() <= hosted.batch_bytes_max as usize
                 && match producers::decide(&partition.producers, batch.header()) {
-                    producers::Verdict::Append => true,
+                    producers::SequenceCheck::Append => true,
                     // The preceding batch may wait for its transaction's join, and this batch then follows.
-                    producers::Verdict::Refuse(PublishError::OutOfSequence { .. }) => publish.writer.is_some(),
-                    producers::Verdict::Repeat(_) | producers::Verdict::Refuse(_) => false,
+                    producers::SequenceCheck::Refuse(PublishError::OutOfSequence { .. }) => {
+                        publish.transaction.is_some()
+                    }
+                    producers::SequenceCheck::Repeat(_) | producers::SequenceCheck::Refuse(_) => false,
                 }
         })
     }
 
-    /// Validates a batch for its own partition, and fetches the verdicts for the batch's copies.
-    pub(in crate::shard) fn screen_append(&mut self, now: Now, publish: &Publish) -> Screened {
+    /// Validates a batch for its own partition, and fetches the validation results for the batch's copies.
+    pub(in crate::shard) fn validate_append(&mut self, now: Now, publish: &Publish) -> Validation {
         let state = self.journal.state();
         let Some(hosted) = state.partitions.get(publish.partition).map(|partition| &partition.hosted) else {
-            return Screened::Passes;
+            return Validation::Passes;
         };
         let may_feed_checks = state.topics.has_checks(hosted.namespace);
-        let question = hosted.check.clone().map(|check| Question {
+        let request = hosted.check.clone().map(|check| ValidationRequest {
             namespace: hosted.namespace,
             topic: hosted.name.clone(),
             check,
             batch: publish.batch.clone(),
-            is_in_cell: state.topics.get(hosted.topic).is_some(),
+            is_in_home_shard: state.topics.get(hosted.topic).is_some(),
         });
-        let screened = self.sum_up(now, question.as_slice(), publish.batch.header().record_count, Asked::Once);
-        if may_feed_checks && matches!(screened, Screened::Passes) { self.screen_feed(now, publish) } else { screened }
+        let validation = self.sum_up(now, request.as_slice(), publish.batch.header().record_count, Asked::Once);
+        if may_feed_checks && matches!(validation, Validation::Passes) {
+            self.validate_feed(now, publish)
+        } else {
+            validation
+        }
     }
 
-    pub(super) fn screen_routes(&mut self, now: Now, ctx: &Ctx, routes: &[Route], asked: Asked) -> Screened {
-        let mut questions = Vec::new();
+    pub(super) fn validate_routes(&mut self, now: Now, ctx: &Ctx, routes: &[Route], asked: Asked) -> Validation {
+        let mut requests = Vec::new();
         for route in routes {
-            let before = questions.len();
-            self.add_questions(now, ctx, route, &mut questions);
+            let before = requests.len();
+            self.add_requests(now, ctx, route, &mut requests);
             // The command fails by itself then.
-            if questions.len() > before && self.may_publish(ctx, &route.topic, &route.keys).is_err() {
-                return Screened::Passes;
+            if requests.len() > before && self.may_publish(ctx, &route.topic, &route.keys).is_err() {
+                return Validation::Passes;
             }
         }
-        self.sum_up(now, &questions, routes.first().map_or(0, |route| route.batch.header().record_count), asked)
+        self.sum_up(now, &requests, routes.first().map_or(0, |route| route.batch.header().record_count), asked)
     }
 
     /// A delayed publish meets the checks of today's route, while its publisher still listens.
-    fn add_questions(&mut self, now: Now, ctx: &Ctx, route: &Route, questions: &mut Vec<Question>) {
+    fn add_requests(&mut self, now: Now, ctx: &Ctx, route: &Route, requests: &mut Vec<ValidationRequest>) {
         let namespace = ctx.namespace;
         let state = self.journal.state();
         let routed = state.routes.named(namespace, &route.topic);
@@ -103,7 +110,7 @@ impl QueueOps<'_> {
                 let topic = route.topic.clone();
                 let check = own.check.clone();
                 let batch = route.batch.clone();
-                questions.push(Question { namespace, topic, check, batch, is_in_cell: true });
+                requests.push(ValidationRequest { namespace, topic, check, batch, is_in_home_shard: true });
             }
         }
         if !state.topics.has_checks(namespace) {
@@ -116,103 +123,105 @@ impl QueueOps<'_> {
         let conversions = self.plan_conversions(now, &mut queues, passing);
         let copies = conversions.iter().flat_map(|all| &all.copies).map(|copy| (&copy.queues, &copy.batch));
         for (queues, batch) in [(&queues, &route.batch)].into_iter().chain(copies) {
-            questions.extend(queues.iter().filter_map(|log| self.question(namespace, *log, batch)));
+            requests.extend(queues.iter().filter_map(|log| self.request(namespace, *log, batch)));
         }
     }
 
-    fn question(&self, namespace: NamespaceId, log: PartitionId, batch: &Batch) -> Option<Question> {
+    fn request(&self, namespace: NamespaceId, log: PartitionId, batch: &Batch) -> Option<ValidationRequest> {
         let topics = &self.journal.state().topics;
         let check = topics.check_of(namespace, log)?.clone();
         let topic = topics.of_log(log)?.name.clone();
-        Some(Question { namespace, topic, check, batch: batch.clone(), is_in_cell: true })
+        Some(ValidationRequest { namespace, topic, check, batch: batch.clone(), is_in_home_shard: true })
     }
 
-    /// Joins the verdicts on several forms of `count` records.
-    fn sum_up(&mut self, now: Now, questions: &[Question], count: i32, asked: Asked) -> Screened {
-        let Some(verdicts) = self.journal.validate(now, questions, asked) else { return Screened::Waits };
+    /// Joins the validation results on several forms of `count` records.
+    fn sum_up(&mut self, now: Now, requests: &[ValidationRequest], count: i32, asked: Asked) -> Validation {
+        let Some(results) = self.journal.validate(now, requests, asked) else { return Validation::Waits };
         let mut refuser = None;
         let mut reasons = BTreeMap::new();
-        for (question, verdict) in questions.iter().zip(verdicts) {
-            let flaws = match verdict {
-                Verdict::Valid => continue,
-                Verdict::Unavailable => return Screened::Unavailable,
-                Verdict::Invalid(flaws) => flaws,
+        for (request, result) in requests.iter().zip(results) {
+            let violations = match result {
+                ValidationResult::Valid => continue,
+                ValidationResult::Unavailable => return Validation::Unavailable,
+                ValidationResult::Invalid(violations) => violations,
             };
-            refuser.get_or_insert_with(|| question.topic.clone());
-            if question.batch.header().record_count == count {
-                reasons.extend(flaws.iter().map(|flaw| (flaw.index, flaw.reason.clone())));
-            } else if let Some(first) = flaws.first() {
+            refuser.get_or_insert_with(|| request.topic.clone());
+            if request.batch.header().record_count == count {
+                reasons.extend(violations.iter().map(|violation| (violation.index, violation.reason.clone())));
+            } else if let Some(first) = violations.first() {
                 // A conversion has split the batch, so the indexes mean nothing to the publisher.
-                reasons.extend((0..count.max(1) as u32).take(FLAWS_MAX).map(|index| (index, first.reason.clone())));
+                reasons
+                    .extend((0..count.max(1) as u32).take(VIOLATIONS_MAX).map(|index| (index, first.reason.clone())));
             }
         }
-        let flaws = reasons.into_iter().take(FLAWS_MAX).map(|(index, reason)| Flaw { index, reason });
-        refuser.map_or(Screened::Passes, |topic| Screened::Invalid(topic, flaws.collect()))
+        let violations = reasons.into_iter().take(VIOLATIONS_MAX).map(|(index, reason)| Violation { index, reason });
+        refuser.map_or(Validation::Passes, |topic| Validation::Invalid(topic, violations.collect()))
     }
 
     /// Stores the valid records of a route, because a head joins unrelated messages into one batch.
     pub(in crate::shard) fn route_rest(
         &mut self,
         now: Now,
-        (ctx, ticket): (&Ctx, Ticket),
+        (ctx, request_id): (&Ctx, RequestId),
         route: Route,
         mut rejection: Box<Rejection>,
     ) {
         let now = self.queues.clock.at(now);
         let mut after = Lsn(0);
-        if let Some(batch) = without(&route.batch, route.origin, &rejection.flaws) {
+        if let Some(batch) = without(&route.batch, route.origin, &rejection.violations) {
             let route = Route { batch, ..route };
             let (routed, lsn) = match self.plan(now, ctx, &route) {
                 Ok(plan) => self.execute_whole(now, &plan),
-                Err(error) => return self.journal.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
+                Err(error) => return self.journal.reply_now(ctx.connection, request_id, Reply::Routed(Err(error))),
             };
             self.received(&route.batch, routed);
             self.count_publish(ctx.namespace, &route, routed);
             (rejection.rest_queues, rejection.rest_refused, after) = (routed.queues, routed.refused, lsn);
         }
-        self.journal.reply_after(after, ctx.holder, ticket, Reply::Routed(Err(QueueError::Invalid(rejection))));
+        self.journal.reply_after(after, ctx.connection, request_id, Reply::Routed(Err(QueueError::Invalid(rejection))));
     }
 
-    /// Takes invalid records out of the copies for checked topics, and notes those drops in `conversions`.
+    /// Takes invalid records out of the copies for checked topics, and key-value pairs those drops in `conversions`.
     ///
-    /// Without a verdict, no record stays in such a copy, and [`Conversions::awaits_verdict`] asks the caller to wait.
-    pub(in crate::shard::queues) fn sift(
+    /// Without a validation result, no record stays in such a copy, and [`Conversions::awaits_verdict`]
+    /// asks the caller to wait.
+    pub(in crate::shard::queues) fn without_invalid(
         &mut self,
         now: Now,
         namespace: NamespaceId,
         copies: &mut Vec<QueueCopy>,
         conversions: &mut Conversions,
     ) {
-        let mut questions = Vec::new();
+        let mut requests = Vec::new();
         for copy in copies.iter().chain(&conversions.copies) {
-            questions.extend(copy.queues.iter().filter_map(|log| self.question(namespace, *log, &copy.batch)));
+            requests.extend(copy.queues.iter().filter_map(|log| self.request(namespace, *log, &copy.batch)));
         }
-        let verdicts = self.journal.validate(now, &questions, Asked::Again);
-        conversions.is_unavailable = verdicts.as_ref().is_some_and(|all| all.contains(&Verdict::Unavailable));
-        conversions.awaits_verdict = verdicts.is_none() || conversions.is_unavailable;
-        let verdicts = verdicts.unwrap_or_else(|| vec![Verdict::Unavailable; questions.len()]);
-        let mut validated = questions.into_iter().zip(verdicts);
+        let results = self.journal.validate(now, &requests, Asked::Again);
+        conversions.is_unavailable = results.as_ref().is_some_and(|all| all.contains(&ValidationResult::Unavailable));
+        conversions.awaits_verdict = results.is_none() || conversions.is_unavailable;
+        let results = results.unwrap_or_else(|| vec![ValidationResult::Unavailable; requests.len()]);
+        let mut validated = requests.into_iter().zip(results);
         let topics = &self.journal.state().topics;
         let mut converted = std::mem::take(&mut conversions.copies);
         for list in [copies, &mut converted] {
             for mut copy in std::mem::take(list) {
-                let QueueCopy { queues, batch, chosen, is_expendable } = &mut copy;
+                let QueueCopy { queues, batch, chosen, is_best_effort } = &mut copy;
                 queues.retain(|log| {
                     let next = topics.check_of(namespace, *log).and_then(|_| validated.next());
                     let (topic, rest) = match next {
-                        None | Some((_, Verdict::Valid)) => return true,
-                        Some((question, Verdict::Unavailable)) => (question.topic, None),
-                        Some((question, Verdict::Invalid(flaws))) => {
-                            conversions.flaw.get_or_insert_with(|| (question.topic.clone(), flaws.clone()));
-                            (question.topic, without(batch, Origin::of_stored(batch.header()), &flaws))
+                        None | Some((_, ValidationResult::Valid)) => return true,
+                        Some((request, ValidationResult::Unavailable)) => (request.topic, None),
+                        Some((request, ValidationResult::Invalid(violations))) => {
+                            conversions.violation.get_or_insert_with(|| (request.topic.clone(), violations.clone()));
+                            (request.topic, without(batch, Origin::of_stored(batch.header()), &violations))
                         }
                     };
                     let count = batch.header().record_count - rest.as_ref().map_or(0, |it| it.header().record_count);
                     conversions.count_drop(Dropped { namespace, topic, reason: DropReason::Invalid }, count as u64);
                     if let Some(batch) = rest {
                         let chosen = *chosen;
-                        let is_expendable = *is_expendable;
-                        list.push(QueueCopy { queues: vec![*log], batch, chosen, is_expendable });
+                        let is_best_effort = *is_best_effort;
+                        list.push(QueueCopy { queues: vec![*log], batch, chosen, is_best_effort });
                     }
                     false
                 });
@@ -222,9 +231,9 @@ impl QueueOps<'_> {
         conversions.copies = converted;
     }
 
-    /// Sifts one record and its converted forms. Returns false if the record must wait for a verdict.
+    /// Sifts one record and its converted forms. Returns false if the record must wait for a validation result.
     #[inline]
-    pub(in crate::shard::queues) fn sift_record(
+    pub(in crate::shard::queues) fn validate_record(
         &mut self,
         now: Now,
         namespace: NamespaceId,
@@ -234,10 +243,10 @@ impl QueueOps<'_> {
         if !self.journal.state().topics.has_checks(namespace) {
             return true;
         }
-        let copy = QueueCopy { queues: queues.clone(), batch: batch.clone(), chosen: None, is_expendable: false };
+        let copy = QueueCopy { queues: queues.clone(), batch: batch.clone(), chosen: None, is_best_effort: false };
         let mut copies = vec![copy];
         let conversions = conversions.get_or_insert_default();
-        self.sift(now, namespace, &mut copies, conversions);
+        self.without_invalid(now, namespace, &mut copies, conversions);
         // The original copy comes last, behind any valid rest of a batch.
         *queues = copies.pop().map(|copy| copy.queues).unwrap_or_default();
         conversions.copies.append(&mut copies);
@@ -245,12 +254,12 @@ impl QueueOps<'_> {
     }
 
     /// Counts and logs a record that was on its way to a checked partition, and that nobody can be told about.
-    pub(in crate::shard) fn drop_invalid(&mut self, partition: PartitionId, topic: &str, flaws: &[Flaw]) {
-        report_unheard(topic, flaws);
-        self.journal.count_partition_drop(partition, DropReason::Invalid, flaws.len() as u64);
+    pub(in crate::shard) fn drop_invalid(&mut self, partition: PartitionId, topic: &str, violations: &[Violation]) {
+        report_unheard(topic, violations);
+        self.journal.count_partition_drop(partition, DropReason::Invalid, violations.len() as u64);
     }
 
-    /// Gives a turn to all records that wait for a verdict without a holder.
+    /// Gives a turn to all records that wait for a validation result without a connection.
     pub(in crate::shard) fn wake_validated(&mut self) {
         for id in std::mem::take(&mut self.queues.awaiting_verdicts) {
             match self.queue(id) {
@@ -265,18 +274,18 @@ impl QueueOps<'_> {
 }
 
 /// The line of a drop has no room for the reason.
-pub(super) fn report_unheard(topic: &str, flaws: &[Flaw]) {
-    if let Some(Flaw { reason, .. }) = flaws.first() {
+pub(super) fn report_unheard(topic: &str, violations: &[Violation]) {
+    if let Some(Violation { reason, .. }) = violations.first() {
         Requester::default().refused(format_args!("topic {topic}"), VALIDATION, format_args!("dropped: {reason}"));
     }
 }
 
 /// The valid records of a batch. `None` if no record is left.
-fn without(batch: &Batch, origin: Origin, flaws: &[Flaw]) -> Option<Batch> {
+fn without(batch: &Batch, origin: Origin, violations: &[Violation]) -> Option<Batch> {
     let inner = batch::inflate(batch.bytes(), batch.header()).ok()?;
     let mut builder = Builder::default();
     for (index, record) in (0..).zip(Records::of(&inner, batch.header()).map_while(Result::ok)) {
-        if check::reason_of(flaws, index).is_none() {
+        if check::reason_of(violations, index).is_none() {
             builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
     }

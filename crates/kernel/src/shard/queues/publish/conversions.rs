@@ -4,7 +4,7 @@
 //! Owns: the destinations of converted records, and the bound on their size. Must not know: what a conversion does.
 //!
 //! ```text
-//! route -> a binding to a routed topic -> convert -> that topic's queues, and its converting bindings to logs
+//! route -> a binding to an exchange -> convert -> that topic's queues, and its converting bindings to logs
 //!       -> a binding to a log          -> convert -> the log, and the queues that are bound to the log
 //! ```
 //! A record passes each kind of binding once at most, and a dead letter keeps its history, so nothing loops.
@@ -18,7 +18,7 @@
 use super::checks::report_unheard;
 use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
 use super::intake::WhenFull;
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::coordinator::{Converted, Coordinator, Unconverted};
 use crate::api::provenance::Provenance;
 use crate::api::queue::{Attributes, Route, Routed};
@@ -27,7 +27,7 @@ use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::denials::absent;
-use crate::tables::outbox::NOTE_BYTES;
+use crate::tables::outbox::PAIR_BYTES;
 use crate::telemetry::drops::{DropReason, Dropped};
 use model::{Lsn, Now, PartitionId, TopicId};
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl QueueOps<'_> {
         name.cloned().unwrap_or_default()
     }
 
-    /// Asks the coordinator, keeps its notes and drops, and returns its records.
+    /// Asks the coordinator, keeps its key-value pairs and drops, and returns its records.
     fn convert(&self, now: Now, binding: &Binding, passing: Passing<'_>, all: &mut Conversions) -> Vec<Route> {
         let Passing { namespace, route, user } = passing;
         let Some((which, machine)) = self.converter(binding) else { return Vec::new() };
@@ -111,10 +111,10 @@ impl QueueOps<'_> {
             self.drop_converted(binding, passing, DropReason::TooLarge, all);
             return Vec::new();
         }
-        let room = || {
-            // Unchecked: the principal only names the payer, whose rights the binding has passed.
+        let capacity = || {
+            // Unchecked: the principal only names the account, whose rights the binding has passed.
             let maker = binding.user.as_deref().map_or(Principal::System, Principal::trusted);
-            self.journal.coordinator_room(&absent(maker, namespace), which)
+            self.journal.coordinator_capacity(&absent(maker, namespace), which)
         };
         let unconverted = Unconverted {
             namespace,
@@ -124,19 +124,19 @@ impl QueueOps<'_> {
             origin: route.origin,
             client: route.client.as_deref(),
             user,
-            room: &room,
-            noted_bytes: all.noted_bytes,
+            capacity: &capacity,
+            uncounted_bytes: all.uncounted_bytes,
         };
-        let Converted { mut routes, notes, drops } = machine.convert(now, &unconverted);
+        let Converted { mut routes, pairs, drops } = machine.convert(now, &unconverted);
         if let Some(provenance) = Provenance::of(route.batch.header()) {
             for Route { batch, origin, .. } in &mut routes {
                 *batch = model::batch::renumbered(batch, provenance.numbering(*origin));
             }
         }
-        for note in notes {
-            all.noted_bytes += note.value.as_ref().map_or(0, |value| machine.note_bytes(&note.key, value));
-            all.copied_bytes += note.key.len() + note.value.as_ref().map_or(0, |value| value.len()) + NOTE_BYTES;
-            all.notes.push((which, note, Payer { namespace, user: binding.user.clone() }));
+        for pair in pairs {
+            all.uncounted_bytes += pair.value.as_ref().map_or(0, |value| machine.pair_bytes(&pair.key, value));
+            all.copied_bytes += pair.key.len() + pair.value.as_ref().map_or(0, |value| value.len()) + PAIR_BYTES;
+            all.pairs.push((which, pair, Account { namespace, user: binding.user.clone() }));
         }
         for reason in drops {
             all.count_drop(Dropped { namespace, topic: self.converted_topic(binding), reason }, 1);
@@ -171,26 +171,26 @@ impl QueueOps<'_> {
                 queues,
                 batch: batch.into_owned(),
                 chosen: None,
-                is_expendable: route.is_expendable(),
+                is_best_effort: route.is_best_effort(),
             });
         }
     }
 
-    /// Ignores a binding to a routed topic.
+    /// Ignores a binding to an exchange.
     fn convert_for_log(&mut self, now: Now, binding: &Binding, passing: Passing<'_>, all: &mut Conversions) {
         let Destination::Queue(log) = binding.destination else { return };
         if all.has_original(log) {
             return;
         }
         let name = self.converted_topic(binding);
-        let is_expendable = passing.route.is_expendable();
+        let is_best_effort = passing.route.is_best_effort();
         for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
             let fed = self.plain_copies(now, (passing.namespace, &name), origin, &batch);
             let chosen = self.partition_by_key(log, &batch);
-            all.push(QueueCopy { queues: vec![log], batch, chosen, is_expendable });
+            all.push(QueueCopy { queues: vec![log], batch, chosen, is_best_effort });
             for mut copy in fed {
                 copy.queues.retain(|id| !self.is_own_queue(binding, *id));
-                all.push(QueueCopy { is_expendable, ..copy });
+                all.push(QueueCopy { is_best_effort, ..copy });
             }
         }
     }
@@ -198,13 +198,13 @@ impl QueueOps<'_> {
     /// An upper bound on the frame bytes of `log_conversions`.
     pub(in crate::shard::queues) fn frame_bytes_of_conversions(&self, conversions: &Conversions) -> usize {
         let copies = conversions.copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
-        // The payer's own note repeats the key.
-        let notes = conversions.notes.iter().map(|(_, note, payer)| {
-            let value_bytes = note.value.as_ref().map_or(0, |value| value.len());
-            let user_bytes = payer.user.as_ref().map_or(0, |user| user.len());
-            entry_bytes(2 * (NOTE_BYTES + note.key.len()) + value_bytes + user_bytes)
+        // The account's own key-value pair repeats the key.
+        let pairs = conversions.pairs.iter().map(|(_, pair, account)| {
+            let value_bytes = pair.value.as_ref().map_or(0, |value| value.len());
+            let user_bytes = account.user.as_ref().map_or(0, |user| user.len());
+            entry_bytes(2 * (PAIR_BYTES + pair.key.len()) + value_bytes + user_bytes)
         });
-        copies.chain(notes).sum()
+        copies.chain(pairs).sum()
     }
 
     /// True if the outbox has room for every copy.
@@ -212,7 +212,8 @@ impl QueueOps<'_> {
         conversions.copies.iter().all(|copy| self.can_reach(&copy.queues))
     }
 
-    /// Stores the copies and notes, and counts the drops. A queue that refuses a copy counts that drop itself.
+    /// Stores the copies and key-value pairs, and counts the drops.
+    /// A queue that refuses a copy counts that drop itself.
     pub(in crate::shard::queues) fn log_conversions(&mut self, now: Now, conversions: &Conversions) -> (Routed, Lsn) {
         let mut queues = 0;
         let mut last = Lsn(0);
@@ -220,14 +221,14 @@ impl QueueOps<'_> {
             let (routed, lsn) = self.append_to_each(now, &copy.queues, copy.batch(), WhenFull::Reject);
             (queues, last) = (queues + routed.queues, last.max(lsn));
         }
-        for (which, note, payer) in &conversions.notes {
-            last = self.journal.log(Entry::Note { which: *which, note: note.clone() });
-            if note.value.is_some() {
-                self.journal.charge_note(*which, &note.key, payer);
+        for (which, pair, account) in &conversions.pairs {
+            last = self.journal.log(Entry::KvPair { which: *which, pair: pair.clone() });
+            if pair.value.is_some() {
+                self.journal.charge_pair(*which, &pair.key, account);
             }
         }
-        if let Some((topic, flaws)) = &conversions.flaw {
-            report_unheard(topic, flaws);
+        if let Some((topic, violations)) = &conversions.violation {
+            report_unheard(topic, violations);
         }
         for (Dropped { namespace, topic, reason }, count) in &conversions.drops {
             self.journal.count_topic_drop(*namespace, topic, *reason, *count);

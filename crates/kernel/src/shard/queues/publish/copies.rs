@@ -3,9 +3,9 @@
 //!
 //! Owns: the types that feeds, conversions, dead letters and publishes share. Must not know: how a copy is chosen.
 
-use crate::api::account::Payer;
-use crate::api::check::Flaw;
-use crate::api::coordinator::Note;
+use crate::api::account::Account;
+use crate::api::check::Violation;
+use crate::api::coordinator::KvPair;
 use crate::api::queue::Route;
 use crate::routing::CONVERSION_IDS;
 use crate::telemetry::drops::{DropReason, Dropped};
@@ -28,7 +28,7 @@ pub(in crate::shard::queues) struct QueueCopy {
     pub queues: Vec<PartitionId>,
     pub batch: Batch,
     pub chosen: Option<ChosenPartition>,
-    pub is_expendable: bool,
+    pub is_best_effort: bool,
 }
 
 /// Two copies of the largest batch fit.
@@ -41,20 +41,20 @@ const COPY_BYTES: usize = 256;
 #[derive(Debug, Default)]
 pub(in crate::shard::queues) struct Conversions {
     pub copies: Vec<QueueCopy>,
-    /// Each note with its coordinator.
-    pub notes: Vec<(u8, Note, Payer)>,
+    /// Each key-value pair with its coordinator.
+    pub pairs: Vec<(u8, KvPair, Account)>,
     pub drops: Vec<(Dropped, u64)>,
     pub copied_bytes: usize,
-    pub noted_bytes: u64,
-    /// A checked topic has no verdict on its copy yet, so the caller must plan again later.
+    pub uncounted_bytes: u64,
+    /// A checked topic has no validation result on its copy yet, so the caller must plan again later.
     pub awaits_verdict: bool,
-    /// The deferral has failed, so only a new command can bring that verdict.
+    /// The deferral has failed, so only a new command can bring that validation result.
     pub is_unavailable: bool,
     /// The first topic that has refused a copy, with the reasons for the log.
-    pub flaw: Option<(Arc<str>, Arc<[Flaw]>)>,
+    pub violation: Option<(Arc<str>, Arc<[Violation]>)>,
     /// The log of a fed batch. That batch has its offsets before the copies are logged, so no copy may go there.
     fed_log: Option<PartitionId>,
-    /// The log behind the binding to a routed topic that is being followed. That log holds the original already.
+    /// The log behind the binding to an exchange that is being followed. That log holds the original already.
     pub source_log: Option<PartitionId>,
 }
 
@@ -93,13 +93,13 @@ impl Conversions {
 
 /// The outcome of the checks for one command or one append.
 #[derive(Debug)]
-pub(in crate::shard) enum Screened {
+pub(in crate::shard) enum Validation {
     Passes,
-    /// A deferral is open. The caller asks again after the next verdicts.
+    /// A deferral is open. The caller asks again after the next validation results.
     Waits,
     Unavailable,
     /// The first topic that refuses, and all invalid records.
-    Invalid(Arc<str>, Arc<[Flaw]>),
+    Invalid(Arc<str>, Arc<[Violation]>),
 }
 
 /// A publish on its way through converting bindings.

@@ -39,9 +39,9 @@
 //! interval queues.
 
 use super::intake::{QueueBatch, WhenFull};
-use crate::api::account::Payer;
+use crate::api::account::Account;
 use crate::api::command::Ctx;
-use crate::api::coordinator::Note;
+use crate::api::coordinator::KvPair;
 use crate::api::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed, VOLATILE_FROM};
 use crate::api::record_meta::{DelayedRoute, RecordMeta};
 use crate::auth::{Action, Sender};
@@ -254,7 +254,8 @@ impl QueueOps<'_> {
         self.journal.state().machine::<DelayCounts>(DELAY_COUNTS).map(|all| all.of(queue)).unwrap_or_default()
     }
 
-    /// Changes the number of a queue's delayed records. The caller keeps the note in the frame of those records.
+    /// Changes the number of a queue's delayed records.
+    /// The caller keeps the key-value pair in the frame of those records.
     pub(in crate::shard::queues) fn count_delayed(&mut self, queue: PartitionId, change: i64) -> Lsn {
         let count = self.delay_count(queue);
         self.journal.log(DelayCount { waiting: count.waiting.saturating_add_signed(change), ..count }.entry(queue))
@@ -296,17 +297,17 @@ impl QueueOps<'_> {
         if !is_log && state.routes.named(ctx.namespace, &recall.topic).is_none() {
             return Err(QueueError::NoTopic);
         }
-        self.has_room_for_queues()?;
+        self.has_capacity_for_queues()?;
         self.sweep_recalls(now);
         let recalls = self.recalls().ok_or(QueueError::Overloaded { retry_after_ms: None })?;
         let key = Recalls::key(ctx.namespace, &recall.topic, &recall.id);
-        let room = self.journal.coordinator_room(ctx, RECALLS);
-        recalls.check_room(&room, &recall.topic, &key).map_err(QueueError::Full)?;
+        let capacity = self.journal.coordinator_capacity(ctx, RECALLS);
+        recalls.check_capacity(&capacity, &recall.topic, &key).map_err(QueueError::Full)?;
         let until_ms = recall.due_ms.saturating_add(RECALL_MARGIN_MS);
         let until_ms = recalls.get(&key).map_or(until_ms, |earlier| earlier.until_ms.max(until_ms));
-        let note = Note { key: key.clone(), value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
-        let lsn = self.journal.log(Entry::Note { which: RECALLS, note });
-        self.journal.charge_note(RECALLS, &key, &Payer::of(ctx));
+        let pair = KvPair { key: key.clone(), value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
+        let lsn = self.journal.log(Entry::KvPair { which: RECALLS, pair });
+        self.journal.charge_pair(RECALLS, &key, &Account::of(ctx));
         Ok((0, lsn))
     }
 
@@ -320,8 +321,8 @@ impl QueueOps<'_> {
         let expired = oldest.filter(|(until_ms, namespace, _)| {
             *until_ms < now.wall_ms && !self.has_overdue(now, twin_namespace(*namespace), *until_ms)
         });
-        let notes = expired.map(|(.., key)| Note { key: key.clone(), value: None });
-        let entries = notes.map(|note| Entry::Note { which: RECALLS, note }).collect();
+        let pairs = expired.map(|(.., key)| KvPair { key: key.clone(), value: None });
+        let entries = pairs.map(|pair| Entry::KvPair { which: RECALLS, pair }).collect();
         self.journal.log_group(entries);
     }
 
@@ -382,7 +383,7 @@ impl QueueOps<'_> {
     }
 
     /// A passing fault of the storage keeps the order of the intervals. Damage must not block the later intervals.
-    pub(in crate::shard::queues) fn note_failed_interval_read(&mut self, id: PartitionId, is_damage: bool) {
+    pub(in crate::shard::queues) fn track_failed_interval_read(&mut self, id: PartitionId, is_damage: bool) {
         if self.place_of(id).is_none() {
             return;
         }

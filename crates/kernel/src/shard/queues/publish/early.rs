@@ -4,7 +4,7 @@
 //! Owns: that one rule. Must not know: when such a reply leaves (`journal/write/written.rs`).
 //!
 //! A reply leaves early only if the publish stores nothing but records of topics with [`Ack::Written`].
-//! Queues, delays, transactions, moved records and the notes of coordinators always wait for the sync.
+//! Queues, delays, transactions, moved records and the key-value pairs of coordinators always wait for the sync.
 //! Source: `docs/user/running.md`, "Acknowledge before the sync".
 
 use super::copies::{Conversions, QueueCopy};
@@ -15,7 +15,7 @@ use model::PartitionId;
 impl QueueOps<'_> {
     /// True if the publish's own records allow an early reply. Their topic must have [`Ack::Written`].
     pub(in crate::shard::queues) fn may_answer_early(&self, publish: &Publish) -> bool {
-        let needs_sync = publish.needs_sync || publish.batch.header().transactional() || self.is_owed(publish);
+        let needs_sync = publish.needs_sync || publish.batch.header().transactional() || self.is_pending_feed(publish);
         !needs_sync && !self.journal.config().is_in_bucket
     }
 
@@ -31,7 +31,7 @@ impl QueueOps<'_> {
         let mut copies = copies.iter().chain(conversions.into_iter().flat_map(|all| &all.copies));
         destinations.iter().all(is_written)
             && copies.all(|copy| copy.queues.iter().all(is_written))
-            && conversions.is_none_or(|all| all.notes.is_empty())
+            && conversions.is_none_or(|all| all.pairs.is_empty())
             && !self.journal.config().is_in_bucket
     }
 }

@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Appends records with very many destinations in slices, one slice a timeout, so that other clients hardly wait.
 //!
-//! Owns: the unfinished fan-outs, and the later commands of their holders. Must not know: what those commands do.
+//! Owns: the unfinished fan-outs, and the later commands of their connections. Must not know: what those commands do.
 //!
 //! A *publish* gets its reply after the last slice. A crash in between leaves an unconfirmed publish in some queues.
 //! A publish that also reaches a log therefore counts as a copy.
 //!
-//! A *copy* must share the frame of its cause: an act, a transaction, a feed, a due record or a dead letter. That frame
-//! stores the copy with its queues (`tables/fanouts.rs`), and a start resumes the slices. Logs and queues that may
-//! refuse records get the copy in that frame, because the cause needs their answer.
+//! A *copy* must share the frame of its cause: an inline command, a transaction, a feed, a due record or a dead letter.
+//! That frame stores the copy with its queues (`tables/fanouts.rs`), and a start resumes the slices. Logs and queues
+//! that may refuse records get the copy in that frame, because the cause needs their answer.
 //!
 //! Invariant: no record overtakes a copy, and no command on a queue misses a copy. Such a queue gets its copies out of
 //! turn. A frame's group has no room for those, so the group's record waits as a *follower* until the end of the drain.
 //!
-//! Bound: an eighth of the tail limit. Holders pause, and dead letters wait. At the bound, the shard stops yielding.
+//! Bound: an eighth of the tail limit. Connections pause, and dead letters wait.
+//! At the bound, the shard stops yielding.
 
 use super::copies::ChosenPartition;
 use super::intake::{OUTCOME_BYTES, Plan, QUEUED_BYTES_MAX, QueueBatch, WhenFull};
@@ -24,11 +25,11 @@ use crate::api::queue::{QueueError, Route, Routed, VOLATILE_FROM};
 use crate::api::reply::Reply;
 use crate::format::v1::entry::{Entry, entry_bytes, put_bytes};
 use crate::shard::queues::QueueOps;
-use crate::shard::wait_queues::{Waiting, WaitingRoom};
-use crate::tables::fanouts::{FANOUTS, FanoutNotes, FanoutRecords, Slices, records_entry, slice_entry};
+use crate::shard::wait_queues::{WaitQueues, Waiting};
+use crate::tables::fanouts::{FANOUTS, FanoutRecords, FanoutTable, Slices, records_entry, slice_entry};
 use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
-use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
+use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A slice has this fraction of [`ShardConfig::whole_queues_max`]. Appending to 128 queues and delivering from them
@@ -39,13 +40,13 @@ const SLICE_BATCH_BYTES: usize = 8 * 1024;
 /// The memory of a fan-out beside its batch and its queues.
 const FANOUT_BYTES: usize = 256;
 /// The longest varint.
-const NOTED_QUEUE_BYTES: usize = 10;
+const STORED_QUEUE_BYTES: usize = 10;
 
 /// A client's publish that waits for its reply.
 #[derive(Debug)]
 struct Publisher {
     namespace: NamespaceId,
-    ticket: Ticket,
+    request_id: RequestId,
     route: Route,
     chosen: Option<ChosenPartition>,
     routed: Routed,
@@ -65,8 +66,8 @@ enum Kind {
 struct Fanout {
     number: u64,
     kind: Kind,
-    /// The holder whose commands wait for the last slice.
-    holder: Option<HolderId>,
+    /// The connection whose commands wait for the last slice.
+    connection: Option<ConnectionId>,
     records: FanoutRecords,
     /// The destinations that lack the records.
     slices: Slices,
@@ -76,19 +77,19 @@ struct Fanout {
 struct Part {
     queues: Vec<PartitionId>,
     records: FanoutRecords,
-    /// The new note of the slice.
+    /// The new key-value pair of the slice.
     entry: Option<Entry>,
 }
 
 impl FanoutRecords {
     fn of(incoming: QueueBatch<'_>) -> FanoutRecords {
-        let QueueBatch { batch, origin, priority, is_expendable, .. } = incoming;
-        FanoutRecords { batch: batch.clone(), origin, priority, is_expendable }
+        let QueueBatch { batch, origin, priority, is_best_effort, .. } = incoming;
+        FanoutRecords { batch: batch.clone(), origin, priority, is_best_effort }
     }
 
     fn incoming(&self, chosen: Option<ChosenPartition>) -> QueueBatch<'_> {
-        let FanoutRecords { origin, priority, is_expendable, .. } = *self;
-        QueueBatch { batch: &self.batch, origin, priority, chosen, is_expendable }
+        let FanoutRecords { origin, priority, is_best_effort, .. } = *self;
+        QueueBatch { batch: &self.batch, origin, priority, chosen, is_best_effort }
     }
 }
 
@@ -139,9 +140,9 @@ pub(in crate::shard) struct Fanouts {
     pub(super) direct_queues_max: usize,
     copy_count: usize,
     number_next: u64,
-    /// The number of fan-outs for which each holder waits.
-    holders: BTreeMap<HolderId, usize>,
-    deferred: WaitingRoom,
+    /// The number of fan-outs for which each connection waits.
+    connections: BTreeMap<ConnectionId, usize>,
+    deferred: WaitQueues,
     bytes: usize,
 }
 
@@ -170,31 +171,31 @@ impl Fanouts {
 
     /// True if parked commands must stay parked. A publish was admitted first, and its slices still need the room.
     #[inline]
-    pub(in crate::shard) fn keeps_room(&self, tail_bytes_max: u64) -> bool {
+    pub(in crate::shard) fn keeps_capacity(&self, tail_bytes_max: u64) -> bool {
         !self.is_empty() && (self.running.len() > self.copy_count || self.is_over_bound(tail_bytes_max))
     }
 
-    /// True if this holder's commands must wait behind a fan-out.
-    pub(in crate::shard) fn blocks(&self, holder: HolderId) -> bool {
-        self.holders.contains_key(&holder)
+    /// True if this connection's commands must wait behind a fan-out.
+    pub(in crate::shard) fn blocks(&self, connection: ConnectionId) -> bool {
+        self.connections.contains_key(&connection)
     }
 
-    /// Lets a holder wait for the copies that its command has caused: those from this position on.
-    pub(in crate::shard) fn claim(&mut self, from: usize, holder: HolderId) {
-        for fanout in self.running.iter_mut().skip(from).filter(|fanout| fanout.holder.is_none()) {
-            fanout.holder = Some(holder);
-            *self.holders.entry(holder).or_default() += 1;
+    /// Lets a connection wait for the copies that its command has caused: those from this position on.
+    pub(in crate::shard) fn claim(&mut self, from: usize, connection: ConnectionId) {
+        for fanout in self.running.iter_mut().skip(from).filter(|fanout| fanout.connection.is_none()) {
+            fanout.connection = Some(connection);
+            *self.connections.entry(connection).or_default() += 1;
         }
     }
 
-    /// Returns the size of the holder's deferred commands.
-    pub(in crate::shard) fn defer(&mut self, ctx: &Ctx, ticket: Ticket, command: Command) -> u64 {
-        self.deferred.push((ctx.clone(), ticket, command))
+    /// Returns the size of the connection's deferred commands.
+    pub(in crate::shard) fn defer(&mut self, ctx: &Ctx, request_id: RequestId, command: Command) -> u64 {
+        self.deferred.push((ctx.clone(), request_id, command))
     }
 
-    /// The holder's next deferred command, unless a fan-out still blocks the holder.
-    pub(in crate::shard) fn resume(&mut self, holder: HolderId) -> Option<Waiting> {
-        if self.blocks(holder) { None } else { self.deferred.pop_of(holder) }
+    /// The connection's next deferred command, unless a fan-out still blocks the connection.
+    pub(in crate::shard) fn resume(&mut self, connection: ConnectionId) -> Option<Waiting> {
+        if self.blocks(connection) { None } else { self.deferred.pop_of(connection) }
     }
 
     fn owes(&self, id: PartitionId) -> bool {
@@ -222,10 +223,10 @@ impl Fanouts {
         if !self.has_copies() {
             self.direct_queues_max = config.whole_queues_max;
         }
-        if let Some(holder) = fanout.holder
-            && let Some(count @ 2..) = self.holders.remove(&holder)
+        if let Some(connection) = fanout.connection
+            && let Some(count @ 2..) = self.connections.remove(&connection)
         {
-            self.holders.insert(holder, count - 1);
+            self.connections.insert(connection, count - 1);
         }
         Some(fanout)
     }
@@ -234,11 +235,11 @@ impl Fanouts {
 impl QueueOps<'_> {
     /// Lines up the copies that the last owner has left unfinished.
     pub(in crate::shard::queues) fn load_fanouts(&mut self) {
-        let Some(notes) = self.journal.state().machine::<FanoutNotes>(FANOUTS) else { return };
-        self.queues.fanouts.number_next = notes.number_next();
-        for (number, records, slices) in notes.unfinished() {
+        let Some(pairs) = self.journal.state().machine::<FanoutTable>(FANOUTS) else { return };
+        self.queues.fanouts.number_next = pairs.number_next();
+        for (number, records, slices) in pairs.unfinished() {
             let kind = Kind::Copy { is_stored: true };
-            self.queues.fanouts.push(Fanout { number, kind, holder: None, records, slices });
+            self.queues.fanouts.push(Fanout { number, kind, connection: None, records, slices });
         }
     }
 
@@ -251,25 +252,25 @@ impl QueueOps<'_> {
         let slices = queues.chunks(self.slice_queues(incoming)).map(|slice| (slice[0], slice.to_vec())).collect();
         let number = self.queues.fanouts.number_next;
         self.queues.fanouts.number_next += 1;
-        Fanout { number, kind, holder: None, records: FanoutRecords::of(incoming), slices }
+        Fanout { number, kind, connection: None, records: FanoutRecords::of(incoming), slices }
     }
 
     #[cold]
-    pub(super) fn begin_fanout(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route, plan: &Plan<'_>) {
+    pub(super) fn begin_fanout(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, route: &Route, plan: &Plan<'_>) {
         let (routed, lsn) = match &plan.conversions {
             Some(conversions) => self.log_conversions(now, conversions),
             None => (Routed { queues: 0, refused: 0 }, Lsn(0)),
         };
         let namespace = ctx.namespace;
         let chosen = plan.batch().chosen;
-        let publisher = Publisher { namespace, ticket, route: route.clone(), chosen, routed, lsn };
+        let publisher = Publisher { namespace, request_id, route: route.clone(), chosen, routed, lsn };
         let fanout = self.new_fanout(Kind::Publish(Box::new(publisher)), &plan.queues, plan.batch());
         let fanouts = &mut self.queues.fanouts;
         fanouts.push(fanout);
-        fanouts.claim(fanouts.len() - 1, ctx.holder);
+        fanouts.claim(fanouts.len() - 1, ctx.connection);
     }
 
-    /// True if this copy is worth slices, and the format and the disk allow its notes.
+    /// True if this copy is worth slices, and the format and the disk allow its key-value pairs.
     pub(in crate::shard::queues) fn is_wide_copy(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> bool {
         let config = self.journal.config();
         queues.len() > config.whole_queues_max
@@ -305,10 +306,11 @@ impl QueueOps<'_> {
     #[cold]
     pub(super) fn frame_bytes_in_order(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> usize {
         let (later, rest) = self.split(queues, self.is_wide_copy(queues, incoming));
-        let noted_count = later.partition_point(|id| id.0 < VOLATILE_FROM);
-        let records_bytes = if noted_count > 0 { entry_bytes(incoming.batch.bytes().len()) + OUTCOME_BYTES } else { 0 };
-        let slices_bytes = noted_count.div_ceil(self.slice_queues(incoming)) * OUTCOME_BYTES;
-        records_bytes + slices_bytes + noted_count * NOTED_QUEUE_BYTES + self.frame_bytes_at_once(&rest, incoming)
+        let recorded_count = later.partition_point(|id| id.0 < VOLATILE_FROM);
+        let records_bytes =
+            if recorded_count > 0 { entry_bytes(incoming.batch.bytes().len()) + OUTCOME_BYTES } else { 0 };
+        let slices_bytes = recorded_count.div_ceil(self.slice_queues(incoming)) * OUTCOME_BYTES;
+        records_bytes + slices_bytes + recorded_count * STORED_QUEUE_BYTES + self.frame_bytes_at_once(&rest, incoming)
     }
 
     /// Appends records that are wide, or that might overtake a copy. A queue that gets them later counts as reached.
@@ -420,8 +422,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Appends one slice of the oldest fan-out. Returns the holder that has waited, if that slice was the last.
-    pub(in crate::shard) fn continue_fanout(&mut self, now: Now) -> Option<HolderId> {
+    /// Appends one slice of the oldest fan-out. Returns the connection that has waited, if that slice was the last.
+    pub(in crate::shard) fn continue_fanout(&mut self, now: Now) -> Option<ConnectionId> {
         let has_failed = self.journal.has_failed();
         if has_failed {
             self.queues.fanouts.followers.clear();
@@ -429,12 +431,12 @@ impl QueueOps<'_> {
             return None;
         }
         let fanout = self.queues.fanouts.pop(self.journal.config())?;
-        match (&fanout.kind, fanout.holder) {
-            (Kind::Publish(publisher), Some(holder)) => self.confirm(holder, publisher),
+        match (&fanout.kind, fanout.connection) {
+            (Kind::Publish(publisher), Some(connection)) => self.confirm(connection, publisher),
             _ if has_failed => {}
             _ => self.forget_records(&fanout),
         }
-        fanout.holder
+        fanout.connection
     }
 
     /// Returns true after the last slice.
@@ -457,15 +459,15 @@ impl QueueOps<'_> {
         self.queues.fanouts.running[0].slices.is_empty()
     }
 
-    fn confirm(&mut self, holder: HolderId, publisher: &Publisher) {
-        let Publisher { namespace, ticket, ref route, routed, lsn, .. } = *publisher;
+    fn confirm(&mut self, connection: ConnectionId, publisher: &Publisher) {
+        let Publisher { namespace, request_id, ref route, routed, lsn, .. } = *publisher;
         if self.journal.has_failed() {
-            return self.journal.reply_now(holder, ticket, Reply::Routed(Err(QueueError::LogFailed)));
+            return self.journal.reply_now(connection, request_id, Reply::Routed(Err(QueueError::LogFailed)));
         }
         self.received(&route.batch, routed);
         self.count_publish(namespace, route, routed);
         // The reply also waits for the deletion of any destination that a slice skipped.
         let after = lsn.max(self.journal.state().placement_lsn).max(self.journal.state().topics.last_lsn);
-        self.journal.routed_after(after, holder, ticket, routed);
+        self.journal.routed_after(after, connection, request_id, routed);
     }
 }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Carries out a coordinator's acts inside the frame of the coordinator's notes.
+//! Carries out a coordinator's inline commands inside the frame of the coordinator's key-value pairs.
 //!
-//! Owns: the checks that an act fits the open frame and the tail. Must not know: why a coordinator acts.
+//! Owns: the checks that an inline command fits the open frame and the tail. Must not know: why a coordinator acts.
 //!
-//! An act takes the same path and passes the same permission checks as a client's command. An act never waits, because
-//! its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
+//! An inline command takes the same path and passes the same permission checks as a client's command. An inline command
+//! never waits, because its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
 
 use super::all_or_none::Planned;
 use super::intake::{OUTCOME_BYTES, Plan};
@@ -19,15 +19,16 @@ use crate::shard::queues::{Outcome, QueueOps};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{Lsn, Now};
 
-/// Acts leave this much of the frame unused, for the notes that follow. Any declare or binding is far smaller.
+/// Acts leave this much of the frame unused, for the key-value pairs that follow.
+/// Any declare or binding is far smaller.
 const SPARE_BYTES: usize = FRAME_BODY_BYTES_MAX - DECISION_BYTES_MAX;
 /// A purge logs at most one range of two varints for each ready record.
 const RANGE_BYTES: usize = 20;
 
 impl QueueOps<'_> {
-    /// Returns the act's reply and the frame that the reply depends on. The caller has begun a group.
-    /// `quota` tells whether the act may store records.
-    pub(in crate::shard) fn act(
+    /// Returns the inline command's reply and the frame that the reply depends on. The caller has begun a group.
+    /// `quota` tells whether the inline command may store records.
+    pub(in crate::shard) fn run_inline(
         &mut self,
         now: Now,
         ctx: &Ctx,
@@ -35,7 +36,7 @@ impl QueueOps<'_> {
         quota: Result<(), Full>,
     ) -> (Reply, Lsn) {
         let now = self.queues.clock.at(now);
-        if self.journal.frame_room_bytes() < SPARE_BYTES {
+        if self.journal.frame_capacity_bytes() < SPARE_BYTES {
             return (Refusal::BUSY.reply(&command), Lsn(0));
         }
         let done = match command {
@@ -44,8 +45,8 @@ impl QueueOps<'_> {
                 return self.reply_to(routed, Reply::Routed);
             }
             Command::Atomic(atomic) => return self.commit_in_frame(now, ctx, &atomic, quota),
-            Command::Survey(survey) => {
-                return (Reply::Surveyed(self.surveyed(now, ctx, &survey).map(Box::new)), Lsn(0));
+            Command::DescribeQueues(query) => {
+                return (Reply::QueuesDescribed(self.report(now, ctx, &query).map(Box::new)), Lsn(0));
             }
             Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
             Command::Purge { queue } => {
@@ -63,7 +64,7 @@ impl QueueOps<'_> {
         if bytes > DECISION_BYTES_MAX {
             return Err(QueueError::TooLarge { bytes_max: DECISION_BYTES_MAX as u32 });
         }
-        if bytes + SPARE_BYTES > self.journal.frame_room_bytes() {
+        if bytes + SPARE_BYTES > self.journal.frame_capacity_bytes() {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }
         Ok(())
@@ -71,10 +72,10 @@ impl QueueOps<'_> {
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
         let mut plan = self.plan(now, ctx, route)?;
-        if !self.sift_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
+        if !self.validate_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }
-        self.has_room_for_act((ctx, route), self.frame_bytes_of_plan(&plan), quota)?;
+        self.has_capacity_for_inline((ctx, route), self.frame_bytes_of_plan(&plan), quota)?;
         Ok(self.execute_in_frame(now, (ctx, route), &plan))
     }
 
@@ -94,7 +95,9 @@ impl QueueOps<'_> {
             Err(error) => return (Reply::Committed(Err(error)), Lsn(0)),
         };
         let bytes = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
-        if let Some(Err(error)) = atomic.routes.first().map(|route| self.has_room_for_act((ctx, route), bytes, quota)) {
+        if let Some(Err(error)) =
+            atomic.routes.first().map(|route| self.has_capacity_for_inline((ctx, route), bytes, quota))
+        {
             return (Reply::Committed(Err(error)), Lsn(0));
         }
         let mut all = Vec::with_capacity(plans.len());
@@ -107,8 +110,8 @@ impl QueueOps<'_> {
         (Reply::Committed(Ok(all)), after)
     }
 
-    /// Checks that an act may add `bytes` of records to the frame. A refusal's log line names `route`.
-    fn has_room_for_act(
+    /// Checks that an inline command may add `bytes` of records to the frame. A refusal's log line names `route`.
+    fn has_capacity_for_inline(
         &mut self,
         (ctx, route): (&Ctx, &Route),
         bytes: usize,
@@ -125,7 +128,7 @@ impl QueueOps<'_> {
         if self.journal.refuses_records() {
             return Err(QueueError::StorageFull);
         }
-        self.has_room_for_queues()?;
+        self.has_capacity_for_queues()?;
         self.fits_frame(bytes)
     }
 

@@ -26,7 +26,7 @@ use crate::shard::queues::store::records::{HELD_OVERHEAD_BYTES, VolatileRecords 
 use crate::telemetry::drops::DropReason;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
 use model::limits::{BATCH_BYTES_MAX, FRAME_BODY_BYTES_MAX};
-use model::{Lsn, Now, PartitionId, Ticket};
+use model::{Lsn, Now, PartitionId, RequestId};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ pub(in crate::shard::queues) struct QueueBatch<'a> {
     pub origin: Origin,
     pub priority: u8,
     pub chosen: Option<ChosenPartition>,
-    pub is_expendable: bool,
+    pub is_best_effort: bool,
 }
 
 impl QueueCopy {
@@ -58,7 +58,7 @@ impl QueueCopy {
             origin: Origin::of_stored(self.batch.header()),
             priority: 0,
             chosen: self.chosen,
-            is_expendable: self.is_expendable,
+            is_best_effort: self.is_best_effort,
         }
     }
 }
@@ -80,7 +80,7 @@ pub(in crate::shard::queues) struct Plan<'a> {
     origin: Origin,
     priority: u8,
     chosen: Option<ChosenPartition>,
-    is_expendable: bool,
+    is_best_effort: bool,
     /// Set if the records are delayed.
     held: Option<DelayTarget>,
     pub conversions: Option<Box<Conversions>>,
@@ -88,8 +88,8 @@ pub(in crate::shard::queues) struct Plan<'a> {
 
 impl Plan<'_> {
     pub(in crate::shard::queues) fn batch(&self) -> QueueBatch<'_> {
-        let Plan { origin, priority, chosen, is_expendable, .. } = *self;
-        QueueBatch { batch: &self.batch, origin, priority, chosen, is_expendable }
+        let Plan { origin, priority, chosen, is_best_effort, .. } = *self;
+        QueueBatch { batch: &self.batch, origin, priority, chosen, is_best_effort }
     }
 }
 
@@ -117,26 +117,26 @@ pub(in crate::shard::queues) fn numbered_batch_of_one(record: &Record<'_>, numbe
 }
 
 impl QueueOps<'_> {
-    pub(in crate::shard::queues) fn route(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route) {
+    pub(in crate::shard::queues) fn route(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, route: &Route) {
         match self.plan(now, ctx, route) {
             Ok(plan) if plan.queues.len() > self.journal.config().whole_queues_max && !self.goes_as_copy(&plan) => {
-                self.begin_fanout(now, ctx, ticket, route, &plan)
+                self.begin_fanout(now, ctx, request_id, route, &plan)
             }
             Ok(plan) => {
                 let (routed, lsn) = self.execute_whole(now, &plan);
                 self.received(&route.batch, routed);
                 self.count_publish(ctx.namespace, route, routed);
                 if self.journal.state().topics.written_count > 0 && self.is_early(&plan, lsn) {
-                    let to = (ctx.holder, ticket);
+                    let to = (ctx.connection, request_id);
                     let bytes = route.batch.bytes().len();
                     return self.journal.reply_when_written(lsn, to, Receipt::Routed(routed), bytes);
                 }
                 // A missing queue is an observation too: reply once its deletion is durable.
                 let is_missing = plan.queues.len() < route.keys.len();
                 let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };
-                self.journal.routed_after(after, ctx.holder, ticket, routed);
+                self.journal.routed_after(after, ctx.connection, request_id, routed);
             }
-            Err(error) => self.journal.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
+            Err(error) => self.journal.reply_now(ctx.connection, request_id, Reply::Routed(Err(error))),
         }
     }
 
@@ -181,7 +181,7 @@ impl QueueOps<'_> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
         let origin = route.origin;
         let priority = route.priority;
-        let is_expendable = route.is_expendable();
+        let is_best_effort = route.is_best_effort();
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
             let queues = vec![held.queue];
@@ -192,7 +192,7 @@ impl QueueOps<'_> {
                 origin,
                 priority: 0,
                 chosen: None,
-                is_expendable: false,
+                is_best_effort: false,
                 held: Some(held),
                 conversions: None,
             });
@@ -214,11 +214,11 @@ impl QueueOps<'_> {
             return Err(QueueError::TooLarge { bytes_max: CONVERTED_BYTES_MAX as u32 });
         }
         if !self.can_reach(&queues) || conversions.as_deref().is_some_and(|all| !self.can_reach_conversions(all)) {
-            self.journal.note_refusal(Refusal::Stalled);
+            self.journal.track_refusal(Refusal::Stalled);
             return Err(QueueError::Overloaded { retry_after_ms: Some(STALLED_RETRY_MS) });
         }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
-        Ok(Plan { queues, batch, origin, priority, chosen, is_expendable, held: None, conversions })
+        Ok(Plan { queues, batch, origin, priority, chosen, is_best_effort, held: None, conversions })
     }
 
     /// True if a publish reaches only volatile queues.
@@ -230,7 +230,7 @@ impl QueueOps<'_> {
 
     /// True if a publish puts nothing into the log while the disk is full.
     pub(in crate::shard) fn stores_nothing(&mut self, ctx: &Ctx, route: &Route) -> bool {
-        (route.is_expendable() && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
+        (route.is_best_effort() && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
     }
 
     /// A consumer's group only settles, or moves the settled records into named queues.
@@ -238,8 +238,9 @@ impl QueueOps<'_> {
         let settled: usize = atomic.settles.iter().map(|settle| settle.leases.len()).sum();
         let routed: usize = atomic.routes.iter().map(|route| route.batch.header().record_count as usize).sum();
         let is_move = routed <= settled && atomic.routes.iter().all(|route| route.topic.is_empty());
-        (is_move && self.journal.has_room_for_notes() && !self.journal.takes_no_publishes())
-            || (self.journal.has_room_for_consumers() && atomic.routes.iter().all(|one| self.stores_nothing(ctx, one)))
+        (is_move && self.journal.has_capacity_for_pairs() && !self.journal.takes_no_publishes())
+            || (self.journal.has_capacity_for_consumers()
+                && atomic.routes.iter().all(|one| self.stores_nothing(ctx, one)))
     }
 
     /// Executes a plan. The caller has reserved space in one frame.
@@ -416,7 +417,7 @@ impl QueueOps<'_> {
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {
             let need = self.queues.payloads.need(batch.bytes()) + HELD_OVERHEAD_BYTES;
-            if !self.queues.has_volatile_room(now, id, need, self.journal.config().volatile_bytes_max) {
+            if !self.queues.has_volatile_capacity(now, id, need, self.journal.config().volatile_bytes_max) {
                 return None;
             }
             let queue = self.queues.volatile.get_mut(&id)?;
@@ -444,9 +445,9 @@ impl QueueOps<'_> {
     }
 
     /// Commits an atomic group in one frame, or not at all.
-    pub(in crate::shard::queues) fn commit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, atomic: &Atomic) {
+    pub(in crate::shard::queues) fn commit(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, atomic: &Atomic) {
         let committed = self.try_commit(now, ctx, atomic);
-        self.answer(ctx, ticket, committed, Reply::Committed);
+        self.answer(ctx, request_id, committed, Reply::Committed);
     }
 
     fn try_commit(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic) -> Result<(Vec<Routed>, Lsn), QueueError> {
@@ -454,8 +455,8 @@ impl QueueOps<'_> {
         let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
         let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
-        // The holder may have disconnected while parked, which aborts the group. Leases of a deleted queue do not abort
-        // it.
+        // The connection may have disconnected while parked, which aborts the group. Leases of a deleted queue do not
+        // abort it.
         let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
         let is_own = |leases: &[Lease]| self.own_leases(ctx, leases).len() == leases.len();
         if !leases.clone().all(is_held) || !atomic.settles.iter().all(|settle| is_own(&settle.leases)) {

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps expendable records from displacing promised records, and from waiting for the disk.
+//! Keeps best-effort records from displacing promised records, and from waiting for the disk.
 //!
-//! Owns: the way in which one queue takes one arriving batch. Must not know: which records a protocol calls expendable.
+//! Owns: the way in which one queue takes one arriving batch. Must not know:
+//! which records a protocol calls best-effort.
 //!
-//! Invariant: expendable records join only while all ready records fit into a fraction of the length limits. They
+//! Invariant: best-effort records join only while all ready records fit into a fraction of the length limits. They
 //! therefore never hold more than that fraction, apart from one batch that finds the queue empty. The rule needs no
 //! state, so a restart changes nothing.
 
@@ -25,15 +26,15 @@ pub(in crate::shard::queues) enum Intake {
     Append,
     /// Record by record, until the queue is full.
     Offer,
-    /// Straight to the consumers. The expendable batch is never stored, so the batch costs no sync.
+    /// Straight to the consumers. The best-effort batch is never stored, so the batch costs no sync.
     Pass,
-    /// The queue leaves the expendable batch out. A queue that asks for nothing while idle counts no drop.
+    /// The queue leaves the best-effort batch out. A queue that asks for nothing while idle counts no drop.
     Shed(Option<DropReason>),
 }
 
 impl QueueOps<'_> {
     pub(super) fn intake_of(&self, live: &LiveQueue, incoming: QueueBatch<'_>) -> Intake {
-        if incoming.is_expendable
+        if incoming.is_best_effort
             && let Some(shed) = self.shedding_of(live, incoming)
         {
             return shed;
@@ -59,7 +60,7 @@ impl QueueOps<'_> {
 
     /// The way into a destination on the disk.
     pub(super) fn storing(&self, incoming: QueueBatch<'_>) -> Intake {
-        let is_shed = incoming.is_expendable && self.journal.is_storage_full();
+        let is_shed = incoming.is_best_effort && self.journal.is_storage_full();
         if is_shed { Intake::Shed(Some(DropReason::StorageFull)) } else { Intake::Append }
     }
 
@@ -67,8 +68,8 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn pass(&mut self, id: PartitionId, incoming: QueueBatch<'_>) -> Intake {
         let QueueBatch { batch, origin, .. } = incoming;
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return self.storing(incoming) };
-        let price_bytes = inner.len() as u64 + batch.header().record_count.max(0) as u64 * RECORD_OVERHEAD_BYTES;
-        if price_bytes > self.journal.spare_bytes() {
+        let charged_bytes = inner.len() as u64 + batch.header().record_count.max(0) as u64 * RECORD_OVERHEAD_BYTES;
+        if charged_bytes > self.journal.spare_bytes() {
             return self.storing(incoming);
         }
         // The queue's earlier deliveries wait for this frame at most.
@@ -82,9 +83,9 @@ impl QueueOps<'_> {
             last = grant.consumer;
             let found = FoundRecord::unstored(&record, inner.slice_ref(record.fields), origin);
             let delivery = self.delivery(id, &grant, &found);
-            self.journal.pack(grant.holder, after, delivery, found.place());
+            self.journal.pack(grant.connection, after, delivery, found.place());
         }
-        self.journal.spend_spare(price_bytes);
+        self.journal.spend_spare(charged_bytes);
         let flow = published(batch);
         self.count_flow(id, Flow { delivered_no_ack: flow.published, ..flow });
         Intake::Pass
@@ -98,7 +99,7 @@ fn is_crowded(live: &LiveQueue, incoming: QueueBatch<'_>) -> bool {
     let depth = live.ledger.depth();
     let limits = live.ledger.settings();
     let header = incoming.batch.header();
-    let divisor = live.queue.settings.life.expendable_divisor();
+    let divisor = live.queue.settings.life.best_effort_divisor();
     let exceeds = |amount: u64, max: Option<u64>| max.is_some_and(|max| amount.saturating_mul(divisor) > max);
     depth.ready > 0
         && (exceeds(depth.ready + header.record_count.max(0) as u64, limits.records_max)

@@ -95,11 +95,11 @@ enum RecordSource<'a> {
         frames: &'a Tail,
         /// The body of the open frame.
         open: &'a [u8],
-        piece: Option<&'a RefCell<ColdRecords>>,
+        chunk: Option<&'a RefCell<ColdRecords>>,
     },
     Volatile {
         held: &'a VolatileRecords,
-        piece: Option<&'a RefCell<ColdRecords>>,
+        chunk: Option<&'a RefCell<ColdRecords>>,
     },
 }
 
@@ -145,17 +145,17 @@ fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<B
 impl<'a> QueueRecords<'a> {
     pub(in crate::shard::queues) fn logged(
         records: LoggedRecords<'a>,
-        piece: Option<&'a RefCell<ColdRecords>>,
+        chunk: Option<&'a RefCell<ColdRecords>>,
     ) -> QueueRecords<'a> {
         let LoggedRecords { entries, runs, frames, open } = records;
-        QueueRecords::of(RecordSource::Logged { entries, runs, frames, open, piece })
+        QueueRecords::of(RecordSource::Logged { entries, runs, frames, open, chunk })
     }
 
     pub(in crate::shard::queues) fn volatile(
         held: &'a VolatileRecords,
-        piece: Option<&'a RefCell<ColdRecords>>,
+        chunk: Option<&'a RefCell<ColdRecords>>,
     ) -> QueueRecords<'a> {
-        QueueRecords::of(RecordSource::Volatile { held, piece })
+        QueueRecords::of(RecordSource::Volatile { held, chunk })
     }
 
     fn of(place: RecordSource<'a>) -> QueueRecords<'a> {
@@ -165,19 +165,19 @@ impl<'a> QueueRecords<'a> {
     /// Looks up a record by key.
     pub(in crate::shard::queues) fn find(&self, key: u64) -> Result<FoundRecord, RecordLookup> {
         match &self.place {
-            RecordSource::Volatile { held, piece } => match held.find(key, &self.mark) {
-                Err(RecordLookup::Cold) => match piece.filter(|piece| piece.borrow().holds(key)) {
-                    Some(piece) => piece.borrow_mut().find(key, &self.mark),
+            RecordSource::Volatile { held, chunk } => match held.find(key, &self.mark) {
+                Err(RecordLookup::Cold) => match chunk.filter(|chunk| chunk.borrow().holds(key)) {
+                    Some(chunk) => chunk.borrow_mut().find(key, &self.mark),
                     None => Err(RecordLookup::Cold),
                 },
                 found => found,
             },
-            RecordSource::Logged { entries, runs, frames, open, piece } => {
+            RecordSource::Logged { entries, runs, frames, open, chunk } => {
                 let at = entries.partition_point(|entry| entry.end().0 <= key);
                 match entries.get(at) {
                     Some(entry) if entry.base.0 <= key => in_frame(entry, frames, open, key, &self.mark),
-                    _ => match piece.filter(|piece| piece.borrow().holds(key)) {
-                        Some(piece) => piece.borrow_mut().find(key, &self.mark),
+                    _ => match chunk.filter(|chunk| chunk.borrow().holds(key)) {
+                        Some(chunk) => chunk.borrow_mut().find(key, &self.mark),
                         None => {
                             let run = runs.get(runs.partition_point(|run| run.end.0 <= key));
                             Err(if run.is_some_and(|run| run.first.0 <= key) {
@@ -265,8 +265,8 @@ impl Records for QueueRecords<'_> {
     }
 
     fn can_extend(&self, from: u64, key: u64) -> bool {
-        let (RecordSource::Logged { piece, .. } | RecordSource::Volatile { piece, .. }) = &self.place;
-        piece.is_some_and(|piece| piece.borrow().kept_bytes(from, key).is_some())
+        let (RecordSource::Logged { chunk, .. } | RecordSource::Volatile { chunk, .. }) = &self.place;
+        chunk.is_some_and(|chunk| chunk.borrow().kept_bytes(from, key).is_some())
     }
 }
 
@@ -342,15 +342,15 @@ pub(in crate::shard::queues) struct ColdRecordCache {
 
 impl ColdRecordCache {
     pub(in crate::shard::queues) fn get(&self, queue: PartitionId) -> Option<&RefCell<ColdRecords>> {
-        if self.by_queue.is_empty() { None } else { self.by_queue.get(&queue).map(|(_, piece)| piece) }
+        if self.by_queue.is_empty() { None } else { self.by_queue.get(&queue).map(|(_, chunk)| chunk) }
     }
 
-    pub(in crate::shard::queues) fn put(&mut self, queue: PartitionId, piece: ColdRecords, bytes_max: u64) {
+    pub(in crate::shard::queues) fn put(&mut self, queue: PartitionId, chunk: ColdRecords, bytes_max: u64) {
         self.remove(queue);
-        self.bytes += piece.bytes.len() as u64;
+        self.bytes += chunk.bytes.len() as u64;
         self.number += 1;
         self.by_age.insert(self.number, queue);
-        self.by_queue.insert(queue, (self.number, RefCell::new(piece)));
+        self.by_queue.insert(queue, (self.number, RefCell::new(chunk)));
         while self.bytes > bytes_max
             && let Some(oldest) = self.by_age.values().next().copied().filter(|oldest| *oldest != queue)
         {
@@ -359,15 +359,15 @@ impl ColdRecordCache {
     }
 
     pub(in crate::shard::queues) fn remove(&mut self, queue: PartitionId) {
-        if let Some((number, piece)) = self.by_queue.remove(&queue) {
+        if let Some((number, chunk)) = self.by_queue.remove(&queue) {
             self.by_age.remove(&number);
-            self.bytes -= piece.borrow().bytes.len() as u64;
+            self.bytes -= chunk.borrow().bytes.len() as u64;
         }
     }
 
     /// Evicts the queue's entry once all its keys are below `floor`.
     pub(in crate::shard::queues) fn pass(&mut self, queue: PartitionId, floor: u64) {
-        if self.get(queue).is_some_and(|piece| piece.borrow().end <= floor) {
+        if self.get(queue).is_some_and(|chunk| chunk.borrow().end <= floor) {
             self.remove(queue);
         }
     }

@@ -112,8 +112,8 @@ impl QueueOps<'_> {
         again.into_iter().for_each(|number| self.write_scratch(number));
         let Scratch { going, bytes, .. } = &self.queues.scratch;
         let going_bytes: u64 = going.values().map(|going| u64::from(going.away.bytes)).sum();
-        let has_room = bytes + going_bytes + file_bytes <= self.journal.config().scratch_bytes_max;
-        if self.queues.volatile_memory_bytes() - going_bytes <= half_bytes || !has_room || going.len() >= PUTS_MAX {
+        let has_capacity = bytes + going_bytes + file_bytes <= self.journal.config().scratch_bytes_max;
+        if self.queues.volatile_memory_bytes() - going_bytes <= half_bytes || !has_capacity || going.len() >= PUTS_MAX {
             return;
         }
         let held_bytes = |id: &PartitionId| self.queues.volatile.get(id).map_or(0, |queue| queue.held.bytes);
@@ -158,7 +158,7 @@ impl QueueOps<'_> {
         let Some(going) = scratch.going.get_mut(&number) else { return };
         going.is_asked = false;
         let away = going.away;
-        let piece = std::mem::take(&mut going.is_wanted)
+        let chunk = std::mem::take(&mut going.is_wanted)
             .then(|| ColdRecords::new(away.from, Some(away.end), going.bytes.clone()));
         let is_settled = going.is_settled;
         if is_out || is_settled {
@@ -174,8 +174,8 @@ impl QueueOps<'_> {
             self.delete_scratch(vec![away]);
         }
         // Wake a waiting ledger even if all the records are settled by now.
-        if let Some(piece) = piece {
-            self.resume_with_records(now, away.queue, piece);
+        if let Some(chunk) = chunk {
+            self.resume_with_records(now, away.queue, chunk);
         }
     }
 

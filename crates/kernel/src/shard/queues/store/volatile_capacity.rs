@@ -48,9 +48,9 @@ impl OwnerBytes {
             }
         }
         let (counted_bytes, added_bytes) = self.by_owner.entry(owner(queue)).or_default();
-        let has_room = *counted_bytes + *added_bytes <= free_bytes;
-        *added_bytes += if has_room { need_bytes } else { 0 };
-        has_room
+        let has_capacity = *counted_bytes + *added_bytes <= free_bytes;
+        *added_bytes += if has_capacity { need_bytes } else { 0 };
+        has_capacity
     }
 }
 

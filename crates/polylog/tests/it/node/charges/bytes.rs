@@ -173,10 +173,10 @@ fn every_way_is_charged_and_waits_for_the_debt_on_the_same_and_on_a_new_connecti
         if is_new {
             send = connect(node);
         }
-        let throttle_count = node.figure("polylog_throttles_total");
+        let throttle_count = node.stat("polylog_throttles_total");
         let (has_waited, outcome) = std::thread::scope(|scope| {
             let second = scope.spawn(send);
-            until(|| !is_new || second.is_finished() || node.figure("polylog_throttles_total") > throttle_count);
+            until(|| !is_new || second.is_finished() || node.stat("polylog_throttles_total") > throttle_count);
             // The second message would share the log with this change.
             set_quota(node, ("user", "somebody"), "in_bytes_per_s", rates.next());
             until(|| !name.contains("HTTP") || second.is_finished());
@@ -217,7 +217,7 @@ fn stored_bytes(node: &Node) -> u64 {
 }
 
 #[test]
-fn every_way_stops_at_the_quota_of_stored_bytes_until_a_consumer_or_a_deletion_makes_room() {
+fn every_way_stops_at_the_quota_of_stored_bytes_until_a_consumer_or_a_deletion_makes_capacity() {
     const MAX: u64 = 1_000_000;
     let dir = TestDir::new();
     let shards = [("POLYLOG_SHARDS", "2")];
@@ -234,7 +234,7 @@ fn every_way_stops_at_the_quota_of_stored_bytes_until_a_consumer_or_a_deletion_m
     let node = &Node::start_with(&dir.data(), &shards);
     until(|| stored_bytes(node) >= MAX);
     let full_bytes = stored_bytes(node);
-    assert_eq!(node.figure("polylog_vhost_stored_bytes"), full_bytes);
+    assert_eq!(node.stat("polylog_vhost_stored_bytes"), full_bytes);
     for (name, refusal, connect) in WAYS {
         let outcome = connect(node)();
         assert_eq!(
@@ -270,6 +270,6 @@ fn the_quota_of_stored_bytes_sums_the_shards_of_all_nodes() {
     };
     assert_eq!([0, 1].map(send), [Ok(()), Ok(())]);
     until(|| stored_bytes(&nodes[1]) > 2 * MESSAGE_BYTES as u64);
-    assert!(nodes.iter().all(|node| node.figure("polylog_vhost_stored_bytes") < 2 * MESSAGE_BYTES as u64));
+    assert!(nodes.iter().all(|node| node.stat("polylog_vhost_stored_bytes") < 2 * MESSAGE_BYTES as u64));
     until(|| [0, 1].map(send).iter().all(|outcome| outcome.as_ref().is_err_and(|text| text.contains("stored bytes"))));
 }

@@ -25,7 +25,7 @@ struct Tenant<'a> {
     count: u32,
 }
 
-/// The name of a kind, and the function that adds one piece of at most 20 KB.
+/// The name of a kind, and the function that adds one chunk of at most 20 KB.
 type Kind = (&'static str, fn(&mut Tenant<'_>, &str) -> Outcome);
 
 const MESSAGES: [Kind; 2] = [
@@ -140,7 +140,7 @@ impl<'a> Tenant<'a> {
         add(self, &name)
     }
 
-    /// Adds pieces until the broker refuses, which must happen after the first piece and before `count_max` pieces.
+    /// Adds chunks until the broker refuses, which must happen after the first chunk and before `count_max` chunks.
     fn fill(&mut self, kind: Kind, count_max: usize) {
         assert_eq!(self.add(kind), Ok(()), "{}", kind.0);
         assert!((1..count_max).any(|_| self.add(kind).is_err()), "{} has no limit", kind.0);
@@ -191,7 +191,7 @@ fn every_kind_of_state_counts_against_its_user_even_after_a_restart() {
 }
 
 #[test]
-fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
+fn without_quotas_one_user_leaves_capacity_for_logins_commits_and_other_users() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_DECLARED_BYTES_MAX", "1MiB")]);
     populate(&node);

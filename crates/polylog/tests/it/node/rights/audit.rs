@@ -304,7 +304,7 @@ fn administrators_read_the_system_namespace_with_every_protocol_and_change_nothi
     for path in ["/v1/namespaces", "/v1/definitions", "/v1/queues", "/api/vhosts", "/api/overview", "/metrics"] {
         assert!(!node.get(path).1.contains("$system"), "{path}");
     }
-    assert_eq!([node.figure("polylog_topics"), node.figure("polylog_partitions")], [0, 1], "only the queue counts");
+    assert_eq!([node.stat("polylog_topics"), node.stat("polylog_partitions")], [0, 1], "only the queue counts");
 }
 
 #[test]

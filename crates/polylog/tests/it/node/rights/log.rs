@@ -84,7 +84,7 @@ fn a_repeated_denial_gets_one_line_that_names_the_missing_right_and_its_cause() 
     expect(&node, "kafka", "ann", "topic cards", &[("setting", "rule"), ("message", "Write"), ("vhost", "/")]);
     expect(&node, "kafka", "ann", "topic orders", &[("setting", "permission"), ("message", "Write")]);
     assert_eq!(node.log().iter().filter(|line| line["object"] == "topic cards").count(), 1);
-    assert_eq!(node.figure("polylog_refusals_total{setting=\"rule\"}"), 3);
+    assert_eq!(node.stat("polylog_refusals_total{setting=\"rule\"}"), 3);
 }
 
 #[test]

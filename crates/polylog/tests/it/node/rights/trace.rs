@@ -131,7 +131,7 @@ fn steps_beyond_the_budget_become_a_gap() {
     let last = administer(&node, "GET /v1/trace?queue=q&offset=19999");
     assert_eq!((steps(&last, &[]).len(), last["gaps"].as_array().unwrap().len()), (0, 1));
     assert_eq!(trace(&node, "queue=q&offset=0", &[]), ["published"]);
-    assert!(node.figure("polylog_system_entries_dropped_total{topic=\"trace\"}") > 10_000);
+    assert!(node.stat("polylog_system_entries_dropped_total{topic=\"trace\"}") > 10_000);
     let stored = administer(&node, "GET /v1/topics/trace?namespace=$system")["partitions"][0]["stored_bytes"].clone();
     assert!(stored.as_u64().unwrap() <= 256 * 1024, "{stored}");
 }

@@ -68,7 +68,7 @@ fn values(node: &Node, topic: &str) -> Vec<String> {
 /// Waits until the topic holds these records, and the node has counted this many drops since its start.
 #[track_caller]
 fn expect(node: &Node, topic: &str, expected: &[&str], dropped_count: u64) {
-    let look = || json!([values(node, topic), node.figure(r#"polylog_dropped_messages_total{reason="invalid"}"#)]);
+    let look = || json!([values(node, topic), node.stat(r#"polylog_dropped_messages_total{reason="invalid"}"#)]);
     cluster_members::until(json!([expected, dropped_count]), look);
 }
 

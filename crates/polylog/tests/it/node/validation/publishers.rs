@@ -54,7 +54,7 @@ fn kafka_names_each_invalid_record_and_stores_nothing_of_its_batch() {
             let padded = bodies.iter().map(|body| record(Some(format!("{body:500}").as_bytes())));
             batch::build(&padded.collect::<Vec<_>>(), numbering)
         };
-        let mut flaws = |batch: &batch::Batch| {
+        let mut violations = |batch: &batch::Batch| {
             send(&mut client, ("t", 0), batch);
             let answer = receive(&mut client);
             assert_eq!(answer.error_code, if answer.record_errors.is_empty() { 0 } else { INVALID_RECORD });
@@ -64,18 +64,18 @@ fn kafka_names_each_invalid_record_and_stores_nothing_of_its_batch() {
         };
         for codec in [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let packed = |bodies| batch::compressed(&build(bodies, Numbering::NONE), codec).unwrap();
-            assert!(flaws(&packed(&["1"])).is_empty());
-            assert_eq!(flaws(&packed(&["2", "x", "3", "true"])), [1, 3]);
+            assert!(violations(&packed(&["1"])).is_empty());
+            assert_eq!(violations(&packed(&["2", "x", "3", "true"])), [1, 3]);
         }
         let begin = InitProducerIdRequest::default().with_transactional_id(None);
         let producer_id = ProducerId(Client::connect(node.kafka).call(4, &begin).producer_id.0);
         let numbered = |base_sequence| Numbering { producer_id, producer_epoch: ProducerEpoch(0), base_sequence };
-        assert!(flaws(&build(&["4"], numbered(0))).is_empty());
-        assert_eq!(flaws(&build(&["x"], numbered(1))), [0]);
-        assert!(flaws(&build(&["5"], numbered(1))).is_empty());
+        assert!(violations(&build(&["4"], numbered(0))).is_empty());
+        assert_eq!(violations(&build(&["x"], numbered(1))), [0]);
+        assert!(violations(&build(&["5"], numbered(1))).is_empty());
         // A retry of an acknowledged batch succeeds under any later schema.
         register(node, "t-value", &json!({ "const": 6 }));
-        assert!(flaws(&build(&["5"], numbered(1))).is_empty());
+        assert!(violations(&build(&["5"], numbered(1))).is_empty());
 
         assert_eq!(client.try_open_transaction("a", "t", &[b"x"]).err(), Some(INVALID_RECORD));
         let commit = client.open_transaction("b", "t", &[b"6"]);

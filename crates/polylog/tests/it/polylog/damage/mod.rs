@@ -12,7 +12,7 @@ use site::{Gaps, Mode, RECORD_COUNT, Site, gaps};
 use std::collections::BTreeSet;
 use std::fs;
 use storage::bucket::names;
-use table::{Cell, Kind, Place};
+use table::{Cell, Kind, Medium};
 
 #[test]
 #[ignore = "`cargo xtask stores` runs this test"]
@@ -27,10 +27,10 @@ fn a_missing_segment_and_a_lost_end_of_the_log_have_a_way_forward() {
     let cell =
         |mode, place, kind, is_newest| Cell { mode, place, kind, is_newest, is_missing: true, is_running: false };
     table::run(vec![
-        cell(Mode::Bucket, Place::Bucket, Kind::Segment, false),
-        cell(Mode::Bucket, Place::Bucket, Kind::Log, true),
-        cell(Mode::Tiered, Place::Bucket, Kind::Segment, false),
-        cell(Mode::Local, Place::Directory, Kind::Segment, false),
+        cell(Mode::Bucket, Medium::Bucket, Kind::Segment, false),
+        cell(Mode::Bucket, Medium::Bucket, Kind::Log, true),
+        cell(Mode::Tiered, Medium::Bucket, Kind::Segment, false),
+        cell(Mode::Local, Medium::Directory, Kind::Segment, false),
     ]);
 }
 

@@ -43,7 +43,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Medium {
     Directory,
     Bucket,
 }
@@ -51,7 +51,7 @@ pub enum Place {
 #[derive(Clone, Copy, Debug)]
 pub struct Cell {
     pub mode: Mode,
-    pub place: Place,
+    pub place: Medium,
     pub kind: Kind,
     /// The victim is the newest of its kind, or else the oldest.
     pub is_newest: bool,
@@ -61,19 +61,19 @@ pub struct Cell {
 }
 
 /// `None` for things that hold no data.
-fn kind_of(place: Place, name: &str, bytes: &[u8]) -> Option<Kind> {
+fn kind_of(place: Medium, name: &str, bytes: &[u8]) -> Option<Kind> {
     let folder = name.split('/').next().unwrap();
     Some(match (place, names::parse(name)) {
-        (Place::Bucket, Some(Name::Node(_))) => Kind::Heartbeat,
-        (Place::Bucket, Some(Name::Claim { .. })) => Kind::Claim,
-        (Place::Bucket, Some(Name::Wal { .. })) if bytes.len() == HEAD_BYTES => Kind::Marker,
-        (Place::Bucket, Some(Name::Wal { .. })) => Kind::Log,
-        (Place::Bucket, Some(Name::Blob(blob))) => match blob.kind {
+        (Medium::Bucket, Some(Name::Node(_))) => Kind::Heartbeat,
+        (Medium::Bucket, Some(Name::Claim { .. })) => Kind::Claim,
+        (Medium::Bucket, Some(Name::Wal { .. })) if bytes.len() == HEAD_BYTES => Kind::Marker,
+        (Medium::Bucket, Some(Name::Wal { .. })) => Kind::Log,
+        (Medium::Bucket, Some(Name::Blob(blob))) => match blob.kind {
             BlobKind::Segment => Kind::Segment,
             BlobKind::Checkpoint => Kind::Checkpoint,
             BlobKind::Scratch | BlobKind::Slot => panic!("{name} is in the bucket"),
         },
-        (Place::Bucket, None) => match name {
+        (Medium::Bucket, None) => match name {
             names::IDENTITY => Kind::Identity,
             names::MASTER_KEY => Kind::MasterKey,
             names::KEY_PRINT => Kind::KeyPrint,
@@ -84,7 +84,7 @@ fn kind_of(place: Place, name: &str, bytes: &[u8]) -> Option<Kind> {
             _ if name == formats::PULSE || folder == "probe" => return None,
             _ => panic!("the table has no row for the object {name}"),
         },
-        (Place::Directory, _) => match folder {
+        (Medium::Directory, _) => match folder {
             _ if name.ends_with(".tmp") => return None,
             "identity" => Kind::Identity,
             "master.key" => Kind::MasterKey,
@@ -98,20 +98,20 @@ fn kind_of(place: Place, name: &str, bytes: &[u8]) -> Option<Kind> {
     })
 }
 
-fn stored(site: &Site, place: Place) -> Files {
-    if place == Place::Bucket { site.bucket.objects() } else { read_files(&site.dir.data()) }
+fn stored(site: &Site, place: Medium) -> Files {
+    if place == Medium::Bucket { site.bucket.objects() } else { read_files(&site.dir.data()) }
 }
 
 /// The names of one kind, oldest first.
-fn names_of(site: &Site, place: Place, kind: Kind) -> Vec<String> {
+fn names_of(site: &Site, place: Medium, kind: Kind) -> Vec<String> {
     let all = stored(site, place).into_iter();
     all.filter(|(name, bytes)| kind_of(place, name, bytes) == Some(kind)).map(|(name, _)| name).collect()
 }
 
 pub fn all_cells() -> Vec<Cell> {
     let mut cells = Vec::new();
-    let directory = Place::Directory;
-    let bucket = Place::Bucket;
+    let directory = Medium::Directory;
+    let bucket = Medium::Bucket;
     for (mode, place) in
         [(Mode::Local, directory), (Mode::Tiered, directory), (Mode::Tiered, bucket), (Mode::Bucket, bucket)]
     {
@@ -120,8 +120,9 @@ pub fn all_cells() -> Vec<Cell> {
             stored(&site, place).iter().filter_map(|(name, bytes)| kind_of(place, name, bytes)).collect();
         for kind in kinds {
             let ends: &[bool] = if names_of(&site, place, kind).len() > 1 { &[true, false] } else { &[true] };
-            for (&is_newest, fate) in ends.iter().flat_map(|end| (0..4).map(move |fate| (end, fate))) {
-                let cell = Cell { mode, place, kind, is_newest, is_missing: fate & 1 == 0, is_running: fate & 2 != 0 };
+            for (&is_newest, outcome) in ends.iter().flat_map(|end| (0..4).map(move |outcome| (end, outcome))) {
+                let cell =
+                    Cell { mode, place, kind, is_newest, is_missing: outcome & 1 == 0, is_running: outcome & 2 != 0 };
                 // A node stops when its identity vanishes, and rereads none of these files while it runs.
                 let is_blob = matches!(kind, Kind::Segment | Kind::Checkpoint);
                 if !cell.is_running || place == bucket || is_blob {
@@ -157,7 +158,7 @@ pub fn run(cells: Vec<Cell>) {
 impl Cell {
     fn check(self) {
         let site = Site::filled(self.mode);
-        if (self.place, self.kind) == (Place::Directory, Kind::Log) {
+        if (self.place, self.kind) == (Medium::Directory, Kind::Log) {
             // Only a clean stop records the end of a local WAL outside that WAL.
             assert_eq!(site.start(&[]).unwrap().terminate(), 0);
         }
@@ -166,10 +167,10 @@ impl Cell {
         assert!(!needs_operator || !self.is_running || self.is_first_claim(), "the node did not replace {victim}");
         match (self.mode, self.place) {
             (Mode::Bucket, _) => self.check_salvage_in_place(&site),
-            (_, Place::Bucket) => {
+            (_, Medium::Bucket) => {
                 [true, false].into_iter().for_each(|is_detached| self.check_restore(&site, is_detached))
             }
-            (_, Place::Directory) => {
+            (_, Medium::Directory) => {
                 let report = site.tool("salvage data --out saved");
                 self.check_loss(&Site { mode: Mode::Local, ..site }, "saved", &report);
             }
@@ -197,7 +198,7 @@ impl Cell {
             let mut of_kind = all.iter().filter(|(name, bytes)| kind_of(self.place, name, bytes) == Some(self.kind));
             if self.is_newest { of_kind.next_back() } else { of_kind.next() }.unwrap().0.clone()
         };
-        if self.place == Place::Bucket {
+        if self.place == Medium::Bucket {
             return site.bucket.change(|objects| {
                 let victim = pick(objects);
                 if self.is_missing {
@@ -222,19 +223,19 @@ impl Cell {
         assert_eq!(gaps(&node, "t"), Gaps::default());
         if self.mode == Mode::Tiered {
             // The node has then seen the intact bucket.
-            let backups = names_of(site, Place::Bucket, Kind::TierClaim);
-            until(|| names_of(site, Place::Bucket, Kind::TierClaim).iter().all(|claim| !backups.contains(claim)));
+            let backups = names_of(site, Medium::Bucket, Kind::TierClaim);
+            until(|| names_of(site, Medium::Bucket, Kind::TierClaim).iter().all(|claim| !backups.contains(claim)));
         }
         let victim = self.harm(site);
-        let holds_the_only_copy = (self.mode, self.place) != (Mode::Tiered, Place::Bucket);
+        let holds_the_only_copy = (self.mode, self.place) != (Mode::Tiered, Medium::Bucket);
         if self.is_missing && self.kind == Kind::Segment && holds_the_only_copy {
             until(|| node.get("/readyz").1.contains("1 damaged segment"));
-            assert_eq!(node.figure("polylog_damaged_segments"), 1);
+            assert_eq!(node.stat("polylog_damaged_segments"), 1);
             assert!(site.log("data").contains(victim.rsplit('/').next().unwrap()));
         } else if self.is_missing
             && matches!(self.kind, Kind::Checkpoint | Kind::Segment | Kind::MasterKey | Kind::Identity)
         {
-            until(|| node.figure("polylog_mended_objects_total") > 0);
+            until(|| node.stat("polylog_mended_objects_total") > 0);
         }
         assert_eq!(node.terminate(), 0, "{}", site.log("data"));
         victim
@@ -257,7 +258,7 @@ impl Cell {
                 return true;
             }
         };
-        let is_closed = self.kind == Kind::Segment && (self.mode, self.place) != (Mode::Tiered, Place::Bucket);
+        let is_closed = self.kind == Kind::Segment && (self.mode, self.place) != (Mode::Tiered, Medium::Bucket);
         let closed = if is_closed { self.own_records() } else { BTreeSet::new() };
         assert_eq!(gaps(&node, "t"), Gaps { closed, absent: BTreeSet::new() }, "{victim}");
         if is_closed {
@@ -294,7 +295,7 @@ impl Cell {
             report = site.tool(&format!("restore URL --data-dir new --accept-loss{flag}"));
         }
         if (self.kind, self.is_missing) == (Kind::Claim, false) {
-            let claims = names_of(&site, Place::Bucket, Kind::Claim);
+            let claims = names_of(&site, Medium::Bucket, Kind::Claim);
             site.bucket
                 .change(|objects| objects.retain(|key, claim| !claims.contains(key) || claim.starts_with(b"PLCL")));
         }

@@ -37,8 +37,8 @@ const FLEETING: [&str; 5] = [
 
 pub const COORDINATORS: [CoordinatorNumber; 20] = {
     use CoordinatorNumber::{
-        Access, CopyPositions, DelayCounts, Events, Fanouts, Holdings, Jobs, KafkaConfigs, KafkaGroups, Lineages,
-        Links, MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Writers,
+        Access, AccountUsage, CopyPositions, DelayCounts, Events, Fanouts, Jobs, KafkaConfigs, KafkaGroups, Lineages,
+        Links, MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Transactions,
     };
     [
         KafkaGroups,
@@ -48,9 +48,9 @@ pub const COORDINATORS: [CoordinatorNumber; 20] = {
         Access,
         Recalls,
         Outbox,
-        Writers,
+        Transactions,
         Jobs,
-        Holdings,
+        AccountUsage,
         Schemas,
         SqlJobs,
         Sqs,
@@ -66,10 +66,10 @@ pub const COORDINATORS: [CoordinatorNumber; 20] = {
 
 /// The first bytes of a coordinator's keys, or `None` if all its notes have one kind.
 /// `newer.rs` forges the next kind, so that test fails until a new kind joins this list.
-pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
+pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
     match coordinator {
         CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 8, 9, 10, 16]),
-        CoordinatorNumber::Writers | CoordinatorNumber::Jobs | CoordinatorNumber::SqlJobs => Some(&[0, 1]),
+        CoordinatorNumber::Transactions | CoordinatorNumber::Jobs | CoordinatorNumber::SqlJobs => Some(&[0, 1]),
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
@@ -84,7 +84,7 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         | CoordinatorNumber::Links
         | CoordinatorNumber::DelayCounts
         | CoordinatorNumber::Fanouts
-        | CoordinatorNumber::Holdings => None,
+        | CoordinatorNumber::AccountUsage => None,
     }
 }
 
@@ -114,8 +114,8 @@ fn every_kind(mode: &str) -> Vec<String> {
         }
     }
     for coordinator in COORDINATORS {
-        for kind in note_kinds(coordinator).unwrap_or(&[0]) {
-            kinds.extend(["logged", "checkpointed"].map(|place| note(place, coordinator as u8, &[*kind])));
+        for kind in pair_kinds(coordinator).unwrap_or(&[0]) {
+            kinds.extend(["logged", "checkpointed"].map(|place| pair(place, coordinator as u8, &[*kind])));
         }
     }
     let files: &[&str] = match mode {
@@ -129,9 +129,9 @@ fn every_kind(mode: &str) -> Vec<String> {
     kinds
 }
 
-fn note(place: &str, which: u8, key: &[u8]) -> String {
+fn pair(place: &str, which: u8, key: &[u8]) -> String {
     let coordinator = COORDINATORS.into_iter().find(|known| *known as u8 == which).expect("a listed coordinator");
-    format!("{place} note {coordinator:?} {}", note_kinds(coordinator).map_or(0, |_| key[0]))
+    format!("{place} note {coordinator:?} {}", pair_kinds(coordinator).map_or(0, |_| key[0]))
 }
 
 #[derive(Default)]
@@ -154,8 +154,8 @@ fn census(site: &Site) -> BTreeSet<String> {
         for entry in Entries::of(body) {
             census.kinds.insert(format!("entry {}", body[at + 4]));
             at += entry_bytes(u32::from_le_bytes(*body[at..].first_chunk().unwrap()) as usize);
-            if let Entry::Note { which, note: logged } = entry.unwrap() {
-                census.kinds.extend(logged.value.map(|_| note("logged", which, &logged.key)));
+            if let Entry::KvPair { which, pair: logged } = entry.unwrap() {
+                census.kinds.extend(logged.value.map(|_| pair("logged", which, &logged.key)));
             }
         }
     }
@@ -211,8 +211,8 @@ impl Census {
         }
         let add_object = |ObjectKey { kind, key }, value: Option<Vec<u8>>| {
             self.add(&format!("object {kind}"), value.is_some());
-            if kind == object::NOTE {
-                self.add(&note("checkpointed", key[0], &key[1..]), value.is_some());
+            if kind == object::PAIR {
+                self.add(&pair("checkpointed", key[0], &key[1..]), value.is_some());
             }
         };
         let state = checkpoint::decode(bytes, name, add_object).unwrap();

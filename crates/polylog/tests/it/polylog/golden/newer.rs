@@ -5,7 +5,7 @@
 //! that recovered shard after shard would already have changed the first shard.
 
 use super::fixture::{Files, Site, releases, write_files};
-use super::kinds::{COORDINATORS, entry, note_kinds};
+use super::kinds::{COORDINATORS, entry, pair_kinds};
 use crate::support::process::until;
 use crate::support::s3::memory::MemoryBucket;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use storage::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation};
 use storage::local::wal::offline::{FrameState, inspect_slot};
 use storage::local::wal::slot::SlotPage;
 
-const NOTE_ENTRY: u8 = 32;
+const PAIR_ENTRY: u8 = 32;
 const UNKNOWN: u8 = 99;
 
 type Forge = Box<dyn Fn(&mut Files)>;
@@ -38,7 +38,7 @@ fn every_command_refuses_a_newer_directory() {
         ];
         cases.extend(identity_cases().into_iter().chain(blob_cases("seg/01/", "ckpt/01/")));
         if mode == "local" {
-            cases.extend(note_cases());
+            cases.extend(pair_cases());
         }
         for (words, forge) in cases {
             let site = Site::unpack(&releases()[0], mode);
@@ -106,7 +106,7 @@ fn a_cluster_leaves_a_shard_with_newer_objects_closed_and_intact() {
         case("format 99", |objects| set_format(last(objects, "0001/claim/"), 4, 60)),
         case("format 99", |objects| set_format(last(objects, "0001/wal/"), 4, 60)),
         case("entry kind 99", |objects| extend_log(objects, &entry(UNKNOWN, 0, &[]))),
-        case("kind 99 of coordinator 130", |objects| extend_log(objects, &entry(NOTE_ENTRY, 130, &[UNKNOWN]))),
+        case("kind 99 of coordinator 130", |objects| extend_log(objects, &entry(PAIR_ENTRY, 130, &[UNKNOWN]))),
     ];
     cases.extend(blob_cases("0001/seg/", "0001/ckpt/"));
     for (words, forge) in cases {
@@ -154,11 +154,11 @@ fn blob_cases(segments: &'static str, checkpoints: &'static str) -> [Case; 3] {
 }
 
 /// An unknown coordinator, and the next kind of note of each known coordinator.
-fn note_cases() -> Vec<Case> {
+fn pair_cases() -> Vec<Case> {
     let logged =
-        |words: &str, which, kind| case(words, move |files| append_frame(files, 1, &entry(NOTE_ENTRY, which, &[kind])));
+        |words: &str, which, kind| case(words, move |files| append_frame(files, 1, &entry(PAIR_ENTRY, which, &[kind])));
     let checkpointed =
-        |words, key: [u8; 2]| case(words, move |files| add_object(last(files, "ckpt/01/"), object::NOTE, &key));
+        |words, key: [u8; 2]| case(words, move |files| add_object(last(files, "ckpt/01/"), object::PAIR, &key));
     let mut cases = vec![
         logged("coordinator 99", UNKNOWN, 0),
         checkpointed("coordinator 99", [UNKNOWN, 0]),
@@ -166,7 +166,7 @@ fn note_cases() -> Vec<Case> {
     ];
     for coordinator in COORDINATORS {
         let which = coordinator as u8;
-        let next = note_kinds(coordinator).and_then(<[u8]>::last).map(|kind| kind + 1);
+        let next = pair_kinds(coordinator).and_then(<[u8]>::last).map(|kind| kind + 1);
         cases.extend(next.map(|kind| logged(&format!("kind {kind} of coordinator {which}"), which, kind)));
     }
     cases

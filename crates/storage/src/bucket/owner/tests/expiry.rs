@@ -46,9 +46,9 @@ fn a_running_owner_stands_still_until_the_expired_objects_return() {
     let mut node = world.write(0, 1);
     let expired = std::mem::take(&mut world.store.objects);
     assert!(world.until(&mut node, |node| node.owner.answer_window().is_empty()) <= 10_000_000);
-    assert!(node.owner.trouble().is_some_and(|(_, why)| why.to_string().contains(FIRST_CLAIM)));
+    assert!(node.owner.problem().is_some_and(|(_, why)| why.to_string().contains(FIRST_CLAIM)));
     world.store.objects = expired;
-    world.until(&mut node, |node| node.owner.trouble().is_none());
+    world.until(&mut node, |node| node.owner.problem().is_none());
     assert!(node.owner.answer_window().contains(&world.now_us));
 }
 

@@ -89,7 +89,7 @@ fn an_owner_leaves_a_wiped_store_and_takes_that_store_back_with_a_fresh_label() 
     world.log_stores[0].store.objects.clear();
     assert!(world.until(&mut node, |node| node.spills_wanted == 1) <= 1_100_000);
     assert_eq!(in_use(&node), [false, true, true]);
-    assert!(node.owner.log_stores()[0].trouble.as_ref().is_some_and(|(_, why)| why.contains("wiped")));
+    assert!(node.owner.log_stores()[0].problem.as_ref().is_some_and(|(_, why)| why.contains("wiped")));
     world.log_stores[0].label(CLUSTER, 9);
     world.until(&mut node, |node| in_use(node) == [true; 3]);
     node.append();

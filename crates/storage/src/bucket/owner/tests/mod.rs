@@ -32,7 +32,7 @@ fn key(epoch: u32, seq: u64) -> String {
 struct Node {
     owner: Owner,
     /// The answers on their way, with their arrival times.
-    answers: VecDeque<(u64, RequestId, Outcome)>,
+    answers: VecDeque<(u64, StoreRequestId, Outcome)>,
     opened: Option<WalOpened>,
     appended: u64,
     durable: u64,
@@ -355,9 +355,9 @@ fn an_owner_stands_still_without_the_store_and_then_goes_on() {
     node.append();
     world.pass(&mut node, super::LAPSE_US - 1_000_000);
     assert!(!node.owner.answer_window().contains(&world.now_us));
-    assert_eq!(node.owner.trouble(), Some(&(since_us, error)));
+    assert_eq!(node.owner.problem(), Some(&(since_us, error)));
     world.failure = None;
-    world.until(&mut node, |node| node.owner.trouble().is_none());
+    world.until(&mut node, |node| node.owner.problem().is_none());
     assert!(node.durable == 2 && node.owner.answer_window().contains(&world.now_us));
 
     world.failure = Some(StoreError::Refused("the token has expired again".into()));

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 enum Step {
     /// A request takes effect. Without an id, the sender has had an answer already.
-    Land(Option<RequestId>, Option<usize>, Request),
-    Answer(RequestId, Outcome),
+    Land(Option<StoreRequestId>, Option<usize>, Request),
+    Answer(StoreRequestId, Outcome),
     Load,
     Checkpoint(Vec<Bytes>),
 }
