@@ -9,7 +9,7 @@ use head_kafka::Settings;
 use head_kafka::coordinator::{self, GroupSettings};
 use head_kafka::session::Session;
 use kernel::api::command::TopicSettings;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -38,7 +38,8 @@ fuzz_target!(|data: &[u8]| {
             if let Command::Coordinator { which, input } = command
                 && let Some(machine) = machines.iter_mut().find(|machine| machine.which() == which)
             {
-                let decision = machine.handle(now, &ctx, request_id, &input);
+                let call = CoordinatorCall { now, ctx: &ctx, request_id, input: &input, capacity: &Default::default() };
+                let decision = machine.handle(call);
                 answer(&mut session, &mut **machine, now, &catalog, decision);
             }
         }

@@ -6,38 +6,39 @@
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, StateStore};
 use kernel::api::live_state::HandoverState;
-use kernel::auth::{Original, OriginalOf};
-use model::{Now, RequestId};
+use kernel::auth::Original;
 
 pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";
 
 pub(crate) struct Traces;
 
 impl Coordinator for Traces {
-    fn which(&self) -> u8 {
-        CoordinatorNumber::AmqpTraces as u8
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
+    fn properties(&self) -> Properties {
+        Properties { original_of: Some(|name| (name == EXCHANGE).then_some(Original::Traced)), ..Properties::default() }
     }
 
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }
 
-    fn original_of(&self) -> Option<OriginalOf> {
-        Some(|name| (name == EXCHANGE).then_some(Original::Traced))
-    }
-
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         false
     }
 
-    fn handle(&mut self, _now: Now, _ctx: &Ctx, _request_id: RequestId, _input: &Bytes) -> Decision {
+    fn handle(&mut self, _call: CoordinatorCall<'_>) -> Decision {
         Decision::default()
+    }
+}
+
+impl StateStore for Traces {
+    fn which(&self) -> u8 {
+        CoordinatorNumber::AmqpTraces as u8
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {

@@ -10,11 +10,12 @@ use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListU
 use crate::shapes::NUMBER_MAX;
 use crate::state::{self, Counters, Key, Space};
 use bytes::Bytes;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, RequestClass, StateStore,
+};
 use kernel::api::live_state::HandoverState;
-use kernel::limits::capacity::Capacity;
 use kernel::{Command, Ctx};
-use model::{NamespaceId, Now, RequestId};
+use model::NamespaceId;
 use std::collections::BTreeMap;
 
 /// This coordinator's number within a shard. Part of the on-disk format.
@@ -27,8 +28,6 @@ const UNSEEN_IDS: u32 = 10_000;
 pub struct Registry {
     pub(crate) spaces: BTreeMap<NamespaceId, Space>,
     held_bytes: u64,
-    /// The capacity of the latest request.
-    capacity: Capacity,
 }
 
 pub fn coordinator() -> Box<dyn Coordinator> {
@@ -70,22 +69,8 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
 }
 
 impl Coordinator for Registry {
-    fn which(&self) -> u8 {
-        SCHEMAS
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::AFTER_KIND
-    }
-
-    fn precedes_records(&self) -> bool {
-        true
-    }
-
-    fn skip_unseen(&self, namespace: NamespaceId) -> Vec<KvPair> {
-        let before = self.spaces.get(&namespace).map(|space| space.counters).unwrap_or_default();
-        let last_id = before.last_id.saturating_add(UNSEEN_IDS).min(NUMBER_MAX);
-        vec![KvPair { key: Key::Counters.encode(namespace), value: Some(state::json(&Counters { last_id, ..before })) }]
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, precedes_records: true, ..Properties::default() }
     }
 
     fn hand_over(&self) -> HandoverState {
@@ -97,11 +82,11 @@ impl Coordinator for Registry {
         true
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, capacity } = call;
         let empty = Space::default();
         let space = self.spaces.get(&ctx.namespace).unwrap_or(&empty);
-        let mut change =
-            Change { space, ctx, capacity: &self.capacity, now_ms: now.wall_ms, decision: Decision::default() };
+        let mut change = Change { space, ctx, capacity, now_ms: now.wall_ms, decision: Decision::default() };
         let (decision, answer) = match dispatch(&mut change, input) {
             Ok(answer) => (change.decision, answer),
             Err(error) => (Decision::default(), borsh::to_vec(&Err::<(), _>(error)).expect("a vector takes all bytes")),
@@ -109,12 +94,27 @@ impl Coordinator for Registry {
         Decision { replies: vec![(ctx.connection, request_id, answer.into())], ..decision }
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        input.first().is_some_and(|number| *number < FIRST_CHANGE)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            Some(&(..FIRST_CHANGE)) => RequestClass::Query,
+            _ => RequestClass::Write,
+        }
+    }
+}
+
+impl StateStore for Registry {
+    fn which(&self) -> u8 {
+        SCHEMAS
     }
 
-    fn is_query(&self, input: &Bytes) -> bool {
-        self.only_reads(input)
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::AFTER_KIND
+    }
+
+    fn skip_unseen(&self, namespace: NamespaceId) -> Vec<KvPair> {
+        let before = self.spaces.get(&namespace).map(|space| space.counters).unwrap_or_default();
+        let last_id = before.last_id.saturating_add(UNSEEN_IDS).min(NUMBER_MAX);
+        vec![KvPair { key: Key::Counters.encode(namespace), value: Some(state::json(&Counters { last_id, ..before })) }]
     }
 
     fn held_bytes(&self) -> u64 {
@@ -123,11 +123,6 @@ impl Coordinator for Registry {
 
     fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         state::pair_bytes(key, value)
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {

@@ -5,7 +5,7 @@ use crate::RegistryError::{self, *};
 use crate::requests::*;
 use crate::shapes::*;
 use crate::{Registry, Request};
-use kernel::api::coordinator::Coordinator;
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, StateStore};
 use kernel::auth::{Action, AuthDecision, Kind, Names, Principal, Rule};
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, NamespaceId, Now, RequestId};
@@ -46,8 +46,15 @@ impl HomeShard {
 
     fn ask<R: Request>(&mut self, request: R) -> Result<R::Answer, RegistryError> {
         let Command::Coordinator { input, .. } = request.command() else { panic!() };
-        let mut decision = self.registry.handle(Now::default(), &self.ctx, RequestId(1), &input);
-        assert!(decision.pairs.is_empty() || !self.registry.only_reads(&input));
+        let call = CoordinatorCall {
+            now: Now::default(),
+            ctx: &self.ctx,
+            request_id: RequestId(1),
+            input: &input,
+            capacity: &Default::default(),
+        };
+        let mut decision = self.registry.handle(call);
+        assert!(decision.pairs.is_empty() || !self.registry.classify(&input).only_reads());
         decision.pairs.iter().for_each(|pair| self.registry.apply(pair));
         let mut pairs = Vec::new();
         let mut copy = Registry::default();

@@ -10,12 +10,14 @@ use crate::sharing::AssignmentRound;
 use crate::store::{self, Entry, Halt, JobControl, Key, Run, Store};
 use crate::workers::Workers;
 use bytes::Bytes;
-use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, LogCapacity, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, KvPair, LogCapacity, Mirroring, Properties, RequestClass, ShardChange,
+    StateStore,
+};
 use kernel::api::live_state::HandoverState;
 use kernel::auth::Access;
 use kernel::limits::capacity::{Bound, Capacity};
-use model::{NamespaceId, Now, RequestId, TopicId};
+use model::{NamespaceId, Now, TopicId};
 use sql_api::NO_WORKER;
 use sql_api::job::{Definition, Kind, Object, State};
 use std::sync::Arc;
@@ -32,7 +34,6 @@ pub(crate) struct SqlJobs {
     store: Store,
     workers: Workers,
     access: Arc<Access>,
-    capacity: Capacity,
     log_capacity: LogCapacity,
 }
 
@@ -47,12 +48,12 @@ enum Detail {
 impl SqlJobs {
     fn decide(
         &mut self,
-        now: Now,
-        namespace: NamespaceId,
+        call: CoordinatorCall<'_>,
         request: Request,
         pairs: &mut Vec<KvPair>,
     ) -> Result<Answer, Refusal> {
-        let now_us = now.mono_us;
+        let now_us = call.now.mono_us;
+        let namespace = call.ctx.namespace;
         Ok(match request {
             Request::Purge => {
                 pairs.extend(self.store.within(namespace).flat_map(|(key, _)| key.remove()));
@@ -73,6 +74,7 @@ impl SqlJobs {
                     &Key { namespace, name: Name::of(fixed.definition.kind, &name) },
                     id,
                     &fixed,
+                    call.capacity,
                 )?);
                 Answer::Done
             }
@@ -93,7 +95,7 @@ impl SqlJobs {
         })
     }
 
-    fn create(&self, key: &Key, id: u64, fixed: &Fixed) -> Result<[KvPair; 2], Refusal> {
+    fn create(&self, key: &Key, id: u64, fixed: &Fixed, capacity: &Capacity) -> Result<[KvPair; 2], Refusal> {
         if self.store.entries.contains_key(key) {
             return Err(Refusal::Exists);
         }
@@ -109,7 +111,7 @@ impl SqlJobs {
         let pair = key.fix(fixed);
         let bound = Bound { setting: "SQL objects", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
         let bytes = store::memory_bytes(&pair.key, pair.value.as_deref().unwrap_or_default());
-        let capacity = self.capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
+        let capacity = capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
         capacity.map_err(|full| Refusal::Full(full.to_string()))?;
         Ok([pair, key.control(&JobControl { id, ..JobControl::default() })])
     }
@@ -214,12 +216,8 @@ fn written(key: &Key, definition: &Definition) -> Option<[String; 3]> {
 }
 
 impl Coordinator for SqlJobs {
-    fn which(&self) -> u8 {
-        SQL_JOBS
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::AFTER_KIND
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, ..Properties::default() }
     }
 
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
@@ -238,41 +236,46 @@ impl Coordinator for SqlJobs {
         HandoverState::default()
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let mut pairs = Vec::new();
-        let request = Request::decode(input).ok_or(Refusal::Malformed);
-        let answer = request.and_then(|request| self.decide(now, ctx.namespace, request, &mut pairs));
+        let request = Request::decode(call.input).ok_or(Refusal::Malformed);
+        let answer = request.and_then(|request| self.decide(call, request, &mut pairs));
         let answer = json(&answer.unwrap_or_else(Answer::Refused));
-        Decision { pairs, replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() }
+        Decision { pairs, ..call.reply(answer) }
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(REQUEST | HEARTBEAT)))
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            Some(&REQUEST) => RequestClass::Query,
+            Some(&HEARTBEAT) => RequestClass::Volatile,
+            _ => RequestClass::Write,
+        }
     }
 
-    fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&REQUEST)
+    fn observe(&mut self, change: ShardChange<'_>) {
+        match change {
+            ShardChange::Access(access) => self.access = access.clone(),
+            ShardChange::LogCapacity(capacity) => self.log_capacity = capacity,
+            _ => {}
+        }
+    }
+}
+
+impl StateStore for SqlJobs {
+    fn which(&self) -> u8 {
+        SQL_JOBS
     }
 
-    fn set_log_capacity(&mut self, capacity: LogCapacity) {
-        self.log_capacity = capacity;
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::AFTER_KIND
     }
 
     fn held_bytes(&self) -> u64 {
         self.store.bytes + self.workers.bytes()
     }
 
-    fn set_access(&mut self, access: &Arc<Access>) {
-        self.access = access.clone();
-    }
-
     fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         store::memory_bytes(key, value)
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {

@@ -5,7 +5,7 @@ use crate::coordinator::SqlJobs;
 use crate::message::*;
 use crate::sharing::{PAUSE_US_MAX, PAUSE_US_MIN};
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, LogCapacity};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, LogCapacity, RequestClass, ShardChange};
 use kernel::auth::access::SUPERUSER;
 use kernel::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use kernel::auth::{Access, Principal};
@@ -70,15 +70,22 @@ impl HomeShard {
         let settings = mark.map(|mark| (OWNER_MARK.into(), mark.into())).into_iter().collect();
         let account = UserDefinition { tags: vec![SUPERUSER.into()], settings, ..UserDefinition::default() };
         self.access.apply(AuthEntryKey::User(name.into()), Some(AuthEntry::User(account)));
-        self.machine.set_access(&Arc::new(self.access.clone()));
+        self.machine.observe(ShardChange::Access(&Arc::new(self.access.clone())));
     }
 
     fn ask(&mut self, request: &Request) -> Answer {
         // Unchecked: the coordinator asks for no right.
         let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
         let input = request.encode();
-        let decision = self.machine.handle(Now { mono_us: self.now_us, wall_ms: 0 }, &ctx, RequestId(0), &input);
-        assert!(decision.pairs.is_empty() || !self.machine.is_query(&input));
+        let call = CoordinatorCall {
+            now: Now { mono_us: self.now_us, wall_ms: 0 },
+            ctx: &ctx,
+            request_id: RequestId(0),
+            input: &input,
+            capacity: &Default::default(),
+        };
+        let decision = self.machine.handle(call);
+        assert!(decision.pairs.is_empty() || self.machine.classify(&input) != RequestClass::Query);
         for pair in &decision.pairs {
             assert!(self.machine.knows(&pair.key, pair.value.as_deref()));
             self.machine.apply(pair);
@@ -93,7 +100,7 @@ impl HomeShard {
             assert_eq!(self.machine.pair(&pair.key), pair.value);
             machine.apply(&pair);
         });
-        machine.set_access(&Arc::new(self.access.clone()));
+        machine.observe(ShardChange::Access(&Arc::new(self.access.clone())));
         self.machine = machine;
     }
 
@@ -241,7 +248,7 @@ fn a_failure_is_stored_as_one_short_line() {
 fn a_full_disk_gets_no_pair_and_keeps_every_job_in_its_place() {
     let (mut home_shard, mut a, _) = busy_home_shard();
     let before = (a.jobs.clone(), home_shard.pair_count);
-    home_shard.machine.set_log_capacity(LogCapacity::Scarce);
+    home_shard.machine.observe(ShardChange::LogCapacity(LogCapacity::Scarce));
     home_shard.beat(&mut a, Some(("p", End::Crashed("no room".to_owned()))));
     assert_eq!(a.jobs.len(), 1);
     home_shard.pass(9, &mut [&mut a]);

@@ -191,8 +191,8 @@ impl Port {
 impl Router {
     /// The coordinators tell how to rebuild the heads' filters and rights. The router never runs a coordinator.
     pub fn new(config: Config, coordinators: &[Box<dyn Coordinator>]) -> Router {
-        let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
-        let filters = coordinators.iter().filter_map(|coordinator| coordinator.filter_of()).collect();
+        let originals = coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
+        let filters = coordinators.iter().filter_map(|coordinator| coordinator.properties().filter_of).collect();
         Router {
             port: Port {
                 config,

@@ -19,13 +19,13 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::api::coordinator::{
-    Coordinator, Decision, InlineCommand, InlineResult, Intent, KvPair, LogCapacity, Mirroring,
+    Coordinator, CoordinatorCall, Decision, InlineCommand, InlineResult, Intent, KvPair, LogCapacity, Mirroring,
+    Properties, ShardChange, StateStore,
 };
 use kernel::api::error::Full;
 use kernel::api::live_state::HandoverState;
 use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::{Action, Resource};
-use kernel::limits::capacity::Capacity;
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, Now, PartitionId, RequestId};
 use sha2::{Digest, Sha256};
@@ -90,7 +90,6 @@ pub struct Deduplicator {
     index: BTreeMap<Fingerprint, u64>,
     sequence_next: u64,
     bytes: u64,
-    capacity: Capacity,
     log_capacity: LogCapacity,
     sweep_due_us: u64,
     /// The request between its inline command and the inline command's result.
@@ -157,13 +156,8 @@ impl Deduplicator {
 }
 
 impl Coordinator for Deduplicator {
-    fn which(&self) -> u8 {
-        WHICH
-    }
-
-    /// A fingerprint covers this site's ids of the namespace and the queue.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, ..Properties::default() }
     }
 
     fn hand_over(&self) -> HandoverState {
@@ -183,16 +177,16 @@ impl Coordinator for Deduplicator {
         Some(Intent { route: request.envelope.route(now.wall_ms, plan.new_messages(&request)), may_be_refused: true })
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
-        let reply = |answer| Decision { replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() };
-        let Ok(request) = borsh::from_slice::<Request>(input) else { return reply(encode(&Answer::new())) };
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        let Ok(request) = borsh::from_slice::<Request>(input) else { return call.reply(encode(&Answer::new())) };
         let plan = self.plan(now, ctx, &request);
         if plan.new.is_empty() {
-            return reply(encode(&plan.accepted.into_iter().map(Ok).collect()));
+            return call.reply(encode(&plan.accepted.into_iter().map(Ok).collect()));
         }
         let object = format_args!("the deduplication ids of queue {}", request.envelope.queue);
-        if let Err(full) = self.capacity.check(object, memory_bytes(plan.new.len())) {
-            return reply(plan.answer(0, &NotStored::NoMemory(full)));
+        if let Err(full) = call.capacity.for_messages().check(object, memory_bytes(plan.new.len())) {
+            return call.reply(plan.answer(0, &NotStored::NoMemory(full)));
         }
         let command = Command::Route(Box::new(request.envelope.route(now.wall_ms, plan.new_messages(&request))));
         self.acting = Some((ctx.connection, request_id, plan));
@@ -244,13 +238,21 @@ impl Coordinator for Deduplicator {
         Decision { pairs, ..Decision::default() }
     }
 
-    fn set_log_capacity(&mut self, capacity: LogCapacity) {
-        self.log_capacity = capacity;
+    fn observe(&mut self, change: ShardChange<'_>) {
+        if let ShardChange::LogCapacity(capacity) = change {
+            self.log_capacity = capacity;
+        }
+    }
+}
+
+impl StateStore for Deduplicator {
+    fn which(&self) -> u8 {
+        WHICH
     }
 
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.for_messages();
-        true
+    /// A fingerprint covers this site's ids of the namespace and the queue.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn held_bytes(&self) -> u64 {
@@ -327,7 +329,7 @@ fn encode(answer: &Answer) -> Bytes {
 mod tests {
     use super::*;
     use contract::login::nobody;
-    use kernel::limits::capacity::Bound;
+    use kernel::limits::capacity::{Bound, Capacity};
 
     const START_MS: u64 = 1_800_000_000_000;
 
@@ -338,6 +340,16 @@ mod tests {
     /// Sends one message for each letter of `ids` to a queue that refuses the last `refused` messages.
     /// Returns the results, and the number of messages that reached the queue's door.
     fn send(machine: &mut Deduplicator, now: Now, ids: &str, refused: u32) -> (Answer, i32) {
+        send_within(machine, &Capacity::default(), now, ids, refused)
+    }
+
+    fn send_within(
+        machine: &mut Deduplicator,
+        capacity: &Capacity,
+        now: Now,
+        ids: &str,
+        refused: u32,
+    ) -> (Answer, i32) {
         let message = |id: char| {
             let mut message = Outgoing::default();
             (message.id, message.deduplication_id) = ([now.mono_us as u8 ^ id as u8; 16], Some(id.into()));
@@ -349,7 +361,9 @@ mod tests {
         let ctx = nobody(ConnectionId(1));
         let request_id = RequestId(1);
         let mut count = 0;
-        let mut decision = machine.handle(now, &ctx, request_id, &borsh::to_vec(&request).unwrap().into());
+        let call =
+            CoordinatorCall { now, ctx: &ctx, request_id, input: &borsh::to_vec(&request).unwrap().into(), capacity };
+        let mut decision = machine.handle(call);
         if let Some(InlineCommand { command: Command::Route(route), .. }) = decision.inline_commands.pop() {
             count = route.batch.header().record_count;
             let reply = Reply::Routed(Ok(Routed { queues: 1, refused }));
@@ -396,8 +410,8 @@ mod tests {
     fn without_memory_a_new_message_is_refused_and_a_duplicate_passes() {
         let mut machine = Deduplicator::default();
         let (first, _) = send(&mut machine, at(1), "a", 0);
-        machine.set_capacity(&Capacity::default().within(Bound { setting: "", bytes_max: 1, used_bytes: 0 }));
+        let full = Capacity::default().within(Bound { setting: "", bytes_max: 1, used_bytes: 0 });
         let expected = vec![first[0].clone(), Err(NotStored::NoMemory(Full::Limit))];
-        assert_eq!(send(&mut machine, at(2), "ab", 0), (expected, 0));
+        assert_eq!(send_within(&mut machine, &full, at(2), "ab", 0), (expected, 0));
     }
 }

@@ -21,12 +21,14 @@ use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, RequestClass, StateStore,
+};
 use kernel::api::live_state::HandoverState;
 use kernel::auth::{self, Action};
 use kernel::limits::capacity::{self, Capacity};
 use kernel::telemetry::refusal::Values;
-use model::{NamespaceId, Now, RequestId};
+use model::NamespaceId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -132,8 +134,6 @@ pub struct Configs {
     given: BTreeMap<Key, Overrides>,
     /// Counted against `BYTES_MAX`.
     bytes: usize,
-    /// The capacity of the latest request.
-    capacity: Capacity,
 }
 
 impl Configs {
@@ -146,7 +146,7 @@ impl Configs {
         stored(self.given.get(&key))
     }
 
-    fn alter(&self, ctx: &Ctx, alter: &Alter) -> Result<Vec<KvPair>, ConfigError> {
+    fn alter(&self, ctx: &Ctx, capacity: &Capacity, alter: &Alter) -> Result<Vec<KvPair>, ConfigError> {
         let kind = alter.resource.resource_type;
         let name = alter.resource.resource_name.as_str();
         let find = |setting: &str| -> Result<Option<&'static Definition>, ConfigError> {
@@ -178,7 +178,7 @@ impl Configs {
         let fits = |setting, (max, used): (usize, usize), unit_bytes: u64, more_bytes| {
             let bound =
                 capacity::Bound { setting, bytes_max: max as u64 * unit_bytes, used_bytes: used as u64 * unit_bytes };
-            self.capacity.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
+            capacity.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
         };
         let is_new = known.is_none() && !after.is_empty();
         if (bytes > RESOURCE_BYTES_MAX && bytes > before)
@@ -270,45 +270,28 @@ fn read_key(key: &[u8]) -> Option<Key> {
 }
 
 impl Coordinator for Configs {
-    fn which(&self) -> u8 {
-        CONFIGS
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Namespace { at: 0 }
+    fn properties(&self) -> Properties {
+        Properties {
+            checks_capacity: true,
+            follower: Some(CoordinatorNumber::KafkaGroups as u8),
+            ..Properties::default()
+        }
     }
 
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }
 
-    fn follower(&self) -> Option<u8> {
-        Some(CoordinatorNumber::KafkaGroups as u8)
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.bytes as u64 * SPREAD
-    }
-
-    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        RESOURCE_BYTES_MIN + (key.len() + value.len()) as u64 * SPREAD
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
-    }
-
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let mut pairs = Vec::new();
-        let namespace = ctx.namespace;
-        let answer = match Ask::decode(input.clone()) {
+        let namespace = call.ctx.namespace;
+        let answer = match Ask::decode(call.input.clone()) {
             Ok(Ask::Get(get)) => {
                 let found = get.resources.iter().map(|resource| self.get(namespace, resource)).collect();
                 Answer::Got(Got { found })
             }
             Ok(Ask::Alter(alter)) => {
-                let (code, message) = match self.alter(ctx, &alter) {
+                let (code, message) = match self.alter(call.ctx, call.capacity, &alter) {
                     Ok(decided) => {
                         pairs = decided;
                         (ErrorCode::None, None)
@@ -319,11 +302,48 @@ impl Coordinator for Configs {
             }
             Ok(Ask::List(list)) => Answer::Listed(self.list(namespace, list.resource_type)),
             // Only a bug in a verb gets here. The verb detects the empty answer.
-            Err(_) => {
-                return Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() };
-            }
+            Err(_) => return call.reply(Bytes::new()),
         };
-        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.encode())], ..Decision::default() }
+        Decision { pairs, ..call.reply(answer.encode()) }
+    }
+
+    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
+        match Ask::decode(input.clone()) {
+            // Every new topic needs the broker's defaults. DescribeConfigs checks each resource that it shows.
+            Ok(Ask::Get(_)) => true,
+            Ok(Ask::Alter(Alter { resource, .. })) if resource.resource_type == GROUP => {
+                ctx.may_group(resource.resource_name.as_str(), Action::AlterSettings)
+            }
+            Ok(Ask::Alter(_)) => ctx.may(auth::Resource::Namespace, Action::AlterSettings),
+            Ok(Ask::List(_)) => ctx.may(auth::Resource::Namespace, Action::DescribeSettings),
+            Err(_) => false,
+        }
+    }
+
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            // Get, List.
+            Some(0 | 2) => RequestClass::Query,
+            _ => RequestClass::Write,
+        }
+    }
+}
+
+impl StateStore for Configs {
+    fn which(&self) -> u8 {
+        CONFIGS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Namespace { at: 0 }
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.bytes as u64 * SPREAD
+    }
+
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        RESOURCE_BYTES_MIN + (key.len() + value.len()) as u64 * SPREAD
     }
 
     fn apply(&mut self, pair: &KvPair) {
@@ -340,28 +360,6 @@ impl Coordinator for Configs {
         }
     }
 
-    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
-        match Ask::decode(input.clone()) {
-            // Every new topic needs the broker's defaults. DescribeConfigs checks each resource that it shows.
-            Ok(Ask::Get(_)) => true,
-            Ok(Ask::Alter(Alter { resource, .. })) if resource.resource_type == GROUP => {
-                ctx.may_group(resource.resource_name.as_str(), Action::AlterSettings)
-            }
-            Ok(Ask::Alter(_)) => ctx.may(auth::Resource::Namespace, Action::AlterSettings),
-            Ok(Ask::List(_)) => ctx.may(auth::Resource::Namespace, Action::DescribeSettings),
-            Err(_) => false,
-        }
-    }
-
-    fn only_reads(&self, input: &Bytes) -> bool {
-        // Get, List.
-        matches!(input.first(), Some(0 | 2))
-    }
-
-    fn is_query(&self, input: &Bytes) -> bool {
-        self.only_reads(input)
-    }
-
     fn pair(&self, key: &Bytes) -> Option<Bytes> {
         let key = read_key(key)?;
         pair(&key, self.given.get(&key)?).value
@@ -376,12 +374,19 @@ impl Coordinator for Configs {
 mod tests {
     use super::*;
     use kernel::auth::Principal;
-    use model::ConnectionId;
+    use model::{ConnectionId, Now, RequestId};
 
     fn ask(configs: &mut Configs, namespace: u64, ask: &Ask) -> (Answer, usize) {
         let ctx =
             Ctx { principal: Principal::Anonymous, namespace: NamespaceId(namespace), connection: ConnectionId(1) };
-        let decision = configs.handle(Now { mono_us: 0, wall_ms: 0 }, &ctx, RequestId(1), &ask.encode());
+        let call = CoordinatorCall {
+            now: Now { mono_us: 0, wall_ms: 0 },
+            ctx: &ctx,
+            request_id: RequestId(1),
+            input: &ask.encode(),
+            capacity: &Default::default(),
+        };
+        let decision = configs.handle(call);
         decision.pairs.iter().for_each(|pair| configs.apply(pair));
         (Answer::decode(decision.replies[0].2.clone()).unwrap(), decision.pairs.len())
     }

@@ -15,6 +15,7 @@ use crate::wire::messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, S
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
 use kernel::Ctx;
+use kernel::api::coordinator::RequestClass;
 use kernel::auth::Action;
 
 /// An embedded message of the wire travels in its newest layout.
@@ -422,8 +423,8 @@ impl Ask {
         Text::read(&mut reader, FORMAT).is_ok_and(|group| who.may_group(group.as_str(), action))
     }
 
-    /// Whether an encoded request leaves the persistent state unchanged.
-    pub fn only_reads(bytes: &Bytes) -> bool {
+    /// The class of an encoded request. Only a ConsumerHeartbeat is decoded for this.
+    pub fn classify(bytes: &Bytes) -> RequestClass {
         // A member's heartbeat writes only when partitions move, and its repetition writes nothing.
         let stays = || match Ask::decode(bytes.clone()) {
             Ok(Ask::ConsumerHeartbeat(ConsumerHeartbeat { request, .. })) => {
@@ -433,13 +434,14 @@ impl Ask {
             }
             _ => false,
         };
-        // 2 is Heartbeat.
-        Ask::is_query(bytes) || bytes.first() == Some(&2) || stays()
-    }
-
-    /// True for FetchOffsets, List and the descriptions, which change not even a timer.
-    pub fn is_query(bytes: &Bytes) -> bool {
-        matches!(bytes.first(), Some(5 | 7 | 8 | 21 | 31 | 32 | 34))
+        match bytes.first() {
+            // FetchOffsets, List and the descriptions change not even a timer.
+            Some(5 | 7 | 8 | 21 | 31 | 32 | 34) => RequestClass::Query,
+            // Heartbeat, ConsumerHeartbeat.
+            Some(2) => RequestClass::Volatile,
+            Some(20) if stays() => RequestClass::Volatile,
+            _ => RequestClass::Draining,
+        }
     }
 }
 

@@ -63,17 +63,20 @@ use configs::GroupConfigs;
 use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
-use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, KvPair, Mirroring};
+use kernel::Ctx;
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, DECISION_BYTES_MAX, Decision, KvPair, Mirroring, Properties, RequestClass,
+    ShardChange, StateStore, Transactional,
+};
 use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::Marker;
 use kernel::limits::capacity::{Bound, Capacity};
-use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
     Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left,
     LeftMember, Sync,
 };
-use model::{ConnectionId, NamespaceId, Now, Offset, ProducerId, RequestId, TopicId};
+use model::{NamespaceId, Now, Offset, ProducerId, TopicId};
 use pairs::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use staged::Staged;
@@ -526,14 +529,10 @@ pub fn machines(groups: &GroupSettings) -> Vec<Box<dyn Coordinator>> {
     vec![Box::new(Groups::new(groups.clone())), Box::new(Configs::new())]
 }
 
+/// A disconnect changes nothing: the member reconnects or its session expires. Its pending answers are dropped.
 impl Coordinator for Groups {
-    fn which(&self) -> u8 {
-        GROUPS
-    }
-
-    /// No transaction stays open through a promotion, so a mirror needs no staged offsets.
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if staged::is_staged(key) { Mirroring::Stays } else { pairs::mirroring(key) }
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, reads_catalog: true, ..Properties::default() }
     }
 
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
@@ -548,7 +547,9 @@ impl Coordinator for Groups {
         HandoverState { state: Vec::new(), replies: out.replies }
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        self.capacity = call.capacity.clone();
         self.wake_up(now);
         let mut out = Decision::default();
         match Ask::decode(input.clone()) {
@@ -558,29 +559,6 @@ impl Coordinator for Groups {
         }
         self.staged.supersede(&mut out);
         out
-    }
-
-    fn stage(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, producer: ProducerId, input: &Bytes) -> Decision {
-        self.wake_up(now);
-        let mut out = Decision::default();
-        let requester = Requester { connection: ctx.connection, request_id };
-        let Ok(Ask::Commit(commit)) = Ask::decode(input.clone()) else {
-            return Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..out };
-        };
-        let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
-        self.commit(now, &name, (ctx, requester), &commit, &mut out);
-        let more_bytes = self.staged.stage(producer, &mut out.pairs);
-        let object = format_args!("group {}", commit.group.as_str());
-        if more_bytes.is_none_or(|bytes| self.capacity.check(object, bytes as u64 * COPIES).is_err()) {
-            out.pairs.retain(|pair| !staged::is_staged(&pair.key));
-            out.replies.retain(|(connection, of, _)| (*connection, *of) != (ctx.connection, request_id));
-            answer(&mut out, requester, &offsets::commit_codes(&commit, |_, _| ErrorCode::InvalidCommitOffsetSize));
-        }
-        out
-    }
-
-    fn ended(&mut self, _now: Now, producer: ProducerId, marker: Marker) -> Decision {
-        self.staged.end(producer, marker)
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
@@ -628,16 +606,8 @@ impl Coordinator for Groups {
         Ask::is_permitted(ctx, input)
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        Ask::only_reads(input)
-    }
-
-    fn is_query(&self, input: &Bytes) -> bool {
-        Ask::is_query(input)
-    }
-
-    fn serves_consumers(&self, _input: &Bytes) -> bool {
-        true
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        Ask::classify(input)
     }
 
     fn poll_timeout(&self) -> Option<u64> {
@@ -645,9 +615,58 @@ impl Coordinator for Groups {
         if waits_for_time { Some(0) } else { self.timers.next_us() }
     }
 
-    /// Does nothing: a disconnected member reconnects or its session expires. Its pending answers are dropped.
-    fn handle_gone(&mut self, _now: Now, _connection: ConnectionId) -> Decision {
-        Decision::default()
+    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
+        self.stored.positions(topics, visit);
+    }
+
+    fn observe(&mut self, change: ShardChange<'_>) {
+        match change {
+            ShardChange::Catalog(catalog) => self.topics.catalog = catalog.clone(),
+            ShardChange::Followed(pair) => self.configs.apply(pair),
+            _ => {}
+        }
+    }
+
+    fn as_transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+}
+
+impl Transactional for Groups {
+    fn stage(&mut self, call: CoordinatorCall<'_>, producer: ProducerId) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        self.capacity = call.capacity.clone();
+        self.wake_up(now);
+        let mut out = Decision::default();
+        let requester = Requester { connection: ctx.connection, request_id };
+        let Ok(Ask::Commit(commit)) = Ask::decode(input.clone()) else {
+            return call.reply(Bytes::new());
+        };
+        let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
+        self.commit(now, &name, (ctx, requester), &commit, &mut out);
+        let more_bytes = self.staged.stage(producer, &mut out.pairs);
+        let object = format_args!("group {}", commit.group.as_str());
+        if more_bytes.is_none_or(|bytes| self.capacity.check(object, bytes as u64 * COPIES).is_err()) {
+            out.pairs.retain(|pair| !staged::is_staged(&pair.key));
+            out.replies.retain(|(connection, of, _)| (*connection, *of) != (ctx.connection, request_id));
+            answer(&mut out, requester, &offsets::commit_codes(&commit, |_, _| ErrorCode::InvalidCommitOffsetSize));
+        }
+        out
+    }
+
+    fn ended(&mut self, producer: ProducerId, marker: Marker) -> Decision {
+        self.staged.end(producer, marker)
+    }
+}
+
+impl StateStore for Groups {
+    fn which(&self) -> u8 {
+        GROUPS
+    }
+
+    /// No transaction stays open through a promotion, so a mirror needs no staged offsets.
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if staged::is_staged(key) { Mirroring::Stays } else { pairs::mirroring(key) }
     }
 
     fn held_bytes(&self) -> u64 {
@@ -657,11 +676,6 @@ impl Coordinator for Groups {
     fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         let staged_bytes = if staged::is_staged(key) { stored::OFFSET_BYTES + key.len() } else { 0 };
         (stored::OFFSET_BYTES + staged_bytes + value.len()) as u64 * COPIES
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -675,19 +689,6 @@ impl Coordinator for Groups {
             return;
         }
         self.asleep.extend(self.stored.apply(pair));
-    }
-
-    fn follow(&mut self, pair: &KvPair) {
-        self.configs.apply(pair);
-    }
-
-    fn topics_changed(&mut self, catalog: &Catalog) -> bool {
-        self.topics.catalog = catalog.clone();
-        true
-    }
-
-    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
-        self.stored.positions(topics, visit);
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {

@@ -1,35 +1,77 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers the shard when records match a recording or a topic of commands (`conversion/`).
+//! Answers the shard when records match a recording or a topic of commands (`conversion/`), when a topic is
+//! created, and when the queue of a session overflows.
 //!
 //! Invariant: a retained command's key-value pair shares a frame with its record, so a crash keeps both or neither.
 
-use super::Sessions;
 use super::publishing::retained_pair;
+use super::{Sessions, limits};
 use crate::conversion::{Options, commands, recording};
 use crate::message::Message;
 use crate::{record, topic};
-use kernel::api::coordinator::{Converted, KvPair, Unconverted};
+use bytes::Bytes;
+use kernel::Ctx;
+use kernel::api::coordinator::{Converted, Converter, Decision, KvPair, Unconverted};
+use kernel::api::queue::Shedding;
 use kernel::telemetry::drops::DropReason;
 use kernel::telemetry::refusal::Requester;
 use model::batch::{self, Records};
+use model::{NamespaceId, Now};
 
-impl Sessions {
-    pub(super) fn convert_records(&self, now_ms: u64, unconverted: &Unconverted<'_>) -> Converted {
+impl Converter for Sessions {
+    fn convert(&self, now: Now, unconverted: &Unconverted<'_>) -> Converted {
         match Options::decode(unconverted.options) {
-            Some(Options::Recording(key)) => recording::convert(now_ms, &key, unconverted),
-            Some(Options::Commands { filter }) => self.convert_commands(now_ms, filter, unconverted),
+            Some(Options::Recording(key)) => recording::convert(now.wall_ms, &key, unconverted),
+            Some(Options::Commands { filter }) => self.convert_commands(now.wall_ms, filter, unconverted),
             None => unreadable(unconverted),
         }
     }
 
     /// The binding key of the names that a topic of commands may send to.
-    pub(super) fn command_keys(options: &[u8]) -> Option<Vec<u8>> {
+    fn converted_keys(&self, options: &[u8]) -> Option<Vec<u8>> {
         match Options::decode(options)? {
             Options::Commands { filter } => Some(topic::key(filter)),
             Options::Recording(_) => None,
         }
     }
 
+    fn awaits_topic(&self, namespace: NamespaceId, name: &str) -> bool {
+        self.store.has_first_level(namespace, name)
+    }
+
+    fn handle_new_topic(
+        &mut self,
+        now: Now,
+        namespace: NamespaceId,
+        name: &str,
+        position: &mut Option<Bytes>,
+    ) -> Decision {
+        self.decide(now, |sessions| sessions.bind_new_topic(namespace, name, position))
+    }
+
+    fn describe_key(&self, ctx: &Ctx, exchange: &str, key: &[u8]) -> Option<String> {
+        let requester = ctx.principal.requester();
+        // The sender of a will has no protocol, but has an address. The absent owner of a queue has neither.
+        let is_absent_client = requester.user.is_none() || requester.address.is_some();
+        let is_own_client = requester.protocol.map_or(is_absent_client, |protocol| protocol == crate::NAME);
+        (is_own_client && exchange == topic::exchange(key)).then(|| topic::Shown(key).to_string())
+    }
+
+    fn shedding(&self, queue: &str) -> Option<Shedding> {
+        let rule = if self.settings.queue_qos0 { Shedding::WhenCrowded } else { Shedding::WhenCrowdedOrIdle };
+        topic::is_queue(queue).then_some(rule)
+    }
+
+    fn dropped(&mut self, namespace: NamespaceId, queue: &str, reason: DropReason, count: u64) -> Option<&'static str> {
+        if !topic::is_queue(queue) {
+            return None;
+        }
+        self.count_drop(namespace, count);
+        limits::setting_of(reason)
+    }
+}
+
+impl Sessions {
     fn convert_commands(&self, now_ms: u64, filter: &str, unconverted: &Unconverted<'_>) -> Converted {
         let Unconverted { batch, origin, user, mut uncounted_bytes, .. } = *unconverted;
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return unreadable(unconverted) };

@@ -36,13 +36,14 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::api::coordinator::{
-    Converted, Coordinator, Decision, InlineCommand, InlineResult, Intent, KvPair, LogCapacity, Mirroring, Unconverted,
+    Converter, Coordinator, CoordinatorCall, Decision, InlineCommand, InlineResult, Intent, KvPair, Mirroring,
+    Properties, RequestClass, ShardChange, StateStore,
 };
 use kernel::api::live_state::{Arrival, HandoverState, renew_ctx};
-use kernel::api::queue::{QueueSettings, Shedding};
-use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
+use kernel::api::queue::QueueSettings;
+use kernel::auth::{Access, Principal};
 use kernel::limits::capacity::Capacity;
-use kernel::telemetry::drops::{DropReason, Dropped};
+use kernel::telemetry::drops::Dropped;
 use kernel::{Command, Ctx};
 use lifecycle::Online;
 use model::time::JumpGuard;
@@ -295,15 +296,14 @@ fn first_failure(results: &[InlineResult]) -> Option<Reason> {
 }
 
 impl Coordinator for Sessions {
-    fn which(&self) -> u8 {
-        WHICH
-    }
-
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        match key.first() {
-            Some(&PURGE) => Mirroring::Stays,
-            Some(&RETAINED) => Mirroring::Message(publishing::route_of_retained),
-            _ => Mirroring::AFTER_KIND,
+    fn properties(&self) -> Properties {
+        Properties {
+            checks_capacity: true,
+            original_of: Some(topic::original_of),
+            key_words: Some(|exchange, keys| {
+                Some(format!("MQTT topic {}", topic::filter_of_rule(Some(exchange), Some(keys))?))
+            }),
+            ..Properties::default()
         }
     }
 
@@ -325,56 +325,8 @@ impl Coordinator for Sessions {
         true
     }
 
-    fn original_of(&self) -> Option<OriginalOf> {
-        Some(crate::topic::original_of)
-    }
-
-    fn set_access(&mut self, access: &Arc<Access>) {
-        self.access = access.clone();
-        self.arrivals.values_mut().for_each(|request| renew_ctx(&mut request.ctx, access));
-        self.rights_changed();
-    }
-
-    fn convert(&self, now: Now, unconverted: &Unconverted<'_>) -> Converted {
-        self.convert_records(now.wall_ms, unconverted)
-    }
-
-    fn converted_keys(&self, options: &[u8]) -> Option<Vec<u8>> {
-        Sessions::command_keys(options)
-    }
-
-    fn key_words(&self) -> Option<KeyWords> {
-        Some(|exchange, keys| Some(format!("MQTT topic {}", topic::filter_of_rule(Some(exchange), Some(keys))?)))
-    }
-
-    fn awaits_topic(&self, namespace: NamespaceId, name: &str) -> bool {
-        self.store.has_first_level(namespace, name)
-    }
-
-    fn handle_new_topic(
-        &mut self,
-        now: Now,
-        namespace: NamespaceId,
-        name: &str,
-        position: &mut Option<Bytes>,
-    ) -> Decision {
-        self.decide(now, |sessions| sessions.bind_new_topic(namespace, name, position))
-    }
-
-    fn describe_key(&self, ctx: &Ctx, exchange: &str, key: &[u8]) -> Option<String> {
-        let requester = ctx.principal.requester();
-        // The sender of a will has no protocol, but has an address. The absent owner of a queue has neither.
-        let is_absent_client = requester.user.is_none() || requester.address.is_some();
-        let is_own_client = requester.protocol.map_or(is_absent_client, |protocol| protocol == crate::NAME);
-        (is_own_client && exchange == topic::exchange(key)).then(|| topic::Shown(key).to_string())
-    }
-
-    fn only_reads(&self, input: &Bytes) -> bool {
-        Verb::is_volatile(input) || (self.is_disk_full() && Verb::is_frugal(input))
-    }
-
-    fn is_query(&self, input: &Bytes) -> bool {
-        Verb::is_query(input)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        Verb::classify(input, self.is_disk_full())
     }
 
     fn intent(&self, now: Now, _ctx: &Ctx, input: &Bytes) -> Option<Intent> {
@@ -384,19 +336,13 @@ impl Coordinator for Sessions {
         Some(Intent { route: publishing::route_of(now.wall_ms, &publish), may_be_refused })
     }
 
-    fn brings_records(&self, input: &Bytes) -> bool {
-        !Verb::is_frugal(input)
-    }
-
-    fn set_log_capacity(&mut self, capacity: LogCapacity) {
-        self.change_log_capacity(capacity);
-    }
-
     fn take_drops(&mut self) -> Vec<Dropped> {
         std::mem::take(&mut self.full_disk.drops)
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        self.capacity = call.capacity.clone();
         let request = Request { ctx: ctx.clone(), request_id, input: input.clone() };
         self.decide(now, |sessions| match Verb::decode(input) {
             Ok(verb) => sessions.serve(request, verb),
@@ -427,30 +373,43 @@ impl Coordinator for Sessions {
         Some(if self.now == Now::default() { 0 } else { self.now.mono_us_after_ms(wait_ms) })
     }
 
+    fn observe(&mut self, change: ShardChange<'_>) {
+        match change {
+            ShardChange::Access(access) => {
+                self.access = access.clone();
+                self.arrivals.values_mut().for_each(|request| renew_ctx(&mut request.ctx, access));
+                self.rights_changed();
+            }
+            ShardChange::LogCapacity(capacity) => self.change_log_capacity(capacity),
+            ShardChange::StorageBytes(bytes) => self.queue_settings = limits::queue_settings(&self.settings, bytes),
+            _ => {}
+        }
+    }
+
+    fn as_converter(&self) -> Option<&dyn Converter> {
+        Some(self)
+    }
+
+    fn as_converter_mut(&mut self) -> Option<&mut dyn Converter> {
+        Some(self)
+    }
+}
+
+impl StateStore for Sessions {
+    fn which(&self) -> u8 {
+        WHICH
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        match key.first() {
+            Some(&PURGE) => Mirroring::Stays,
+            Some(&RETAINED) => Mirroring::Message(publishing::route_of_retained),
+            _ => Mirroring::AFTER_KIND,
+        }
+    }
+
     fn held_bytes(&self) -> u64 {
         (self.store.bytes() + self.events.bytes) as u64
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
-    }
-
-    fn set_storage_bytes(&mut self, bytes: u64) {
-        self.queue_settings = limits::queue_settings(&self.settings, bytes);
-    }
-
-    fn shedding(&self, queue: &str) -> Option<Shedding> {
-        let rule = if self.settings.queue_qos0 { Shedding::WhenCrowded } else { Shedding::WhenCrowdedOrIdle };
-        topic::is_queue(queue).then_some(rule)
-    }
-
-    fn dropped(&mut self, namespace: NamespaceId, queue: &str, reason: DropReason, count: u64) -> Option<&'static str> {
-        if !topic::is_queue(queue) {
-            return None;
-        }
-        self.count_drop(namespace, count);
-        limits::setting_of(reason)
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {

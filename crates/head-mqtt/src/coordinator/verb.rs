@@ -10,6 +10,7 @@ use crate::wire::{Fault, Put, Reader, Reason};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{BufMut, Bytes};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use kernel::api::coordinator::RequestClass;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verb<'a> {
@@ -169,9 +170,17 @@ impl<'a> Verb<'a> {
         matches!(input.first(), Some(&(WATCH | AMEND | LEAVE | REPORT | INSPECT)))
     }
 
-    /// Whether the encoded verb changes nothing at all.
-    pub fn is_query(input: &[u8]) -> bool {
-        input.first() == Some(&INSPECT)
+    /// The class of an encoded verb.
+    pub fn classify(input: &[u8], is_disk_full: bool) -> RequestClass {
+        match input.first() {
+            Some(&INSPECT) => RequestClass::Query,
+            _ if Verb::is_volatile(input) => RequestClass::Volatile,
+            // On a full disk, repeating one of these verbs writes nothing more (`full_disk.rs`).
+            Some(&(OPEN | RELEASE | SUBSCRIBE | UNSUBSCRIBE | REPLAY | REMOVE)) => {
+                RequestClass::Control { is_volatile: is_disk_full }
+            }
+            _ => RequestClass::Write,
+        }
     }
 
     /// The size of the will in an encoded verb, or 0.
@@ -180,11 +189,6 @@ impl<'a> Verb<'a> {
             Some(Ok(Verb::Open(Open { will: Some(will), .. }))) => will.bytes(),
             _ => 0,
         }
-    }
-
-    /// Whether repeating the encoded verb on a full disk leads to no further note.
-    pub fn is_frugal(input: &[u8]) -> bool {
-        matches!(input.first(), Some(&(OPEN | RELEASE | SUBSCRIBE | UNSUBSCRIBE | REPLAY | REMOVE)))
     }
 
     fn tag(&self) -> u8 {

@@ -31,10 +31,12 @@ use crate::settings::Declared;
 use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, InlineResult, Intent, KvPair, Mirroring};
-use kernel::api::lease::FilterOf;
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, InlineResult, Intent, KvPair, Mirroring, Properties, RequestClass,
+    ShardChange, StateStore,
+};
 use kernel::api::live_state::{Arrival, HandoverState};
-use kernel::auth::{Access, Action, OriginalOf, Resource};
+use kernel::auth::{Access, Action, Resource};
 use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::Dropped;
 use model::{ConnectionId, NamespaceId, Now, Offset, RequestId, TopicId};
@@ -218,13 +220,13 @@ impl Registry {
 }
 
 impl Coordinator for Registry {
-    fn which(&self) -> u8 {
-        NUMBER
-    }
-
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
-        if is_half { Mirroring::Message(halves::route_of_orphan) } else { Mirroring::AFTER_KIND }
+    fn properties(&self) -> Properties {
+        Properties {
+            checks_capacity: true,
+            original_of: Some(crate::copies::original_of),
+            filter_of: Some(crate::filter::Filter::compile),
+            ..Properties::default()
+        }
     }
 
     /// The members leave with their connections, and write no key-value pair.
@@ -269,31 +271,18 @@ impl Coordinator for Registry {
         Some(Intent { route: self.intended_route(now, ctx, &verb, &attachment)?, may_be_refused: true })
     }
 
-    fn filter_of(&self) -> Option<FilterOf> {
-        Some(crate::filter::Filter::compile)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            Some(&need) if need == verbs::Need::Query as u8 => RequestClass::Query,
+            Some(&need) if need == verbs::Need::Nothing as u8 => RequestClass::Volatile,
+            Some(&need) if need == verbs::Need::ConsumersCapacity as u8 => RequestClass::Draining,
+            _ => RequestClass::Write,
+        }
     }
 
-    fn original_of(&self) -> Option<OriginalOf> {
-        Some(crate::copies::original_of)
-    }
-
-    fn set_access(&mut self, access: &Arc<Access>) {
-        self.access = access.clone();
-    }
-
-    fn only_reads(&self, input: &Bytes) -> bool {
-        input.first() == Some(&(verbs::Need::Nothing as u8)) || self.is_query(input)
-    }
-
-    fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&(verbs::Need::Query as u8))
-    }
-
-    fn serves_consumers(&self, input: &Bytes) -> bool {
-        input.first() == Some(&(verbs::Need::ConsumersCapacity as u8))
-    }
-
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        self.capacity = call.capacity.clone();
         let request = verbs::open(&input.slice(input.len().min(1)..)).ok_or_else(Error::unexpected);
         let outcome = request.and_then(|(verb, rest)| self.dispatch(Caller { now, ctx, request_id }, verb, rest));
         let reply = outcome.unwrap_or_else(|error| {
@@ -331,6 +320,31 @@ impl Coordinator for Registry {
         self.finish(now)
     }
 
+    fn take_drops(&mut self) -> Vec<Dropped> {
+        std::mem::take(&mut self.halves.drops)
+    }
+
+    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
+        self.pairs.positions(topics).for_each(|(topic, queue, offset)| visit(topic, queue, Offset(offset)));
+    }
+
+    fn observe(&mut self, change: ShardChange<'_>) {
+        if let ShardChange::Access(access) = change {
+            self.access = access.clone();
+        }
+    }
+}
+
+impl StateStore for Registry {
+    fn which(&self) -> u8 {
+        NUMBER
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
+        if is_half { Mirroring::Message(halves::route_of_orphan) } else { Mirroring::AFTER_KIND }
+    }
+
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
         pairs::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
     }
@@ -338,14 +352,6 @@ impl Coordinator for Registry {
     fn apply(&mut self, pair: &KvPair) {
         self.index_half(pair);
         self.pairs.apply(pair);
-    }
-
-    fn take_drops(&mut self) -> Vec<Dropped> {
-        std::mem::take(&mut self.halves.drops)
-    }
-
-    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
-        self.pairs.positions(topics).for_each(|(topic, queue, offset)| visit(topic, queue, Offset(offset)));
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
@@ -372,11 +378,6 @@ impl Coordinator for Registry {
     fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         let is_half = key.first() == Some(&(pairs::Kind::Half as u8));
         (pairs::held_bytes(key, value) + if is_half { halves::INDEX_BYTES } else { 0 }) as u64
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
     }
 }
 

@@ -2,8 +2,8 @@
 //! Reads a queue like a log: many unsettled records in the order of their arrival, each with its state.
 //!
 //! Owns: the command and its reply. Must not know: how a ledger stores states, or why the caller looks.
-//! Invariant: browsing changes nothing. [`crate::api::queue::Peek`] shows single records in the order of delivery
-//! instead.
+//! Invariant: browsing changes nothing. [`crate::api::queue::Peek`] shows single records in the order
+//! of delivery instead.
 
 use crate::api::queue::Delivery;
 use borsh::{BorshDeserialize, BorshSerialize};

@@ -69,8 +69,8 @@ impl Ctx {
             || self.may(resource, action)
     }
 
-    /// Reports that the broker refused, delayed or evicted this client: see
-    /// [`crate::telemetry::refusal::Requester::refused`].
+    /// Reports that the broker refused, delayed or evicted this client:
+    /// see [`crate::telemetry::refusal::Requester::refused`].
     pub fn refused(&self, object: impl Display, setting: &'static str, outcome: impl Display) {
         self.principal.requester().refused(object, setting, outcome);
     }
@@ -384,8 +384,8 @@ pub struct Publish {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Condition {
     /// The sequenced batch is already in the log. The head would reject the batch now, for example for its timestamp,
-    /// but retrying an acknowledged batch must succeed. Otherwise fails with
-    /// [`crate::api::error::PublishError::NotStored`].
+    /// but retrying an acknowledged batch must succeed.
+    /// Otherwise fails with [`crate::api::error::PublishError::NotStored`].
     Stored,
     /// Every record has a key. The batch is too expensive to decompress in the head, so the shard checks it in the
     /// background. To keep order, the head must hold the sender's later batches until the reply arrives.

@@ -1,16 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The contract for a head's cross-connection state machine, which a shard hosts. Kafka's consumer groups are an
-//! example.
+//! The contract for state that outlives a connection and that a shard hosts, such as Kafka's consumer groups.
 //!
 //! Owns: the contract between the shard and a coordinator.
 //! Must not know: what the coordinator manages.
 //!
-//! A coordinator is deterministic and does no IO. It persists its state as *key-value pairs*: opaque records that share
-//! a frame with the shard's other decisions. `apply` folds pairs, both live and during replay.
+//! | trait | is implemented by |
+//! |---|---|
+//! | [`StateStore`] | all state that the shard persists as key-value pairs, including the kernel's own tables |
+//! | [`Coordinator`] | a state store that also answers requests and runs timers |
+//! | [`Transactional`] | a coordinator whose requests can be part of a producer's transaction |
+//! | [`Converter`] | a coordinator that builds its protocol from queues and bindings of its own |
 //!
-//! A decision may also *act*: publish, bind or delete in the frame of its pairs. A crash then keeps both or neither.
-//!
-//! A coordinator may *convert* records for its bindings, for example to give them another key.
+//! ```text
+//! request -> permits -> handle -> Decision -> one WAL frame -> apply -> frame is durable -> replies
+//! restart -> the pairs of the checkpoint and of the WAL ----> apply
+//! ```
+//! A coordinator is deterministic and does no IO. A decision may also contain *inline commands*, which publish, bind
+//! or delete in the frame of the decision's pairs. A crash then keeps both or neither.
 //!
 //! The shard charges every pair to a user and a namespace (`tables/account_usage.rs`), and bounds each account
 //! (`limits/capacity.rs`).
@@ -39,85 +45,50 @@ use std::sync::Arc;
 /// The memory of a key-value pair beside its bytes: an entry in a map, and two allocations.
 const PAIR_BYTES: usize = 160;
 
-/// A deterministic state machine whose durable state lives in a shard's WAL.
-pub trait Coordinator: Any + Send {
-    /// The coordinator's number within its shard. The number is stored on disk and must never change.
-    fn which(&self) -> u8;
-    /// True if the caller has the right that this request needs. Otherwise the shard answers
-    /// [`crate::api::error::CoordinatorError::Denied`] without calling `handle`. The default admits administrators
-    /// only.
-    fn permits(&self, ctx: &Ctx, _input: &Bytes) -> bool {
-        ctx.may(Resource::Node, Action::Write)
-    }
-    /// Handles one request and changes only volatile state. Durable changes are returned as key-value pairs. The shard
-    /// passes the pairs to `apply` before the next call and before it releases the replies. A rejected decision does
-    /// not roll back volatile state: see [`DECISION_BYTES_MAX`].
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision;
-    /// Like `handle`, for a request inside this producer's open transaction. The key-value pairs must keep the request
-    /// without effect until [`Coordinator::ended`], and stay within [`crate::api::transaction::STAGED_BYTES_MAX`].
-    fn stage(
-        &mut self,
-        _now: Now,
-        ctx: &Ctx,
-        request_id: RequestId,
-        _producer: ProducerId,
-        _input: &Bytes,
-    ) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-    /// Gives the staged requests of a transaction their effect, or drops them.
-    /// The key-value pairs share the outcome's frame.
-    fn ended(&mut self, _now: Now, _producer: ProducerId, _marker: Marker) -> Decision {
-        Decision::default()
-    }
-    /// Handles the expiry of the coordinator's timer.
-    fn handle_timeout(&mut self, _now: Now) -> Decision {
-        Decision::default()
-    }
-    /// True if the request is read-only. The shard serves read-only requests even when the WAL is full. On a full disk,
-    /// a request also counts if repeating the request writes nothing more.
-    fn only_reads(&self, _input: &Bytes) -> bool {
-        false
-    }
-    /// True if the request changes nothing at all and gets its reply at once. Without fetch memory for that reply, the
-    /// shard drops the reply and repeats the request later. Every request that can have a large reply should qualify.
-    fn is_query(&self, _input: &Bytes) -> bool {
-        false
-    }
-    /// True if the coordinator also serves a namespace that is not primary here. Any coordinator serves its queries.
-    fn serves_mirrors(&self) -> bool {
-        false
-    }
+/// The default of [`StateStore::pair_bytes`].
+pub(crate) fn plain_pair_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (PAIR_BYTES + key.len() + value.len()) as u64
+}
 
-    /// False for a request that travels as [`Command::PublishVia`] only to keep its place behind records.
-    fn brings_records(&self, _input: &Bytes) -> bool {
+/// State in memory that a shard persists as key-value pairs, as Kafka persists offsets in a compacted topic.
+///
+/// Only `apply` and `forget_topic` change durable state. The shard calls both in log order, live and again during
+/// recovery, so neither may fail, read a clock or use randomness.
+pub trait StateStore: Any + Send {
+    /// The store's number within its shard. The number is stored with every pair and must never change.
+    fn which(&self) -> u8;
+
+    /// False for a pair that only a newer version writes. The shard then refuses to start, because `apply` would
+    /// misread the pair. A store with several kinds of pairs overrides this method, and begins each key with the kind.
+    fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {
         true
     }
-    /// The records that a [`Command::PublishVia`] brings. The shard checks them before it calls `handle`.
-    fn intent(&self, _now: Now, _ctx: &Ctx, _input: &Bytes) -> Option<Intent> {
-        None
-    }
-    /// True if a consumer needs this request to join, to acknowledge or to commit. A full disk keeps room for those.
-    fn serves_consumers(&self, _input: &Bytes) -> bool {
-        false
-    }
-    /// Tells each change of the room in the log.
-    fn set_log_capacity(&mut self, _capacity: LogCapacity) {}
-    /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
-    fn poll_timeout(&self) -> Option<u64> {
-        None
-    }
-    /// Handles a connection's disconnect.
-    fn handle_gone(&mut self, _now: Now, _connection: ConnectionId) -> Decision {
-        Decision::default()
-    }
-    /// Ends the coordinator's work for a planned move. Returns the volatile state that a client could miss.
-    ///
-    /// Each open request must be in that state or get its reply here, or else its sender waits for ever.
-    fn hand_over(&self) -> HandoverState;
 
-    /// Tells whether a mirror at another site gets the key-value pair with this key, and to which
-    /// namespace the pair belongs.
+    /// Sets a key to the pair's value, or deletes the key if the pair has no value.
+    fn apply(&mut self, pair: &KvPair);
+
+    /// Drops all state about a deleted topic, and returns the keys that this has removed.
+    fn forget_topic(&mut self, _topic: TopicId) -> Vec<Bytes> {
+        Vec::new()
+    }
+
+    /// Emits all durable state for a checkpoint, in any order that `apply` accepts. Keys are unique.
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
+
+    /// The value that `snapshot` would emit for this key.
+    fn pair(&self, key: &Bytes) -> Option<Bytes>;
+
+    /// The memory of all durable and volatile state, which counts as declared memory. Must be cheap.
+    fn held_bytes(&self) -> u64 {
+        0
+    }
+
+    /// The memory that one pair takes. The shard charges this amount to the account that wrote the pair.
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        plain_pair_bytes(key, value)
+    }
+
+    /// Tells whether a mirror at another site gets the pair with this key, and to which namespace the pair belongs.
     ///
     /// A mirrored pair may name topics by id, and queues and users by name. Its value must hold no id of a namespace,
     /// a partition or a queue. A mirror applies the pairs in the order of their keys, and the pairs of different
@@ -126,156 +97,250 @@ pub trait Coordinator: Any + Send {
     /// A pair with a message that a client has published must be a [`Mirroring::Message`], or a failback loses it.
     fn mirroring(&self, key: &[u8]) -> Mirroring;
 
-    /// True if a mirror needs the key-value pairs before the records that follow them, as with a schema. Other pairs
-    /// wait for the records before them, because a pair may say that a record has been dealt with.
-    fn precedes_records(&self) -> bool {
-        false
-    }
-
-    /// False for a mirrored key-value pair that clashes with the state of another namespace.
-    /// The mirror leaves that note out.
-    fn fits_mirrored(&self, _pair: &KvPair) -> bool {
-        true
-    }
-
-    /// The key-value pairs for a forced promotion, which skip the numbers that the old primary may have issued unseen.
+    /// The pairs to write when a mirror is promoted by force. The former primary may have issued ids that never
+    /// reached this site, so a store that issues ids moves its counter past them.
     ///
-    /// The namespace pays for these pairs. A crash can repeat the call.
+    /// The namespace is charged for these pairs. A crash can repeat the call.
     fn skip_unseen(&self, _: NamespaceId) -> Vec<KvPair> {
         Vec::new()
     }
+}
 
-    /// Tells that this site has stopped being the namespace's primary, or has become the primary.
-    /// A start repeats the former.
+/// A state store that answers requests. Requests and replies are bytes that only the coordinator and its head read.
+///
+/// A method that returns a [`Decision`] changes only volatile state, and returns durable changes as key-value pairs.
+/// The shard passes those pairs to [`StateStore::apply`] before the next decision and before it releases the replies.
+/// A rejected decision does not roll back volatile state: see [`DECISION_BYTES_MAX`].
+pub trait Coordinator: StateStore {
+    /// How the kernel treats this coordinator. The result must never change, because the shard keeps a copy.
+    fn properties(&self) -> Properties {
+        Properties::default()
+    }
+
+    /// True if the caller has the right that this request needs. Otherwise the shard answers
+    /// [`crate::api::error::CoordinatorError::Denied`] without calling `handle`.
+    /// The default admits administrators only.
+    fn permits(&self, ctx: &Ctx, _input: &Bytes) -> bool {
+        ctx.may(Resource::Node, Action::Write)
+    }
+
+    /// Tells what a request may write, which decides whether a full WAL, a full disk or a mirror serves the request.
+    /// The shard asks for every request, so the answer should come from the request's first byte where possible.
+    fn classify(&self, _input: &Bytes) -> RequestClass {
+        RequestClass::Write
+    }
+
+    /// The records that a [`Command::PublishVia`] will publish. The shard validates them before it calls `handle`.
+    fn intent(&self, _now: Now, _ctx: &Ctx, _input: &Bytes) -> Option<Intent> {
+        None
+    }
+
+    /// Handles one request. The reply may be part of this decision, or of any later one.
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision;
+
+    /// Takes the result of every inline command of the previous decision, in order, before any other decision.
     ///
-    /// A suspended namespace gets no decision from a timer or a departure, and its volatile state ends as in a crash.
-    /// `apply` still folds its key-value pairs. On waking, the coordinator continues from the pairs, as after a start.
+    /// The returned decision joins the same frame, so a coordinator can publish first and record only a success.
+    /// A chain has at most [`DECISION_CHAIN_MAX`] decisions; the last decision must have no inline command.
+    fn handle_inline_results(&mut self, _now: Now, _results: Vec<InlineResult>) -> Decision {
+        Decision::default()
+    }
+
+    /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
+    fn poll_timeout(&self) -> Option<u64> {
+        None
+    }
+
+    /// Handles the expiry of the coordinator's timer.
+    fn handle_timeout(&mut self, _now: Now) -> Decision {
+        Decision::default()
+    }
+
+    /// Handles the end of a connection.
+    fn handle_gone(&mut self, _now: Now, _connection: ConnectionId) -> Decision {
+        Decision::default()
+    }
+
+    /// Suspends a namespace for which this site has become a mirror, or resumes the namespace after a promotion.
+    /// A start repeats the suspension.
+    ///
+    /// No timer and no disconnect may write for a suspended namespace, and its volatile state ends as in a crash.
+    /// `apply` still gets its pairs. On resuming, the coordinator continues from those pairs, as after a start.
     fn set_suspended(&mut self, _now: Now, _: NamespaceId, _is_suspended: bool) -> Decision {
         Decision::default()
     }
 
+    /// Tells of a change in the shard. A coordinator that must write in response sets its timer.
+    fn observe(&mut self, _change: ShardChange<'_>) {}
+
+    /// Takes the records that the coordinator has dropped in its latest decisions. The shard counts and logs them.
+    fn take_drops(&mut self) -> Vec<Dropped> {
+        Vec::new()
+    }
+
+    /// Visits every group's position in these topics: the topic, the partition's index, and the first unread offset.
+    /// The shard uses the positions to count the records that retention removes unread.
+    fn positions(&self, _topics: &BTreeSet<TopicId>, _visit: &mut dyn FnMut(TopicId, u32, Offset)) {}
+
+    /// Ends the coordinator's work before the shard moves to another node. Returns the volatile state that a client
+    /// could miss. Each open request must be in that state or get its reply here, or else its sender waits for ever.
+    fn hand_over(&self) -> HandoverState;
+
     /// Takes the nonempty state of the former owner's `hand_over`, after the replay and before any other input.
     ///
     /// # Errors
-    /// The state is malformed. Every connection is then gone.
+    /// The state is malformed. Every connection then counts as closed.
     fn take_over(&mut self, _arrival: Arrival, _state: &[u8]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// The memory of all durable and volatile state, which counts as declared memory. Must be cheap.
-    fn held_bytes(&self) -> u64 {
-        0
-    }
-    /// Gives the newest users and rules, for a decision about a user other than the caller. The first call may come
-    /// after the first timeout.
-    fn set_access(&mut self, _access: &Arc<Access>) {}
-    /// Gives the home shard's catalog after the start and after each change. A session's copy may be older.
-    ///
-    /// A coordinator that keeps the catalog returns true. Its replies then wait until the catalog is durable.
-    fn topics_changed(&mut self, _catalog: &Catalog) -> bool {
-        false
-    }
-    /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
-    fn set_storage_bytes(&mut self, _bytes: u64) {}
-    /// Tells that a queue has dropped records, possibly during an inline command.
-    /// The queue's maker returns the deciding setting.
-    fn dropped(&mut self, _: NamespaceId, _queue: &str, _: DropReason, _count: u64) -> Option<&'static str> {
+    /// `Some(self)` for a [`Transactional`]. Otherwise a request in a transaction does nothing and gets an empty reply.
+    fn as_transactional(&mut self) -> Option<&mut dyn Transactional> {
         None
     }
-    /// Takes the records that the coordinator itself has dropped in its latest decisions.
-    fn take_drops(&mut self) -> Vec<Dropped> {
-        Vec::new()
-    }
-    /// Visits every group's position in these topics: the topic, the partition's index, and the first unread offset.
-    fn positions(&self, _topics: &BTreeSet<TopicId>, _visit: &mut dyn FnMut(TopicId, u32, Offset)) {}
-    /// The rule for best-effort records, if the coordinator has made this queue. Other queues keep those records.
-    fn shedding(&self, _queue: &str) -> Option<Shedding> {
+
+    /// `Some(self)` for a [`Converter`], which must also override `as_converter_mut`.
+    fn as_converter(&self) -> Option<&dyn Converter> {
         None
     }
+
+    /// Like `as_converter`.
+    fn as_converter_mut(&mut self) -> Option<&mut dyn Converter> {
+        None
+    }
+}
+
+/// A coordinator whose requests commit or abort with a producer's records, as a transactional offset commit does.
+pub trait Transactional {
+    /// Like [`Coordinator::handle`], inside this producer's open transaction. The pairs must store the request without
+    /// giving it effect, and stay within [`crate::api::transaction::STAGED_BYTES_MAX`].
+    fn stage(&mut self, call: CoordinatorCall<'_>, producer: ProducerId) -> Decision;
+
+    /// Gives the staged requests their effect, or drops them. The pairs share the frame of the commit or abort.
+    fn ended(&mut self, producer: ProducerId, marker: Marker) -> Decision;
+}
+
+/// A coordinator that keeps its clients' subscriptions as queues and bindings, and translates between its clients'
+/// messages and the records of other protocols. The shard calls these methods while it routes.
+pub trait Converter: StateStore {
     /// Rewrites records that match a binding of this coordinator ([`crate::routing::Arguments::converter`]).
     ///
     /// The result shares the frame of the original records. The shard may ask again, or discard the result.
-    fn convert(&self, _now: Now, _unconverted: &Unconverted<'_>) -> Converted {
-        Converted::default()
-    }
+    fn convert(&self, now: Now, unconverted: &Unconverted<'_>) -> Converted;
+
     /// A filter that covers the routing keys of all records that a binding with these options sends to an exchange.
-    /// The binding's maker needs the right to write those keys. `None` stands for the whole topic.
-    fn converted_keys(&self, _options: &[u8]) -> Option<Vec<u8>> {
-        None
-    }
-    /// True if the coordinator would bind a topic of this name. Such a topic stays in the home shard, and so feeds the
-    /// new bindings from its first record on.
-    fn awaits_topic(&self, _: NamespaceId, _name: &str) -> bool {
-        false
-    }
-    /// Handles the creation of a topic or of an exchange, before any record can reach that topic.
+    /// The binding's creator needs the right to write those keys. `None` stands for the whole exchange.
+    fn converted_keys(&self, options: &[u8]) -> Option<Vec<u8>>;
+
+    /// A routing key as the caller's protocol spells it, for the log line of a refusal. `None` for other callers.
+    fn describe_key(&self, ctx: &Ctx, topic: &str, key: &[u8]) -> Option<String>;
+
+    /// True if a subscription would bind a topic of this name. Such a topic is created on the home shard, and so feeds
+    /// the new bindings from its first record on.
+    fn awaits_topic(&self, namespace: NamespaceId, name: &str) -> bool;
+
+    /// Binds a new topic or exchange for the existing subscriptions, before any record can reach it.
     ///
     /// `position` starts as `None`. The shard calls again for as long as the coordinator leaves a position there.
-    fn handle_new_topic(&mut self, _now: Now, _: NamespaceId, _name: &str, _position: &mut Option<Bytes>) -> Decision {
-        Decision::default()
-    }
-    /// The words for a routing key in the log line of a refusal, if the caller knows the key under another name.
-    fn describe_key(&self, _ctx: &Ctx, _topic: &str, _key: &[u8]) -> Option<String> {
-        None
-    }
-    /// The memory that one key-value pair takes, for which the pair's account is charged.
-    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        (PAIR_BYTES + key.len() + value.len()) as u64
-    }
-    /// Offers the caller's capacity for the next call of `handle`. By default the coordinator declines, and the shard
-    /// rejects a decision that needs more with [`crate::api::error::CoordinatorError::Full`].
-    ///
-    /// A rejection rolls no volatile state back. A coordinator with such state therefore returns true, and itself
-    /// refuses a request that needs more. `apply` never refuses.
-    fn set_capacity(&mut self, _capacity: &Capacity) -> bool {
-        false
-    }
-    /// Takes the result of every inline command of the previous decision, in order, before any other decision.
-    ///
-    /// The returned decision joins the same frame, so a coordinator can act first and note only a success.
-    /// A chain has at most [`DECISION_CHAIN_MAX`] decisions; the last decision must not act.
-    fn handle_inline_results(&mut self, _now: Now, _results: Vec<InlineResult>) -> Decision {
-        Decision::default()
-    }
-    /// False for a key-value pair that only a newer version writes. A start refuses such a pair, which `apply` would
-    /// misread. A coordinator with several kinds of pairs overrides this method, and begins each key with the kind.
-    fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {
-        true
-    }
-    /// Folds one key-value pair. Must not fail, read a clock or use randomness.
-    fn apply(&mut self, pair: &KvPair);
-    /// The number of another coordinator that reads this coordinator's key-value pairs through [`Coordinator::follow`].
-    fn follower(&self) -> Option<u8> {
-        None
-    }
-    /// Folds a key-value pair of the followed coordinator, under the rules of `apply`.
-    /// `snapshot` does not emit such a pair.
-    fn follow(&mut self, _pair: &KvPair) {}
-    /// Drops all state about a deleted topic and returns the keys of the removed key-value pairs. Like `apply`, this
-    /// must not fail and runs both live and during replay.
-    fn forget_topic(&mut self, _topic: TopicId) -> Vec<Bytes> {
-        Vec::new()
-    }
-    /// Emits all durable state as key-value pairs for a checkpoint, in any order that `apply` accepts. Keys are unique.
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
-    /// The value that `snapshot` would emit for this key.
-    fn pair(&self, key: &Bytes) -> Option<Bytes>;
-    /// Tells the decision function which names hold the head's copies of other topics' records.
-    fn original_of(&self) -> Option<OriginalOf> {
-        None
-    }
+    fn handle_new_topic(
+        &mut self,
+        now: Now,
+        namespace: NamespaceId,
+        name: &str,
+        position: &mut Option<Bytes>,
+    ) -> Decision;
+
+    /// When this queue drops best-effort records. Must be `Some` for exactly the queues that the coordinator has made.
+    fn shedding(&self, queue: &str) -> Option<Shedding>;
+
+    /// Tells that any queue has dropped records, possibly during an inline command. For a queue of its own, the
+    /// coordinator returns the setting that the log line names as the cause.
+    fn dropped(&mut self, namespace: NamespaceId, queue: &str, reason: DropReason, count: u64) -> Option<&'static str>;
+}
+
+/// The constants that a coordinator declares to the kernel. The default turns everything off.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Properties {
+    /// The coordinator itself refuses a request that exceeds [`CoordinatorCall::capacity`]. Otherwise the shard rejects
+    /// the finished decision with [`crate::api::error::CoordinatorError::Full`], which is too late to
+    /// undo volatile changes.
+    pub checks_capacity: bool,
+    /// Replies depend on [`ShardChange::Catalog`], and therefore wait until that catalog is durable.
+    pub reads_catalog: bool,
+    /// The coordinator also takes writes for a namespace that this site only mirrors. Queries are always served.
+    pub serves_mirrors: bool,
+    /// A mirror needs the pairs before the records that follow them, as with a schema. Other pairs wait for the
+    /// records before them, because a pair may say that a record has been consumed.
+    pub precedes_records: bool,
+    /// The number of another coordinator that gets this coordinator's pairs as [`ShardChange::Followed`].
+    pub follower: Option<u8>,
+    /// Tells authorization which names hold the head's copies of other topics' records.
+    pub original_of: Option<OriginalOf>,
     /// Tells the audit log how the head's users write a rule on keys.
-    fn key_words(&self) -> Option<KeyWords> {
-        None
+    pub key_words: Option<KeyWords>,
+    /// Compiles the head's lease filters when they arrive from another node.
+    pub filter_of: Option<FilterOf>,
+}
+
+/// One request to a coordinator.
+#[derive(Clone, Copy)]
+pub struct CoordinatorCall<'a> {
+    pub now: Now,
+    pub ctx: &'a Ctx,
+    pub request_id: RequestId,
+    /// The request in the coordinator's own encoding.
+    pub input: &'a Bytes,
+    /// The memory that the caller may still take. See [`Properties::checks_capacity`].
+    pub capacity: &'a Capacity,
+}
+
+impl CoordinatorCall<'_> {
+    /// A decision that only answers this request.
+    pub fn reply(&self, answer: Bytes) -> Decision {
+        Decision { replies: vec![(self.ctx.connection, self.request_id, answer)], ..Decision::default() }
     }
-    /// Tells a node how to compile the head's lease filters when they arrive from another node.
-    fn filter_of(&self) -> Option<FilterOf> {
-        None
+}
+
+/// The most that a request may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestClass {
+    /// Changes nothing at all, and gets its reply at once. Without fetch memory for that reply, the shard drops the
+    /// reply and repeats the request later. Every request that can have a large reply should be a query.
+    Query,
+    /// Changes only volatile state, as a heartbeat does, or at least writes nothing more when it is repeated.
+    Volatile,
+    /// A write that helps to drain a full disk, such as a consumer's join, acknowledgement or commit. A full disk keeps
+    /// a reserve for these writes.
+    Draining,
+    /// A write without records, such as a subscription. It travels as [`Command::PublishVia`] only to stay behind its
+    /// connection's publishes, and is not refused with them. While `is_volatile` holds, it counts as `Volatile`.
+    Control { is_volatile: bool },
+    /// Any other request.
+    Write,
+}
+
+impl RequestClass {
+    /// True if the shard serves the request even when the WAL or the disk is full.
+    pub fn only_reads(self) -> bool {
+        matches!(self, Self::Query | Self::Volatile | Self::Control { is_volatile: true })
     }
-    /// Access tables to publish in the catalog. Only the kernel's own coordinator (`auth/registry.rs`) has any.
-    fn access(&self) -> Option<Arc<Access>> {
-        None
-    }
+}
+
+/// The argument of [`Coordinator::observe`].
+#[derive(Clone, Copy)]
+pub enum ShardChange<'a> {
+    /// The newest users and rules, for decisions about a user other than the caller. The first timeout may come before
+    /// the first of these changes.
+    Access(&'a Arc<Access>),
+    /// The home shard's catalog, after the start and after each change. A session's copy may be older.
+    Catalog(&'a Catalog),
+    /// The disk has filled up, or has space again.
+    LogCapacity(LogCapacity),
+    /// The size of the disk, for limits that are a share of it. Comes once, before the first request.
+    StorageBytes(u64),
+    /// A pair of the coordinator whose [`Properties::follower`] this one is. The rules of [`StateStore::apply`] hold,
+    /// but the follower's snapshot leaves the pair out.
+    Followed(&'a KvPair),
 }
 
 /// The owner of a key-value pair, as far as mirrors are concerned.
@@ -358,7 +423,7 @@ pub enum LogCapacity {
     Ample,
     /// The disk is full. A coordinator should write only the key-value pairs that a client cannot do without.
     Scarce,
-    /// The disk is full, and the remaining room belongs to the requests of [`Coordinator::serves_consumers`].
+    /// The disk is full, and the remaining room belongs to the requests of [`RequestClass::Draining`].
     ForConsumers,
 }
 

@@ -70,8 +70,8 @@ pub enum ShardMessage {
     /// Meta shard to every sibling: the home shard of each namespace. The sibling serves the namespaces whose rows name
     /// the sibling.
     HomeShards { epoch: ShardEpoch, home_shards: HomeShards },
-    /// An encoded transfer (`tables/outbox.rs`). The receiver must have seen the transfer `previous` of this stage
-    /// first.
+    /// An encoded transfer (`tables/outbox.rs`).
+    /// The receiver must have seen the transfer `previous` of this stage first.
     Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
     /// The effects of all transfers of this stage up to `number` are durable.
     Confirm { stage: Stage, number: u64 },

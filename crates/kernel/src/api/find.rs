@@ -4,8 +4,8 @@
 //! Owns: the command, its reply, and the terms of a record. Must not know: the index's layout, or any protocol.
 //!
 //! A head states terms through the record's key and two shared headers. Segments index the terms of topics with
-//! [`crate::api::command::TopicSettings::is_indexed`]. A search scans all other records, so the index changes only the
-//! cost.
+//! [`crate::api::command::TopicSettings::is_indexed`].
+//! A search scans all other records, so the index changes only the cost.
 
 use crate::api::origin::Origin;
 use borsh::{BorshDeserialize, BorshSerialize};

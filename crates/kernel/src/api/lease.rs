@@ -7,8 +7,8 @@
 //! no record. Leases, receipts and delivery counts survive restarts, and by default also disconnects.
 //! The rules of delivery travel with each [`Acquire`], so the kernel stores no settings for a group.
 //!
-//! A command names partitions of one shard. [`crate::api::spread_poll::SpreadPoll`] polls the partitions of several
-//! shards.
+//! A command names partitions of one shard. [`crate::api::spread_poll::SpreadPoll`] polls the
+//! partitions of several shards.
 //! Source: `docs/internals/leases.md`.
 
 use crate::api::origin::Origin;

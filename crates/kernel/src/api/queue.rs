@@ -212,8 +212,8 @@ pub struct Route {
     /// Delay before routing, if the topic supports delays.
     pub delay_ms: Option<u64>,
     /// `delay_ms` applies to any topic, whatever [`ExchangeSettings::delays`] says. Records for one durable queue
-    /// by its name count as [`crate::api::query::QueueStats::delayed`], and end with a purge or deletion of that
-    /// queue.
+    /// by its name count as [`crate::api::query::QueueStats::delayed`], and end with a purge or
+    /// deletion of that queue.
     pub insists_on_delay: bool,
     /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
     /// An index that the topic lacks fails with [`QueueError::NoTopic`]. After a delay, the records get the time of
@@ -224,7 +224,7 @@ pub struct Route {
     /// The client that asked for this publish, if the command runs under another identity. That client's denials apply
     /// when the records are routed. Delayed records without a sender take the command's user.
     pub sender: Option<Box<Sender>>,
-    /// The publisher's own name in its protocol, for [`crate::api::coordinator::Coordinator::convert`].
+    /// The publisher's own name in its protocol, for [`crate::api::coordinator::Converter::convert`].
     pub client: Option<Arc<str>>,
     pub promise: Promise,
 }

@@ -403,7 +403,7 @@ fn put_entry(out: &mut Vec<u8>, key: AuthEntryKey, entry: AuthEntry) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::coordinator::Coordinator;
+    use crate::api::coordinator::{Coordinator, CoordinatorCall, StateStore};
     use crate::auth::entries::{Grant, NameGrant};
     use crate::auth::quotas::{Amount, Measure};
     use crate::auth::registry::{Registry, read_answer};
@@ -432,11 +432,18 @@ mod tests {
         }
 
         fn access(&self) -> Arc<Access> {
-            self.registry.access().unwrap()
+            self.registry.access()
         }
 
         fn submit(&mut self, input: &Bytes) {
-            let decision = self.registry.handle(Now::default(), &self.ctx, RequestId(1), input);
+            let call = CoordinatorCall {
+                now: Now::default(),
+                ctx: &self.ctx,
+                request_id: RequestId(1),
+                input,
+                capacity: &Default::default(),
+            };
+            let decision = self.registry.handle(call);
             decision.pairs.iter().for_each(|pair| self.registry.apply(pair));
             read_answer(&decision.replies[0].2).unwrap();
         }

@@ -17,14 +17,14 @@ use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, StateStore};
 use crate::api::live_state::HandoverState;
 use crate::api::system;
 use crate::catalog::pools::{self, Fill, ShardTable};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::limits::capacity::Capacity;
 use bytes::Bytes;
-use model::{NamespaceId, Now, RequestId, ShardId, varint};
+use model::{NamespaceId, ShardId, varint};
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
@@ -65,7 +65,6 @@ pub struct Registry {
     entries: usize,
     /// The prices of all entries, which count as declared memory.
     bytes: u64,
-    capacity: Capacity,
     shards: Arc<ShardTable>,
     /// The number of namespaces on each shard, without the default namespace.
     home_shard_counts: RedBlackTreeMapSync<ShardId, u64>,
@@ -141,9 +140,9 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places each new namespace on the emptiest of `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        let (access, capacity, home_shard_counts, key_words) = Default::default();
+        let (access, home_shard_counts, key_words) = Default::default();
         let shards = Arc::new(ShardTable::new(shard_count.max(1)));
-        Registry { access, entries: 0, bytes: 0, capacity, shards, home_shard_counts, key_words }
+        Registry { access, entries: 0, bytes: 0, shards, home_shard_counts, key_words }
     }
 
     pub(crate) fn set_shards(&mut self, shards: ShardTable) {
@@ -164,7 +163,12 @@ impl Registry {
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
-    fn decide(&self, ctx: &Ctx, changes: Vec<Change>) -> Result<(Vec<KvPair>, Vec<Changed>), String> {
+    fn decide(
+        &self,
+        ctx: &Ctx,
+        capacity: &Capacity,
+        changes: Vec<Change>,
+    ) -> Result<(Vec<KvPair>, Vec<Changed>), String> {
         let mut after = self.clone();
         let mut pairs = Vec::new();
         let mut outcomes = Vec::new();
@@ -208,7 +212,7 @@ impl Registry {
         // A full node still takes a new password or a narrower grant.
         if after.entries > self.entries
             && after.bytes > self.bytes
-            && self.capacity.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
+            && capacity.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
         {
             return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
         }
@@ -371,6 +375,11 @@ impl Registry {
         let grants = grants.map(|(there, user, _)| AuthEntryKey::Grant(there, user.clone()));
         grants.chain(rules.map(|(there, rule)| AuthEntryKey::Rule(there, rule.clone()))).collect()
     }
+
+    /// The users and rules, which the catalog publishes.
+    pub fn access(&self) -> Arc<Access> {
+        self.access.clone()
+    }
 }
 
 /// The estimated memory of an entry. Quotas and documents are free, because an operator needs them most when the memory
@@ -400,13 +409,8 @@ fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
 }
 
 impl Coordinator for Registry {
-    fn which(&self) -> u8 {
-        ACCESS
-    }
-
-    /// Users belong to the site, and a mirror chooses which of them it takes.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, ..Properties::default() }
     }
 
     fn hand_over(&self) -> HandoverState {
@@ -422,13 +426,13 @@ impl Coordinator for Registry {
             || ctx.may(Resource::Node, Action::Alter)
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
-        let decided = match read_ask(input) {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let decided = match read_ask(call.input) {
             None => Err("malformed request".to_owned()),
             Some((seen, _)) if seen.iter().any(|(key, entry)| self.access.entry(key) != *entry) => {
                 Err("a concurrent request changed the object".to_owned())
             }
-            Some((_, changes)) => self.decide(ctx, changes),
+            Some((_, changes)) => self.decide(call.ctx, call.capacity, changes),
         };
         let mut answer = vec![u8::from(decided.is_err())];
         let pairs = match decided {
@@ -442,7 +446,18 @@ impl Coordinator for Registry {
                 Vec::new()
             }
         };
-        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.into())], ..Decision::default() }
+        Decision { pairs, ..call.reply(answer.into()) }
+    }
+}
+
+impl StateStore for Registry {
+    fn which(&self) -> u8 {
+        ACCESS
+    }
+
+    /// Users belong to the site, and a mirror chooses which of them it takes.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -457,15 +472,6 @@ impl Coordinator for Registry {
 
     fn held_bytes(&self) -> u64 {
         self.bytes
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
-    }
-
-    fn access(&self) -> Option<Arc<Access>> {
-        Some(self.access.clone())
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
@@ -487,7 +493,7 @@ mod tests {
     use crate::auth::entries::{NameGrant, Namespace, UserDefinition};
     use crate::auth::{AuthDecision, Kind, Names, Principal, decide, documents};
     use crate::limits::capacity::Bound;
-    use model::ConnectionId;
+    use model::{ConnectionId, Now, RequestId};
 
     fn user(name: &str) -> AuthEntryKey {
         AuthEntryKey::User(name.into())
@@ -504,11 +510,31 @@ mod tests {
     }
 
     fn change_as(registry: &mut Registry, principal: Principal, changes: &[Change]) -> Result<Vec<Changed>, String> {
+        change_within(registry, principal, &Capacity::default(), changes)
+    }
+
+    fn change_when_full(registry: &mut Registry, changes: &[Change]) -> Result<Vec<Changed>, String> {
+        change_within(registry, Principal::System, &no_capacity(), changes)
+    }
+
+    fn change_within(
+        registry: &mut Registry,
+        principal: Principal,
+        capacity: &Capacity,
+        changes: &[Change],
+    ) -> Result<Vec<Changed>, String> {
         let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, connection: ConnectionId(1) };
         if !registry.permits(&ctx, &ask(&[], changes)) {
             return Err("not allowed".into());
         }
-        let decision = registry.handle(Now::default(), &ctx, RequestId(1), &ask(&[], changes));
+        let call = CoordinatorCall {
+            now: Now::default(),
+            ctx: &ctx,
+            request_id: RequestId(1),
+            input: &ask(&[], changes),
+            capacity,
+        };
+        let decision = registry.handle(call);
         decision.pairs.iter().for_each(|pair| registry.apply(pair));
         read_answer(&decision.replies[0].2)
     }
@@ -621,9 +647,8 @@ mod tests {
         let here = NamespaceId::DEFAULT;
         let [first, second] = ["ann", "bob"].map(|user| Rule::allow(user, Action::Read, Kind::Topic, Names::Any));
         change(&mut registry, &[first.put(here)]).unwrap();
-        registry.set_capacity(&no_capacity());
-        assert!(change(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
-        change(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
+        assert!(change_when_full(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
+        change_when_full(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
         assert_eq!(registry.held_bytes(), 0);
     }
 
@@ -634,22 +659,24 @@ mod tests {
         change(&mut registry, &[namespace("/")]).unwrap();
         let bytes_before = registry.held_bytes();
         change(&mut registry, &[ann, grant(0, "ann", ".*")]).unwrap();
-        registry.set_capacity(&no_capacity());
-        assert!(change(&mut registry, &[bob]).unwrap_err().contains("no memory"));
-        change(&mut registry, &[grant(0, "ann", "^mail")]).unwrap();
+        assert!(change_when_full(&mut registry, &[bob]).unwrap_err().contains("no memory"));
+        change_when_full(&mut registry, &[grant(0, "ann", "^mail")]).unwrap();
         assert!(registry.held_bytes() > EXPRESSION_BYTES);
-        change(&mut registry, &[(user("ann"), None)]).unwrap();
+        change_when_full(&mut registry, &[(user("ann"), None)]).unwrap();
         assert_eq!(registry.held_bytes(), bytes_before);
     }
 
     #[test]
     fn documents_need_no_capacity_but_each_kind_has_a_bound() {
         let mut registry = Registry::new(1);
-        registry.set_capacity(&no_capacity());
         let put = |kind, number: usize| documents::change(kind, &number.to_string(), Some(&"x".repeat(60_000)));
-        let stored = (0..100).take_while(|number| change(&mut registry, &[put("a", *number)]).is_ok()).count();
+        let stored =
+            (0..100).take_while(|number| change_when_full(&mut registry, &[put("a", *number)]).is_ok()).count();
         assert_eq!(stored, 69);
-        assert_eq!(change(&mut registry, &[put("a", 0), put("b", 0)]), Ok(vec![Changed::Replaced, Changed::Made]));
+        assert_eq!(
+            change_when_full(&mut registry, &[put("a", 0), put("b", 0)]),
+            Ok(vec![Changed::Replaced, Changed::Made])
+        );
         let mut again = Registry::new(1);
         snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&KvPair { key, value }));
         assert_eq!(["a", "b", "c"].map(|kind| again.access.documents.of_kind(kind).count()), [69, 1, 0]);

@@ -6,7 +6,7 @@
 //! A ledger folds its own outcomes as it decides them, and its queue logs them before the drain ends.
 //! Coordinators and routes keep volatile state next to their durable state.
 
-use crate::api::coordinator::Coordinator;
+use crate::api::coordinator::{Coordinator, ShardChange};
 use crate::api::queue::QueueSettings;
 use crate::format::v1::entry::{Entry, put_bytes};
 use crate::journal::Journal;
@@ -68,20 +68,26 @@ impl Journal {
 
     /// A coordinator that is about to decide. The caller logs the key-value pairs of the decision.
     pub(crate) fn coordinator(&mut self, which: u8) -> Option<&mut dyn Coordinator> {
-        Some(&mut *self.state.coordinators.get_mut(&which)?.machine)
+        self.state.stores.get_mut(&which)?.coordinator_mut()
+    }
+
+    /// Tells every coordinator of a change.
+    pub(crate) fn notify_coordinators(&mut self, change: ShardChange<'_>) {
+        self.state.coordinators_mut().for_each(|coordinator| coordinator.observe(change));
     }
 
     /// Notes that a coordinator has seen the results of frame `lsn`. Returns the frame that its replies wait for.
     pub(crate) fn coordinator_depends_on(&mut self, which: u8, lsn: Lsn) -> Lsn {
-        let Some(hosted) = self.state.coordinators.get_mut(&which) else { return lsn };
+        let Some(hosted) = self.state.stores.get_mut(&which) else { return lsn };
         hosted.last_lsn = hosted.last_lsn.max(lsn);
         hosted.last_lsn
     }
 
     /// Shows the coordinators a catalog that is durable from frame `lsn` on.
     pub(crate) fn show_catalog(&mut self, catalog: &crate::Catalog, lsn: Lsn) {
-        for hosted in self.state.coordinators.values_mut() {
-            if hosted.machine.topics_changed(catalog) {
+        self.notify_coordinators(ShardChange::Catalog(catalog));
+        for hosted in self.state.stores.values_mut() {
+            if hosted.properties.reads_catalog {
                 hosted.last_lsn = hosted.last_lsn.max(lsn);
             }
         }

@@ -16,8 +16,10 @@ use std::ops::Range;
 
 impl Journal {
     pub(crate) fn count_queue_drop(&mut self, namespace: NamespaceId, queue: &Queue, reason: DropReason, count: u64) {
-        let mut machines = self.state.coordinators.values_mut().map(|hosted| &mut hosted.machine);
-        let setting = machines.find_map(|machine| machine.dropped(namespace, &queue.name, reason, count));
+        let setting = self
+            .state
+            .coordinators_mut()
+            .find_map(|coordinator| coordinator.as_converter_mut()?.dropped(namespace, &queue.name, reason, count));
         let object = format_args!("queue {}", queue.name);
         self.count_drop(Some(queue.id), (namespace, object), (reason, setting.unwrap_or(reason.setting())), count);
     }
@@ -86,8 +88,8 @@ impl Journal {
         let place = |id: PartitionId| self.state.partitions.get(id).map(|found| (found.hosted.topic, found.index));
         let topics: BTreeSet<TopicId> = removals.iter().filter_map(|(id, _)| Some(place(*id)?.0)).collect();
         let mut slowest: BTreeMap<(TopicId, u32), u64> = BTreeMap::new();
-        for hosted in self.state.coordinators.values().filter(|_| !topics.is_empty()) {
-            hosted.machine.positions(&topics, &mut |topic, index, Offset(offset)| {
+        for coordinator in self.state.coordinators().filter(|_| !topics.is_empty()) {
+            coordinator.positions(&topics, &mut |topic, index, Offset(offset)| {
                 slowest.entry((topic, index)).and_modify(|known| *known = offset.min(*known)).or_insert(offset);
             });
         }

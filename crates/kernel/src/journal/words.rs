@@ -10,7 +10,7 @@ use crate::journal::Journal;
 impl Journal {
     /// Returns `None` unless the caller knows the key under another name.
     pub(crate) fn describe_key(&self, ctx: &Ctx, topic: &str, key: &[u8]) -> Option<String> {
-        self.state.coordinators.values().find_map(|hosted| hosted.machine.describe_key(ctx, topic, key))
+        self.state.converters().find_map(|converter| converter.describe_key(ctx, topic, key))
     }
 
     /// The destination of the caller's publish.
@@ -22,6 +22,6 @@ impl Journal {
     /// Like [`Journal::describe_key`] for a publish whose client has left.
     pub(super) fn key_in_own_words(&self, topic: &str, route: &Route) -> Option<String> {
         let key = std::str::from_utf8(route.keys.first()?).ok()?;
-        self.state.coordinators.values().find_map(|hosted| hosted.machine.key_words()?(topic, key))
+        self.state.stores.values().find_map(|hosted| hosted.properties.key_words?(topic, key))
     }
 }

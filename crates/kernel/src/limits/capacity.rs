@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! How far one request may grow the node's state, and which bound says so.
 //!
-//! Owns: the shares, and the log line of a refusal. Must not know: the budget's division
-//! (`journal/limits/capacity.rs`).
+//! Owns: the shares, and the log line of a refusal. Must not know:
+//! the budget's division (`journal/limits/capacity.rs`).
 //!
 //! A user may hold eight tenths of what the other users leave of a bound, and a namespace nine tenths of what the other
 //! namespaces leave. A single user thus gets most of a node, and a newcomer always finds room.

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use model::{NamespaceId, Offset, PartitionId, ShardId, TopicId, varint};
 use rpds::RedBlackTreeMapSync;
 
-/// The coordinator number of the table, as stored.
+/// The store number of the table, as stored.
 pub const SITES: u8 = 143;
 
 const ORDER: u8 = 0x80;

@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lets a shard store the [`SiteTable`] as a coordinator's key-value pairs.
+//! Lets a shard store the [`SiteTable`] as key-value pairs.
 //!
 //! A coordinator may read the catalog, and the catalog holds the table. `table.rs` therefore knows no coordinator.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::mirror::table::{History, Key, Order, SITES, SiteTable};
 use bytes::Bytes;
-use model::{Now, RequestId};
 
-/// The memory of a row with one gap, in the coordinator and in the catalog.
+/// The memory of a row with one gap, in the store and in the catalog.
 const ROW_BYTES: u64 = 640;
 
-impl Coordinator for SiteTable {
+impl StateStore for SiteTable {
     fn which(&self) -> u8 {
         SITES
     }
@@ -21,15 +18,6 @@ impl Coordinator for SiteTable {
     /// Each site has its own site status.
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::Stays
-    }
-
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The shard writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {

@@ -143,7 +143,7 @@ pub struct Arguments {
     /// The head that reads through this binding. The source then names itself in the records of every other origin
     /// ([`crate::api::queue::Delivery::topic`]), at the cost of a copy for each delivery.
     pub reader: Option<Origin>,
-    /// The coordinator that rewrites the records on their way ([`crate::api::coordinator::Coordinator::convert`]).
+    /// The coordinator that rewrites the records on their way ([`crate::api::coordinator::Converter::convert`]).
     /// `stored` holds that coordinator's options. The destination is a log or an exchange, never a queue.
     pub converter: Option<u8>,
 }

@@ -10,6 +10,7 @@
 //! (`limits/backpressure/senders.rs`).
 
 use crate::api::command::{Command, Ctx};
+use crate::api::coordinator::RequestClass;
 use crate::api::effect::Effect;
 use crate::api::error::Full;
 use crate::api::queue::{Lifetime, Notice, VOLATILE_FROM};
@@ -177,8 +178,8 @@ impl Gate {
         match command {
             Command::Barrier => self.parked.senders.share(ctx.connection).bytes > 0,
             Command::Coordinator { which, input } if self.parked.has_pairs() || waits_for_pairs(journal) => {
-                let hosted = journal.state().coordinators.get(which);
-                let writes = hosted.is_some_and(|hosted| !hosted.machine.only_reads(input));
+                let coordinator = journal.state().coordinator(*which);
+                let writes = coordinator.is_some_and(|coordinator| !coordinator.classify(input).only_reads());
                 self.parked.senders.share(ctx.connection).pair_count > 0
                     || (writes && self.parked.may_park(ctx.connection, input.len()))
             }
@@ -388,7 +389,8 @@ impl Gate {
 /// A request that only keeps its place among records, such as a subscription, shares no refusal of those records.
 fn obeys_fence(journal: &Journal, command: &Command) -> bool {
     let Command::PublishVia { which, input } = command else { return true };
-    journal.state().coordinators.get(which).is_none_or(|hosted| hosted.machine.brings_records(input))
+    let class = journal.state().coordinator(*which).map(|coordinator| coordinator.classify(input));
+    !matches!(class, Some(RequestClass::Control { .. }))
 }
 
 /// True if key-value pairs have no room now, and a spill will make that room.

@@ -9,11 +9,13 @@
 use crate::api::account::Account;
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::{
-    Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, InlineCommand, InlineResult, LogCapacity, PaidBy,
+    Coordinator, CoordinatorCall, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, InlineCommand, InlineResult,
+    PaidBy, RequestClass,
 };
 use crate::api::error::CoordinatorError;
 use crate::api::queue::QueueError;
 use crate::api::reply::Reply;
+use crate::auth::ACCESS;
 use crate::format::v1::entry::{self, Entry};
 use crate::journal::Journal;
 use crate::limits::backpressure::{Refusal, batch_bytes};
@@ -88,14 +90,18 @@ impl CoordinatorOps<'_> {
                 }
             }
             Some(machine) => {
-                let checks_capacity = machine.set_capacity(&capacity);
+                let checks_capacity = machine.properties().checks_capacity;
+                let call = CoordinatorCall { now, ctx, request_id, input, capacity: &capacity };
                 let mut decision = match stages_for {
-                    None => machine.handle(now, ctx, request_id, input),
-                    Some(producer) => machine.stage(now, ctx, request_id, producer, input),
+                    None => machine.handle(call),
+                    Some(producer) => match machine.as_transactional() {
+                        Some(machine) => machine.stage(call, producer),
+                        None => call.reply(Bytes::new()),
+                    },
                 };
                 let is_own =
                     |reply: &mut (ConnectionId, RequestId, _)| (reply.0, reply.1) == (ctx.connection, request_id);
-                if machine.is_query(input)
+                if machine.classify(input) == RequestClass::Query
                     && let Some((.., answer)) = decision.replies.pop_if(is_own)
                 {
                     let after = self.journal.coordinator_depends_on(which, Lsn(0));
@@ -113,10 +119,10 @@ impl CoordinatorOps<'_> {
     }
 
     /// Asks every coordinator for its decision at the end of a transaction. [`Self::log_staged`] must follow.
-    pub(super) fn end_staging(&mut self, now: Now, producer: ProducerId, marker: Marker) -> Staged {
+    pub(super) fn end_staging(&mut self, producer: ProducerId, marker: Marker) -> Staged {
         let marker = if planted(Bug::StagedPairsOutliveAbort) { Marker::Commit } else { marker };
-        let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
-        let ended = |which| Some((which, self.journal.coordinator(which)?.ended(now, producer, marker)));
+        let numbers: Vec<u8> = self.journal.state().stores.keys().copied().collect();
+        let ended = |which| Some((which, self.journal.coordinator(which)?.as_transactional()?.ended(producer, marker)));
         Staged(numbers.into_iter().filter_map(ended).filter(|(_, decision)| !decision.pairs.is_empty()).collect())
     }
 
@@ -127,11 +133,9 @@ impl CoordinatorOps<'_> {
     /// The bytes by which a decision would grow the coordinator's holdings.
     fn growth_bytes(&self, which: u8, decision: &Decision) -> u64 {
         let state = self.journal.state();
-        let (Some(account_usage), Some(hosted)) = (state.account_usage(), state.coordinators.get(&which)) else {
-            return 0;
-        };
+        let (Some(account_usage), Some(store)) = (state.account_usage(), state.store(which)) else { return 0 };
         let pairs = decision.pairs.iter().map(|pair| {
-            (Life::Durable, &pair.key, pair.value.as_ref().map(|value| hosted.machine.pair_bytes(&pair.key, value)))
+            (Life::Durable, &pair.key, pair.value.as_ref().map(|value| store.pair_bytes(&pair.key, value)))
         });
         let volatile = decision.volatile_bytes.iter();
         let volatile = volatile.map(|(key, bytes)| (Life::Volatile, key, (*bytes > 0).then_some(*bytes)));
@@ -175,14 +179,6 @@ impl CoordinatorOps<'_> {
     pub(super) fn passes_full_disk(&mut self, which: u8, input: &Bytes) -> bool {
         let has_consumer_capacity = self.journal.has_capacity_for_consumers();
         self.journal.coordinator(which).is_some_and(|machine| needs_no_more(machine, input, has_consumer_capacity))
-    }
-
-    /// Tells every coordinator the room in the log.
-    pub(super) fn set_log_capacity(&mut self, now: Now, capacity: LogCapacity) {
-        self.ask_each(now, |machine| {
-            machine.set_log_capacity(capacity);
-            None
-        });
     }
 
     /// Logs a decision, its inline commands and the decisions that follow from the inline commands in a single frame.
@@ -289,8 +285,7 @@ impl CoordinatorOps<'_> {
 
     fn answer(&mut self, which: u8, chain: Chain) {
         let after = self.journal.coordinator_depends_on(which, chain.inline_lsn);
-        let hosted = self.journal.state().coordinators.get(&which);
-        if chain.has_pairs && hosted.is_some_and(|hosted| hosted.machine.access().is_some()) {
+        if chain.has_pairs && which == ACCESS {
             return self.placements.with(self.journal).catalog_changed(chain.replies);
         }
         for (connection, request_id, reply) in chain.replies {
@@ -313,10 +308,10 @@ impl CoordinatorOps<'_> {
 
     /// Lets every coordinator bind a new topic. Each slice of that work is a decision of its own.
     pub(super) fn handle_new_topic(&mut self, now: Now, namespace: NamespaceId, name: &str) {
-        let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
+        let numbers: Vec<u8> = self.journal.state().stores.keys().copied().collect();
         for which in numbers {
             let mut position = None;
-            while let Some(machine) = self.journal.coordinator(which) {
+            while let Some(machine) = self.journal.coordinator(which).and_then(Coordinator::as_converter_mut) {
                 let decision = machine.handle_new_topic(now, namespace, name, &mut position);
                 self.decided(now, which, None, decision);
                 if position.is_none() {
@@ -331,7 +326,7 @@ impl CoordinatorOps<'_> {
     }
 
     fn ask_each(&mut self, now: Now, mut ask: impl FnMut(&mut dyn Coordinator) -> Option<Decision>) {
-        let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
+        let numbers: Vec<u8> = self.journal.state().stores.keys().copied().collect();
         for which in numbers {
             if let Some(decision) = self.journal.coordinator(which).and_then(&mut ask) {
                 self.decided(now, which, None, decision);
@@ -342,7 +337,8 @@ impl CoordinatorOps<'_> {
 
 /// True if a request needs no room beyond the capacity of consumers.
 fn needs_no_more(machine: &dyn Coordinator, input: &Bytes, has_consumer_capacity: bool) -> bool {
-    machine.only_reads(input) || (has_consumer_capacity && machine.serves_consumers(input))
+    let class = machine.classify(input);
+    class.only_reads() || (has_consumer_capacity && class == RequestClass::Draining)
 }
 
 /// The size of a decision without its framing. A large decision starts a new frame.

@@ -41,7 +41,7 @@ pub use crate::journal::{Loaded, Loader, check_known};
 use crate::api::account::Account;
 use crate::api::check::{Rejection, VALIDATION, ValidationResults};
 use crate::api::command::{Command, Condition, Ctx, DeclareTopic, Publish};
-use crate::api::coordinator::{Coordinator, LogCapacity};
+use crate::api::coordinator::{Coordinator, LogCapacity, ShardChange};
 use crate::api::effect::Effect;
 use crate::api::error::{CoordinatorError, PublishError};
 use crate::api::queue::{DeclareExchange, QueueError};
@@ -179,8 +179,8 @@ impl Shard {
         self.journal.set_spare_bytes(bytes);
     }
 
-    /// Switches the key-value pairs of `inspect/trace.rs` on or off. A driver that switches them on must harvest them
-    /// every second.
+    /// Switches the key-value pairs of `inspect/trace.rs` on or off.
+    /// A driver that switches them on must harvest them every second.
     pub fn set_tracing(&mut self, is_on: bool) {
         self.journal.tracer.is_on = is_on;
     }
@@ -882,7 +882,7 @@ impl Shard {
         }
         let log_capacity = self.journal.log_capacity();
         if std::mem::replace(&mut self.log_capacity, log_capacity) != log_capacity {
-            self.coordinators().set_log_capacity(now, log_capacity);
+            self.journal.notify_coordinators(ShardChange::LogCapacity(log_capacity));
         }
         self.placements().publish_catalog();
         if self.replication.is_in_use() {
@@ -948,11 +948,11 @@ impl Shard {
         if self.journal.has_failed() || self.is_quiescing || self.moving.is_arriving() {
             return self.moving.poll_timeout();
         }
-        let coordinators =
-            self.journal.state().coordinators.values().filter_map(|hosted| hosted.machine.poll_timeout());
+        let coordinators = self.journal.state().coordinators().filter_map(Coordinator::poll_timeout);
         let has_work = self.queues.wants_turns(&self.journal) || self.inbox.is_ready(&self.journal, &self.placements);
         let turns = has_work.then_some(0);
         coordinators
+            .chain(self.journal.outbox().poll_timeout())
             .chain(self.journal.poll_timeout())
             .chain(turns)
             .chain(self.gate.poll_timeout())

@@ -343,7 +343,7 @@ impl Shard {
         for Carried { mut ctx, request_id, mut command } in commands {
             let state = self.journal.state();
             renew_ctx(&mut ctx, &state.published_access);
-            let compilers = state.coordinators.values().filter_map(|hosted| hosted.machine.filter_of());
+            let compilers = state.stores.values().filter_map(|hosted| hosted.properties.filter_of);
             if let Command::Acquire(acquire) = &mut command
                 && !acquire.compile_filter(compilers)
             {

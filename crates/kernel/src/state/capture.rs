@@ -10,7 +10,7 @@
 //! Topics, hosted topics and key-value pairs are few and small, so the cut takes them immediately, by reference where
 //! possible. Routing state may be large, but its snapshot is O(1) and is encoded in slices.
 
-use crate::api::coordinator::{Coordinator, KvPair};
+use crate::api::coordinator::{KvPair, StateStore};
 use crate::catalog::Topic;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::object;
@@ -126,8 +126,8 @@ impl Changes {
     }
 }
 
-/// A coordinator's key-value pairs, sorted by key.
-pub(crate) fn pairs_of(machine: &dyn Coordinator) -> BTreeMap<Bytes, Bytes> {
+/// A store's key-value pairs, sorted by key.
+pub(crate) fn pairs_of(machine: &dyn StateStore) -> BTreeMap<Bytes, Bytes> {
     let mut pairs = BTreeMap::new();
     machine.snapshot(&mut |pair: KvPair| {
         if let Some(value) = pair.value {
@@ -169,8 +169,8 @@ impl State {
         if is_base {
             capture.topics = self.topics.all().cloned().collect();
             capture.hosted = self.hosted.values().map(|topic| topic.hosted.clone()).collect();
-            for (which, coordinator) in &self.coordinators {
-                coordinator.machine.snapshot(&mut |pair| {
+            for (which, hosted) in &self.stores {
+                hosted.store().snapshot(&mut |pair| {
                     let value = pair.value.map(|value| value.to_vec());
                     capture.out.push((object::key_pair(*which, &pair.key), value));
                 });
@@ -194,9 +194,7 @@ impl State {
             }
             capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
             for (which, key) in pairs {
-                let coordinator = self.coordinators.get(&which);
-                let value =
-                    coordinator.and_then(|coordinator| coordinator.machine.pair(&key)).map(|value| value.to_vec());
+                let value = self.store(which).and_then(|store| store.pair(&key)).map(|value| value.to_vec());
                 capture.out.push((object::key_pair(which, &key), value));
             }
         }

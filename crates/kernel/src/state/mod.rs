@@ -18,11 +18,13 @@ pub mod queues;
 pub(crate) mod replicated;
 pub mod routes;
 pub(crate) mod stored;
+pub mod stores;
 pub mod transactions;
 
-use crate::api::coordinator::{Coordinator, KvPair};
+use crate::api::coordinator::{Converter, Coordinator, KvPair, ShardChange, StateStore};
 use crate::api::queue::VOLATILE_FROM;
 use crate::auth::Access;
+use crate::auth::registry::{ACCESS, Registry};
 use crate::catalog::Catalog;
 use crate::catalog::home_shard::Topics;
 use crate::format::FormatError;
@@ -48,9 +50,11 @@ use ledgers::LedgerIndex;
 use model::{Lsn, NamespaceId, Offset, PartitionId, ProducerId, TopicId};
 use queues::{QueueNames, SettingsInterner};
 use routes::{RouteChange, Routes, RoutesChanged, RoutesWalk};
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
+use stores::HostedStore;
 use transactions::TransactionIndex;
 
 /// Maximum leader epochs kept per partition; the first append after each start adds one. A query for an evicted epoch
@@ -114,12 +118,6 @@ pub struct HostedTopic {
     pub partitions: BTreeSet<PartitionId>,
 }
 
-/// A coordinator, and the last frame that changed its key-value pairs.
-pub struct HostedCoordinator {
-    pub machine: Box<dyn Coordinator>,
-    pub last_lsn: Lsn,
-}
-
 /// The result of applying all entries up to `applied`.
 pub struct State {
     /// The last frame folded.
@@ -136,7 +134,8 @@ pub struct State {
     pub producer_next: u64,
     /// Queue time (`shard/queues/clock.rs`) of the latest append to any queue.
     pub queue_ms: u64,
-    pub coordinators: BTreeMap<u8, HostedCoordinator>,
+    /// The tables and the coordinators, by [`StateStore::which`].
+    pub stores: BTreeMap<u8, HostedStore>,
     /// The name index of durable queues.
     pub queue_names: QueueNames,
 
@@ -174,9 +173,7 @@ pub struct State {
 }
 
 impl State {
-    pub fn new(catalog: Catalog, coordinators: Vec<Box<dyn Coordinator>>) -> State {
-        let coordinators =
-            coordinators.into_iter().map(|machine| (machine.which(), HostedCoordinator { machine, last_lsn: Lsn(0) }));
+    pub fn new(catalog: Catalog, stores: Vec<HostedStore>) -> State {
         State {
             applied: Lsn(0),
             partitions: Partitions::new(),
@@ -187,7 +184,7 @@ impl State {
             routes: Routes::default(),
             producer_next: 0,
             queue_ms: 0,
-            coordinators: coordinators.collect(),
+            stores: stores.into_iter().map(|hosted| (hosted.store().which(), hosted)).collect(),
             queue_names: QueueNames::default(),
             spread_bytes: 0,
             ledgers: LedgerIndex::default(),
@@ -254,9 +251,9 @@ impl State {
                     self.join(gone.namespace, &gone.name);
                 }
                 let mut forgotten = Vec::new();
-                for (which, coordinator) in &mut self.coordinators {
-                    for key in coordinator.machine.forget_topic(*topic) {
-                        coordinator.last_lsn = lsn;
+                for (which, hosted) in &mut self.stores {
+                    for key in hosted.store_mut().forget_topic(*topic) {
+                        hosted.last_lsn = lsn;
                         self.changes.pair(*which, &key);
                         forgotten.push((*which, KvPair { key, value: None }));
                     }
@@ -290,8 +287,8 @@ impl State {
             }
             Entry::Transactions { partition, change } => self.change_transactions(lsn, *partition, change),
             Entry::KvPair { which, pair } => {
-                if let Some(coordinator) = self.coordinators.get_mut(which) {
-                    coordinator.last_lsn = lsn;
+                if let Some(hosted) = self.stores.get_mut(which) {
+                    hosted.last_lsn = lsn;
                     self.changes.pair(*which, &pair.key);
                 }
                 self.fold_pair(lsn, *which, pair);
@@ -310,11 +307,34 @@ impl State {
         }
     }
 
-    /// One of the kernel's own coordinators. `None` in offline tools, which load key-value pairs
-    /// without their machines.
-    pub(crate) fn machine<T: Coordinator>(&self, which: u8) -> Option<&T> {
-        let machine: &dyn std::any::Any = &*self.coordinators.get(&which)?.machine;
-        machine.downcast_ref()
+    /// One of the kernel's own stores. `None` in offline tools, which keep the pairs without decoding them.
+    pub(crate) fn machine<T: StateStore>(&self, which: u8) -> Option<&T> {
+        (self.store(which)? as &dyn Any).downcast_ref()
+    }
+
+    pub(crate) fn machine_mut<T: StateStore>(&mut self, which: u8) -> Option<&mut T> {
+        (self.stores.get_mut(&which)?.store_mut() as &mut dyn Any).downcast_mut()
+    }
+
+    /// The table or the coordinator with this number.
+    pub fn store(&self, which: u8) -> Option<&dyn StateStore> {
+        self.stores.get(&which).map(HostedStore::store)
+    }
+
+    pub(crate) fn coordinator(&self, which: u8) -> Option<&dyn Coordinator> {
+        self.stores.get(&which)?.coordinator()
+    }
+
+    pub(crate) fn coordinators(&self) -> impl Iterator<Item = &dyn Coordinator> {
+        self.stores.values().filter_map(HostedStore::coordinator)
+    }
+
+    pub(crate) fn coordinators_mut(&mut self) -> impl Iterator<Item = &mut dyn Coordinator> {
+        self.stores.values_mut().filter_map(HostedStore::coordinator_mut)
+    }
+
+    pub(crate) fn converters(&self) -> impl Iterator<Item = &dyn Converter> {
+        self.coordinators().filter_map(Coordinator::as_converter)
     }
 
     /// The standings and the gaps that this shard knows, durable or not.
@@ -334,14 +354,13 @@ impl State {
     }
 
     pub(crate) fn account_usage_mut(&mut self) -> Option<&mut AccountUsage> {
-        let machine: &mut dyn std::any::Any = &mut *self.coordinators.get_mut(&ACCOUNT_USAGE)?.machine;
-        machine.downcast_mut()
+        self.machine_mut(ACCOUNT_USAGE)
     }
 
     /// Enters a key-value pair into the holdings, or removes the pair with its account.
     fn count_pair(&mut self, which: u8, KvPair { key, value }: &KvPair) {
-        let Some(hosted) = self.coordinators.get(&which).filter(|_| has_accounts(which)) else { return };
-        let bytes = value.as_ref().map(|value| hosted.machine.pair_bytes(key, value));
+        let Some(store) = self.store(which).filter(|_| has_accounts(which)) else { return };
+        let bytes = value.as_ref().map(|value| store.pair_bytes(key, value));
         let Some(account_usage) = self.account_usage_mut() else { return };
         if let Some(bytes) = bytes {
             account_usage.put(which, Life::Durable, key, bytes);
@@ -513,8 +532,8 @@ impl State {
 
     /// Only a home shard sees the deletion of a topic, but every shard with a partition has positions.
     fn forget_copy_positions(&mut self, topic: TopicId) {
-        let Some(positions) = self.coordinators.get_mut(&COPY_POSITIONS) else { return };
-        for key in positions.machine.forget_topic(topic) {
+        let Some(positions) = self.stores.get_mut(&COPY_POSITIONS) else { return };
+        for key in positions.store_mut().forget_topic(topic) {
             self.changes.pair(COPY_POSITIONS, &key);
             self.count_pair(COPY_POSITIONS, &KvPair { key, value: None });
         }
@@ -567,25 +586,28 @@ impl State {
     }
 
     fn check_coordinator(&self, which: u8) -> Result<(), FormatError> {
-        match self.coordinators.contains_key(&which) {
+        match self.stores.contains_key(&which) {
             true => Ok(()),
             false => Err(FormatError::Newer { feature: format!("coordinator {which}") }),
         }
     }
 
-    /// Passes a key-value pair to its coordinator, and to that coordinator's follower.
+    /// Passes a key-value pair to its store, and to that store's follower.
     fn fold_pair(&mut self, lsn: Lsn, which: u8, pair: &KvPair) {
-        let Some(coordinator) = self.coordinators.get_mut(&which) else { return };
-        coordinator.machine.apply(pair);
-        if let Some(access) = coordinator.machine.access() {
+        let Some(hosted) = self.stores.get_mut(&which) else { return };
+        hosted.store_mut().apply(pair);
+        let follower = hosted.properties.follower;
+        if which == ACCESS
+            && let Some(access) = self.machine(ACCESS).map(Registry::access)
+        {
             self.topics.set_access(lsn, access);
         }
         if which == SITES {
             self.topics.catalog.fold_site_pair(pair);
             self.topics.last_lsn = lsn;
         }
-        if let Some(follower) = coordinator.machine.follower().and_then(|which| self.coordinators.get_mut(&which)) {
-            follower.machine.follow(pair);
+        if let Some(follower) = follower.and_then(|which| self.stores.get_mut(&which)?.coordinator_mut()) {
+            follower.observe(ShardChange::Followed(pair));
         }
     }
 
@@ -702,8 +724,8 @@ impl State {
             let (key, value) = capture::written_route(&survivor);
             take(key, value);
         });
-        for (which, coordinator) in &self.coordinators {
-            for (key, value) in capture::pairs_of(&*coordinator.machine) {
+        for (which, hosted) in &self.stores {
+            for (key, value) in capture::pairs_of(hosted.store()) {
                 take(object::key_pair(*which, &key), value.to_vec());
             }
         }

@@ -271,10 +271,10 @@ impl State {
     }
 
     pub(super) fn mark_pair(&mut self, which: u8, pair: &KvPair) {
-        let Some(machine) = self.coordinators.get(&which).map(|hosted| &hosted.machine) else { return };
-        let Some(namespace) = self.namespace_of_pair(machine.mirroring(&pair.key), &pair.key) else { return };
+        let Some(hosted) = self.stores.get(&which) else { return };
+        let Some(namespace) = self.namespace_of_pair(hosted.store().mirroring(&pair.key), &pair.key) else { return };
         let deleted_bytes = if pair.value.is_none() { MARK_BYTES + pair.key.len() } else { 0 };
-        let is_early = machine.precedes_records();
+        let is_early = hosted.properties.precedes_records;
         self.followed.mark(namespace, deleted_bytes, |marks| marks.mark_pair(is_early, which, &pair.key));
     }
 

@@ -14,16 +14,13 @@
 //! - A pair of an older version has no account until a client writes that note again.
 
 use crate::api::account::Account;
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::limits::footprint::Tally;
 use bytes::Bytes;
-use model::{Now, RequestId};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// The coordinator number of the holdings, as stored.
+/// The store number of the holdings, as stored.
 /// A checkpoint loads in this order, so no account precedes its key-value pair.
 pub const ACCOUNT_USAGE: u8 = 192;
 
@@ -145,7 +142,7 @@ impl AccountUsage {
     }
 }
 
-impl Coordinator for AccountUsage {
+impl StateStore for AccountUsage {
     fn which(&self) -> u8 {
         ACCOUNT_USAGE
     }
@@ -153,15 +150,6 @@ impl Coordinator for AccountUsage {
     /// A mirrored key-value pair brings its account along.
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::Stays
-    }
-
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The journal writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {

@@ -10,15 +10,14 @@
 //! A pair names no id of one site, so a position stays true when the source or the target fails over to its mirror.
 //! A position outlives its link, so that a new link repeats nothing. A position ends with its target topic.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::Mirroring;
 use crate::mirror::copies::Source;
+use crate::tables::table::{Codec, Row, Table};
 use bytes::Bytes;
-use model::{Now, Offset, RequestId, TopicId};
-use std::collections::BTreeMap;
+use model::{Offset, TopicId};
+use std::ops::RangeInclusive;
 
-/// The coordinator number of the positions, as stored.
+/// The store number of the positions, as stored.
 pub const COPY_POSITIONS: u8 = 141;
 
 const KEY_BYTES: usize = 40;
@@ -37,9 +36,11 @@ impl Key {
         key[36..].copy_from_slice(&source.index.to_be_bytes());
         Key(key)
     }
+}
 
-    pub(crate) fn pair(&self, position: Offset) -> KvPair {
-        KvPair { key: Bytes::copy_from_slice(&self.0), value: Some(Bytes::copy_from_slice(&position.0.to_le_bytes())) }
+impl Codec for Key {
+    fn encode(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0)
     }
 
     fn decode(key: &[u8]) -> Option<Key> {
@@ -47,70 +48,41 @@ impl Key {
     }
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct CopyPositions(BTreeMap<Key, Offset>);
+impl Codec for Offset {
+    fn encode(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_le_bytes())
+    }
 
-impl CopyPositions {
-    pub(crate) fn get(&self, key: &Key) -> Option<Offset> {
-        self.0.get(key).copied()
+    fn decode(value: &[u8]) -> Option<Offset> {
+        value.try_into().ok().map(u64::from_le_bytes).map(Offset)
     }
 }
 
-fn decode_position(value: &[u8]) -> Option<Offset> {
-    value.try_into().ok().map(u64::from_le_bytes).map(Offset)
-}
+pub(crate) type CopyPositions = Table<PositionRow>;
 
-impl Coordinator for CopyPositions {
-    fn which(&self) -> u8 {
-        COPY_POSITIONS
-    }
+pub(crate) struct PositionRow;
 
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
+impl Row for PositionRow {
+    const TABLE: u8 = COPY_POSITIONS;
+    type Key = Key;
+    type Value = Offset;
+
+    fn mirroring(key: &[u8]) -> Mirroring {
         let target = key.split_first_chunk().and_then(|(id, rest)| Some((TopicId(*id), *rest.first_chunk()?)));
         target.map_or(Mirroring::Stays, |(topic, index)| Mirroring::Partition(topic, u32::from_be_bytes(index)))
     }
 
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The shard writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.0.len() as u64 * ROW_BYTES
-    }
-
-    fn pair_bytes(&self, _key: &[u8], _value: &[u8]) -> u64 {
+    fn held_bytes(_: &Key, _: &Offset) -> u64 {
         ROW_BYTES
     }
 
-    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        Key::decode(key).is_some() && value.is_none_or(|value| decode_position(value).is_some())
+    fn pair_bytes(_key: &[u8], _value: &[u8]) -> u64 {
+        ROW_BYTES
     }
 
-    fn apply(&mut self, pair: &KvPair) {
-        let Some(key) = Key::decode(&pair.key) else { return };
-        match pair.value.as_deref().and_then(decode_position) {
-            Some(position) => self.0.insert(key, position),
-            None => self.0.remove(&key),
-        };
-    }
-
-    fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
+    fn keys_of_topic(topic: TopicId) -> Option<RangeInclusive<Key>> {
         let first = Key::of(topic, 0, Source { topic: TopicId::NONE, index: 0 });
         let last = Key::of(topic, u32::MAX, Source { topic: TopicId([u8::MAX; 16]), index: u32::MAX });
-        self.0.extract_if(first..=last, |_, _| true).map(|(key, _)| Bytes::copy_from_slice(&key.0)).collect()
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        self.0.iter().for_each(|(key, position)| emit(key.pair(*position)));
-    }
-
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        let key = Key::decode(key)?;
-        key.pair(self.get(&key)?).value
+        Some(first..=last)
     }
 }

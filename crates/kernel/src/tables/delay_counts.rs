@@ -13,16 +13,14 @@
 //!
 //! Bound: a queue has at most one pair, which ends with the queue.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::format::v1::entry::Entry;
 use crate::format::v1::fields::Fields;
+use crate::tables::table::{Codec, Row, Table};
 use bytes::Bytes;
-use model::{Now, PartitionId, RequestId};
-use std::collections::BTreeMap;
+use model::PartitionId;
 
-/// The coordinator number of the counts, as stored.
+/// The store number of the counts, as stored.
 pub const DELAY_COUNTS: u8 = 142;
 
 /// The memory of one count in a half-full tree.
@@ -39,25 +37,17 @@ pub(crate) struct DelayCount {
 impl DelayCount {
     /// The entry that gives a queue this count.
     pub(crate) fn entry(self, queue: PartitionId) -> Entry {
-        Entry::KvPair { which: DELAY_COUNTS, pair: self.pair(queue) }
-    }
-
-    fn pair(self, queue: PartitionId) -> KvPair {
-        let encode = || [self.waiting.to_le_bytes(), self.generation.to_le_bytes()].concat().into();
-        KvPair {
-            key: Bytes::copy_from_slice(&queue.0.to_le_bytes()),
-            value: (self != DelayCount::default()).then(encode),
-        }
+        let stored = (self != DelayCount::default()).then_some(&self);
+        Entry::KvPair { which: DELAY_COUNTS, pair: DelayCounts::pair(&queue, stored) }
     }
 }
 
 /// A shard's counts by queue.
-#[derive(Debug, Default)]
-pub(crate) struct DelayCounts(BTreeMap<PartitionId, DelayCount>);
+pub(crate) type DelayCounts = Table<DelayCount>;
 
 impl DelayCounts {
     pub(crate) fn of(&self, queue: PartitionId) -> DelayCount {
-        self.0.get(&queue).copied().unwrap_or_default()
+        self.rows().get(&queue).copied().unwrap_or_default()
     }
 }
 
@@ -67,47 +57,41 @@ fn queue_of(key: &[u8]) -> PartitionId {
 
 /// The queue and the count of a key-value pair.
 pub(crate) fn read(pair: &KvPair) -> (PartitionId, DelayCount) {
-    let mut fields = Fields::of(pair.value.as_deref().unwrap_or_default());
-    (queue_of(&pair.key), DelayCount { waiting: fields.u64(), generation: fields.u64() })
+    (queue_of(&pair.key), pair.value.as_deref().and_then(DelayCount::decode).unwrap_or_default())
 }
 
-impl Coordinator for DelayCounts {
-    fn which(&self) -> u8 {
-        DELAY_COUNTS
+impl Codec for PartitionId {
+    fn encode(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_le_bytes())
     }
 
+    fn decode(key: &[u8]) -> Option<PartitionId> {
+        Some(queue_of(key))
+    }
+}
+
+impl Codec for DelayCount {
+    fn encode(&self) -> Bytes {
+        [self.waiting.to_le_bytes(), self.generation.to_le_bytes()].concat().into()
+    }
+
+    fn decode(value: &[u8]) -> Option<DelayCount> {
+        let mut fields = Fields::of(value);
+        Some(DelayCount { waiting: fields.u64(), generation: fields.u64() })
+    }
+}
+
+impl Row for DelayCount {
+    const TABLE: u8 = DELAY_COUNTS;
+    type Key = PartitionId;
+    type Value = DelayCount;
+
     /// A count travels with its queue, whose id differs between sites.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+    fn mirroring(_key: &[u8]) -> Mirroring {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The queues write the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.0.len() as u64 * ROW_BYTES
-    }
-
-    fn apply(&mut self, pair: &KvPair) {
-        let (queue, count) = read(pair);
-        if pair.value.is_some() {
-            self.0.insert(queue, count)
-        } else {
-            self.0.remove(&queue)
-        };
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        self.0.iter().for_each(|(queue, count)| emit(count.pair(*queue)));
-    }
-
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.of(queue_of(key)).pair(queue_of(key)).value
+    fn held_bytes(_: &PartitionId, _: &DelayCount) -> u64 {
+        ROW_BYTES
     }
 }

@@ -10,19 +10,18 @@
 //! Invariant: the frame that appends the records to a queue also takes that queue out of its slice.
 //! Bound: the shard bounds its unfinished fan-outs.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::api::origin::Origin;
 use crate::api::queue::VOLATILE_FROM;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::fields::Fields;
+use crate::tables::table::{Row, Table};
 use bytes::Bytes;
 use model::batch::Batch;
-use model::{Now, PartitionId, RequestId, varint};
+use model::{PartitionId, varint};
 use std::collections::BTreeMap;
 
-/// The coordinator number of the fan-outs, as stored.
+/// The store number of the fan-outs, as stored.
 pub const FANOUTS: u8 = 147;
 
 /// Sorted queues in groups. A group's name is the first queue that the group has ever had.
@@ -77,20 +76,19 @@ fn decode_slice(value: &[u8]) -> Vec<PartitionId> {
 }
 
 /// A shard's key-value pairs of unfinished fan-outs.
-#[derive(Debug, Default)]
-pub(crate) struct FanoutTable(BTreeMap<Bytes, Bytes>);
+pub(crate) type FanoutTable = Table<FanoutRow>;
 
 impl FanoutTable {
     /// A number that no key-value pair has.
     pub(crate) fn number_next(&self) -> u64 {
-        let last = self.0.last_key_value().and_then(|(key, _)| key.first_chunk());
+        let last = self.rows().last_key_value().and_then(|(key, _)| key.first_chunk());
         last.map_or(0, |number| u64::from_be_bytes(*number).saturating_add(1))
     }
 
     /// The fan-outs with their numbers, oldest first. Skips the slices whose records a salvage has lost.
     pub(crate) fn unfinished(&self) -> Vec<(u64, FanoutRecords, Slices)> {
         let mut all = Vec::new();
-        for (key, value) in &self.0 {
+        for (key, value) in self.rows() {
             let Some((number, name)) = key.split_first_chunk() else { continue };
             let number = u64::from_be_bytes(*number);
             if name.is_empty() {
@@ -103,38 +101,20 @@ impl FanoutTable {
     }
 }
 
-impl Coordinator for FanoutTable {
-    fn which(&self) -> u8 {
-        FANOUTS
-    }
+pub(crate) struct FanoutRow;
+
+impl Row for FanoutRow {
+    const TABLE: u8 = FANOUTS;
+    type Key = Bytes;
+    type Value = Bytes;
 
     /// A shard completes its fan-outs before it serves a mirror.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+    fn mirroring(_key: &[u8]) -> Mirroring {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The queues write the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-
-    fn apply(&mut self, pair: &KvPair) {
-        // A replayed note is a slice that would keep its whole frame in memory.
-        match &pair.value {
-            Some(value) => self.0.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value)),
-            None => self.0.remove(&pair.key),
-        };
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        self.0.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
-    }
-
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.0.get(key).cloned()
+    /// Unfinished fan-outs have a bound of their own, and do not count as declared memory.
+    fn held_bytes(_key: &Bytes, _value: &Bytes) -> u64 {
+        0
     }
 }

@@ -11,13 +11,12 @@
 //! A running job has a subject, and a subject has at most one running job. Of two nodes that both run a job, the
 //! version lets only one take the next step.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, RequestClass, StateStore};
 use crate::api::live_state::HandoverState;
 use crate::format::v1::fields::{Fields, put_text};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{NamespaceId, Now, RequestId, TopicId};
+use model::{NamespaceId, Now, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -170,18 +169,6 @@ impl Jobs {
 }
 
 impl Coordinator for Jobs {
-    fn which(&self) -> u8 {
-        JOBS
-    }
-
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if key.first() == Some(&JOB) {
-            Mirroring::NamespaceLittleEndian { at: 1 }
-        } else {
-            Mirroring::topic_after_kind(key)
-        }
-    }
-
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
         if is_suspended {
             self.suspended.insert(namespace)
@@ -195,20 +182,33 @@ impl Coordinator for Jobs {
         HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let mut pairs = Vec::new();
-        let request = borsh::from_slice(input);
-        let answer = request.map_or(Answer::Invalid, |request| self.decide(ctx.namespace, request, &mut pairs));
+        let request = borsh::from_slice(call.input);
+        let answer = request.map_or(Answer::Invalid, |request| self.decide(call.ctx.namespace, request, &mut pairs));
         let answer = borsh::to_vec(&answer).expect("a vector takes every write");
-        Decision { pairs, replies: vec![(ctx.connection, request_id, answer.into())], ..Decision::default() }
+        Decision { pairs, ..call.reply(answer.into()) }
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        self.is_query(input)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match borsh::from_slice(input) {
+            Ok(Request::Rows(_) | Request::Running | Request::Marks(_)) => RequestClass::Query,
+            _ => RequestClass::Write,
+        }
+    }
+}
+
+impl StateStore for Jobs {
+    fn which(&self) -> u8 {
+        JOBS
     }
 
-    fn is_query(&self, input: &Bytes) -> bool {
-        matches!(borsh::from_slice(input), Ok(Request::Rows(_) | Request::Running | Request::Marks(_)))
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&JOB) {
+            Mirroring::NamespaceLittleEndian { at: 1 }
+        } else {
+            Mirroring::topic_after_kind(key)
+        }
     }
 
     fn held_bytes(&self) -> u64 {

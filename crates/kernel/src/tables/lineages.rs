@@ -22,16 +22,14 @@
 //! ```
 //! Bound: a queue has one pair of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::HandoverState;
+use crate::api::coordinator::{KvPair, Mirroring};
 use crate::format::v1::entry::Entry;
+use crate::tables::table::{Codec, Row, Table};
 use bytes::Bytes;
-use model::{NamespaceId, Now, PartitionId, RequestId};
-use std::collections::BTreeMap;
+use model::{NamespaceId, PartitionId};
 use std::sync::Arc;
 
-/// The coordinator number of the lineages, as stored.
+/// The store number of the lineages, as stored.
 pub const LINEAGES: u8 = 146;
 /// The memory of one key-value pair in a half-full tree.
 const ROW_BYTES: u64 = 112;
@@ -74,9 +72,9 @@ pub(crate) enum Key {
     Had(NamespaceId, u64),
 }
 
-impl Key {
-    fn encode(self) -> Bytes {
-        let (kind, numbers): (u8, &[u64]) = match self {
+impl Codec for Key {
+    fn encode(&self) -> Bytes {
+        let (kind, numbers): (u8, &[u64]) = match *self {
             Key::Branch(namespace) => (0, &[namespace.0]),
             Key::Received(queue) => (1, &[queue.0]),
             Key::Forked(namespace, Uid(salt, id)) => (2, &[namespace.0, salt, id]),
@@ -103,7 +101,9 @@ impl Key {
             _ => return None,
         })
     }
+}
 
+impl Key {
     fn entry(self, value: Option<Bytes>) -> Entry {
         Entry::KvPair { which: LINEAGES, pair: KvPair { key: self.encode(), value } }
     }
@@ -163,20 +163,16 @@ pub(crate) fn had_entries(namespace: NamespaceId, mut digests: Vec<u64>) -> Vec<
 }
 
 /// A home shard's lineages.
-#[derive(Debug, Default)]
-pub(crate) struct Lineages {
-    pairs: BTreeMap<Key, Box<[u8]>>,
-    digest_bytes: usize,
-}
+pub(crate) type Lineages = Table<LineageRow>;
 
 impl Lineages {
     fn numbers<const N: usize>(&self, key: Key) -> Option<[u64; N]> {
-        let numbers: [[u8; 8]; N] = self.pairs.get(&key)?.as_chunks().0.try_into().ok()?;
+        let numbers: [[u8; 8]; N] = self.rows().get(&key)?.as_chunks().0.try_into().ok()?;
         Some(numbers.map(u64::from_le_bytes))
     }
 
     pub(crate) fn has(&self, key: Key) -> bool {
-        self.pairs.contains_key(&key)
+        self.rows().contains_key(&key)
     }
 
     pub(crate) fn branch(&self, namespace: NamespaceId) -> Branch {
@@ -196,7 +192,7 @@ impl Lineages {
 
     /// The namespaces that have had a link.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = NamespaceId> {
-        self.pairs.keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
+        self.rows().keys().map_while(|key| if let Key::Branch(namespace) = key { Some(*namespace) } else { None })
     }
 
     /// A received queue keeps its own fork only until its namespace takes another. A failback can therefore stop
@@ -221,7 +217,7 @@ impl Lineages {
 
     /// True if this site had a key-value pair with this digest at its latest forced promotion.
     pub(crate) fn has_had(&self, namespace: NamespaceId, digest: u64) -> bool {
-        let chunk = self.pairs.range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
+        let chunk = self.rows().range(Key::Had(namespace, 0)..=Key::Had(namespace, digest)).next_back();
         let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
         chunk.is_some_and(|(_, digests)| digests.as_chunks().0.binary_search_by_key(&digest, number).is_ok())
     }
@@ -229,8 +225,8 @@ impl Lineages {
     /// The key-value pairs of the latest forced promotion.
     pub(crate) fn forked_keys(&self, namespace: NamespaceId) -> Vec<Key> {
         let range = Key::Forked(namespace, Uid(0, 0))..=Key::Forked(namespace, Uid(u64::MAX, u64::MAX));
-        let had = self.pairs.range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
-        self.pairs.range(range).chain(had).map(|(key, _)| *key).collect()
+        let had = self.rows().range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
+        self.rows().range(range).chain(had).map(|(key, _)| *key).collect()
     }
 
     /// The queues of orphans from this id on, with their former names.
@@ -239,7 +235,7 @@ impl Lineages {
         namespace: NamespaceId,
         from: PartitionId,
     ) -> impl Iterator<Item = (PartitionId, Option<Arc<str>>)> {
-        let rows = self.pairs.range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
+        let rows = self.rows().range(Key::Orphans(namespace, from)..=Key::Orphans(namespace, PartitionId(u64::MAX)));
         rows.filter_map(|(key, name)| {
             let Key::Orphans(_, queue) = key else { return None };
             Some((*queue, (!name.is_empty()).then(|| String::from_utf8_lossy(name).into())))
@@ -247,52 +243,20 @@ impl Lineages {
     }
 }
 
-impl Coordinator for Lineages {
-    fn which(&self) -> u8 {
-        LINEAGES
-    }
+pub(crate) struct LineageRow;
+
+impl Row for LineageRow {
+    const TABLE: u8 = LINEAGES;
+    type Key = Key;
+    type Value = Box<[u8]>;
 
     /// A queue's lineage travels with the queue.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+    fn mirroring(_key: &[u8]) -> Mirroring {
         Mirroring::Stays
     }
 
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The shard writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.pairs.len() as u64 * ROW_BYTES + self.digest_bytes as u64
-    }
-
-    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
-        Key::decode(key).is_some()
-    }
-
-    fn apply(&mut self, pair: &KvPair) {
-        let Some(key) = Key::decode(&pair.key) else { return };
-        let before = match &pair.value {
-            Some(value) => self.pairs.insert(key, value[..].into()),
-            None => self.pairs.remove(&key),
-        };
-        if let Key::Had(..) = key {
-            self.digest_bytes += pair.value.as_ref().map_or(0, Bytes::len);
-            self.digest_bytes -= before.map_or(0, |digests| digests.len());
-        }
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        for (key, value) in &self.pairs {
-            emit(KvPair { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
-        }
-    }
-
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.pairs.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
+    fn held_bytes(key: &Key, value: &Self::Value) -> u64 {
+        let digest_bytes = if let Key::Had(..) = key { value.len() } else { 0 };
+        ROW_BYTES + digest_bytes as u64
     }
 }

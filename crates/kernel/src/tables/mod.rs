@@ -12,4 +12,5 @@ pub mod jobs;
 pub mod lineages;
 pub mod outbox;
 pub mod recalls;
+pub(crate) mod table;
 pub mod transactions;

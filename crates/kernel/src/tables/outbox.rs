@@ -18,17 +18,16 @@
 
 pub use crate::format::v1::transfer::{Stage, Step, Transfer};
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use crate::api::live_state::{Arrival, HandoverState};
+use crate::api::coordinator::{KvPair, Mirroring, StateStore};
+use crate::api::live_state::HandoverState;
 use crate::api::reply::Reply;
 use crate::format::v1::fields::Fields;
 use bytes::Bytes;
-use model::{ConnectionId, Lsn, Now, RequestId, ShardEpoch, ShardId, TopicId};
+use model::{ConnectionId, Lsn, RequestId, ShardEpoch, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
-/// The coordinator number of the outbox, as stored.
+/// The store number of the outbox, as stored.
 pub const OUTBOX: u8 = 130;
 
 /// An upper bound on the frame bytes of a transfer's key-value pair without its batch, or of any
@@ -86,8 +85,8 @@ impl Key {
 /// Offline tools hold each shard's outbox as plain key-value pairs.
 pub fn untaken(
     stage: Stage,
-    (sender, sent): (ShardId, &dyn Coordinator),
-    (receiver, received): (ShardId, Option<&dyn Coordinator>),
+    (sender, sent): (ShardId, &dyn StateStore),
+    (receiver, received): (ShardId, Option<&dyn StateStore>),
 ) -> Vec<Transfer> {
     let taken = received.and_then(|pairs| pairs.pair(&Key::Taken(Link { sibling: sender, stage }).pair(None).key));
     let taken = taken.map_or(0, |number| Fields::of(&number).u64());
@@ -173,9 +172,27 @@ impl Outbox {
             self.backlogs.remove(&link);
         }
     }
+
+    /// The held replies, for `take_over` at the next owner of the shard.
+    pub(crate) fn hand_over(&self) -> HandoverState {
+        let lines = self.held.iter().flat_map(|(shards, line)| line.iter().map(move |held| (shards, held)));
+        HandoverState::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
+    }
+
+    pub(crate) fn take_over(&mut self, state: &[u8]) -> io::Result<()> {
+        for (shards, number, reply) in borsh::from_slice::<Vec<_>>(state)? {
+            self.held.entry(shards).or_default().push_back(HeldReply { number, after: Lsn(0), reply });
+        }
+        Ok(())
+    }
+
+    /// The journal probes at the end of the drain that this timeout starts.
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.backlogs.values().filter_map(|backlog| backlog.probe_us).min()
+    }
 }
 
-impl Coordinator for Outbox {
+impl StateStore for Outbox {
     fn which(&self) -> u8 {
         OUTBOX
     }
@@ -183,28 +200,6 @@ impl Coordinator for Outbox {
     /// A mirror gets the effects of the transfers.
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::Stays
-    }
-
-    fn hand_over(&self) -> HandoverState {
-        let lines = self.held.iter().flat_map(|(shards, line)| line.iter().map(move |held| (shards, held)));
-        HandoverState::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
-    }
-
-    fn take_over(&mut self, _arrival: Arrival, state: &[u8]) -> io::Result<()> {
-        for (shards, number, reply) in borsh::from_slice::<Vec<_>>(state)? {
-            self.held.entry(shards).or_default().push_back(HeldReply { number, after: Lsn(0), reply });
-        }
-        Ok(())
-    }
-
-    /// The journal writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
-    }
-
-    /// The journal probes at the end of the drain that this timeout starts.
-    fn poll_timeout(&self) -> Option<u64> {
-        self.backlogs.values().filter_map(|backlog| backlog.probe_us).min()
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {

@@ -10,17 +10,15 @@
 //! ```
 //! Bound: `BYTES_MAX` of memory. Further recalls are rejected until earlier recalls expire.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::api::error::Full;
-use crate::api::live_state::HandoverState;
 use crate::format::v1::fields::{Fields, put_text};
 use crate::limits::capacity::{Bound, Capacity};
 use bytes::Bytes;
-use model::{NamespaceId, Now, RequestId};
+use model::NamespaceId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The coordinator number of the recalls, as stored.
+/// The store number of the recalls, as stored.
 pub const RECALLS: u8 = 129;
 
 const BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -74,22 +72,13 @@ impl Recalls {
     }
 }
 
-impl Coordinator for Recalls {
+impl StateStore for Recalls {
     fn which(&self) -> u8 {
         RECALLS
     }
 
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::NamespaceLittleEndian { at: 0 }
-    }
-
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    /// The queues write the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
     }
 
     fn held_bytes(&self) -> u64 {

@@ -14,20 +14,18 @@
 //! ```
 //! Source of the rules: KIP-98, KIP-360 and KIP-890 (behaviour).
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::api::error::TransactionalIdError;
-use crate::api::live_state::HandoverState;
 use crate::api::transaction::{Identity, Marker, Status};
 use crate::format::v1::fields::Fields;
 use crate::log::transactions::OPEN_BYTES;
 use bytes::Bytes;
 use model::planted::{Bug, planted};
-use model::{NamespaceId, Now, PartitionId, ProducerEpoch, ProducerId, RequestId, ShardId, TopicId};
+use model::{NamespaceId, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The coordinator number of the transactional ids, as stored.
+/// The store number of the transactional ids, as stored.
 pub const TRANSACTIONS: u8 = 131;
 
 const METADATA: u8 = 0;
@@ -293,20 +291,10 @@ impl TransactionTable {
             count => self.joined_counts.insert(producer, count),
         };
     }
-}
 
-impl Coordinator for TransactionTable {
-    fn which(&self) -> u8 {
-        TRANSACTIONS
-    }
-
-    /// No transaction stays open through a promotion, so a mirror needs no joined partitions.
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        if key.first() == Some(&METADATA) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
-    }
-
-    /// Two sites may have issued the same producer id before either had a prefix.
-    fn fits_mirrored(&self, pair: &KvPair) -> bool {
+    /// False for a mirrored pair whose producer id belongs to another transactional id here. The mirror leaves that
+    /// pair out. Two sites may have issued the same producer id before either had a prefix.
+    pub(crate) fn fits_mirrored(&self, pair: &KvPair) -> bool {
         let (Some(Key::Metadata(name)), Some(metadata)) =
             (Key::decode(&pair.key), pair.value.as_deref().and_then(TransactionMetadata::decode))
         else {
@@ -314,14 +302,16 @@ impl Coordinator for TransactionTable {
         };
         self.names.get(&metadata.producer.id).is_none_or(|known| *known == name)
     }
+}
 
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
+impl StateStore for TransactionTable {
+    fn which(&self) -> u8 {
+        TRANSACTIONS
     }
 
-    /// The shard writes the key-value pairs, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
+    /// No transaction stays open through a promotion, so a mirror needs no joined partitions.
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&METADATA) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
     }
 
     fn held_bytes(&self) -> u64 {

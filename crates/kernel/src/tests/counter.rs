@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The smallest coordinator: named counters, each a key-value pair.
 
-use crate::api::command::Ctx;
-use crate::api::coordinator::{Coordinator, Decision, InlineCommand, InlineResult, KvPair, Mirroring};
+use crate::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, InlineCommand, InlineResult, KvPair, Mirroring, RequestClass, StateStore,
+};
 use crate::api::live_state::HandoverState;
 use crate::api::reply::Reply;
 use bytes::Bytes;
-use model::{Now, RequestId};
+use model::Now;
 use std::collections::BTreeMap;
 
 pub const COUNTER: u8 = 9;
@@ -29,25 +30,12 @@ impl Counter {
 }
 
 impl Coordinator for Counter {
-    fn which(&self) -> u8 {
-        COUNTER
-    }
-
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        match (key.first(), key.get(9)) {
-            (Some(&MIRRORED), Some(b'!')) => {
-                Mirroring::Message(|count, _| Some(super::client::route("x", str::from_utf8(count).ok()?)))
-            }
-            (Some(&MIRRORED), _) => Mirroring::AFTER_KIND,
-            _ => Mirroring::Stays,
-        }
-    }
-
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { ctx, request_id, input, .. } = call;
         let (pair, answer) = match input.first() {
             Some(b'?') => (None, self.answer(&input[1..])),
             Some(b'-') => (Some(KvPair { key: input.slice(1..), value: None }), "0".into()),
@@ -70,16 +58,32 @@ impl Coordinator for Counter {
         Decision { pairs: vec![KvPair { key: "acted".into(), value: Some("1".into()) }], ..Decision::default() }
     }
 
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        if input.first() == Some(&b'?') { RequestClass::Volatile } else { RequestClass::Write }
+    }
+}
+
+impl StateStore for Counter {
+    fn which(&self) -> u8 {
+        COUNTER
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        match (key.first(), key.get(9)) {
+            (Some(&MIRRORED), Some(b'!')) => {
+                Mirroring::Message(|count, _| Some(super::client::route("x", str::from_utf8(count).ok()?)))
+            }
+            (Some(&MIRRORED), _) => Mirroring::AFTER_KIND,
+            _ => Mirroring::Stays,
+        }
+    }
+
     fn apply(&mut self, pair: &KvPair) {
         let count = pair.value.as_ref().and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
         match count {
             Some(count) => self.counts.insert(pair.key.clone(), count),
             None => self.counts.remove(&pair.key),
         };
-    }
-
-    fn only_reads(&self, input: &Bytes) -> bool {
-        input.first() == Some(&b'?')
     }
 
     fn pair(&self, key: &Bytes) -> Option<Bytes> {

@@ -5,7 +5,7 @@ use super::client::{WRITER, batch, binding, exchange, queue, route, send, topic}
 use super::queue_leases::{ruled, to};
 use super::system::{System, ctx};
 use crate::api::command::{Command, Ctx, Origin};
-use crate::api::coordinator::Coordinator;
+use crate::api::coordinator::StateStore;
 use crate::api::queue::{Atomic, Bind, FailedRoute, Handshake, QueueError, QueueSettings, Recall, Route, RouteFailure};
 use crate::api::reply::Reply;
 use crate::auth::Principal;

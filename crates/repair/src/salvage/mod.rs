@@ -39,8 +39,7 @@ use super::fsck::partition_name;
 use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
 use kernel::api::command::{Origin, TopicSettings};
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
-use kernel::api::live_state::HandoverState;
+use kernel::api::coordinator::{KvPair, Mirroring, StateStore};
 use kernel::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::meta::count_of;
@@ -54,12 +53,13 @@ use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::segments::checkpoint::{LoadedCheckpoints, load};
 use kernel::segments::{CheckpointPlan, PartitionChunk, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
-use kernel::state::{HostedCoordinator, State};
-use kernel::{Catalog, Ctx, Shard};
+use kernel::state::State;
+use kernel::state::stores::HostedStore;
+use kernel::{Catalog, Shard};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::limits::BATCH_BYTES_MAX;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened, blob_number};
-use model::{Lsn, NamespaceId, Now, Offset, PartitionId, RequestId, ShardEpoch, ShardId, TopicId, crc};
+use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, TopicId, crc};
 use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -516,10 +516,8 @@ impl ShardSalvage {
     }
 
     fn keep_pair(&mut self, which: u8, pair: &KvPair) {
-        let beside = self.state.coordinators.entry(which);
-        let beside = beside
-            .or_insert_with(|| HostedCoordinator { machine: machine(which, self.coordinators), last_lsn: Lsn(0) });
-        beside.machine.apply(pair);
+        let hosted = self.state.stores.entry(which).or_insert_with(|| machine(which, self.coordinators));
+        hosted.store_mut().apply(pair);
     }
 
     /// Writes the intact records as segments, and returns the checkpoint that lists them.
@@ -988,10 +986,10 @@ fn mend_namespaces(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
     }
     let Some(meta) = shards.first_mut() else { return };
     let mut registry = Registry::new(meta.shard_count);
-    if let Some(hosted) = meta.state.coordinators.get(&ACCESS) {
-        hosted.machine.snapshot(&mut |pair: KvPair| registry.apply(&pair));
+    if let Some(store) = meta.state.store(ACCESS) {
+        store.snapshot(&mut |pair: KvPair| registry.apply(&pair));
     }
-    let access = registry.access().unwrap_or_default();
+    let access = registry.access();
     let mut next = access.namespace_next();
     // An intact registry has deleted each namespace that has an issued id and no row.
     lost.retain(|id, _| access.home_shards().get(*id).is_none() && (meta.state_is_damaged || id.0 >= next));
@@ -1146,7 +1144,7 @@ fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
         copied_forward: 0,
         torn_at: None,
     };
-    let machines = one.state.coordinators.keys().copied().map(|which| machine(which, one.coordinators));
+    let machines = (one.coordinators)().into_iter().filter(|machine| one.state.store(machine.which()).is_some());
     let shard = Shard::open(config, loaded, opened, machines.collect(), Now::default()).map_err(refused)?;
     shard.damage().next().map_or(Ok(()), |corrupt| Err(refused(OpenError::Corrupt(corrupt.clone()))))
 }
@@ -1165,32 +1163,27 @@ fn refuse_newer_segments(disk: &mut dyn Disk, shard: ShardId) -> Result<(), Cann
 }
 
 /// Prefers the head's real coordinator, which knows the key-value pairs to drop when the WAL deletes a topic.
-fn machine(which: u8, coordinators: Coordinators) -> Box<dyn Coordinator> {
+fn machine(which: u8, coordinators: Coordinators) -> HostedStore {
     let known = coordinators().into_iter().find(|machine| machine.which() == which);
-    known.unwrap_or_else(|| Box::new(PairKeeper { which, pairs: BTreeMap::new() }))
+    match known {
+        Some(coordinator) => HostedStore::of_coordinator(coordinator),
+        None => HostedStore::of_table(PairKeeper { which, pairs: BTreeMap::new() }),
+    }
 }
 
-/// Preserves the key-value pairs of a coordinator that belongs to no head.
+/// Preserves the key-value pairs of a store that belongs to no head.
 struct PairKeeper {
     which: u8,
     pairs: BTreeMap<Bytes, Bytes>,
 }
 
-impl Coordinator for PairKeeper {
+impl StateStore for PairKeeper {
     fn which(&self) -> u8 {
         self.which
     }
 
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::Stays
-    }
-
-    fn hand_over(&self) -> HandoverState {
-        HandoverState::default()
-    }
-
-    fn handle(&mut self, _now: Now, _ctx: &Ctx, _request_id: RequestId, _input: &Bytes) -> Decision {
-        Decision::default()
     }
 
     fn apply(&mut self, pair: &KvPair) {

@@ -12,7 +12,7 @@ use super::{Batches, OffsetCoverage, SalvageReport, ShardSalvage};
 use crate::Finding;
 use crate::batches::IntactBatch;
 use crate::fsck::partition_name;
-use kernel::api::coordinator::Coordinator;
+use kernel::api::coordinator::StateStore;
 use kernel::api::transaction::{Identity, Marker};
 use kernel::log::partition::Partition;
 use kernel::log::transactions::{Open, Transactions};
@@ -31,10 +31,6 @@ pub(super) struct Outcomes {
     saved: BTreeMap<(PartitionId, Offset), (Header, Option<Marker>)>,
 }
 
-fn pairs(one: &ShardSalvage, which: u8) -> Option<&dyn Coordinator> {
-    one.state.coordinators.get(&which).map(|hosted| &*hosted.machine)
-}
-
 /// Lets the open transactions of all home shards time out at the next start, if any shard has lost state.
 pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
     if !shards.iter().any(|one| one.state_is_damaged) {
@@ -43,7 +39,8 @@ pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut Salvage
     let mut ended_by_home_shards = BTreeSet::new();
     for one in shards.iter_mut() {
         let mut transaction_table = TransactionTable::default();
-        pairs(one, TRANSACTIONS)
+        one.state
+            .store(TRANSACTIONS)
             .into_iter()
             .for_each(|stored| stored.snapshot(&mut |pair| transaction_table.apply(&pair)));
         for (name, metadata) in
@@ -66,10 +63,10 @@ pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut Salvage
         }
     }
     for (home_shard, sent) in
-        shards.iter().filter_map(|home_shard| Some((home_shard.shard, pairs(home_shard, OUTBOX)?)))
+        shards.iter().filter_map(|home_shard| Some((home_shard.shard, home_shard.state.store(OUTBOX)?)))
     {
         for owner in shards.iter() {
-            for transfer in untaken(Stage::Transaction, (home_shard, sent), (owner.shard, pairs(owner, OUTBOX))) {
+            for transfer in untaken(Stage::Transaction, (home_shard, sent), (owner.shard, owner.state.store(OUTBOX))) {
                 if let Transfer::Transaction { producer, partitions, step: Step::End(_) } = transfer {
                     ended_by_home_shards.extend(partitions.into_iter().map(|partition| (partition, producer.id)));
                 }

@@ -27,7 +27,10 @@ use crate::requests::{Rotate, SetPause, WORDS_BYTES_MAX};
 use crate::round::TriggerRound;
 use bytes::Bytes;
 use followers::Followers;
-use kernel::api::coordinator::{Coordinator, Decision, InlineResult, KvPair, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, InlineResult, KvPair, Mirroring, Properties, RequestClass, ShardChange,
+    StateStore,
+};
 use kernel::api::live_state::HandoverState;
 use kernel::auth::{Access, Principal};
 use kernel::limits::capacity::Capacity;
@@ -136,16 +139,8 @@ impl Events {
 }
 
 impl Coordinator for Events {
-    fn which(&self) -> u8 {
-        EVENTS
-    }
-
-    fn mirroring(&self, key: &[u8]) -> Mirroring {
-        match Key::decode(key) {
-            Some(Key::Definition(_)) => Mirroring::AFTER_KIND,
-            Some(Key::Cursors(topic, _)) => Mirroring::Topic(topic),
-            None => Mirroring::Stays,
-        }
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, reads_catalog: true, ..Properties::default() }
     }
 
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
@@ -163,7 +158,9 @@ impl Coordinator for Events {
         true
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { now, ctx, request_id, input, .. } = call;
+        self.capacity = call.capacity.clone();
         self.acting = None;
         self.renew_rights();
         let call = Call { now, ctx: ctx.clone(), request_id };
@@ -199,17 +196,36 @@ impl Coordinator for Events {
         Decision::default()
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        input.first().is_some_and(|number| *number < FIRST_CHANGE)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            Some(&(..FIRST_VOLATILE)) => RequestClass::Query,
+            Some(&(FIRST_VOLATILE..FIRST_CHANGE)) => RequestClass::Volatile,
+            // These requests help an operator to free a full disk.
+            Some(&(Delete::NUMBER | SetPause::NUMBER | Purge::NUMBER)) => RequestClass::Draining,
+            _ => RequestClass::Write,
+        }
     }
 
-    fn is_query(&self, input: &Bytes) -> bool {
-        input.first().is_some_and(|number| *number < FIRST_VOLATILE)
+    fn observe(&mut self, change: ShardChange<'_>) {
+        match change {
+            ShardChange::Access(access) => self.take_access(access),
+            ShardChange::Catalog(catalog) => self.take_catalog(catalog),
+            _ => {}
+        }
+    }
+}
+
+impl StateStore for Events {
+    fn which(&self) -> u8 {
+        EVENTS
     }
 
-    /// These requests help an operator to free a full disk.
-    fn serves_consumers(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(Delete::NUMBER | SetPause::NUMBER | Purge::NUMBER)))
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        match Key::decode(key) {
+            Some(Key::Definition(_)) => Mirroring::AFTER_KIND,
+            Some(Key::Cursors(topic, _)) => Mirroring::Topic(topic),
+            None => Mirroring::Stays,
+        }
     }
 
     fn held_bytes(&self) -> u64 {
@@ -218,20 +234,6 @@ impl Coordinator for Events {
 
     fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
         store::pair_bytes(key, value)
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
-    }
-
-    fn set_access(&mut self, access: &Arc<Access>) {
-        self.take_access(access);
-    }
-
-    fn topics_changed(&mut self, catalog: &Catalog) -> bool {
-        self.take_catalog(catalog);
-        true
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {

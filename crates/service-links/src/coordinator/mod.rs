@@ -12,16 +12,18 @@ mod tests;
 
 use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, Tls};
 use crate::report::cut;
-use crate::requests::{Answer, Change, LINKS, MET, PROGRESS_BYTES_MAX, REPORT, REQUEST, Refusal, Request, Runner};
+use crate::requests::{Answer, Change, MET, PROGRESS_BYTES_MAX, REPORT, REQUEST, Refusal, Request, Runner};
 use crate::requests::{Shown, Verb, json};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Properties, RequestClass};
 use kernel::api::live_state::HandoverState;
 use kernel::auth::{Action, Resource};
 use kernel::limits::capacity::{Bound, Capacity};
-use model::{Now, RequestId};
-use store::{Entry, Key, Store};
+use model::Now;
+use store::{Entry, Key};
+
+pub(crate) use store::Links;
 
 /// A home shard refuses further links and progress.
 const STORE_BYTES_MAX: u64 = 64 << 20;
@@ -29,16 +31,11 @@ const STORE_BYTES_MAX: u64 = 64 << 20;
 const SPARED_COUNT: usize = 100;
 const TWINS_MAX: usize = PER_NAMESPACE_MAX - SPARED_COUNT;
 
-#[derive(Debug, Default)]
-pub(crate) struct Links {
-    store: Store,
-    capacity: Capacity,
-}
-
 /// One request on its way to an answer.
 struct RequestContext<'a> {
     now: Now,
     ctx: &'a Ctx,
+    capacity: &'a Capacity,
     pairs: Vec<KvPair>,
 }
 
@@ -70,11 +67,11 @@ impl Links {
             return Err(Refusal::Denied);
         }
         match request {
-            Request::List => Ok(list(now, self.store.within(namespace))),
-            Request::All => Ok(list(now, self.store.entries.iter())),
+            Request::List => Ok(list(now, self.within(namespace))),
+            Request::All => Ok(list(now, self.entries.iter())),
             Request::Runners => {
-                self.store.entries.values_mut().for_each(|entry| entry.last_report.notice(now));
-                let needy = self.store.entries.iter().filter(|(_, entry)| entry.link.needs_runner());
+                self.entries.values_mut().for_each(|entry| entry.last_report.notice(now));
+                let needy = self.entries.iter().filter(|(_, entry)| entry.link.needs_runner());
                 let runners = needy.map(|(key, Entry { link, .. })| Runner {
                     namespace: key.namespace.0,
                     name: key.name.clone(),
@@ -85,7 +82,7 @@ impl Links {
             }
             Request::Get { name } => {
                 let key = turn.key(name);
-                let link = self.store.entries.get(&key).ok_or(Refusal::Missing)?.link.clone();
+                let link = self.entries.get(&key).ok_or(Refusal::Missing)?.link.clone();
                 self.put(turn, &key, link)
             }
             Request::Create { definition, .. } if definition.remote.is_none() => {
@@ -98,7 +95,7 @@ impl Links {
             Request::Run { name, id, change } => self.run(turn, &turn.key(name), id, change),
             Request::Accept { id, definition } => self.accept(turn, id, *definition),
             Request::Purge => {
-                turn.pairs.extend(self.store.within(namespace).flat_map(|(key, entry)| key.remove(entry)));
+                turn.pairs.extend(self.within(namespace).flat_map(|(key, entry)| key.remove(entry)));
                 Ok(Answer::Done)
             }
         }
@@ -107,10 +104,10 @@ impl Links {
     fn create(&self, turn: &mut RequestContext<'_>, link: Link, count_max: usize) -> Result<Answer, Refusal> {
         link.definition.check().map_err(Refusal::Invalid)?;
         let key = turn.key(link.definition.name.clone());
-        if self.store.entries.contains_key(&key) {
+        if self.entries.contains_key(&key) {
             return Err(Refusal::Exists);
         }
-        if self.store.within(key.namespace).count() >= count_max {
+        if self.within(key.namespace).count() >= count_max {
             return Err(Refusal::Full(format!("the namespace has {count_max} links; delete one")));
         }
         self.put(turn, &key, link)
@@ -131,13 +128,13 @@ impl Links {
         (definition.remote, definition.local_user) = (None, Some(turn.user().to_owned()));
         definition.check().map_err(Refusal::Invalid)?;
         let is_twin = |link: &Link| link.is_accepted() && link.id == id && turn.may_run(link);
-        let twin = self.store.within(turn.ctx.namespace).find(|(_, entry)| is_twin(&entry.link));
+        let twin = self.within(turn.ctx.namespace).find(|(_, entry)| is_twin(&entry.link));
         if let Some((key, entry)) = twin {
             let definition = Definition { name: key.name.clone(), ..definition };
             return self.put(turn, key, Link { definition, ..entry.link.clone() });
         }
         self.check_share(turn)?;
-        if self.store.entries.contains_key(&turn.key(definition.name.clone())) {
+        if self.entries.contains_key(&turn.key(definition.name.clone())) {
             let suffix = format!("-{:08x}", id as u32);
             cut(&mut definition.name, NAME_BYTES_MAX - suffix.len());
             definition.name += &suffix;
@@ -148,7 +145,7 @@ impl Links {
     /// A user may take eight tenths of the places that the other users leave, as with memory
     /// (`kernel::limits::capacity`).
     fn check_share(&self, turn: &RequestContext<'_>) -> Result<(), Refusal> {
-        let links = || self.store.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
+        let links = || self.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
         let own_count = links().filter(|link| link.definition.local_user.as_deref() == Some(turn.user())).count();
         let share_count = (TWINS_MAX.saturating_sub(links().count() - own_count) * 8).div_ceil(10);
         if own_count >= share_count.max(1) {
@@ -158,7 +155,7 @@ impl Links {
     }
 
     fn control(&mut self, turn: &mut RequestContext<'_>, key: &Key, verb: Verb) -> Result<Answer, Refusal> {
-        let entry = self.store.entries.get(key).ok_or(Refusal::Missing)?;
+        let entry = self.entries.get(key).ok_or(Refusal::Missing)?;
         let mut link = entry.link.clone();
         let conflict = |why: &str| Err(Refusal::Conflict(why.to_owned()));
         match verb {
@@ -187,14 +184,14 @@ impl Links {
         }
         let restarts = link.is_paused != entry.link.is_paused || link.definition != entry.link.definition;
         link.revision += u64::from(restarts);
-        if restarts && let Some(entry) = self.store.entries.get_mut(key) {
+        if restarts && let Some(entry) = self.entries.get_mut(key) {
             entry.last_report.restart(turn.now);
         }
         self.put(turn, key, link)
     }
 
     fn run(&mut self, turn: &mut RequestContext<'_>, key: &Key, id: u64, change: Change) -> Result<Answer, Refusal> {
-        let entry = self.store.entries.get_mut(key).filter(|entry| entry.link.id == id).ok_or(Refusal::Missing)?;
+        let entry = self.entries.get_mut(key).filter(|entry| entry.link.id == id).ok_or(Refusal::Missing)?;
         if !turn.may_run(&entry.link) {
             return Err(Refusal::Denied);
         }
@@ -217,7 +214,7 @@ impl Links {
                 }
                 let used_bytes = entry.progress_bytes;
                 let bound = Bound { setting: "a link's progress", bytes_max: PROGRESS_BYTES_MAX, used_bytes };
-                self.check_capacity(&self.capacity.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
+                self.check_capacity(&turn.capacity.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
             }
             Change::Meet(site) => {
                 // Two links would each take the other's records for a divergence.
@@ -225,7 +222,7 @@ impl Links {
                     let is_mirror = matches!(entry.link.definition.kind, Kind::Mirror(_));
                     is_mirror && *other != key && entry.progress.get(MET) == Some(&site)
                 };
-                if let Some((rival, _)) = self.store.within(key.namespace).find(is_rival) {
+                if let Some((rival, _)) = self.within(key.namespace).find(is_rival) {
                     return Err(Refusal::Conflict(format!(
                         "the link {} already joins these two sites, and one link serves both directions; \
                          delete one of the two links at both sites",
@@ -244,14 +241,14 @@ impl Links {
 
     /// Notes the link if it has changed, and shows the link.
     fn put(&self, turn: &mut RequestContext<'_>, key: &Key, link: Link) -> Result<Answer, Refusal> {
-        let entry = self.store.entries.get(key);
+        let entry = self.entries.get(key);
         if entry.is_none_or(|entry| entry.link != link) {
             let pair = key.put(&link);
             // A pause or an order must work without room, and adds only a few bytes.
             if entry.is_none_or(|entry| entry.link.definition != link.definition) {
                 let memory_bytes = |link: &Link| store::memory_bytes(&pair.key, &json(link));
                 self.check_capacity(
-                    &self.capacity,
+                    turn.capacity,
                     key,
                     memory_bytes(&link).saturating_sub(entry.map_or(0, |it| memory_bytes(&it.link))),
                 )?;
@@ -266,7 +263,7 @@ impl Links {
         if bytes == 0 {
             return Ok(());
         }
-        let bound = Bound { setting: "the links of a shard", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
+        let bound = Bound { setting: "the links of a shard", bytes_max: STORE_BYTES_MAX, used_bytes: self.bytes };
         let checked = capacity.within(bound).check(format_args!("link {}", key.name), bytes);
         checked.map_err(|full| Refusal::Full(full.to_string()))
     }
@@ -288,17 +285,8 @@ fn list<'a>(now: Now, entries: impl Iterator<Item = (&'a Key, &'a Entry)>) -> An
 }
 
 impl Coordinator for Links {
-    fn which(&self) -> u8 {
-        LINKS
-    }
-
-    fn serves_mirrors(&self) -> bool {
-        true
-    }
-
-    /// A link belongs to its site.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
+    fn properties(&self) -> Properties {
+        Properties { checks_capacity: true, serves_mirrors: true, ..Properties::default() }
     }
 
     /// `decide` asks, because a runner's right depends on the link.
@@ -311,50 +299,21 @@ impl Coordinator for Links {
         HandoverState::default()
     }
 
-    fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
-        let mut turn = RequestContext { now, ctx, pairs: Vec::new() };
-        let request = Request::decode(input).ok_or_else(|| Refusal::Invalid("the request is malformed".into()));
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let mut turn = RequestContext { now: call.now, ctx: call.ctx, capacity: call.capacity, pairs: Vec::new() };
+        let request = Request::decode(call.input).ok_or_else(|| Refusal::Invalid("the request is malformed".into()));
         let (answer, pairs) = match request.and_then(|request| self.decide(&mut turn, request)) {
             Ok(answer) => (answer, turn.pairs),
             Err(refusal) => (Answer::Refused(refusal), Vec::new()),
         };
-        Decision { pairs, replies: vec![(ctx.connection, request_id, json(&answer))], ..Decision::default() }
+        Decision { pairs, ..call.reply(json(&answer)) }
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(REQUEST | REPORT)))
-    }
-
-    fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&REQUEST)
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.store.bytes
-    }
-
-    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        store::memory_bytes(key, value)
-    }
-
-    fn set_capacity(&mut self, capacity: &Capacity) -> bool {
-        self.capacity = capacity.clone();
-        true
-    }
-
-    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        store::knows(key, value)
-    }
-
-    fn apply(&mut self, pair: &KvPair) {
-        self.store.apply(pair);
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        self.store.snapshot(emit);
-    }
-
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.store.pair(key)
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        match input.first() {
+            Some(&REQUEST) => RequestClass::Query,
+            Some(&REPORT) => RequestClass::Volatile,
+            _ => RequestClass::Write,
+        }
     }
 }

@@ -11,9 +11,9 @@
 
 use super::last_report::LastReport;
 use crate::definitions::Link;
-use crate::requests::json;
+use crate::requests::{LINKS, json};
 use bytes::Bytes;
-use kernel::api::coordinator::KvPair;
+use kernel::api::coordinator::{KvPair, Mirroring, StateStore};
 use model::NamespaceId;
 use std::collections::BTreeMap;
 
@@ -42,9 +42,9 @@ pub(super) struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Store {
-    pub entries: BTreeMap<Key, Entry>,
-    pub bytes: u64,
+pub(crate) struct Links {
+    pub(super) entries: BTreeMap<Key, Entry>,
+    pub(super) bytes: u64,
 }
 
 impl Key {
@@ -88,22 +88,40 @@ pub(super) fn memory_bytes(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64 + if key.first() == Some(&LINK) { LINK_BYTES } else { PROGRESS_BYTES }
 }
 
-/// False for a key-value pair of a newer version.
-pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
-    match Key::decode(key) {
-        Some((_, None)) => value.is_none_or(|value| serde_json::from_slice::<Link>(value).is_ok()),
-        Some((_, Some(_))) => value.is_none_or(|value| str::from_utf8(value).is_ok()),
-        None => false,
-    }
-}
-
-impl Store {
-    pub fn within(&self, namespace: NamespaceId) -> impl Iterator<Item = (&Key, &Entry)> {
+impl Links {
+    pub(super) fn within(&self, namespace: NamespaceId) -> impl Iterator<Item = (&Key, &Entry)> {
         let entries = self.entries.range(Key { namespace, name: String::new() }..);
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
+}
 
-    pub fn apply(&mut self, pair: &KvPair) {
+impl StateStore for Links {
+    fn which(&self) -> u8 {
+        LINKS
+    }
+
+    /// A link belongs to its site.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn pair_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        memory_bytes(key, value)
+    }
+
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        match Key::decode(key) {
+            Some((_, None)) => value.is_none_or(|value| serde_json::from_slice::<Link>(value).is_ok()),
+            Some((_, Some(_))) => value.is_none_or(|value| str::from_utf8(value).is_ok()),
+            None => false,
+        }
+    }
+
+    fn apply(&mut self, pair: &KvPair) {
         let Some((key, progress)) = Key::decode(&pair.key) else { return };
         let mut entry = self.entries.remove(&key);
         self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes + entry.progress_bytes);
@@ -135,14 +153,14 @@ impl Store {
     }
 
     /// Link key-value pairs sort before progress pairs, so the order of keys is also an order that `apply` accepts.
-    pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
+    fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
         for (key, entry) in &self.entries {
             emit(key.put(&entry.link));
             entry.progress.iter().for_each(|(name, text)| emit(key.put_progress(name, Some(text))));
         }
     }
 
-    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
+    fn pair(&self, key: &Bytes) -> Option<Bytes> {
         let (key, progress) = Key::decode(key)?;
         let entry = self.entries.get(&key)?;
         match progress {

@@ -4,6 +4,7 @@
 use super::*;
 use crate::definitions::{Copying, Direction, Import, Mirroring, NamePair, Remote};
 use crate::report::{Counts, Report, State};
+use kernel::api::coordinator::{CoordinatorCall, StateStore};
 use kernel::auth::Principal;
 use kernel::{Command, Reply};
 use model::{ConnectionId, NamespaceId};
@@ -20,8 +21,10 @@ impl HomeShard {
         let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, connection: ConnectionId(connection) };
         let Command::Coordinator { input, .. } = request.command() else { unreachable!() };
         let now = Now { mono_us: self.now_s * 1_000_000, wall_ms: self.now_s * 1000 };
-        let mut decision = self.links.handle(now, &ctx, RequestId(0), &input);
-        assert!(decision.pairs.is_empty() || !self.links.only_reads(&input));
+        let call =
+            CoordinatorCall { now, ctx: &ctx, request_id: RequestId(0), input: &input, capacity: &Default::default() };
+        let mut decision = self.links.handle(call);
+        assert!(decision.pairs.is_empty() || !self.links.classify(&input).only_reads());
         decision.pairs.iter().for_each(|pair| self.links.apply(pair));
         Answer::of(Reply::Coordinated(Ok(decision.replies.remove(0).2)))
     }

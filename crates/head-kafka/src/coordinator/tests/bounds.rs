@@ -415,7 +415,7 @@ proptest! {
         let mut harness = Harness::new(settings.clone());
         for (key, value) in pairs {
             let pair = KvPair { key: key.into(), value: value.map(Bytes::from) };
-            kernel::api::coordinator::Coordinator::apply(&mut harness.groups, &pair);
+            kernel::api::coordinator::StateStore::apply(&mut harness.groups, &pair);
             match pair.value {
                 Some(value) => expected.insert(pair.key, value),
                 None => expected.remove(&pair.key),

@@ -11,7 +11,7 @@ use crate::coordinator::pairs::GroupName;
 use crate::wire::Text;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::Coordinator;
+use kernel::api::coordinator::{Coordinator, CoordinatorCall};
 use kernel::auth::{self, Action, Names, Principal, Rule};
 use kernel::limits::capacity::{Bound, Capacity};
 use model::{ConnectionId, NamespaceId, RequestId};
@@ -262,7 +262,14 @@ fn kafka_19431_an_assignment_never_has_an_unsubscribed_topic() {
         validate_only: false,
     });
     let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: ConnectionId(9) };
-    let decision = Configs::new().handle(world.harness.now, &ctx, RequestId(1), &alter.encode());
+    let call = CoordinatorCall {
+        now: world.harness.now,
+        ctx: &ctx,
+        request_id: RequestId(1),
+        input: &alter.encode(),
+        capacity: &Default::default(),
+    };
+    let decision = Configs::new().handle(call);
     world.harness.groups.follow(&decision.pairs[0]);
     let a = world.add(Style::New, &["t", "u"]);
     world.settle(&[a]);
@@ -470,14 +477,14 @@ fn members_and_partitions_are_bounded() {
 fn without_capacity_no_member_joins_and_a_group_keeps_its_partitions() {
     let mut world = settled(&[Style::New, Style::New]);
     let full = Capacity::default().within(Bound { setting: "memory", bytes_max: 0, used_bytes: 0 });
-    world.harness.groups.set_capacity(&full);
+    world.harness.capacity = full;
     let c = world.add(Style::New, &["t"]);
     world.send(c);
     world.put_topic("t", 100);
     world.leave(1, -1);
     world.settle(&[0]);
     assert_eq!((world.loads(), errors(&world)), (vec![4, 0, 0], vec![15]));
-    world.harness.groups.set_capacity(&Capacity::default());
+    world.harness.capacity = Capacity::default();
     stay(&mut world, &[0], 5_000);
     world.settle(&[0]);
     assert_eq!(world.loads(), [100, 0, 0]);

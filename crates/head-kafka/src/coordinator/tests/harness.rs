@@ -4,9 +4,12 @@
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
 use bytes::Bytes;
-use kernel::api::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, KvPair};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, DECISION_BYTES_MAX, Decision, KvPair, ShardChange, StateStore,
+};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
+use kernel::limits::capacity::Capacity;
 use kernel::{Catalog, Ctx};
 use model::{ConnectionId, NamespaceId, Now, PartitionId, RequestId, ShardId, TopicId};
 use std::collections::BTreeMap;
@@ -24,6 +27,8 @@ pub struct Harness {
     pub last_request_id: u64,
     /// The caller of the next requests.
     pub principal: Principal,
+    /// The caller's capacity.
+    pub capacity: Capacity,
     pub catalog: Catalog,
     /// The number of key-value pairs written so far.
     pub pair_count: usize,
@@ -49,6 +54,7 @@ impl Harness {
             pairs: BTreeMap::new(),
             last_request_id: 0,
             principal: Principal::Anonymous,
+            capacity: Capacity::default(),
             catalog: Catalog::default(),
             pair_count: 0,
             is_strict: true,
@@ -62,7 +68,14 @@ impl Harness {
             namespace: NamespaceId::DEFAULT,
             connection: ConnectionId(connection),
         };
-        let decision = self.groups.handle(self.now, &ctx, RequestId(self.last_request_id), &ask.encode());
+        let call = CoordinatorCall {
+            now: self.now,
+            ctx: &ctx,
+            request_id: RequestId(self.last_request_id),
+            input: &ask.encode(),
+            capacity: &self.capacity,
+        };
+        let decision = self.groups.handle(call);
         self.decided(decision)
     }
 
@@ -134,7 +147,7 @@ impl Harness {
     /// Rebuilds the coordinator from its key-value pairs.
     pub fn restart(&mut self) {
         self.groups = replayed(&self.settings, &self.pairs);
-        self.groups.topics_changed(&self.catalog);
+        self.groups.observe(ShardChange::Catalog(&self.catalog));
         // The monotonic clock restarts too.
         self.now.mono_us = 17;
         self.check();
@@ -152,7 +165,7 @@ impl Harness {
             owner: None,
         };
         self.catalog = std::mem::take(&mut self.catalog).with(Arc::new(topic));
-        self.groups.topics_changed(&self.catalog);
+        self.groups.observe(ShardChange::Catalog(&self.catalog));
     }
 
     pub fn forget_topic(&mut self, topic: TopicId) {

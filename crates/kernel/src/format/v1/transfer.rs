@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The encoding of a transfer: one message that a shard delivers to another shard exactly once.
 //!
-//! Owns: the kinds of transfers and their layout. Must not know: how transfers are numbered and resent
-//! (`tables/outbox.rs`).
+//! Owns: the kinds of transfers and their layout. Must not know:
+//! how transfers are numbered and resent (`tables/outbox.rs`).
 //!
 //! Layout (little-endian; `text` = varint length, then the bytes). The link's stage gives the kind:
 //! ```text

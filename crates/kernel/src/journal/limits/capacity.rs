@@ -18,6 +18,7 @@
 
 use crate::api::account::Account;
 use crate::api::command::Ctx;
+use crate::api::coordinator::{ShardChange, StateStore};
 use crate::api::error::Full;
 use crate::auth::quotas::{Measure, Party};
 use crate::auth::{Access, Principal};
@@ -36,9 +37,9 @@ const SETTING: &str = "memory.declared_bytes_max";
 impl Journal {
     /// The memory of this shard's objects, coordinators, group ledgers and partitions' transactions.
     pub(crate) fn declared_bytes(&self) -> u64 {
-        let coordinators = self.state.coordinators.values().map(|hosted| hosted.machine.held_bytes());
+        let stores = self.state.stores.values().map(|hosted| hosted.store().held_bytes());
         let of_partitions = self.state.ledgers.bytes + self.state.transactions.bytes;
-        self.tallies().into_iter().map(Tally::bytes).chain(coordinators).sum::<u64>() + of_partitions
+        self.tallies().into_iter().map(Tally::bytes).chain(stores).sum::<u64>() + of_partitions
     }
 
     /// Shows this shard's usage to the other shards.
@@ -84,7 +85,7 @@ impl Journal {
 
     /// The capacity of an account in a coordinator.
     pub(crate) fn account_capacity(&self, account: Option<&Account>, which: u8) -> Capacity {
-        let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
+        let held_bytes = self.state.store(which).map_or(0, StateStore::held_bytes);
         self.capacity(
             account,
             held_bytes,
@@ -160,7 +161,7 @@ impl Journal {
 
     /// Returns the previous tables.
     pub(crate) fn replace_access(&mut self, access: Arc<Access>) -> Arc<Access> {
-        self.state.coordinators.values_mut().for_each(|hosted| hosted.machine.set_access(&access));
+        self.notify_coordinators(ShardChange::Access(&access));
         self.tracer.read_targets(&access);
         let before = std::mem::replace(&mut self.state.published_access, access);
         self.read_stored_quotas();

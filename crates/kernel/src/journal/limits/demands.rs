@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Pays for answers with spare or reserved fetch memory, and keeps the work that waits for a reservation
-//! (`api/demand.rs`).
+//! Pays for answers with spare or reserved fetch memory, and keeps the work that waits for a
+//! reservation (`api/demand.rs`).
 //!
 //! Owns: the spare bytes of the current drain, the open demands, and the reservations of running commands.
 //! Must not know: how waiting work resumes.

@@ -4,19 +4,15 @@
 //! Opening a WAL begins a new epoch on the disk, so a refusal during the replay would come too late.
 //! Must not know: damage, which recovery reports together with its cause.
 
-use crate::api::coordinator::Coordinator;
+use crate::api::coordinator::{Coordinator, StateStore};
 use crate::api::error::OpenError;
 use crate::auth::registry::Registry;
 use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{self, Object};
 use crate::segments::checkpoint::LoadedCheckpoints;
-use crate::tables::account_usage::AccountUsage;
-use crate::tables::delay_counts::DelayCounts;
-use crate::tables::jobs::Jobs;
+use crate::state::stores::{HostedStore, kernel_stores};
 use crate::tables::outbox::Outbox;
-use crate::tables::recalls::Recalls;
-use crate::tables::transactions::TransactionTable;
 use bytes::Bytes;
 use model::storage::{BlobKind, BlobName};
 use model::{Lsn, ShardId};
@@ -31,22 +27,11 @@ pub fn check_known<'a>(
     frames: impl Iterator<Item = (Lsn, &'a Bytes)>,
     heads: &[Box<dyn Coordinator>],
 ) -> Result<(), OpenError> {
-    let own: [&dyn Coordinator; _] = [
-        &Registry::new(1),
-        &Recalls::default(),
-        &DelayCounts::default(),
-        &crate::tables::fanouts::FanoutTable::default(),
-        &crate::tables::lineages::Lineages::default(),
-        &Jobs::default(),
-        &Outbox::default(),
-        &crate::tables::copy_positions::CopyPositions::default(),
-        &TransactionTable::default(),
-        &crate::mirror::table::SiteTable::default(),
-        &AccountUsage::default(),
-    ];
+    let own = kernel_stores(Registry::new(1), Outbox::default());
+    let stores = heads.iter().map(|head| &**head as &dyn StateStore).chain(own.iter().map(HostedStore::store));
     let check_pair = |which: u8, key: &[u8], value: Option<&[u8]>| {
-        let feature = match heads.iter().map(|head| &**head).chain(own).find(|machine| machine.which() == which) {
-            Some(machine) if machine.knows(key, value) => return Ok(()),
+        let feature = match stores.clone().find(|store| store.which() == which) {
+            Some(store) if store.knows(key, value) => return Ok(()),
             Some(_) => format!("a note of kind {} of coordinator {which}", key.first().unwrap_or(&0)),
             None => format!("coordinator {which}"),
         };

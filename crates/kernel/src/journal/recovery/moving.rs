@@ -8,11 +8,12 @@ use crate::api::live_state::{self, Arrival, BYTES_MAX, Fallback, HandoverState};
 use crate::api::reply::Reply;
 use crate::journal::{Journal, Starved};
 use crate::tables::account_usage::Charge;
+use crate::tables::outbox::OUTBOX;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, blob_number};
 use model::{ConnectionId, ShardId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The network may damage a read.
 const READS_MAX: u32 = 4;
@@ -30,9 +31,10 @@ impl Journal {
     /// Reads and reservations are not part of the state, because a router repeats both at the next owner.
     pub(crate) fn capture(&mut self) -> (MovedJournal, Vec<(ConnectionId, Starved)>) {
         self.wake_watchers();
-        let partings = self.state.coordinators.iter().map(|(which, hosted)| (*which, hosted.machine.hand_over()));
+        let mut partings = BTreeMap::from([(OUTBOX, self.outbox().hand_over())]);
+        partings.extend(self.state.coordinators().map(|coordinator| (coordinator.which(), coordinator.hand_over())));
         let mut coordinators = Vec::new();
-        for (which, HandoverState { state, replies }) in partings.collect::<Vec<_>>() {
+        for (which, HandoverState { state, replies }) in partings {
             for (connection, request_id, reply) in replies {
                 self.reply_now(connection, request_id, Reply::Coordinated(Ok(reply)));
             }
@@ -50,8 +52,11 @@ impl Journal {
     pub(crate) fn take_over(&mut self, arrival: Arrival, moved: MovedJournal) -> Result<(), Fallback> {
         self.demands.number_last = moved.demand_number_last;
         for (which, state, charges) in moved.coordinators {
-            let machine = self.coordinator(which).ok_or(Fallback::Version)?;
-            machine.take_over(arrival, &state).map_err(|_| Fallback::Version)?;
+            let restored = match which {
+                OUTBOX => self.outbox_mut().take_over(&state),
+                _ => self.coordinator(which).ok_or(Fallback::Version)?.take_over(arrival, &state),
+            };
+            restored.map_err(|_| Fallback::Version)?;
             charges.into_iter().for_each(|(key, bytes, account)| self.charge_volatile(which, &key, bytes, account));
         }
         Ok(())

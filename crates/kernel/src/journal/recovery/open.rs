@@ -17,7 +17,7 @@
 
 use super::load::Loaded;
 use crate::api::config::ShardConfig;
-use crate::api::coordinator::Coordinator;
+use crate::api::coordinator::{Coordinator, ShardChange};
 use crate::api::effect::Effect;
 use crate::api::error::OpenError;
 use crate::api::stats::ShardStats;
@@ -35,11 +35,8 @@ use crate::journal::write::release::Release;
 use crate::log::tail::Tail;
 use crate::segments::table::Segments;
 use crate::state::State;
-use crate::tables::account_usage::AccountUsage;
-use crate::tables::delay_counts::DelayCounts;
+use crate::state::stores::{HostedStore, kernel_stores};
 use crate::tables::outbox::Outbox;
-use crate::tables::recalls::Recalls;
-use crate::tables::transactions::TransactionTable;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, WalOpened};
 use model::{Corrupt, Now, PartitionId, ShardId};
@@ -55,24 +52,12 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { mut checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
-    let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
-    let key_words = coordinators.iter().filter_map(|coordinator| coordinator.key_words()).collect();
+    let originals = coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
+    let key_words = coordinators.iter().filter_map(|coordinator| coordinator.properties().key_words).collect();
     let registry = Registry::new(config.shard_count).with_originals(originals).with_key_words(key_words);
-    let own: [Box<dyn Coordinator>; _] = [
-        Box::new(registry),
-        Box::<Recalls>::default(),
-        Box::<DelayCounts>::default(),
-        Box::<crate::tables::fanouts::FanoutTable>::default(),
-        Box::<crate::tables::lineages::Lineages>::default(),
-        Box::<crate::tables::jobs::Jobs>::default(),
-        Box::new(Outbox::new(wal.epoch)),
-        Box::<crate::tables::copy_positions::CopyPositions>::default(),
-        Box::<TransactionTable>::default(),
-        Box::<crate::mirror::table::SiteTable>::default(),
-        Box::<AccountUsage>::default(),
-    ];
-    let coordinators = coordinators.into_iter().chain(own);
-    let mut state = State::new(Catalog::of_home_shard(config.shard), coordinators.collect());
+    let own = kernel_stores(registry, Outbox::new(wal.epoch));
+    let stores = coordinators.into_iter().map(HostedStore::of_coordinator).chain(own);
+    let mut state = State::new(Catalog::of_home_shard(config.shard), stores.collect());
     let mut compacted = BTreeMap::new();
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()
@@ -140,9 +125,7 @@ pub(crate) fn open(
         refusal: Default::default(),
         stats: ShardStats::default(),
     };
-    for hosted in journal.state.coordinators.values_mut() {
-        hosted.machine.set_storage_bytes(journal.config.storage_bytes);
-    }
+    journal.notify_coordinators(ShardChange::StorageBytes(journal.config.storage_bytes));
     // An earlier owner of the shard may have changed the schemas.
     journal.config.validator.iter().for_each(|validator| validator.forget(None));
     // An earlier owner of the shard may have known a newer layout.

@@ -223,7 +223,7 @@ impl Journal {
     /// False for a key-value pair that its own coordinator would take for the pair of a newer version.
     fn is_readable(&self, entry: &Entry) -> bool {
         let Entry::KvPair { which, pair } = entry else { return true };
-        self.state.coordinators.get(which).is_none_or(|hosted| hosted.machine.knows(&pair.key, pair.value.as_deref()))
+        self.state.store(*which).is_none_or(|store| store.knows(&pair.key, pair.value.as_deref()))
     }
 
     /// Logs an entry that has already been applied to the state.

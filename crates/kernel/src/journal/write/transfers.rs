@@ -20,7 +20,6 @@ use bytes::Bytes;
 use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{ConnectionId, Lsn, Now, RequestId, ShardId, TopicId};
-use std::any::Any;
 
 const PROBE_MS: u64 = 5_000;
 /// In a large cluster, only the links with a backlog divide a stage's capacity, but never fewer than this many. A
@@ -35,14 +34,13 @@ impl Journal {
         self.state.machine(OUTBOX).expect("every journal opens with an outbox")
     }
 
-    fn outbox_mut(&mut self) -> &mut Outbox {
-        let outbox = self.coordinator(OUTBOX).and_then(|machine| (machine as &mut dyn Any).downcast_mut());
-        outbox.expect("every journal opens with an outbox")
+    pub(in crate::journal) fn outbox_mut(&mut self) -> &mut Outbox {
+        self.state.machine_mut(OUTBOX).expect("every journal opens with an outbox")
     }
 
     /// The last frame that changed the outbox.
     fn outbox_lsn(&self) -> Lsn {
-        self.state.coordinators.get(&OUTBOX).map_or(Lsn(0), |hosted| hosted.last_lsn)
+        self.state.stores.get(&OUTBOX).map_or(Lsn(0), |hosted| hosted.last_lsn)
     }
 
     fn log_outbox(&mut self, key: Key, value: Option<Bytes>) -> Lsn {

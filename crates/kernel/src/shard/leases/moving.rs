@@ -42,7 +42,7 @@ impl LeaseOps<'_> {
     /// Returns false if no head can compile the poll's filter.
     fn compile_filter(&self, task: &mut Task) -> bool {
         let Task::Acquire(acquire, _) = task else { return true };
-        let coordinators = self.journal.state().coordinators.values();
-        acquire.compile_filter(coordinators.filter_map(|hosted| hosted.machine.filter_of()))
+        let stores = self.journal.state().stores.values();
+        acquire.compile_filter(stores.filter_map(|hosted| hosted.properties.filter_of))
     }
 }

@@ -83,7 +83,7 @@ fn key_of(target: &Partition, source: Source) -> Key {
 }
 
 fn stored(journal: &Journal, key: &Key) -> Option<Offset> {
-    journal.state().machine::<CopyPositions>(COPY_POSITIONS)?.get(key)
+    journal.state().machine::<CopyPositions>(COPY_POSITIONS)?.rows().get(key).copied()
 }
 
 fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, request: &Append) -> Result<(), Error> {
@@ -103,7 +103,7 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
         if planted(Bug::CopyPositionApart) {
             journal.close_frame();
         }
-        journal.log(Entry::KvPair { which: COPY_POSITIONS, pair: key.pair(request.to) });
+        journal.log(Entry::KvPair { which: COPY_POSITIONS, pair: CopyPositions::pair(&key, Some(&request.to)) });
         if position.is_none() {
             journal.charge_pair(COPY_POSITIONS, &key.0, &Account::of(ctx));
         }

@@ -8,6 +8,7 @@
 
 use super::Shard;
 use crate::api::command::{Command, Ctx};
+use crate::api::coordinator::RequestClass;
 use crate::api::lease::LedgerAction;
 use crate::api::queue::SettleAction;
 use crate::api::reply::Reply;
@@ -49,13 +50,16 @@ impl Shard {
             }
             Command::Transaction(request) => matches!(**request, transaction::Request::List(_)),
             Command::Coordinator { which, input } => {
-                let machine = state.coordinators.get(which).map(|hosted| &hosted.machine);
+                let machine = state.coordinator(*which);
                 // The broker's services follow a whole home shard in the name of any one of the
                 // home shard's namespaces.
                 let is_broker = matches!(ctx.principal, Principal::System);
                 *which == ACCESS
                     || machine.is_none_or(|machine| {
-                        machine.serves_mirrors() || machine.is_query(input) || (is_broker && machine.only_reads(input))
+                        let class = machine.classify(input);
+                        machine.properties().serves_mirrors
+                            || class == RequestClass::Query
+                            || (is_broker && class.only_reads())
                     })
             }
             // An acknowledgement that crosses the stop spares its record a second delivery.

@@ -254,7 +254,7 @@ impl PlacementOps<'_> {
         settings.is_queue
             || namespace == system::NAMESPACE
             || state.routes.named(namespace, name).is_some()
-            || state.coordinators.values().any(|hosted| hosted.machine.awaits_topic(namespace, name))
+            || state.converters().any(|converter| converter.awaits_topic(namespace, name))
     }
 
     pub(super) fn alter_topic(&mut self, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) {

@@ -58,7 +58,7 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn converted_keys(&self, arguments: &Arguments) -> Option<Vec<u8>> {
-        self.journal.state().coordinators.get(&arguments.converter?)?.machine.converted_keys(&arguments.stored)
+        self.journal.state().coordinator(arguments.converter?)?.as_converter()?.converted_keys(&arguments.stored)
     }
 
     /// Authorizes the publishes that a queue will make for the declaring user.

@@ -22,6 +22,7 @@ pub(super) use joins::Joins;
 
 use crate::api::account::Account;
 use crate::api::command::{Command, Ctx};
+use crate::api::coordinator::StateStore;
 use crate::api::error::{CoordinatorError, TransactionalIdError};
 use crate::api::live_state::Arrival;
 use crate::api::reply::Reply;
@@ -420,10 +421,7 @@ impl TransactionOps<'_> {
 
     /// The declared memory of the key-value pair with this key.
     fn memory_bytes(&self, key: &[u8]) -> u64 {
-        AccountUsage::memory_bytes(
-            key,
-            crate::api::coordinator::Coordinator::pair_bytes(self.transaction_table(), key, &[]),
-        )
+        AccountUsage::memory_bytes(key, self.transaction_table().pair_bytes(key, &[]))
     }
 
     /// Logs a step for the partitions on this shard, and one transfer for each other shard.
@@ -590,7 +588,7 @@ impl TransactionOps<'_> {
             + PAIR_BYTES * joined.len().min(self.journal().config().shard_count as usize)
             + PAIR_AND_ACCOUNT_BYTES
             + name.name.len();
-        let staged = self.coordinators.end_staging(now, id, marker);
+        let staged = self.coordinators.end_staging(id, marker);
 
         self.journal().begin_group(own_bytes + staged.frame_bytes());
         self.log_metadata(name, next);

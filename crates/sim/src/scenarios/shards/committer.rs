@@ -3,10 +3,12 @@
 
 use bytes::Bytes;
 use kernel::api::command::Origin;
-use kernel::api::coordinator::{Coordinator, Decision, InlineCommand, InlineResult, KvPair, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, InlineCommand, InlineResult, KvPair, Mirroring, StateStore,
+};
 use kernel::api::live_state::HandoverState;
 use kernel::api::queue::Route;
-use kernel::{Command, Ctx, Reply};
+use kernel::{Command, Reply};
 use model::batch::{NewRecord, build};
 use model::{Now, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,22 +38,15 @@ fn pair(id: u64, is_kept: bool) -> KvPair {
 }
 
 impl Coordinator for Committer {
-    fn which(&self) -> u8 {
-        COMMITTER
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
-    }
-
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, input: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let CoordinatorCall { ctx, request_id, input, .. } = call;
         let Some((id, topic)) = input.split_first_chunk() else {
             let ids = self.recorded.iter().flatten().copied().collect();
-            return Decision { replies: vec![(ctx.connection, request_id, ids)], ..Decision::default() };
+            return call.reply(ids);
         };
         let id = u64::from_le_bytes(*id);
         self.acting.insert(request_id, id);
@@ -69,6 +64,16 @@ impl Coordinator for Committer {
             decision.replies.push((connection, request_id, vec![u8::from(is_published)].into()));
         }
         decision
+    }
+}
+
+impl StateStore for Committer {
+    fn which(&self) -> u8 {
+        COMMITTER
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn apply(&mut self, pair: &KvPair) {

@@ -9,12 +9,14 @@ use super::scene::{Scene, Stray};
 use crate::checker::transactions::Marks;
 use bytes::Bytes;
 use kernel::api::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
-use kernel::api::coordinator::{Coordinator, Decision, KvPair, Mirroring};
+use kernel::api::coordinator::{
+    Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, RequestClass, StateStore, Transactional,
+};
 use kernel::api::error::{CoordinatorError, LocateError, PublishError, ReadError, TransactionalIdError};
 use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::{self, InTransaction, Marker, TransactionError};
-use kernel::{Command, Ctx, Reply};
-use model::{ConnectionId, Now, Offset, ProducerEpoch, ProducerId, RequestId, ShardId};
+use kernel::{Command, Reply};
+use model::{ConnectionId, Offset, ProducerEpoch, ProducerId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -188,34 +190,33 @@ fn staging_key(producer: ProducerId) -> Bytes {
 }
 
 impl Coordinator for Positions {
-    fn which(&self) -> u8 {
-        POSITIONS
-    }
-
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
-    }
-
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }
 
-    fn only_reads(&self, input: &Bytes) -> bool {
-        input.len() == 1
+    fn classify(&self, input: &Bytes) -> RequestClass {
+        if input.len() == 1 { RequestClass::Volatile } else { RequestClass::Write }
     }
 
-    fn handle(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, name: &Bytes) -> Decision {
+    fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
+        let name = call.input;
         let is_pending = self.pairs.iter().any(|(key, staged)| key.len() > 1 && staged.starts_with(name));
         let answer = if is_pending { PENDING.into() } else { self.pair(name).unwrap_or_default() };
-        Decision { replies: vec![(ctx.connection, request_id, answer)], ..Decision::default() }
+        call.reply(answer)
     }
 
-    fn stage(&mut self, _now: Now, ctx: &Ctx, request_id: RequestId, producer: ProducerId, input: &Bytes) -> Decision {
-        let pairs = vec![KvPair { key: staging_key(producer), value: Some(input.clone()) }];
-        Decision { pairs, replies: vec![(ctx.connection, request_id, Bytes::new())], ..Decision::default() }
+    fn as_transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+}
+
+impl Transactional for Positions {
+    fn stage(&mut self, call: CoordinatorCall<'_>, producer: ProducerId) -> Decision {
+        let pairs = vec![KvPair { key: staging_key(producer), value: Some(call.input.clone()) }];
+        Decision { pairs, ..call.reply(Bytes::new()) }
     }
 
-    fn ended(&mut self, _now: Now, producer: ProducerId, marker: Marker) -> Decision {
+    fn ended(&mut self, producer: ProducerId, marker: Marker) -> Decision {
         let key = staging_key(producer);
         let Some(staged) = self.pair(&key) else { return Decision::default() };
         let mut pairs = vec![KvPair { key, value: None }];
@@ -223,6 +224,16 @@ impl Coordinator for Positions {
             pairs.push(KvPair { key: staged.slice(..1), value: Some(staged.slice(1..)) });
         }
         Decision { pairs, ..Decision::default() }
+    }
+}
+
+impl StateStore for Positions {
+    fn which(&self) -> u8 {
+        POSITIONS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn apply(&mut self, pair: &KvPair) {

@@ -33,6 +33,7 @@ use crate::state::replicated::ORPHANS_PREFIX;
 use crate::state::routes::RouteChange;
 use crate::tables::delay_counts::DelayCount;
 use crate::tables::lineages::{Branch, Lineage};
+use crate::tables::transactions::TransactionTable;
 use bytes::Bytes;
 use model::batch::{Batch, EMPTY_OFFSETS_MAX};
 use model::partitioner::stable_hash;
@@ -359,7 +360,7 @@ impl ReplicationOps<'_> {
     fn put_pair(&mut self, ctx: &Ctx, which: u8, pair: KvPair, user: Option<Arc<str>>) -> Result<(), Error> {
         let objects = self.objects(ctx);
         let newer = || Error::Newer(format!("a note of coordinator {which}"));
-        let machine = &objects.state.coordinators.get(&which).ok_or_else(newer)?.machine;
+        let machine = objects.state.store(which).ok_or_else(newer)?;
         let key: Bytes = objects.key_in(ctx.namespace, which, &pair.key).ok_or_else(newer)?;
         let pair = KvPair { key, ..pair };
         if !machine.knows(&pair.key, pair.value.as_deref()) {
@@ -370,7 +371,9 @@ impl ReplicationOps<'_> {
             _ => objects.owns_pair(which, &pair.key),
         };
         let before = machine.pair(&pair.key);
-        if !is_placed || before == pair.value || !machine.fits_mirrored(&pair) {
+        let clashes =
+            || objects.state.machine::<TransactionTable>(which).is_some_and(|writers| !writers.fits_mirrored(&pair));
+        if !is_placed || before == pair.value || clashes() {
             return Ok(());
         }
         let memory_bytes =

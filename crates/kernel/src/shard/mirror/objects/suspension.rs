@@ -58,8 +58,8 @@ impl ReplicationOps<'_> {
     }
 
     fn skip_unseen(&mut self, namespace: NamespaceId) {
-        let machines = self.journal.state().coordinators.iter();
-        let skips: Vec<_> = machines.map(|(which, hosted)| (*which, hosted.machine.skip_unseen(namespace))).collect();
+        let machines = self.journal.state().stores.iter();
+        let skips: Vec<_> = machines.map(|(which, hosted)| (*which, hosted.store().skip_unseen(namespace))).collect();
         for (which, pairs) in skips {
             for pair in pairs {
                 let key = pair.key.clone();

@@ -181,7 +181,7 @@ impl<'a> Objects<'a> {
     }
 
     pub fn mirroring(self, which: u8, key: &[u8]) -> Mirroring {
-        self.state.coordinators.get(&which).map_or(Mirroring::Stays, |hosted| hosted.machine.mirroring(key))
+        self.state.store(which).map_or(Mirroring::Stays, |store| store.mirroring(key))
     }
 
     pub fn owns_pair(self, which: u8, key: &[u8]) -> bool {
@@ -204,11 +204,11 @@ impl<'a> Objects<'a> {
     }
 
     pub fn pair_value(self, which: u8, key: &Bytes) -> Option<Bytes> {
-        self.state.coordinators.get(&which)?.machine.pair(key)
+        self.state.store(which)?.pair(key)
     }
 
     pub fn precedes_records(self, which: u8) -> bool {
-        self.state.coordinators.get(&which).is_some_and(|hosted| hosted.machine.precedes_records())
+        self.state.stores.get(&which).is_some_and(|hosted| hosted.properties.precedes_records)
     }
 
     // Changes.

@@ -18,8 +18,8 @@
 //! A partition outside the home shard logs a transfer in place of the copies, and the home shard routes the
 //! transfer (`spread.rs`).
 //!
-//! A transactional batch, and each batch behind it, is only marked as owed here. `pending.rs` feeds those batches
-//! later.
+//! A transactional batch, and each batch behind it, is only marked as owed here.
+//! `pending.rs` feeds those batches later.
 
 use crate::api::command::{Ack, Origin, Publish};
 use crate::api::provenance;

@@ -35,8 +35,8 @@ impl QueueOps<'_> {
             Command::Route(route) => self.validate_routes(now, ctx, std::slice::from_ref(&**route), Asked::Once),
             Command::Atomic(atomic) => self.validate_routes(now, ctx, &atomic.routes, Asked::Once),
             Command::PublishVia { which, input } => {
-                let hosted = self.journal.state().coordinators.get(which);
-                let intent = hosted.and_then(|hosted| hosted.machine.intent(now, ctx, input));
+                let coordinator = self.journal.state().coordinator(*which);
+                let intent = coordinator.and_then(|coordinator| coordinator.intent(now, ctx, input));
                 let Some(intent) = intent else { return Validation::Passes };
                 match self.validate_routes(now, ctx, &[intent.route], Asked::Again) {
                     Validation::Invalid(..) if !intent.may_be_refused => Validation::Passes,

@@ -19,7 +19,7 @@ use super::checks::report_unheard;
 use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
 use super::intake::WhenFull;
 use crate::api::account::Account;
-use crate::api::coordinator::{Converted, Coordinator, Unconverted};
+use crate::api::coordinator::{Converted, Converter, Unconverted};
 use crate::api::provenance::Provenance;
 use crate::api::queue::{Attributes, Route, Routed};
 use crate::auth::Principal;
@@ -82,9 +82,9 @@ impl QueueOps<'_> {
         queues.extract_if(.., |id| is_conversion(id)).filter_map(|id| router.conversion(id).cloned()).collect()
     }
 
-    fn converter(&self, binding: &Binding) -> Option<(u8, &dyn Coordinator)> {
+    fn converter(&self, binding: &Binding) -> Option<(u8, &dyn Converter)> {
         let which = binding.arguments.converter?;
-        Some((which, &*self.journal.state().coordinators.get(&which)?.machine))
+        Some((which, self.journal.state().coordinator(which)?.as_converter()?))
     }
 
     /// A coordinator has a rule for shedding for exactly the queues that the coordinator has made.

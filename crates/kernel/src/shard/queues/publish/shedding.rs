@@ -49,8 +49,7 @@ impl QueueOps<'_> {
         if !is_idle && !is_crowded && !is_durable {
             return None;
         }
-        let mut coordinators = self.journal.state().coordinators.values();
-        match coordinators.find_map(|hosted| hosted.machine.shedding(&live.queue.name)) {
+        match self.journal.state().converters().find_map(|converter| converter.shedding(&live.queue.name)) {
             Some(Shedding::WhenCrowdedOrIdle) if is_idle => Some(Intake::Shed(None)),
             Some(_) if is_crowded => Some(Intake::Shed(Some(DropReason::Shed))),
             Some(_) if is_durable && !is_idle && live.ledger.depth().ready == 0 => Some(Intake::Pass),

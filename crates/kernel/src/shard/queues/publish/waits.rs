@@ -30,7 +30,7 @@ impl QueueOps<'_> {
     }
 
     fn wait_of_request(&mut self, now: Now, ctx: &Ctx, which: u8, input: &Bytes) -> Option<u32> {
-        let intent = self.journal.state().coordinators.get(&which)?.machine.intent(now, ctx, input)?;
+        let intent = self.journal.state().coordinator(which)?.intent(now, ctx, input)?;
         self.wait_of_routes(ctx, &[intent.route])
     }
 

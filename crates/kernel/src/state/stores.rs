@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state stores of one shard by their numbers: the kernel's tables, and the coordinators.
+//!
+//! Owns: the list of the kernel's own stores. Must not know: when a coordinator decides (`shard/coordinators.rs`).
+
+use crate::api::coordinator::{Coordinator, Properties, StateStore};
+use crate::auth::registry::Registry;
+use crate::mirror::table::SiteTable;
+use crate::tables::account_usage::AccountUsage;
+use crate::tables::copy_positions::CopyPositions;
+use crate::tables::delay_counts::DelayCounts;
+use crate::tables::fanouts::FanoutTable;
+use crate::tables::jobs::Jobs;
+use crate::tables::lineages::Lineages;
+use crate::tables::outbox::Outbox;
+use crate::tables::recalls::Recalls;
+use crate::tables::transactions::TransactionTable;
+use model::Lsn;
+
+/// A table or a coordinator in its shard.
+pub struct HostedStore {
+    machine: Machine,
+    /// A table has the default.
+    pub(crate) properties: Properties,
+    /// The last frame that changed the store, or whose results the store has seen. Replies wait for this frame.
+    pub(crate) last_lsn: Lsn,
+}
+
+enum Machine {
+    Table(Box<dyn StateStore>),
+    Coordinator(Box<dyn Coordinator>),
+}
+
+impl HostedStore {
+    /// Hosts a store that takes no requests.
+    pub fn of_table(table: impl StateStore) -> HostedStore {
+        HostedStore { properties: Properties::default(), machine: Machine::Table(Box::new(table)), last_lsn: Lsn(0) }
+    }
+
+    pub fn of_coordinator(coordinator: Box<dyn Coordinator>) -> HostedStore {
+        HostedStore {
+            properties: coordinator.properties(),
+            machine: Machine::Coordinator(coordinator),
+            last_lsn: Lsn(0),
+        }
+    }
+
+    pub fn store(&self) -> &dyn StateStore {
+        match &self.machine {
+            Machine::Table(table) => &**table,
+            Machine::Coordinator(coordinator) => &**coordinator,
+        }
+    }
+
+    pub fn store_mut(&mut self) -> &mut dyn StateStore {
+        match &mut self.machine {
+            Machine::Table(table) => &mut **table,
+            Machine::Coordinator(coordinator) => &mut **coordinator,
+        }
+    }
+
+    pub(crate) fn coordinator(&self) -> Option<&dyn Coordinator> {
+        if let Machine::Coordinator(coordinator) = &self.machine { Some(&**coordinator) } else { None }
+    }
+
+    pub(crate) fn coordinator_mut(&mut self) -> Option<&mut dyn Coordinator> {
+        if let Machine::Coordinator(coordinator) = &mut self.machine { Some(&mut **coordinator) } else { None }
+    }
+}
+
+/// The stores that every shard has, whichever heads and services the node runs.
+pub(crate) fn kernel_stores(registry: Registry, outbox: Outbox) -> Vec<HostedStore> {
+    vec![
+        HostedStore::of_coordinator(Box::new(registry)),
+        HostedStore::of_coordinator(Box::<Jobs>::default()),
+        HostedStore::of_table(outbox),
+        HostedStore::of_table(Recalls::default()),
+        HostedStore::of_table(DelayCounts::new()),
+        HostedStore::of_table(FanoutTable::new()),
+        HostedStore::of_table(Lineages::new()),
+        HostedStore::of_table(CopyPositions::new()),
+        HostedStore::of_table(TransactionTable::default()),
+        HostedStore::of_table(SiteTable::default()),
+        HostedStore::of_table(AccountUsage::default()),
+    ]
+}
