@@ -198,8 +198,8 @@ pub fn matches(filter: &AclFilter, acl: &AclBinding) -> bool {
 }
 
 /// The shard and command that apply all `changes` or none.
-pub fn change(changes: &[Change]) -> (ShardId, Command) {
-    (ShardId::META, Command::Coordinator { which: auth::ACCESS, input: registry::ask(&[], changes) })
+pub fn change(changes: Vec<Change>) -> (ShardId, Command) {
+    (ShardId::META, Command::Coordinator { which: auth::ACCESS, input: registry::ask(&[], &changes) })
 }
 
 /// Reads the reply to [`change`]. The rules are valid, so the registry refuses only at one of its limits.

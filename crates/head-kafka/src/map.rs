@@ -31,7 +31,6 @@ use kernel::{Catalog, Command, Ctx, catalog::pools};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
 use model::format::{Format, FormatGate};
-use model::random::Random;
 use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, crc};
 use std::sync::Arc;
 
@@ -541,18 +540,18 @@ pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&
     format.require(Format::V4, pools::POOL)
 }
 
-/// The shard and command that create a topic.
+/// The shard and command that create a topic. `random` becomes the topic's id.
 pub fn declare(
     catalog: &Catalog,
     who: &Ctx,
-    random: &mut Random,
+    random: [u8; 16],
     name: &str,
     partition_count: u32,
     config: &TopicConfig,
     validate_only: bool,
 ) -> (ShardId, Command) {
     let declare = DeclareTopic {
-        topic: TopicId::from_random(random.bytes()),
+        topic: TopicId::from_random(random),
         name: Arc::from(name),
         partition_count,
         settings: topic_settings(config, None),

@@ -3,9 +3,8 @@
 
 use model::random::Random;
 
-/// A random UUID (version 4) in the usual notation.
-pub fn uuid(random: &mut Random) -> String {
-    let mut bytes = random.bytes();
+/// Formats random bytes as a UUID (version 4) in the usual notation.
+pub fn uuid(mut bytes: [u8; 16]) -> String {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     let mut written = String::with_capacity(36);
@@ -30,8 +29,8 @@ mod tests {
     #[test]
     fn a_uuid_says_that_it_is_random() {
         let mut random = Random::new(7);
-        let one = uuid(&mut random);
-        let other = uuid(&mut random);
+        let one = uuid(random.bytes());
+        let other = uuid(random.bytes());
         assert_ne!(one, other);
         let lengths: Vec<usize> = one.split('-').map(str::len).collect();
         assert_eq!(lengths, [8, 4, 4, 4, 12]);

@@ -275,10 +275,10 @@ impl contract::Session for Session {
     }
 
     fn waits_for_others(&self) -> bool {
-        self.queue
-            .iter()
-            .take(self.started)
-            .any(|queued| matches!(&queued.state, State::Running(running) if running.waits_for_others()))
+        // These two responses depend on other group members, and so have no fixed deadline.
+        self.queue.iter().take(self.started).any(|queued| {
+            matches!((queued.key, &queued.state), (ApiKey::JoinGroup | ApiKey::SyncGroup, State::Running(_)))
+        })
     }
 }
 

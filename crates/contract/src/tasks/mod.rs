@@ -10,9 +10,11 @@
 //! Invariant: a task runs only inside [`Tasks::poll_done`]. An owner that stops calling builds no further answers.
 //! Bound: the owner limits [`Tasks::count`] and [`Tasks::held_bytes`], and stops reading requests at its limits.
 
+mod in_flight;
 mod leases;
 mod poll;
 
+pub use in_flight::InFlight;
 pub use leases::Unsent;
 
 use crate::login::{self, DriverReply, DriverRequest};
@@ -101,6 +103,10 @@ struct State {
     waiting_reads: VecDeque<Submission>,
     wave: BTreeSet<RequestId>,
     asks: BTreeMap<RequestId, (TaskId, Option<Reply>)>,
+    /// The unanswered commands of every [`InFlight`].
+    in_flight: BTreeMap<RequestId, TaskId>,
+    /// The replies that an [`InFlight`] has not taken yet, oldest first.
+    arrived: VecDeque<(RequestId, Reply)>,
     /// Record bytes in the replies of `asks`.
     held_bytes: usize,
     /// [`Running::taken_bytes`] of the task that runs.
@@ -114,9 +120,14 @@ struct State {
 impl<T> Tasks<T> {
     /// `seed` starts the generator behind [`Task::random`].
     pub fn new(seed: u64, now: Now) -> Tasks<T> {
+        Tasks::with_catalog(seed, now, Arc::default())
+    }
+
+    /// Like [`Tasks::new`], but saves the allocations of an empty catalog. Suits a runner that serves one request.
+    pub fn with_catalog(seed: u64, now: Now, catalog: Arc<Catalog>) -> Tasks<T> {
         let state = State {
             now,
-            catalog: Arc::default(),
+            catalog,
             random: Random::new(seed),
             limits: Limits::default(),
             last_number: 0,
@@ -125,6 +136,8 @@ impl<T> Tasks<T> {
             waiting_reads: VecDeque::new(),
             wave: BTreeSet::new(),
             asks: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            arrived: VecDeque::new(),
             held_bytes: 0,
             taken_bytes: 0,
             watches: BTreeSet::new(),
@@ -201,6 +214,9 @@ impl<T> Tasks<T> {
             state.held_bytes += record_bytes(&reply);
             *place = Some(reply);
             state.ready.insert(*task);
+        } else if let Some(task) = state.in_flight.remove(&request_id) {
+            state.arrived.push_back((request_id, reply));
+            state.ready.insert(task);
         }
     }
 
@@ -356,8 +372,7 @@ impl Task {
         let mut state = self.state.lock();
         let request_id = state.next_request_id();
         state.asks.insert(request_id, (self.id, None));
-        let is_read = command.fetch_bytes_max().is_some() || matches!(command, Command::Find(_));
-        let line = if is_read { &mut state.waiting_reads } else { &mut state.commands };
+        let line = if is_read(&command) { &mut state.waiting_reads } else { &mut state.commands };
         line.push_back(Submission { shard, ctx: self.ctx.clone(), request_id, command });
         Asked { request_id, state: self.state.clone() }
     }
@@ -453,6 +468,10 @@ impl State {
         self.wave.remove(&request_id);
         self.asks.remove(&request_id)?.1.inspect(|reply| self.held_bytes -= record_bytes(reply))
     }
+}
+
+fn is_read(command: &Command) -> bool {
+    command.fetch_bytes_max().is_some() || matches!(command, Command::Find(_))
 }
 
 fn record_bytes(reply: &Reply) -> usize {

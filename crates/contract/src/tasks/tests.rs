@@ -162,3 +162,30 @@ fn a_cancelled_task_leaves_only_its_commands_behind() {
     tasks.cancel(id);
     assert_eq!(commands(&submissions(&mut tasks)), [numbered(1)]);
 }
+
+#[test]
+fn commands_in_flight_yield_their_own_replies_in_the_order_of_arrival() {
+    let mut tasks = Tasks::new(1, at(0));
+    tasks.spawn(ctx(), async |task| {
+        let mut abandoned = InFlight::new(&task);
+        (0..2).for_each(|number| abandoned.send(number, SHARD, numbered(number)));
+        let mut in_flight = InFlight::new(&task);
+        (2..5).for_each(|number| in_flight.send(number, SHARD, numbered(number)));
+        let mut order = Vec::new();
+        while let Some((number, reply)) = in_flight.next_reply().await {
+            assert_eq!(reply, Reply::Done(Ok(number)));
+            order.push(number);
+        }
+        order
+    });
+    let sent = submissions(&mut tasks);
+    assert_eq!(commands(&sent), [0, 1, 2, 3, 4].map(numbered));
+    for number in [0, 4, 4, 2] {
+        tasks.handle_reply(sent[number].request_id, Reply::Done(Ok(number as u64)));
+    }
+    assert_eq!(tasks.poll_done(), None);
+    tasks.handle_reply(sent[3].request_id, Reply::Done(Ok(3)));
+    assert_eq!(outcomes(&mut tasks), [[4, 2, 3]]);
+    let state = tasks.state.lock();
+    assert!(state.in_flight.is_empty() && state.arrived.is_empty(), "a dropped set leaves nothing behind");
+}

@@ -14,6 +14,7 @@ mod offsets;
 mod partitions;
 mod plain_kernel;
 mod produce;
+mod replies;
 mod session;
 mod settings_page;
 mod shards;

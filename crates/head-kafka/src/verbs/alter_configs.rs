@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! AlterConfigs: replaces all of a resource's overrides.
 
-use super::config_changes::{self, ResourceChanges, Result, Running};
-use super::context::Cx;
-use super::outcome::{Outcome, Started};
+use super::config_changes::{ConfigChanges, ResourceChanges};
+use super::task::{Finish, VerbTask};
 use crate::config::change::Operation;
 use crate::coordinator::configs::AlterOperation;
-use crate::wire::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse};
+use crate::wire::messages::alter_configs::AlterConfigsRequest;
 
-pub fn start(cx: &mut Cx<'_>, request: AlterConfigsRequest) -> Started<Running> {
+pub async fn run(task: VerbTask, request: AlterConfigsRequest) -> Finish {
     let wanted = request.resources.into_iter().map(|resource| ResourceChanges {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
@@ -18,17 +17,7 @@ pub fn start(cx: &mut Cx<'_>, request: AlterConfigsRequest) -> Started<Running> 
             .map(|config| AlterOperation { name: config.name, operation: Operation::Set as i8, value: config.value })
             .collect(),
     });
-    config_changes::start(cx, wanted.collect(), true, request.validate_only, answer)
-}
-
-fn answer(cx: &Cx<'_>, throttle_time_ms: i32, results: Vec<Result>) -> Outcome {
-    let error_code = config_changes::first(&results);
-    let response = |result: Result| AlterConfigsResourceResponse {
-        error_code: result.error_code,
-        error_message: result.error_message,
-        resource_type: result.resource_type,
-        resource_name: result.resource_name,
-    };
-    let responses = results.into_iter().map(response).collect();
-    cx.answer(&AlterConfigsResponse { throttle_time_ms, responses }, error_code)
+    let changes =
+        ConfigChanges { resources: wanted.collect(), is_complete: true, validate_only: request.validate_only };
+    changes.run(&task).await
 }

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Fans a request about several groups out to the coordinator.
+//! Sends requests to the group coordinator, for one group or for several.
 //!
 //! Bounds: only a few coordinator requests are in flight at once. After the answers exceed [`ANSWER_BYTES_MAX`], the
 //! remaining groups fail with POLICY_VIOLATION. The coordinator's settings bound each single answer.
 
-use super::context::Cx;
 use crate::coordinator::messages::{Answer, Ask};
 use crate::wire::ErrorCode;
 use crate::{errors, map};
+use contract::tasks::{InFlight, Task};
+use kernel::Reply;
 use kernel::api::error::CoordinatorError;
 use std::collections::VecDeque;
 
@@ -16,58 +17,77 @@ const IN_FLIGHT_MAX: usize = 8;
 /// Limit on the answers for one request. Answers already in flight may exceed it.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The coordinator's answer and its encoded size.
-pub struct GroupReply {
-    pub answer: Result<Answer, CoordinatorError>,
-    pub bytes: usize,
+/// The decoded reply of the group coordinator.
+pub enum GroupReply {
+    Answer(Answer),
+    Failed(CoordinatorError),
+    /// The reply belongs to another kind of command, or cannot be decoded.
+    Unexpected,
 }
 
 /// A window over one client request's coordinator requests.
-pub struct GroupRequests {
+pub struct GroupRequests<'a> {
+    task: &'a Task,
     /// Unsent requests, with each group's index in the client's request.
-    waiting: VecDeque<(u32, Ask)>,
-    in_flight: usize,
+    waiting: VecDeque<(usize, Ask)>,
+    in_flight: InFlight<usize>,
     bytes: usize,
 }
 
-/// The result for one group.
-pub enum GroupResult {
-    Answer(Answer),
-    Refused(ErrorCode),
+/// Sends one request at once. `ask` is dropped before the wait, because its texts pin the connection's input buffer,
+/// and a rebalance can take minutes.
+pub fn send(task: &Task, ask: Ask) -> impl Future<Output = GroupReply> + use<> {
+    let (shard, command) = map::ask(&task.catalog(), &task.ctx, &ask);
+    let asked = task.ask(shard, command);
+    async { GroupReply::decode(asked.await) }
 }
 
-impl GroupRequests {
+/// Like [`send`], for a verb that reports every failure as an error code.
+pub fn coordinate(task: &Task, ask: Ask) -> impl Future<Output = Result<Answer, ErrorCode>> + use<> {
+    let reply = send(task, ask);
+    async {
+        match reply.await {
+            GroupReply::Answer(answer) => Ok(answer),
+            GroupReply::Failed(error) => Err(errors::coordinator(&error)),
+            GroupReply::Unexpected => Err(ErrorCode::UnknownServerError),
+        }
+    }
+}
+
+impl GroupReply {
+    pub fn decode(reply: Reply) -> GroupReply {
+        match reply {
+            Reply::Coordinated(Ok(answer)) => Answer::decode(answer).map_or(GroupReply::Unexpected, GroupReply::Answer),
+            Reply::Coordinated(Err(error)) => GroupReply::Failed(error),
+            _ => GroupReply::Unexpected,
+        }
+    }
+}
+
+impl<'a> GroupRequests<'a> {
     /// Queues one coordinator request per group, in order.
-    pub fn new(asks: impl IntoIterator<Item = Ask>) -> GroupRequests {
-        GroupRequests { waiting: (0..).zip(asks).collect(), in_flight: 0, bytes: 0 }
+    pub fn new(task: &'a Task, asks: impl IntoIterator<Item = Ask>) -> GroupRequests<'a> {
+        GroupRequests { task, waiting: (0..).zip(asks).collect(), in_flight: InFlight::new(task), bytes: 0 }
     }
 
-    /// Fills the window. Returns the groups rejected because the answers grew too large.
-    pub fn send(&mut self, cx: &mut Cx<'_>) -> Vec<(u32, ErrorCode)> {
-        if self.bytes > ANSWER_BYTES_MAX {
-            return self.waiting.drain(..).map(|(part, _)| (part, ErrorCode::PolicyViolation)).collect();
-        }
-        while self.in_flight < IN_FLIGHT_MAX
-            && let Some((part, ask)) = self.waiting.pop_front()
+    /// Fills the window, and waits for any reply. Returns the reply with its group's index, or `None` at the end.
+    pub async fn next_reply(&mut self) -> Option<(usize, GroupReply)> {
+        while self.bytes <= ANSWER_BYTES_MAX
+            && self.in_flight.count() < IN_FLIGHT_MAX
+            && let Some((at, ask)) = self.waiting.pop_front()
         {
-            self.in_flight += 1;
-            cx.send(part, map::ask(cx.catalog, cx.who, &ask));
+            let (shard, command) = map::ask(&self.task.catalog(), &self.task.ctx, &ask);
+            self.in_flight.send(at, shard, command);
         }
-        Vec::new()
+        let (at, reply) = self.in_flight.next_reply().await?;
+        if let Reply::Coordinated(Ok(answer)) = &reply {
+            self.bytes = self.bytes.saturating_add(answer.len());
+        }
+        Some((at, GroupReply::decode(reply)))
     }
 
-    /// Accounts for an answer and unwraps it.
-    pub fn take(&mut self, coordinated: GroupReply) -> GroupResult {
-        self.in_flight = self.in_flight.saturating_sub(1);
-        self.bytes = self.bytes.saturating_add(coordinated.bytes);
-        match coordinated.answer {
-            Ok(answer) => GroupResult::Answer(answer),
-            Err(error) => GroupResult::Refused(errors::coordinator(&error)),
-        }
-    }
-
-    /// Whether every group has a result.
-    pub fn are_done(&self) -> bool {
-        self.waiting.is_empty() && self.in_flight == 0
+    /// After the last reply: the indexes of the groups that were left out because the answers grew too large.
+    pub fn over_limit(self) -> impl Iterator<Item = usize> {
+        self.waiting.into_iter().map(|(at, _)| at)
     }
 }

@@ -5,20 +5,19 @@
 //! administrator of the node.
 
 use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error};
+use super::outcome::{Outcome, first_error};
+use super::task::{self, Finish, VerbTask};
 use crate::errors;
 use crate::wire::messages::client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterEntry, AlteredEntry, Component,
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribedEntry, Entity, QuotaValue,
 };
 use crate::wire::{ErrorCode, Text};
-use bytes::Bytes;
-use kernel::Command;
-use kernel::api::error::CoordinatorError;
 use kernel::auth::entries::{AuthEntry, AuthEntryKey};
 use kernel::auth::quotas::{Amount, Amounts, Measure, Party, Subject};
 use kernel::auth::registry::{self, ACCESS, Change};
 use kernel::auth::{Action, Resource};
+use kernel::{Command, Ctx, Reply};
 use model::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,57 +37,50 @@ const MATCH_ANY: i8 = 2;
 
 type Refusal = (ErrorCode, String);
 
-/// An AlterClientQuotas request whose valid entries wait for the registry.
-pub struct Running(AlterClientQuotasResponse);
-
 pub fn describe(cx: &Cx<'_>, request: &DescribeClientQuotasRequest) -> Outcome {
-    let entries = authorize(cx, Action::DescribeSettings).and_then(|()| filter(&request.components)).map(|filter| {
-        let quotas = cx.catalog.access.quotas.all().filter(|(subject, _)| matches(subject, &filter, request.strict));
-        quotas.filter_map(|(subject, amounts)| described(subject, amounts)).collect()
-    });
+    let entries =
+        authorize(cx.who, Action::DescribeSettings).and_then(|()| filter(&request.components)).map(|filter| {
+            let quotas =
+                cx.catalog.access.quotas.all().filter(|(subject, _)| matches(subject, &filter, request.strict));
+            quotas.filter_map(|(subject, amounts)| described(subject, amounts)).collect()
+        });
     let (error_code, error_message) = status(&entries);
     let response =
         DescribeClientQuotasResponse { throttle_time_ms: 0, error_code, error_message, entries: entries.ok() };
     cx.answer(&response, error_code)
 }
 
-pub fn alter(cx: &mut Cx<'_>, request: AlterClientQuotasRequest) -> Started<Running> {
+pub async fn alter(task: VerbTask, request: AlterClientQuotasRequest) -> Finish {
     let mut seen = BTreeSet::new();
     let mut changes = Vec::new();
     let mut entries = Vec::new();
     for entry in request.entries {
-        let planned = authorize(cx, Action::AlterSettings).and_then(|()| plan(&entry, &mut seen));
+        let planned = authorize(&task.who(), Action::AlterSettings).and_then(|()| plan(&entry, &mut seen));
         let (error_code, error_message) = status(&planned);
         entries.push(AlteredEntry { error_code, error_message, entity: entry.entity });
         changes.extend(planned.into_iter().flatten());
     }
-    let running = Running(AlterClientQuotasResponse { throttle_time_ms: 0, entries });
-    if request.validate_only || changes.is_empty() {
-        return Started::Done(running.answer(cx));
-    }
-    cx.send(0, (ShardId::META, Command::Coordinator { which: ACCESS, input: registry::ask(&[], &changes) }));
-    Started::Running(running)
-}
-
-impl Running {
-    pub fn reply(&mut self, cx: &Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Outcome {
+    if !request.validate_only && !changes.is_empty() {
+        let command = Command::Coordinator { which: ACCESS, input: registry::ask(&[], &changes) };
+        // No memory budget covers these copies, so they must not last through the wait.
+        drop((seen, changes));
+        let Reply::Coordinated(result) = task.ask(ShardId::META, command).await else {
+            return task::unexpected_reply();
+        };
         let stored = match result {
             Ok(answer) => registry::read_answer(&answer).map_err(|why| (ErrorCode::PolicyViolation, why)),
             Err(error) => Err((errors::configs(&error), "The broker cannot store the quotas.".to_owned())),
         };
-        for entry in self.0.entries.iter_mut().filter(|entry| entry.error_code == 0) {
+        for entry in entries.iter_mut().filter(|entry| entry.error_code == 0) {
             (entry.error_code, entry.error_message) = status(&stored);
         }
-        self.answer(cx)
     }
-
-    fn answer(&self, cx: &Cx<'_>) -> Outcome {
-        cx.answer(&self.0, first_error(self.0.entries.iter().map(|entry| entry.error_code)))
-    }
+    let error_code = first_error(entries.iter().map(|entry| entry.error_code));
+    task::answer(AlterClientQuotasResponse { throttle_time_ms: 0, entries }, error_code)
 }
 
-fn authorize(cx: &Cx<'_>, action: Action) -> Result<(), Refusal> {
-    match cx.who.may(Resource::Node, action) {
+fn authorize(who: &Ctx, action: Action) -> Result<(), Refusal> {
+    match who.may(Resource::Node, action) {
         true => Ok(()),
         false => Err((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".to_owned())),
     }

@@ -2,9 +2,8 @@
 //! ConsumerGroupHeartbeat (KIP-848): checks a heartbeat's form and the rights on its topics. The coordinator decides
 //! the rest.
 
-use super::asks::GroupReply;
-use super::context::Cx;
-use super::outcome::{Outcome, Started, unexpected_reply};
+use super::asks::{self, GroupReply};
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, ConsumerHeartbeat};
 use crate::coordinator::{Assignor, JOINS, SUSPENDS, TopicPattern};
 use crate::errors;
@@ -12,27 +11,32 @@ use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequ
 use crate::wire::{ErrorCode, Text};
 use kernel::auth::Action;
 
-pub fn start(cx: &mut Cx<'_>, client_id: &Text, mut request: ConsumerGroupHeartbeatRequest) -> Started<()> {
-    if let Err((code, message)) = check(cx, &request) {
-        return Started::Done(refuse(cx, code, message.map(Text::from)));
+pub async fn run(task: VerbTask, mut heartbeat: ConsumerHeartbeat) -> Finish {
+    if let Err((code, message)) = check(&task, &heartbeat.request) {
+        return refuse(code, message.map(Text::from));
     }
-    if request.member_id.is_empty() {
-        request.member_id = Text::from(crate::random::uuid(cx.random));
+    if heartbeat.request.member_id.is_empty() {
+        heartbeat.request.member_id = Text::from(crate::random::uuid(task.random()));
     }
-    let client_host = Text::from(cx.client_host);
-    cx.ask(&Ask::ConsumerHeartbeat(ConsumerHeartbeat { request, client_id: client_id.clone(), client_host }));
-    Started::Running(())
+    match asks::send(&task, Ask::ConsumerHeartbeat(heartbeat)).await {
+        GroupReply::Answer(Answer::ConsumerHeartbeatDone(response)) => {
+            let error_code = response.error_code;
+            task::answer(response, error_code)
+        }
+        GroupReply::Failed(error) => refuse(errors::coordinator(&error), None),
+        _ => task::unexpected_reply(),
+    }
 }
 
-fn check(cx: &Cx<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(), (ErrorCode, Option<String>)> {
-    if !cx.who.may_group(request.group_id.as_str(), Action::Read) {
+fn check(task: &VerbTask, request: &ConsumerGroupHeartbeatRequest) -> Result<(), (ErrorCode, Option<String>)> {
+    if !task.who().may_group(request.group_id.as_str(), Action::Read) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
     let mut names = request.subscribed_topic_names.iter().flatten();
-    if !names.all(|name| cx.who.may_topic(name.as_str(), Action::Describe)) {
+    if !names.all(|name| task.who().may_topic(name.as_str(), Action::Describe)) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
-    if let Some(violation) = violation(cx.format.version, request) {
+    if let Some(violation) = violation(task.version, request) {
         return Err((ErrorCode::InvalidRequest, Some(violation.to_owned())));
     }
     if let Some(name) = request.server_assignor.as_ref().filter(|name| Assignor::named(name.as_str()).is_none()) {
@@ -74,14 +78,6 @@ fn violation(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'
     rules.into_iter().find(|(is_broken, _)| *is_broken).map(|(_, rule)| rule)
 }
 
-pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
-    match coordinated.answer {
-        Ok(Answer::ConsumerHeartbeatDone(response)) => cx.answer(&response, response.error_code),
-        Ok(_) => unexpected_reply(),
-        Err(error) => refuse(cx, errors::coordinator(&error), None),
-    }
-}
-
-fn refuse(cx: &Cx<'_>, code: ErrorCode, message: Option<Text>) -> Outcome {
-    cx.answer(&ConsumerGroupHeartbeatResponse::refused(code, message), code.number())
+fn refuse(code: ErrorCode, message: Option<Text>) -> Finish {
+    task::answer(ConsumerGroupHeartbeatResponse::refused(code, message), code.number())
 }

@@ -6,7 +6,6 @@
 use super::outcome::Outcome;
 use crate::Settings;
 use crate::brokers::{Broker, Brokers, LedShards};
-use crate::coordinator::messages::Ask;
 use crate::fetch_session::FetchState;
 use crate::login::Login;
 use crate::map;
@@ -16,18 +15,19 @@ use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
 use contract::memory::ClientMemory;
 use kernel::api::transaction::Identity;
-use kernel::{Catalog, Command, Ctx, api::transaction};
+use kernel::{Catalog, Command, Ctx};
 use model::random::Random;
 use model::{Now, RequestId, ShardId};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The session state that a verb borrows.
 pub struct Cx<'a> {
     pub now: Now,
     pub catalog: &'a Catalog,
-    pub settings: &'a Settings,
+    pub settings: &'a Arc<Settings>,
     pub memory: &'a ClientMemory,
-    pub who: &'a Ctx,
+    pub who: &'a Arc<Ctx>,
     /// The client's address.
     pub client_host: &'a str,
     /// The monotonic time at which the connection was accepted.
@@ -92,16 +92,6 @@ impl Cx<'_> {
     pub fn send_as(&mut self, sender: Sender, part: u32, (shard, command): (ShardId, Command)) {
         let request_id = RequestId(u64::from(self.sequence) << 32 | u64::from(part));
         self.commands.push_back((shard, request_id, command, sender));
-    }
-
-    /// Sends this request's only command to the group coordinator.
-    pub fn ask(&mut self, ask: &Ask) {
-        self.send(0, map::ask(self.catalog, self.who, ask));
-    }
-
-    /// Sends a request about transactions to the namespace's home shard.
-    pub fn transact(&mut self, part: u32, request: transaction::Request) {
-        self.send(part, (self.catalog.home_shard(self.who.namespace), Command::Transaction(Box::new(request))));
     }
 
     pub fn answer(&self, body: &impl Field, error_code: i16) -> Outcome {

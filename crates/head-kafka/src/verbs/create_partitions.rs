@@ -3,71 +3,75 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the new partitions are usable.
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
+use crate::brokers::Brokers;
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
 use crate::wire::{ErrorCode, Text};
-use kernel::Command;
+use contract::tasks::InFlight;
 use kernel::api::error::AlterError;
-use kernel::api::reply::Altered;
 use kernel::auth::Action;
+use kernel::{Command, Reply};
 use model::ShardId;
 use std::collections::BTreeMap;
 
 /// Attempts at a contended change before it fails with REQUEST_TIMED_OUT.
 const TRIES_MAX: u8 = 10;
 
-/// A CreatePartitions request in flight.
-pub struct Running {
-    request: CreatePartitionsRequest,
-    response: CreatePartitionsResponse,
-    tries_left: Vec<u8>,
-    replies_left: usize,
-}
-
-pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Started<Running> {
+pub async fn run(task: VerbTask, request: CreatePartitionsRequest) -> Finish {
     let mut times: BTreeMap<Text, usize> = BTreeMap::new();
     for topic in &request.topics {
         *times.entry(topic.name.clone()).or_default() += 1;
     }
     // A duplicated name gets one result.
-    let mut topics = Vec::new();
     let mut results = Vec::new();
-    let mut sent = 0;
-    for topic in request.topics {
+    let mut in_flight = InFlight::new(&task);
+    for topic in &request.topics {
         let planned = match times.get(&topic.name) {
             None => continue,
-            Some(1) => plan(cx, &topic, request.validate_only),
+            Some(1) => plan(&task, topic, request.validate_only),
             Some(_) => {
                 times.remove(&topic.name);
                 Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             }
         };
         results.push(match planned {
-            Ok(command) => {
-                cx.send(topics.len() as u32, command);
-                sent += 1;
+            Ok((shard, command)) => {
+                in_flight.send((results.len(), topic, 1), shard, command);
                 // A placeholder until the reply arrives.
                 result(&topic.name, ErrorCode::RequestTimedOut, None)
             }
             Err(refusal) => result(&topic.name, refusal.code, Some(refusal.message)),
         });
-        topics.push(topic);
     }
-    let mut running = Running {
-        tries_left: vec![TRIES_MAX; topics.len()],
-        request: CreatePartitionsRequest { topics, ..request },
-        response: CreatePartitionsResponse { throttle_time_ms: 0, results },
-        replies_left: sent,
-    };
-    match running.finished(cx) {
-        None => Started::Running(running),
-        Some(outcome) => Started::Done(outcome),
+
+    let mut throttle_time_ms = 0;
+    while let Some(((at, topic, attempt), reply)) = in_flight.next_reply().await {
+        let Reply::Altered(altered) = reply else { return task::unexpected_reply() };
+        results[at] = match altered {
+            Ok(_) => result(&topic.name, ErrorCode::None, None),
+            // Another client has changed the topic meanwhile, so the checks start again from the new catalog.
+            Err(AlterError::Changed) if attempt < TRIES_MAX => match plan(&task, topic, request.validate_only) {
+                Ok((shard, command)) => {
+                    in_flight.send((at, topic, attempt + 1), shard, command);
+                    continue;
+                }
+                Err(refusal) => result(&topic.name, refusal.code, Some(refusal.message)),
+            },
+            Err(error) => {
+                if let AlterError::Overloaded { retry_after_ms } = error {
+                    throttle_time_ms = throttle_time_ms.max(i32::try_from(retry_after_ms).unwrap_or(i32::MAX));
+                }
+                result(&topic.name, errors::alter(&error), Some(message(&error)))
+            }
+        };
     }
+    let error_code = first_error(results.iter().map(|result| result.error_code));
+    task::answer(CreatePartitionsResponse { throttle_time_ms, results }, error_code)
 }
 
 fn result(name: &Text, code: ErrorCode, message: Option<String>) -> CreatePartitionsTopicResult {
@@ -78,9 +82,11 @@ fn result(name: &Text, code: ErrorCode, message: Option<String>) -> CreatePartit
     }
 }
 
-fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Result<(ShardId, Command), Refusal> {
+fn plan(task: &VerbTask, wanted: &CreatePartitionsTopic, validate_only: bool) -> Result<(ShardId, Command), Refusal> {
+    let catalog = task.catalog();
+    let who = task.who();
     let name = wanted.name.as_str();
-    let topic = map::topic_named(cx.catalog, cx.who, name, Action::Alter).map_err(|code| match code {
+    let topic = map::topic_named(&catalog, &who, name, Action::Alter).map_err(|code| match code {
         ErrorCode::TopicAuthorizationFailed => Refusal::new(code, ""),
         _ => Refusal::new(code, format!("The topic '{name}' does not exist.")),
     })?;
@@ -105,48 +111,12 @@ fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Res
                 assignments.len()
             ));
         }
-        if let Err(why) = assignments.iter().try_for_each(|one| cx.brokers().check_replicas(&one.broker_ids)) {
+        let brokers = Brokers::new(&task.settings, &catalog);
+        if let Err(why) = assignments.iter().try_for_each(|one| brokers.check_replicas(&one.broker_ids)) {
             return invalid(why);
         }
     }
-    Ok(map::grow(cx.catalog, cx.who, topic, count as u32, validate_only))
-}
-
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, outcome: Result<Altered, AlterError>) -> Option<Outcome> {
-        let at = part as usize;
-        let topic = self.request.topics.get(at)?;
-        let tries_left = self.tries_left.get_mut(at)?;
-        *tries_left -= 1;
-        let outcome = match outcome {
-            Ok(_) => Ok(()),
-            Err(AlterError::Changed) if *tries_left > 0 => match plan(cx, topic, self.request.validate_only) {
-                Ok(command) => {
-                    cx.send(part, command);
-                    return None;
-                }
-                Err(refusal) => Err(refusal),
-            },
-            Err(error) => {
-                if let AlterError::Overloaded { retry_after_ms } = error {
-                    let throttle_time_ms = i32::try_from(retry_after_ms).unwrap_or(i32::MAX);
-                    self.response.throttle_time_ms = self.response.throttle_time_ms.max(throttle_time_ms);
-                }
-                Err(Refusal::new(errors::alter(&error), message(&error)))
-            }
-        };
-        self.response.results[at] = match outcome {
-            Ok(()) => result(&topic.name, ErrorCode::None, None),
-            Err(refusal) => result(&topic.name, refusal.code, Some(refusal.message)),
-        };
-        self.replies_left = self.replies_left.saturating_sub(1);
-        self.finished(cx)
-    }
-
-    fn finished(&mut self, cx: &Cx<'_>) -> Option<Outcome> {
-        let codes = self.response.results.iter().map(|topic| topic.error_code);
-        (self.replies_left == 0).then(|| cx.answer(&self.response, first_error(codes)))
-    }
+    Ok(map::grow(&catalog, &who, topic, count as u32, validate_only))
 }
 
 fn message(error: &AlterError) -> String {

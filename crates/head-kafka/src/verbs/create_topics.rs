@@ -3,9 +3,10 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the topics are durable.
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use super::topic_defaults;
+use crate::brokers::Brokers;
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map::{self, Refusal};
@@ -13,9 +14,9 @@ use crate::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 use crate::wire::{ErrorCode, Text};
-use bytes::Bytes;
-use kernel::api::error::{CoordinatorError, DeclareError};
-use kernel::api::reply::Declared;
+use contract::tasks::InFlight;
+use kernel::Reply;
+use kernel::api::error::DeclareError;
 use kernel::auth::Action;
 use std::collections::BTreeMap;
 
@@ -23,37 +24,88 @@ use std::collections::BTreeMap;
 /// Kafka allows 10,000 partitions per request.
 const TOPICS_MAX: usize = 10_000;
 
-/// A CreateTopics request in flight.
-pub struct Running {
-    response: CreateTopicsResponse,
-    /// The response index, partition count and config of each topic to create.
-    sent: Vec<(u32, u32, TopicConfig)>,
-    validate_only: bool,
-    replies_left: usize,
+/// A topic that has passed validation.
+struct ValidTopic {
+    /// The topic's index in the response.
+    at: usize,
+    partition_count: u32,
+    config: TopicConfig,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Started<Running> {
-    let mut running = Running {
-        response: CreateTopicsResponse { throttle_time_ms: 0, topics: Vec::new() },
-        sent: Vec::new(),
-        validate_only: request.validate_only,
-        replies_left: 0,
-    };
+pub async fn run(task: VerbTask, request: CreateTopicsRequest) -> Finish {
     if request.topics.len() > TOPICS_MAX {
         let message = format!("At most {TOPICS_MAX} topics in one request.");
         let refuse = |topic: &CreatableTopic| refused(&topic.name, ErrorCode::PolicyViolation, Some(message.clone()));
-        running.response.topics = request.topics.iter().map(refuse).collect();
-        return Started::Done(cx.answer(&running.response, ErrorCode::PolicyViolation.number()));
+        return answer(request.topics.iter().map(refuse).collect(), 0);
     }
+    let (mut results, valid) = plan_all(&task, request.topics);
+    if valid.is_empty() {
+        return answer(results, 0);
+    }
+
+    let Reply::Coordinated(result) = topic_defaults::fetch(&task).await else { return task::unexpected_reply() };
+    let defaults = match topic_defaults::read(result) {
+        Ok(defaults) => defaults,
+        Err(code) => {
+            valid.iter().for_each(|topic| results[topic.at].error_code = code.number());
+            return answer(results, 0);
+        }
+    };
+    let mut in_flight = InFlight::new(&task);
+    for ValidTopic { at, partition_count, config } in valid {
+        let config = config.under(&defaults);
+        let name = results[at].name.as_str();
+        let (shard, command) = map::declare(
+            &task.catalog(),
+            &task.who(),
+            task.random(),
+            name,
+            partition_count,
+            &config,
+            request.validate_only,
+        );
+        in_flight.send((at, config), shard, command);
+    }
+
+    let mut throttle_time_ms = 0;
+    while let Some(((at, config), reply)) = in_flight.next_reply().await {
+        let name = &results[at].name;
+        let may_see_configs = task.who().allows_topic(name.as_str(), Action::DescribeSettings);
+        results[at] = match reply {
+            Reply::Declared(Ok(declared)) => CreatableTopicResult {
+                name: name.clone(),
+                topic_id: if request.validate_only { [0; 16] } else { declared.topic.0 },
+                error_code: 0,
+                error_message: None,
+                num_partitions: declared.partition_count as i32,
+                replication_factor: 1,
+                configs: Some(if may_see_configs { configs(&config) } else { Vec::new() }),
+            },
+            Reply::Declared(Err(error)) => {
+                if let DeclareError::Overloaded { retry_after_ms } = error {
+                    throttle_time_ms = throttle_time_ms.max(i32::try_from(retry_after_ms).unwrap_or(i32::MAX));
+                }
+                refused(name, errors::declare(&error), message(&error))
+            }
+            _ => return task::unexpected_reply(),
+        };
+    }
+    answer(results, throttle_time_ms)
+}
+
+/// Validates all topics. Returns one result for each name, and the topics to create.
+fn plan_all(task: &VerbTask, topics: Vec<CreatableTopic>) -> (Vec<CreatableTopicResult>, Vec<ValidTopic>) {
+    let mut results = Vec::new();
+    let mut valid = Vec::new();
     let mut times: BTreeMap<Text, usize> = BTreeMap::new();
-    for topic in &request.topics {
+    for topic in &topics {
         *times.entry(topic.name.clone()).or_default() += 1;
     }
-    for topic in &request.topics {
+    for topic in &topics {
         let plan = match times.get(&topic.name) {
             // A duplicated name gets one result.
             None => continue,
-            Some(1) => plan(cx, topic),
+            Some(1) => plan(task, topic),
             Some(_) => {
                 times.remove(&topic.name);
                 Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
@@ -61,29 +113,24 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Started<Running> 
         };
         match plan {
             Ok((partition_count, config)) => {
-                running.sent.push((running.response.topics.len() as u32, partition_count, config));
+                valid.push(ValidTopic { at: results.len(), partition_count, config });
                 // A placeholder until the reply arrives.
-                running.response.topics.push(refused(&topic.name, ErrorCode::RequestTimedOut, None));
+                results.push(refused(&topic.name, ErrorCode::RequestTimedOut, None));
             }
             Err(Refusal { code, message, .. }) => {
-                running.response.topics.push(refused(&topic.name, code, Some(message)));
+                results.push(refused(&topic.name, code, Some(message)));
             }
         }
     }
-    running.replies_left = running.sent.len();
-    match running.finished(cx) {
-        None => {
-            topic_defaults::ask(cx);
-            Started::Running(running)
-        }
-        Some(outcome) => Started::Done(outcome),
-    }
+    (results, valid)
 }
 
 /// Validates a topic in Apache Kafka's order, name and existence first. Returns its partition count and config.
-fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refusal> {
+fn plan(task: &VerbTask, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refusal> {
+    let catalog = task.catalog();
+    let who = task.who();
     let name = topic.name.as_str();
-    if !cx.who.may_topic(name, Action::Create) {
+    if !who.may_topic(name, Action::Create) {
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."));
     }
     if !map::is_topic_name(name) {
@@ -92,27 +139,27 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
             "A topic name is 1 to 249 letters, digits, dots, underscores and dashes, and neither . nor ..",
         ));
     }
-    if map::any_topic_named(cx.catalog, cx.who, name).is_ok() {
+    if map::any_topic_named(&catalog, &who, name).is_ok() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
-    if let Some(other) = map::colliding(cx.catalog, cx.who, name) {
+    if let Some(other) = map::colliding(&catalog, &who, name) {
         let message = format!("Topic '{name}' collides with existing topic: {}", other.name);
         return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
     }
     let pairs = topic.configs.iter().map(|config| (config.name.as_str(), config.value.as_ref().map(Text::as_str)));
     let config = TopicConfig::check(pairs).map_err(|message| Refusal::new(ErrorCode::InvalidConfig, message))?;
-    map::check_format(cx.catalog.format(), &config, None).map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
+    map::check_format(catalog.format(), &config, None).map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
     if !topic.assignments.is_empty() {
-        return Ok((assigned(cx, topic)?, config));
+        return Ok((assigned(task, topic)?, config));
     }
-    if !is_replication_factor(cx, topic.replication_factor) {
+    if !is_replication_factor(task, topic.replication_factor) {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicationFactor,
             format!("A replication factor of {} is not between 1 and the broker count.", topic.replication_factor),
         ));
     }
     match topic.num_partitions {
-        -1 => Ok((cx.settings.default_partitions, config)),
+        -1 => Ok((task.settings.default_partitions, config)),
         count => match u32::try_from(count) {
             Ok(count) if count > 0 => Ok((count, config)),
             _ => Err(Refusal::new(ErrorCode::InvalidPartitions, "Number of partitions must be larger than 0.")),
@@ -121,14 +168,15 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
 }
 
 /// The bucket replicates a cluster's records, so any factor that Apache Kafka would accept is treated as 1.
-fn is_replication_factor(cx: &Cx<'_>, factor: i16) -> bool {
-    let fits = || cx.settings.accept_any_replication_factor || factor as usize <= cx.brokers().all().len();
+fn is_replication_factor(task: &VerbTask, factor: i16) -> bool {
+    let broker_count = || Brokers::new(&task.settings, &task.catalog()).all().len();
+    let fits = || task.settings.accept_any_replication_factor || factor as usize <= broker_count();
     factor == -1 || (factor > 0 && fits())
 }
 
 /// Validates a manual assignment and returns its partition count. Indexes must start at 0, with one replica each.
 /// The partitions still follow their shards, whichever brokers the assignment names.
-fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
+fn assigned(task: &VerbTask, topic: &CreatableTopic) -> Result<u32, Refusal> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
@@ -137,7 +185,7 @@ fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
     }
     let mut indexes = Vec::with_capacity(topic.assignments.len());
     for assignment in &topic.assignments {
-        let checked = cx.brokers().check_replicas(&assignment.broker_ids);
+        let checked = Brokers::new(&task.settings, &task.catalog()).check_replicas(&assignment.broker_ids);
         checked.map_err(|why| Refusal::new(ErrorCode::InvalidReplicaAssignment, why))?;
         indexes.push(assignment.partition_index);
     }
@@ -163,59 +211,9 @@ fn refused(name: &Text, code: ErrorCode, message: Option<String>) -> CreatableTo
     }
 }
 
-impl Running {
-    /// Creates the topics once the broker's defaults have arrived.
-    pub fn defaults(&mut self, cx: &mut Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
-        let defaults = topic_defaults::read(result);
-        for (part, (topic_at, partition_count, config)) in self.sent.iter_mut().enumerate() {
-            let topic = self.response.topics.get_mut(*topic_at as usize)?;
-            match &defaults {
-                Ok(defaults) => {
-                    *config = config.clone().under(defaults);
-                    let name = topic.name.as_str();
-                    let count = *partition_count;
-                    let command = map::declare(cx.catalog, cx.who, cx.random, name, count, config, self.validate_only);
-                    cx.send(part as u32, command);
-                }
-                Err(code) => {
-                    *topic = refused(&topic.name, *code, None);
-                    self.replies_left -= 1;
-                }
-            }
-        }
-        self.finished(cx)
-    }
-
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Declared, DeclareError>) -> Option<Outcome> {
-        let (topic_at, _, config) = self.sent.get(part as usize)?;
-        let topic = self.response.topics.get_mut(*topic_at as usize)?;
-        let may_see_configs = cx.who.allows_topic(topic.name.as_str(), Action::DescribeSettings);
-        *topic = match result {
-            Ok(declared) => CreatableTopicResult {
-                name: topic.name.clone(),
-                topic_id: if self.validate_only { [0; 16] } else { declared.topic.0 },
-                error_code: 0,
-                error_message: None,
-                num_partitions: declared.partition_count as i32,
-                replication_factor: 1,
-                configs: Some(if may_see_configs { configs(config) } else { Vec::new() }),
-            },
-            Err(error) => {
-                if let DeclareError::Overloaded { retry_after_ms } = error {
-                    let throttle_time_ms = i32::try_from(retry_after_ms).unwrap_or(i32::MAX);
-                    self.response.throttle_time_ms = self.response.throttle_time_ms.max(throttle_time_ms);
-                }
-                refused(&topic.name, errors::declare(&error), message(&error))
-            }
-        };
-        self.replies_left = self.replies_left.saturating_sub(1);
-        self.finished(cx)
-    }
-
-    fn finished(&self, cx: &Cx<'_>) -> Option<Outcome> {
-        let codes = self.response.topics.iter().map(|topic| topic.error_code);
-        (self.replies_left == 0).then(|| cx.answer(&self.response, first_error(codes)))
-    }
+fn answer(topics: Vec<CreatableTopicResult>, throttle_time_ms: i32) -> Finish {
+    let error_code = first_error(topics.iter().map(|topic| topic.error_code));
+    task::answer(CreateTopicsResponse { throttle_time_ms, topics }, error_code)
 }
 
 fn message(error: &DeclareError) -> Option<String> {

@@ -5,7 +5,8 @@
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, authorize, is_this_broker};
 use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error};
+use super::outcome::{Outcome, first_error};
+use super::task::{self, Finish, VerbTask};
 use crate::config::change::ConfigError;
 use crate::config::{Definition, Kind, TopicConfig, broker, group, topic};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, Get, Resource};
@@ -16,9 +17,8 @@ use crate::wire::messages::describe_configs::{
     DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::wire::{ErrorCode, Text};
-use bytes::Bytes;
 use contract::memory::SMALL_BYTES_MAX;
-use kernel::api::error::CoordinatorError;
+use kernel::Reply;
 use kernel::auth::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,13 +39,6 @@ enum Source {
     Group = 8,
 }
 
-/// A DescribeConfigs request in flight.
-pub struct Running {
-    request: DescribeConfigsRequest,
-    /// The groups in the coordinator request, which follow this broker and the cluster default.
-    groups: Vec<Text>,
-}
-
 type Values = BTreeMap<String, Text>;
 
 /// The dynamic values from the coordinator.
@@ -56,114 +49,106 @@ struct DynamicConfigs {
     groups: BTreeMap<Text, Values>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DescribeConfigsRequest) -> Started<Running> {
+pub async fn run(task: VerbTask, request: DescribeConfigsRequest) -> Finish {
     let of_type = |kind: i8| request.resources.iter().filter(move |resource| resource.resource_type == kind);
     let groups: BTreeSet<Text> = of_type(GROUP).map(|resource| resource.resource_name.clone()).collect();
     let is_given_wanted = [TOPIC, BROKER, GROUP].into_iter().any(|kind| of_type(kind).next().is_some());
-    let running = Running { groups: groups.into_iter().collect(), request };
     if !is_given_wanted {
-        return Started::Done(running.answer(cx, &DynamicConfigs::default()));
+        return Box::new(move |cx| answer(cx, &request, &DynamicConfigs::default()));
     }
     let named = |resource_type: i8, name: &str| Resource { resource_type, resource_name: Text::from(name) };
-    let mut resources = vec![named(BROKER, &cx.settings.node_id.to_string()), named(BROKER, "")];
-    let groups = running.groups.iter().cloned();
-    resources.extend(groups.map(|name| Resource { resource_type: GROUP, resource_name: name }));
-    cx.send(0, map::configs(cx.catalog, cx.who, &Ask::Get(Get { resources })));
-    Started::Running(running)
+    let mut resources = vec![named(BROKER, &task.settings.node_id.to_string()), named(BROKER, "")];
+    resources.extend(groups.iter().map(|name| Resource { resource_type: GROUP, resource_name: name.clone() }));
+    let (shard, command) = map::configs(&task.catalog(), &task.who(), &Ask::Get(Get { resources }));
+    let Reply::Coordinated(result) = task.ask(shard, command).await else { return task::unexpected_reply() };
+    let found = match result.map(Answer::decode) {
+        Ok(Ok(Answer::Got(got))) => got.found,
+        Ok(_) => return refuse_all(&request, ErrorCode::UnknownServerError),
+        Err(error) => return refuse_all(&request, errors::configs(&error)),
+    };
+    let mut found = found.into_iter().map(|stored| {
+        let setting = |setting: crate::coordinator::configs::Setting| (setting.name.to_string(), setting.value);
+        stored.settings.into_iter().map(setting).collect::<Values>()
+    });
+    let given = DynamicConfigs {
+        broker: found.next().unwrap_or_default(),
+        all_brokers: found.next().unwrap_or_default(),
+        groups: groups.into_iter().zip(found).collect(),
+    };
+    Box::new(move |cx| answer(cx, &request, &given))
 }
 
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
-        let found = match result.map(Answer::decode) {
-            Ok(Ok(Answer::Got(got))) => got.found,
-            Ok(_) => return Some(self.refuse_all(cx, ErrorCode::UnknownServerError)),
-            Err(error) => return Some(self.refuse_all(cx, errors::configs(&error))),
-        };
-        let mut found = found.into_iter().map(|stored| {
-            let setting = |setting: crate::coordinator::configs::Setting| (setting.name.to_string(), setting.value);
-            stored.settings.into_iter().map(setting).collect::<Values>()
-        });
-        let given = DynamicConfigs {
-            broker: found.next().unwrap_or_default(),
-            all_brokers: found.next().unwrap_or_default(),
-            groups: self.groups.iter().cloned().zip(found).collect(),
-        };
-        Some(self.answer(cx, &given))
-    }
+fn refuse_all(request: &DescribeConfigsRequest, code: ErrorCode) -> Finish {
+    let refused = |resource: &DescribeConfigsResource| refused(resource, (code, String::new()));
+    let results = request.resources.iter().map(refused).collect();
+    task::answer(DescribeConfigsResponse { throttle_time_ms: 0, results }, code.number())
+}
 
-    fn refuse_all(&self, cx: &Cx<'_>, code: ErrorCode) -> Outcome {
-        let refused = |resource: &DescribeConfigsResource| refused(resource, (code, String::new()));
-        let results = self.request.resources.iter().map(refused).collect();
-        cx.answer(&DescribeConfigsResponse { throttle_time_ms: 0, results }, code.number())
-    }
-
-    fn answer(&self, cx: &Cx<'_>, given: &DynamicConfigs) -> Outcome {
-        let mut rows_left = ROWS_MAX;
-        let mut charge = cx.memory.charge();
-        let mut results = Vec::with_capacity(self.request.resources.len());
-        for resource in &self.request.resources {
-            let described = match rows_left {
-                0 => Err((ErrorCode::PolicyViolation, "Ask for fewer resources at once.".to_owned())),
-                _ => self.describe(cx, resource, given),
-            };
-            results.push(match described {
-                Ok(configs) => {
-                    let looked_at = match resource.resource_type {
-                        BROKER => broker::TABLE.len() + given.broker.len() + given.all_brokers.len(),
-                        _ => configs.len(),
-                    };
-                    rows_left = rows_left.saturating_sub(looked_at);
-                    let bytes = (ROWS_MAX - rows_left) * ROW_BYTES;
-                    if charge.try_resize(bytes.saturating_sub(SMALL_BYTES_MAX)).is_err() {
-                        rows_left = 0;
-                    }
-                    DescribeConfigsResult {
-                        error_code: 0,
-                        error_message: None,
-                        resource_type: resource.resource_type,
-                        resource_name: resource.resource_name.clone(),
-                        configs,
-                    }
+/// Builds and encodes the response in one step, so that the charge for the rows lasts as long as the rows do.
+fn answer(cx: &Cx<'_>, request: &DescribeConfigsRequest, given: &DynamicConfigs) -> Outcome {
+    let mut rows_left = ROWS_MAX;
+    let mut charge = cx.memory.charge();
+    let mut results = Vec::with_capacity(request.resources.len());
+    for resource in &request.resources {
+        let described = match rows_left {
+            0 => Err((ErrorCode::PolicyViolation, "Ask for fewer resources at once.".to_owned())),
+            _ => describe(cx, request, resource, given),
+        };
+        results.push(match described {
+            Ok(configs) => {
+                let looked_at = match resource.resource_type {
+                    BROKER => broker::TABLE.len() + given.broker.len() + given.all_brokers.len(),
+                    _ => configs.len(),
+                };
+                rows_left = rows_left.saturating_sub(looked_at);
+                let bytes = (ROWS_MAX - rows_left) * ROW_BYTES;
+                if charge.try_resize(bytes.saturating_sub(SMALL_BYTES_MAX)).is_err() {
+                    rows_left = 0;
                 }
-                Err(wrong) => refused(resource, wrong),
-            });
-        }
-        let error_code = first_error(results.iter().map(|result| result.error_code));
-        cx.answer(&DescribeConfigsResponse { throttle_time_ms: 0, results }, error_code)
+                DescribeConfigsResult {
+                    error_code: 0,
+                    error_message: None,
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.clone(),
+                    configs,
+                }
+            }
+            Err(wrong) => refused(resource, wrong),
+        });
     }
+    let error_code = first_error(results.iter().map(|result| result.error_code));
+    cx.answer(&DescribeConfigsResponse { throttle_time_ms: 0, results }, error_code)
+}
 
-    fn describe(
-        &self,
-        cx: &Cx<'_>,
-        resource: &DescribeConfigsResource,
-        given: &DynamicConfigs,
-    ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
-        let name = resource.resource_name.as_str();
-        let refuse = |code: ErrorCode, message: &str| Err((code, message.to_owned()));
-        authorize(cx, resource.resource_type, name, Action::DescribeSettings)?;
-        let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-        let keys = keys.map(|keys| keys.iter().map(Text::as_str).collect());
-        let writer = Rows { running: self, keys };
-        match resource.resource_type {
-            TOPIC if !map::is_topic_name(name) => {
-                refuse(ErrorCode::InvalidTopicException, "The topic name is invalid.")
-            }
-            TOPIC => match map::any_topic_named(cx.catalog, cx.who, name) {
-                Err(code) => refuse(code, ""),
-                Ok(topic) => Ok(writer.topic(&TopicConfig::stored(&topic.settings.stored), given)),
-            },
-            BROKER => {
-                is_this_broker(cx, name)?;
-                Ok(if name.is_empty() { writer.all_brokers(given) } else { writer.broker(cx, given) })
-            }
-            // Polylog has no per-logger levels.
-            BROKER_LOGGER if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Broker id must not be empty."),
-            BROKER_LOGGER => is_this_broker(cx, name).map(|()| Vec::new()),
-            GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
-            GROUP => Ok(writer.group(cx, given.groups.get(&resource.resource_name))),
-            CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics."),
-            other => refuse(ErrorCode::InvalidRequest, &format!("Unexpected resource type {other}.")),
+fn describe(
+    cx: &Cx<'_>,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    given: &DynamicConfigs,
+) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
+    let name = resource.resource_name.as_str();
+    let refuse = |code: ErrorCode, message: &str| Err((code, message.to_owned()));
+    authorize(cx.who, resource.resource_type, name, Action::DescribeSettings)?;
+    let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
+    let keys = keys.map(|keys| keys.iter().map(Text::as_str).collect());
+    let writer = Rows { request, keys };
+    match resource.resource_type {
+        TOPIC if !map::is_topic_name(name) => refuse(ErrorCode::InvalidTopicException, "The topic name is invalid."),
+        TOPIC => match map::any_topic_named(cx.catalog, cx.who, name) {
+            Err(code) => refuse(code, ""),
+            Ok(topic) => Ok(writer.topic(&TopicConfig::stored(&topic.settings.stored), given)),
+        },
+        BROKER => {
+            is_this_broker(cx.settings, name)?;
+            Ok(if name.is_empty() { writer.all_brokers(given) } else { writer.broker(cx, given) })
         }
+        // Polylog has no per-logger levels.
+        BROKER_LOGGER if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Broker id must not be empty."),
+        BROKER_LOGGER => is_this_broker(cx.settings, name).map(|()| Vec::new()),
+        GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
+        GROUP => Ok(writer.group(cx, given.groups.get(&resource.resource_name))),
+        CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics."),
+        other => refuse(ErrorCode::InvalidRequest, &format!("Unexpected resource type {other}.")),
     }
 }
 
@@ -179,7 +164,7 @@ fn refused(resource: &DescribeConfigsResource, (code, message): ConfigError) -> 
 
 /// Builds the rows for the requested keys.
 struct Rows<'a> {
-    running: &'a Running,
+    request: &'a DescribeConfigsRequest,
     /// `None` selects all keys.
     keys: Option<BTreeSet<&'a str>>,
 }
@@ -274,7 +259,7 @@ impl Rows<'_> {
             Some((_, value, source)) => ((!is_sensitive).then(|| value.clone()), *source),
             None => (definition.default.map(Text::from), Source::Default),
         };
-        let request = &self.running.request;
+        let request = self.request;
         let synonym = |(name, value, source): (&str, Text, Source)| DescribeConfigsSynonym {
             name: Text::from(name),
             value: (!is_sensitive).then_some(value),

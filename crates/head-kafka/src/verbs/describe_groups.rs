@@ -2,71 +2,45 @@
 //! DescribeGroups. A group that does not exist is `Dead` without an error up to version 5, GROUP_ID_NOT_FOUND from then
 //! on. A consumer group of KIP-848 appears as a classic group, for consoles that know no other request.
 
-use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
-use crate::acl;
+use super::asks::{GroupReply, GroupRequests};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{self, Answer, Ask, Describe, Described};
 use crate::wire::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 use crate::wire::{ErrorCode, Text};
+use crate::{acl, errors};
 
-/// A DescribeGroups request in flight.
-pub struct Running {
-    response: DescribeGroupsResponse,
-    include_authorized_operations: bool,
-    asks: GroupRequests,
-}
-
-pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Started<Running> {
-    let asks = GroupRequests::new(request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() })));
-    let nothing = |group_id| nothing(group_id, 0, None);
-    let groups = request.groups.into_iter().map(nothing).collect();
-    let mut running = Running {
-        response: DescribeGroupsResponse { throttle_time_ms: 0, groups },
-        include_authorized_operations: request.include_authorized_operations,
-        asks,
-    };
-    match running.advance(cx) {
-        None => Started::Running(running),
-        Some(outcome) => Started::Done(outcome),
-    }
-}
-
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
-        let told = self.asks.take(coordinated);
-        let group = self.response.groups.get_mut(part as usize)?;
-        let operations = match self.include_authorized_operations {
-            true => acl::group_operations(cx.who, group.group_id.as_str()),
+pub async fn run(task: VerbTask, request: DescribeGroupsRequest) -> Finish {
+    let asks = request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() }));
+    let mut requests = GroupRequests::new(&task, asks);
+    let mut groups: Vec<_> = request.groups.into_iter().map(|group_id| nothing(group_id, 0, None)).collect();
+    while let Some((at, reply)) = requests.next_reply().await {
+        let group = &mut groups[at];
+        let operations = match request.include_authorized_operations {
+            true => acl::group_operations(&task.who(), group.group_id.as_str()),
             false => i32::MIN,
         };
-        match told {
-            GroupResult::Answer(Answer::Described(described)) => *group = answered(cx, group, described, operations),
-            GroupResult::Answer(_) => return Some(unexpected_reply()),
-            GroupResult::Refused(code) => *group = nothing(group.group_id.clone(), code.number(), None),
+        match reply {
+            GroupReply::Answer(Answer::Described(described)) => *group = answered(&task, group, described, operations),
+            GroupReply::Failed(error) => group.error_code = errors::coordinator(&error).number(),
+            _ => return task::unexpected_reply(),
         }
-        self.advance(cx)
     }
-
-    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        for (part, code) in self.asks.send(cx) {
-            if let Some(group) = self.response.groups.get_mut(part as usize) {
-                let message = "The response is full; describe fewer groups per request.";
-                *group = nothing(group.group_id.clone(), code.number(), Some(message.into()));
-            }
-        }
-        let codes = self.response.groups.iter().map(|group| group.error_code);
-        self.asks.are_done().then(|| cx.answer(&self.response, first_error(codes)))
+    for at in requests.over_limit() {
+        groups[at].error_code = ErrorCode::PolicyViolation.number();
+        groups[at].error_message = Some(Text::from("The response is full; describe fewer groups per request."));
     }
+    let error_code = first_error(groups.iter().map(|group| group.error_code));
+    task::answer(DescribeGroupsResponse { throttle_time_ms: 0, groups }, error_code)
 }
 
-fn answered(cx: &Cx<'_>, group: &DescribedGroup, described: Described, operations: i32) -> DescribedGroup {
+fn answered(task: &VerbTask, group: &DescribedGroup, described: Described, operations: i32) -> DescribedGroup {
     let group_id = group.group_id.clone();
     let is_unknown = described.error_code == ErrorCode::GroupIdNotFound.number();
     if described.error_code != 0 {
-        if is_unknown && cx.format.version < 6 {
+        if is_unknown && task.version < 6 {
             let dead = nothing(group_id, 0, None);
             return DescribedGroup { group_state: described.state, authorized_operations: operations, ..dead };
         }

@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Heartbeat: renews a member's session, and tells the member when to rejoin.
 
-use super::asks::GroupReply;
-use super::context::Cx;
-use super::outcome::{Outcome, Started, unexpected_reply};
+use super::asks::{self, GroupReply};
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, Heartbeat};
 use crate::errors;
 use crate::wire::ErrorCode;
 use crate::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Started<()> {
+pub async fn run(task: VerbTask, request: HeartbeatRequest) -> Finish {
     if request.group_id.is_empty() {
-        return Started::Done(answer(cx, ErrorCode::InvalidGroupId.number()));
+        return answer(ErrorCode::InvalidGroupId.number());
     }
     let ask = Ask::Heartbeat(Heartbeat {
         group: request.group_id,
@@ -19,18 +18,13 @@ pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Started<()> {
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
     });
-    cx.ask(&ask);
-    Started::Running(())
-}
-
-pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
-    match coordinated.answer {
-        Ok(Answer::HeartbeatDone(done)) => answer(cx, done.error_code),
-        Ok(_) => unexpected_reply(),
-        Err(error) => answer(cx, errors::coordinator(&error).number()),
+    match asks::send(&task, ask).await {
+        GroupReply::Answer(Answer::HeartbeatDone(done)) => answer(done.error_code),
+        GroupReply::Failed(error) => answer(errors::coordinator(&error).number()),
+        _ => task::unexpected_reply(),
     }
 }
 
-fn answer(cx: &Cx<'_>, error_code: i16) -> Outcome {
-    cx.answer(&HeartbeatResponse { throttle_time_ms: 0, error_code }, error_code)
+fn answer(error_code: i16) -> Finish {
+    task::answer(HeartbeatResponse { throttle_time_ms: 0, error_code }, error_code)
 }

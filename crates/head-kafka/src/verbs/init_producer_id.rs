@@ -2,63 +2,57 @@
 //! InitProducerId. An idempotent producer always gets a new id with epoch 0. A transactional id begins a writer, which
 //! fences the id's earlier producers, and aborts their open transaction.
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started, unexpected_reply};
+use super::task::{self, Finish, VerbTask};
 use crate::errors;
 use crate::map;
 use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use crate::wire::{ErrorCode, Text};
-use kernel::api::error::ProducerError;
-use kernel::api::reply::ProducerReady;
-use kernel::api::transaction::{Answer, Request, TransactionError};
+use kernel::Reply;
+use kernel::api::transaction::{Answer, Request};
 use kernel::auth::Action;
 
-pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Started<()> {
+pub async fn run(task: VerbTask, request: InitProducerIdRequest) -> Finish {
     let name = request.transactional_id.as_ref().map(Text::as_str);
-    if name.is_some_and(|name| !map::may_transaction(cx.who, name, Action::Write)) {
-        return Started::Done(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed));
+    if name.is_some_and(|name| !map::may_transaction(&task.who(), name, Action::Write)) {
+        return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     // Id and epoch must be both set or both unset.
     if (request.producer_id == -1) != (request.producer_epoch == -1) || name == Some("") {
-        return Started::Done(refuse(cx, ErrorCode::InvalidRequest));
+        return refuse(ErrorCode::InvalidRequest);
     }
     let Some(name) = name else {
-        cx.send(0, map::init_producer());
-        return Started::Running(());
+        return init_idempotent(&task).await;
     };
-    let allowed = 1..=cx.settings.transaction_timeout_ms_max;
+    let allowed = 1..=task.settings.transaction_timeout_ms_max;
     let Some(timeout_ms) = u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| allowed.contains(ms)) else {
-        return Started::Done(refuse(cx, ErrorCode::InvalidTransactionTimeout));
+        return refuse(ErrorCode::InvalidTransactionTimeout);
     };
     let seen = (request.producer_id != -1).then(|| map::identity((request.producer_id, request.producer_epoch)));
-    cx.transact(0, Request::Begin { name: name.into(), timeout_ms, seen });
-    Started::Running(())
-}
-
-pub fn begun(cx: &Cx<'_>, result: Result<Answer, TransactionError>) -> Outcome {
-    match result {
-        Ok(Answer::Done(producer)) => answer(cx, ErrorCode::None, producer.id.0, producer.epoch.0),
-        Ok(Answer::Listed(_)) => unexpected_reply(),
-        Err(error) => refuse(cx, errors::fenced_in(errors::transaction(&error), cx.format.version >= 4)),
+    match task.transact(Request::Begin { name: name.into(), timeout_ms, seen }).await {
+        Reply::Transaction(Ok(Answer::Done(producer))) => answer(ErrorCode::None, producer.id.0, producer.epoch.0),
+        Reply::Transaction(Err(error)) => refuse(errors::fenced_in(errors::transaction(&error), task.version >= 4)),
+        _ => task::unexpected_reply(),
     }
 }
 
-pub fn reply(cx: &mut Cx<'_>, result: Result<ProducerReady, ProducerError>) -> Outcome {
-    match result {
-        Ok(ready) => {
+async fn init_idempotent(task: &VerbTask) -> Finish {
+    let (shard, command) = map::init_producer();
+    match task.ask(shard, command).await {
+        Reply::Producer(Ok(ready)) => {
             let (producer_id, producer_epoch) = map::producer(ready);
-            answer(cx, ErrorCode::None, producer_id, producer_epoch)
+            answer(ErrorCode::None, producer_id, producer_epoch)
         }
-        Err(error) => refuse(cx, errors::producer(&error)),
+        Reply::Producer(Err(error)) => refuse(errors::producer(&error)),
+        _ => task::unexpected_reply(),
     }
 }
 
-fn refuse(cx: &Cx<'_>, code: ErrorCode) -> Outcome {
-    answer(cx, code, -1, -1)
+fn refuse(code: ErrorCode) -> Finish {
+    answer(code, -1, -1)
 }
 
-fn answer(cx: &Cx<'_>, code: ErrorCode, producer_id: i64, producer_epoch: i16) -> Outcome {
+fn answer(code: ErrorCode, producer_id: i64, producer_epoch: i16) -> Finish {
     let response =
         InitProducerIdResponse { throttle_time_ms: 0, error_code: code.number(), producer_id, producer_epoch };
-    cx.answer(&response, code.number())
+    task::answer(response, code.number())
 }

@@ -129,7 +129,7 @@ impl Running {
         let config = TopicConfig::none().under(&defaults);
         for (part, name) in self.creating.iter().enumerate() {
             let count = cx.settings.default_partitions;
-            let command = map::declare(cx.catalog, cx.who, cx.random, name.as_str(), count, &config, false);
+            let command = map::declare(cx.catalog, cx.who, cx.random.bytes(), name.as_str(), count, &config, false);
             cx.send(part as u32, command);
         }
         None

@@ -2,9 +2,10 @@
 //! OffsetCommit and TxnOffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
 use super::asks::GroupReply;
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
+use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -12,26 +13,19 @@ use crate::wire::messages::offset_commit::{
 use crate::wire::messages::transactions::{
     PartitionCode, PartitionCodesResponse, TopicCodes, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
 };
-use crate::wire::{ApiKey, ErrorCode};
 use crate::{errors, map};
+use kernel::Catalog;
 use kernel::api::transaction::{Identity, InTransaction};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
+use std::sync::Arc;
 
-/// An OffsetCommit request in flight.
-pub struct Running {
-    response: OffsetCommitResponse,
-    /// The topic and partition index in the response for each partition sent to the coordinator.
-    asked: Vec<(u32, u32)>,
-    has_generation: bool,
-}
-
-pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Started<Running> {
-    commit(cx, request, None)
+pub async fn run(task: VerbTask, request: OffsetCommitRequest) -> Finish {
+    commit(&task, request, None).await
 }
 
 /// Stages the offsets, which take effect if the producer's transaction commits (KIP-447).
-pub fn start_in_transaction(cx: &mut Cx<'_>, request: TxnOffsetCommitRequest) -> Started<Running> {
+pub async fn run_in_transaction(task: VerbTask, request: TxnOffsetCommitRequest) -> Finish {
     let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -51,35 +45,38 @@ pub fn start_in_transaction(cx: &mut Cx<'_>, request: TxnOffsetCommitRequest) ->
         retention_time_ms: -1,
         topics: topics.collect(),
     };
-    let transaction = InTransaction { name: request.transactional_id.as_str().into(), joins: cx.format.version >= 5 };
-    commit(cx, plain, Some((transaction, map::identity((request.producer_id, request.producer_epoch)))))
+    let transaction = InTransaction { name: request.transactional_id.as_str().into(), joins: task.version >= 5 };
+    commit(&task, plain, Some((transaction, map::identity((request.producer_id, request.producer_epoch))))).await
 }
 
-fn commit(
-    cx: &mut Cx<'_>,
+async fn commit(
+    task: &VerbTask,
     request: OffsetCommitRequest,
     transaction: Option<(InTransaction, Identity)>,
-) -> Started<Running> {
-    let mut running = Running {
-        response: OffsetCommitResponse { throttle_time_ms: 0, topics: Vec::with_capacity(request.topics.len()) },
-        asked: Vec::new(),
-        has_generation: request.generation_id_or_member_epoch >= 0,
-    };
-    let mut topics = Vec::new();
+) -> Finish {
+    let catalog = task.catalog();
+    let who = task.who();
+    let is_staged = transaction.is_some();
     let permitted = match &transaction {
-        Some((transaction, _)) if !map::may_transaction(cx.who, &transaction.name, Action::Write) => {
+        Some((transaction, _)) if !map::may_transaction(&who, &transaction.name, Action::Write) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
-        _ if !cx.who.may_group(request.group_id.as_str(), Action::Read) => Err(ErrorCode::GroupAuthorizationFailed),
+        _ if !who.may_group(request.group_id.as_str(), Action::Read) => Err(ErrorCode::GroupAuthorizationFailed),
         _ => Ok(()),
     };
+    let mut results = Vec::with_capacity(request.topics.len());
+    let mut topics = Vec::new();
     for topic in request.topics {
-        let found = permitted.and_then(|()| find(cx, &topic));
-        let asked = running.add(cx, topic, found);
-        topics.extend(asked);
+        let found = permitted.and_then(|()| match task.version {
+            10.. => map::topic_with_id(&catalog, &who, topic.topic_id, Action::Read),
+            _ => map::topic_named(&catalog, &who, topic.name.as_str(), Action::Read),
+        });
+        let (result, valid) = check_partitions(&catalog, topic, found);
+        results.push(result);
+        topics.extend(valid);
     }
     if topics.is_empty() {
-        return Started::Done(running.answer(cx));
+        return answer(results, is_staged);
     }
     let ask = Ask::Commit(Commit {
         group: request.group_id,
@@ -87,104 +84,88 @@ fn commit(
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         topics,
-        is_staged: transaction.is_some(),
+        is_staged,
     });
-    match transaction {
-        None => cx.ask(&ask),
-        Some((transaction, producer)) => cx.send(0, map::ask_in(cx.catalog, cx.who, transaction, producer, &ask)),
-    }
-    Started::Running(running)
-}
-
-/// Resolves a topic and checks the client's read permission.
-fn find<'a>(cx: &Cx<'a>, topic: &OffsetCommitRequestTopic) -> Result<&'a Topic, ErrorCode> {
-    let found = if cx.format.version >= 10 {
-        map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Read)
-    } else {
-        map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Read)
+    let (shard, command) = match transaction {
+        None => map::ask(&catalog, &who, &ask),
+        Some((transaction, producer)) => map::ask_in(&catalog, &who, transaction, producer, &ask),
     };
-    found.map(|topic| &**topic)
+    // The command has its own copy of the offsets.
+    drop(ask);
+    let reply = GroupReply::decode(task.ask(shard, command).await);
+
+    // The partitions without an error went to the coordinator, which answers in the same order.
+    let partitions = results.iter_mut().flat_map(|topic| &mut topic.partitions);
+    let sent: Vec<_> = partitions.filter(|partition| partition.error_code == 0).collect();
+    match reply {
+        GroupReply::Answer(Answer::Committed(Committed { topics })) => {
+            let codes = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
+            if codes.clone().count() != sent.len() {
+                return task::unexpected_reply();
+            }
+            // Without a generation, GROUP_ID_NOT_FOUND means a group of another kind, in every version.
+            let has_generation = request.generation_id_or_member_epoch >= 0;
+            for (partition, code) in sent.into_iter().zip(codes) {
+                partition.error_code = if has_generation { code_in(task.version, code) } else { code };
+            }
+        }
+        GroupReply::Failed(error) => {
+            for partition in sent {
+                partition.error_code = errors::commit(&error).number();
+            }
+        }
+        _ => return task::unexpected_reply(),
+    }
+    answer(results, is_staged)
 }
 
-impl Running {
-    /// Adds a topic to the response, and returns its valid partitions for the coordinator.
-    fn add(
-        &mut self,
-        cx: &Cx<'_>,
-        topic: OffsetCommitRequestTopic,
-        found: Result<&Topic, ErrorCode>,
-    ) -> Option<CommitTopic> {
-        let mut asked = Vec::new();
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for mut partition in topic.partitions {
-            let index = partition.partition_index;
-            let placed = found.and_then(|topic| map::place(cx.catalog, topic, index));
-            let error_code = match placed {
-                Ok(placed) => {
-                    // librdkafka stays before a final gap, which every tool would show as lag.
-                    if let (Ok(topic), Ok(offset)) = (found, u64::try_from(partition.committed_offset)) {
-                        let moved = cx.catalog.past_gaps(topic.namespace, placed.partition, model::Offset(offset));
-                        partition.committed_offset = moved.0 as i64;
-                    }
-                    self.asked.push((self.response.topics.len() as u32, partitions.len() as u32));
-                    asked.push(committed(partition));
-                    0
+/// Returns a topic's part of the response, and the topic's valid partitions for the coordinator.
+fn check_partitions(
+    catalog: &Catalog,
+    topic: OffsetCommitRequestTopic,
+    found: Result<&Arc<Topic>, ErrorCode>,
+) -> (OffsetCommitResponseTopic, Option<CommitTopic>) {
+    let mut asked = Vec::new();
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for mut partition in topic.partitions {
+        let index = partition.partition_index;
+        let placed = found.and_then(|topic| map::place(catalog, topic, index));
+        let error_code = match placed {
+            Ok(placed) => {
+                // librdkafka stays before a final gap, which every tool would show as lag.
+                if let (Ok(topic), Ok(offset)) = (found, u64::try_from(partition.committed_offset)) {
+                    let moved = catalog.past_gaps(topic.namespace, placed.partition, model::Offset(offset));
+                    partition.committed_offset = moved.0 as i64;
                 }
-                Err(code) => code.number(),
-            };
-            partitions.push(OffsetCommitResponsePartition { partition_index: index, error_code });
-        }
-        let name = topic.name;
-        let topic_id = topic.topic_id;
-        self.response.topics.push(OffsetCommitResponseTopic { name, topic_id, partitions });
-        let found = found.ok().filter(|_| !asked.is_empty())?;
-        Some(CommitTopic { topic_id: found.id.0, name: (&*found.name).into(), partitions: asked })
-    }
-
-    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
-        match coordinated.answer {
-            Ok(Answer::Committed(Committed { topics })) => {
-                let codes = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
-                if codes.clone().count() != self.asked.len() {
-                    return unexpected_reply();
-                }
-                // Without a generation, GROUP_ID_NOT_FOUND means a group of another kind, in every version.
-                let has_generation = self.has_generation;
-                self.set(codes.map(|code| if has_generation { code_in(cx.format.version, code) } else { code }));
+                asked.push(committed(partition));
+                0
             }
-            Ok(_) => return unexpected_reply(),
-            Err(error) => self.set(std::iter::repeat(errors::commit(&error).number())),
-        }
-        self.answer(cx)
-    }
-
-    /// Copies the coordinator's codes into the response, in order.
-    fn set(&mut self, codes: impl Iterator<Item = i16>) {
-        for ((topic_at, partition_at), code) in self.asked.iter().zip(codes) {
-            let topic = self.response.topics.get_mut(*topic_at as usize);
-            if let Some(partition) = topic.and_then(|topic| topic.partitions.get_mut(*partition_at as usize)) {
-                partition.error_code = code;
-            }
-        }
-    }
-
-    fn answer(&self, cx: &Cx<'_>) -> Outcome {
-        let partitions = self.response.topics.iter().flat_map(|topic| &topic.partitions);
-        let first = first_error(partitions.map(|partition| partition.error_code));
-        if cx.key == ApiKey::OffsetCommit {
-            return cx.answer(&self.response, first);
-        }
-        let code = |one: &OffsetCommitResponsePartition| PartitionCode {
-            partition_index: one.partition_index,
-            error_code: one.error_code,
+            Err(code) => code.number(),
         };
-        let topic = |topic: &OffsetCommitResponseTopic| TopicCodes {
-            name: topic.name.clone(),
-            partitions: topic.partitions.iter().map(code).collect(),
-        };
-        let topics = self.response.topics.iter().map(topic).collect();
-        cx.answer(&PartitionCodesResponse { throttle_time_ms: 0, topics }, first)
+        partitions.push(OffsetCommitResponsePartition { partition_index: index, error_code });
     }
+    let found = found.ok().filter(|_| !asked.is_empty());
+    let valid = found.map(|found| CommitTopic { topic_id: found.id.0, name: (&*found.name).into(), partitions: asked });
+    (OffsetCommitResponseTopic { name: topic.name, topic_id: topic.topic_id, partitions }, valid)
+}
+
+/// With `is_staged`, the response has the layout of TxnOffsetCommit.
+fn answer(topics: Vec<OffsetCommitResponseTopic>, is_staged: bool) -> Finish {
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let first = first_error(partitions.map(|partition| partition.error_code));
+    if !is_staged {
+        return task::answer(OffsetCommitResponse { throttle_time_ms: 0, topics }, first);
+    }
+    let code = |one: &OffsetCommitResponsePartition| PartitionCode {
+        partition_index: one.partition_index,
+        error_code: one.error_code,
+    };
+    let topic = |topic: &OffsetCommitResponseTopic| TopicCodes {
+        name: topic.name.clone(),
+        partitions: topic.partitions.iter().map(code).collect(),
+    };
+    let topics = topics.iter().map(topic).collect();
+    task::answer(PartitionCodesResponse { throttle_time_ms: 0, topics }, first)
 }
 
 fn committed(partition: OffsetCommitRequestPartition) -> CommitPartition {

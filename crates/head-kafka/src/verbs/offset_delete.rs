@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! OffsetDelete: deletes committed offsets, except for topics that a member subscribes to.
 
-use super::asks::GroupReply;
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::asks::{self, GroupReply};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, DeleteOffsets, DeletedOffsets, NamedPartitionsOfTopic};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_delete::{
@@ -12,31 +12,22 @@ use crate::wire::messages::offset_delete::{
 use crate::{errors, map};
 use kernel::auth::Action;
 
-/// An OffsetDelete request in flight.
-pub struct Running {
-    response: OffsetDeleteResponse,
-    /// The topic and partition index in the response for each partition sent to the coordinator.
-    asked: Vec<(u32, u32)>,
-}
-
-pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Started<Running> {
+pub async fn run(task: VerbTask, request: OffsetDeleteRequest) -> Finish {
     if request.group_id.is_empty() {
-        return Started::Done(refuse(cx, ErrorCode::InvalidGroupId.number()));
+        return refuse(ErrorCode::InvalidGroupId.number());
     }
-    let mut running = Running {
-        response: OffsetDeleteResponse { error_code: 0, throttle_time_ms: 0, topics: Vec::new() },
-        asked: Vec::new(),
-    };
+    let catalog = task.catalog();
+    let who = task.who();
+    let mut results = Vec::new();
     let mut topics = Vec::new();
     for topic in request.topics {
-        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Read);
+        let found = map::topic_named(&catalog, &who, topic.name.as_str(), Action::Read);
         let mut asked = Vec::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition_index;
-            let placed = found.and_then(|topic| map::place(cx.catalog, topic, index));
+            let placed = found.and_then(|topic| map::place(&catalog, topic, index));
             if placed.is_ok() {
-                running.asked.push((running.response.topics.len() as u32, partitions.len() as u32));
                 asked.push(index);
             }
             let error_code = placed.err().map_or(0, ErrorCode::number);
@@ -48,37 +39,31 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Started<Running> 
             let name = topic.name.clone();
             topics.push(NamedPartitionsOfTopic { topic_id: found.id.0, name, partitions: asked });
         }
-        running.response.topics.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
+        results.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
     }
-    cx.ask(&Ask::DeleteOffsets(DeleteOffsets { group: request.group_id, topics }));
-    Started::Running(running)
-}
-
-impl Running {
-    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
-        let deleted = match coordinated.answer {
-            Ok(Answer::DeletedOffsets(DeletedOffsets { error_code: 0, topics })) => topics,
-            Ok(Answer::DeletedOffsets(DeletedOffsets { error_code, .. })) => return refuse(cx, error_code),
-            Ok(_) => return unexpected_reply(),
-            Err(error) => return refuse(cx, errors::coordinator(&error).number()),
-        };
-        let codes = deleted.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
-        if codes.clone().count() != self.asked.len() {
-            return unexpected_reply();
-        }
-        for ((topic_at, partition_at), code) in self.asked.iter().zip(codes) {
-            let topic = self.response.topics.get_mut(*topic_at as usize);
-            if let Some(partition) = topic.and_then(|topic| topic.partitions.get_mut(*partition_at as usize)) {
-                partition.error_code = code;
-            }
-        }
-        let partitions = self.response.topics.iter().flat_map(|topic| &topic.partitions);
-        cx.answer(&self.response, first_error(partitions.map(|partition| partition.error_code)))
+    let deleted = match asks::send(&task, Ask::DeleteOffsets(DeleteOffsets { group: request.group_id, topics })).await {
+        GroupReply::Answer(Answer::DeletedOffsets(DeletedOffsets { error_code: 0, topics })) => topics,
+        GroupReply::Answer(Answer::DeletedOffsets(DeletedOffsets { error_code, .. })) => return refuse(error_code),
+        GroupReply::Failed(error) => return refuse(errors::coordinator(&error).number()),
+        _ => return task::unexpected_reply(),
+    };
+    // The partitions without an error went to the coordinator, which answers in the same order.
+    let partitions = results.iter_mut().flat_map(|topic| &mut topic.partitions);
+    let sent: Vec<_> = partitions.filter(|partition| partition.error_code == 0).collect();
+    let codes = deleted.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
+    if codes.clone().count() != sent.len() {
+        return task::unexpected_reply();
     }
+    for (partition, code) in sent.into_iter().zip(codes) {
+        partition.error_code = code;
+    }
+    let partitions = results.iter().flat_map(|topic| &topic.partitions);
+    let first = first_error(partitions.map(|partition| partition.error_code));
+    task::answer(OffsetDeleteResponse { error_code: 0, throttle_time_ms: 0, topics: results }, first)
 }
 
 /// Responds with a group-level error.
-fn refuse(cx: &Cx<'_>, error_code: i16) -> Outcome {
+fn refuse(error_code: i16) -> Finish {
     let response = OffsetDeleteResponse { error_code, throttle_time_ms: 0, topics: Vec::new() };
-    cx.answer(&response, error_code)
+    task::answer(response, error_code)
 }

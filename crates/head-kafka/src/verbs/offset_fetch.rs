@@ -4,26 +4,20 @@
 //! A missing commit, topic or partition yields offset -1 without an error. An unknown topic id yields UNKNOWN_TOPIC_ID.
 //! With `require_stable`, a partition whose offset an open transaction will change yields UNSTABLE_OFFSET_COMMIT.
 
-use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::asks::{GroupReply, GroupRequests};
+use super::outcome::{Outcome, first_error};
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, FetchOffsets, FetchedOffsets, OffsetOfPartition, PartitionsOfTopic};
-use crate::map;
 use crate::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
 use crate::wire::{ErrorCode, Text, Uuid};
+use crate::{errors, map};
 use kernel::auth::Action;
 use model::TopicId;
 use std::collections::VecDeque;
-
-/// An OffsetFetch request in flight.
-pub struct Running {
-    groups: Vec<Group>,
-    asks: GroupRequests,
-}
 
 /// One group's request and result.
 struct Group {
@@ -48,12 +42,12 @@ struct RequestedTopic {
 
 const NO_ID: Uuid = [0; 16];
 
-pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
-    let version = cx.format.version;
-    let groups = if version >= 8 {
+pub async fn run(task: VerbTask, request: OffsetFetchRequest) -> Finish {
+    let version = task.version;
+    let requested = if version >= 8 {
         request.groups
     } else if version < 2 && request.topics.is_none() {
-        return Started::Done(Outcome::Close("OffsetFetch version 1: its topics are null".to_owned()));
+        return Box::new(|_| Outcome::Close("OffsetFetch version 1: its topics are null".to_owned()));
     } else {
         let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
             name: topic.name,
@@ -63,27 +57,35 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
         let topics = request.topics.map(|topics| topics.into_iter().map(topic).collect());
         vec![OffsetFetchRequestGroup { group_id: request.group_id, member_id: None, member_epoch: -1, topics }]
     };
-    let mut asked = Vec::with_capacity(groups.len());
-    let mut asks = Vec::with_capacity(groups.len());
-    for group in groups {
-        let (group, ask) = ask(cx, group, request.require_stable);
-        asked.push(group);
-        asks.push(ask);
+    let (mut groups, asks): (Vec<Group>, Vec<Ask>) =
+        requested.into_iter().map(|group| ask(&task, group, request.require_stable)).unzip();
+    let mut requests = GroupRequests::new(&task, asks);
+    while let Some((at, reply)) = requests.next_reply().await {
+        let group = &mut groups[at];
+        match reply {
+            GroupReply::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code == 0 => {
+                group.fill(&task, fetched)
+            }
+            GroupReply::Answer(Answer::FetchedOffsets(fetched)) => group.refuse(fetched.error_code),
+            GroupReply::Failed(error) => group.refuse(errors::coordinator(&error).number()),
+            _ => return task::unexpected_reply(),
+        }
     }
-    let mut running = Running { groups: asked, asks: GroupRequests::new(asks) };
-    match running.advance(cx) {
-        None => Started::Running(running),
-        Some(outcome) => Started::Done(outcome),
+    for at in requests.over_limit() {
+        groups[at].refuse(ErrorCode::PolicyViolation.number());
     }
+    answer(version, groups)
 }
 
-fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup, require_stable: bool) -> (Group, Ask) {
+fn ask(task: &VerbTask, group: OffsetFetchRequestGroup, require_stable: bool) -> (Group, Ask) {
+    let catalog = task.catalog();
+    let who = task.who();
     let mut asked = Vec::new();
     let mut find = |topic: OffsetFetchRequestTopics| {
-        let found = if cx.format.version >= 10 {
-            map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Describe)
+        let found = if task.version >= 10 {
+            map::topic_with_id(&catalog, &who, topic.topic_id, Action::Describe)
         } else {
-            map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Describe)
+            map::topic_named(&catalog, &who, topic.name.as_str(), Action::Describe)
         };
         let reported = |code: ErrorCode| if code == ErrorCode::UnknownTopicOrPartition { 0 } else { code.number() };
         if let Ok(found) = found {
@@ -110,57 +112,30 @@ fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup, require_stable: bool) -> (Gr
     (Group { id: group.group_id, wanted, error_code: 0, topics: Vec::new() }, ask)
 }
 
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
-        let told = self.asks.take(coordinated);
-        let group = self.groups.get_mut(part as usize)?;
-        match told {
-            GroupResult::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code != 0 => {
-                group.refuse(fetched.error_code)
-            }
-            GroupResult::Answer(Answer::FetchedOffsets(fetched)) => group.fill(cx, fetched),
-            GroupResult::Answer(_) => return Some(unexpected_reply()),
-            GroupResult::Refused(code) => group.refuse(code.number()),
+fn answer(version: i16, groups: Vec<Group>) -> Finish {
+    let error_code = first_error(groups.iter().map(Group::first_error));
+    let mut response =
+        OffsetFetchResponse { throttle_time_ms: 0, topics: Vec::new(), error_code: 0, groups: Vec::new() };
+    if version >= 8 {
+        let group = |group: Group| OffsetFetchResponseGroup {
+            group_id: group.id,
+            topics: group.topics,
+            error_code: group.error_code,
+        };
+        response.groups = groups.into_iter().map(group).collect();
+    } else if let Some(mut group) = groups.into_iter().next() {
+        if version < 2 && group.error_code != 0 {
+            // Version 1 has no top-level error field.
+            group.topics = group.without_offsets(group.error_code);
         }
-        self.advance(cx)
+        response.error_code = group.error_code;
+        let topic = |topic: OffsetFetchResponseTopics| OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: topic.partitions,
+        };
+        response.topics = group.topics.into_iter().map(topic).collect();
     }
-
-    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        for (part, code) in self.asks.send(cx) {
-            if let Some(group) = self.groups.get_mut(part as usize) {
-                group.refuse(code.number());
-            }
-        }
-        self.asks.are_done().then(|| self.answer(cx))
-    }
-
-    fn answer(&mut self, cx: &Cx<'_>) -> Outcome {
-        let version = cx.format.version;
-        let groups = std::mem::take(&mut self.groups);
-        let error_code = first_error(groups.iter().map(Group::first_error));
-        let mut response =
-            OffsetFetchResponse { throttle_time_ms: 0, topics: Vec::new(), error_code: 0, groups: Vec::new() };
-        if version >= 8 {
-            let group = |group: Group| OffsetFetchResponseGroup {
-                group_id: group.id,
-                topics: group.topics,
-                error_code: group.error_code,
-            };
-            response.groups = groups.into_iter().map(group).collect();
-        } else if let Some(mut group) = groups.into_iter().next() {
-            if version < 2 && group.error_code != 0 {
-                // Version 1 has no top-level error field.
-                group.topics = group.without_offsets(group.error_code);
-            }
-            response.error_code = group.error_code;
-            let topic = |topic: OffsetFetchResponseTopics| OffsetFetchResponseTopic {
-                name: topic.name,
-                partitions: topic.partitions,
-            };
-            response.topics = group.topics.into_iter().map(topic).collect();
-        }
-        cx.answer(&response, error_code)
-    }
+    task::answer(response, error_code)
 }
 
 impl Group {
@@ -174,12 +149,14 @@ impl Group {
     }
 
     /// Fills in the coordinator's offsets.
-    fn fill(&mut self, cx: &Cx<'_>, fetched: FetchedOffsets) {
+    fn fill(&mut self, task: &VerbTask, fetched: FetchedOffsets) {
         match &self.wanted {
             TopicSelection::All => {
+                let catalog = task.catalog();
+                let who = task.who();
                 let topics = fetched.topics.into_iter().filter_map(|topic| {
                     // Skip a topic that was deleted after the coordinator answered.
-                    let found = cx.catalog.by_id(cx.who, TopicId(topic.topic_id))?;
+                    let found = catalog.by_id(&who, TopicId(topic.topic_id))?;
                     Some(OffsetFetchResponseTopics {
                         name: Text::from(&*found.name),
                         topic_id: topic.topic_id,

@@ -25,6 +25,9 @@ pub enum Started<R> {
     Done(Outcome),
 }
 
+/// A step of a verb got a reply of the wrong type. The verb ends with [`unexpected_reply`].
+pub struct UnexpectedReply;
+
 impl<R> Started<R> {
     pub(super) fn map<S>(self, wrap: impl FnOnce(R) -> S) -> Started<S> {
         match self {

@@ -3,10 +3,13 @@
 //!
 //! The two requests need different rights, so each request checks its own right.
 
-use super::context::{Cx, Sender};
-use crate::map;
+use super::outcome::UnexpectedReply;
+use super::task::VerbTask;
+use crate::brokers::Brokers;
 use crate::wire::{ErrorCode, Text};
-use kernel::api::error::DescribeError;
+use crate::{errors, map};
+use contract::tasks::InFlight;
+use kernel::Reply;
 use kernel::api::reply::Described;
 use std::sync::Arc;
 
@@ -20,35 +23,22 @@ pub struct Visited {
     pub partitions: Vec<(i32, Result<Described, ErrorCode>)>,
 }
 
-/// The partitions to describe, and the progress so far.
+/// The partitions to describe.
+#[derive(Default)]
 pub struct Walk {
-    pub topics: Vec<Visited>,
-    /// The topic and partition index for the next command.
-    next: (usize, usize),
-    /// The topic and partition index for each command sent.
-    sent: Vec<(u32, u32)>,
-    in_flight: usize,
-    producers_max: u32,
+    topics: Vec<Visited>,
 }
 
 impl Walk {
-    pub fn new(producers_max: u32) -> Walk {
-        Walk { topics: Vec::new(), next: (0, 0), sent: Vec::new(), in_flight: 0, producers_max }
-    }
-
     /// How many partitions there are to visit.
     pub fn len(&self) -> usize {
         self.topics.iter().map(|topic| topic.partitions.len()).sum()
     }
 
-    pub fn limit_producers(&mut self, producers_max: u32) {
-        self.producers_max = producers_max;
-    }
-
     /// Adds all partitions of all topics.
-    pub fn add_all(&mut self, cx: &Cx<'_>) {
+    pub fn add_all(&mut self, task: &VerbTask) {
         // Unchecked: the right on the cluster covers all topics here, as in Kafka.
-        for topic in map::topics(cx.catalog, &cx.who.as_system()) {
+        for topic in map::topics(&task.catalog(), &task.who().as_system()) {
             let indexes = 0..topic.partitions.len() as i32;
             let partitions = indexes.map(|index| (index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
             self.topics.push(Visited { name: Text::from(&*topic.name), topic: Some(topic.clone()), partitions });
@@ -56,8 +46,8 @@ impl Walk {
     }
 
     /// Adds some partitions of a topic.
-    pub fn add(&mut self, cx: &Cx<'_>, name: Text, indexes: &[i32]) {
-        let topic = map::any_topic_named(cx.catalog, cx.who, name.as_str()).ok().cloned();
+    pub fn add(&mut self, task: &VerbTask, name: Text, indexes: &[i32]) {
+        let topic = map::any_topic_named(&task.catalog(), &task.who(), name.as_str()).ok().cloned();
         let partitions = indexes.iter().map(|index| (*index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
         self.topics.push(Visited { name, topic, partitions });
     }
@@ -69,48 +59,45 @@ impl Walk {
     }
 
     /// Drops the partitions that another broker reports, and the unknown partitions.
-    pub fn keep_reported(&mut self, cx: &Cx<'_>) {
+    pub fn keep_reported(&mut self, task: &VerbTask) {
+        let catalog = task.catalog();
+        let brokers = Brokers::new(&task.settings, &catalog);
         for Visited { topic, partitions, .. } in &mut self.topics {
-            let place = |index| map::place(cx.catalog, topic.as_ref()?, index).ok();
-            partitions.retain(|(index, _)| place(*index).is_some_and(|place| cx.brokers().reports(place.shard)));
+            let place = |index| map::place(&catalog, topic.as_ref()?, index).ok();
+            partitions.retain(|(index, _)| place(*index).is_some_and(|place| brokers.reports(place.shard)));
         }
     }
 
-    /// Fills the window. Returns true when every partition has a result.
-    pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
-        while self.in_flight < WINDOW {
-            let (topic_at, partition_at) = self.next;
-            let Some(visited) = self.topics.get(topic_at) else { break };
-            let Some((index, _)) = visited.partitions.get(partition_at) else {
-                self.next = (topic_at + 1, 0);
-                continue;
-            };
-            self.next.1 += 1;
-            let place = visited.topic.as_ref().map(|topic| map::place(cx.catalog, topic, *index));
-            let Some(Ok(place)) = place else { continue };
-            let part = self.sent.len() as u32;
-            self.sent.push((topic_at as u32, partition_at as u32));
-            self.in_flight += 1;
-            cx.send_as(Sender::Broker, part, map::describe(&place, self.producers_max));
+    /// Describes every partition that exists, each with at most `producers_max` of its producers.
+    pub async fn describe(mut self, task: &VerbTask, producers_max: u32) -> Result<Vec<Visited>, UnexpectedReply> {
+        // Unchecked: the verb has checked its right on the cluster, or on each topic.
+        let mut in_flight = InFlight::new(&task.as_system());
+        for topic_at in 0..self.topics.len() {
+            let Some(topic) = self.topics[topic_at].topic.take() else { continue };
+            for partition_at in 0..self.topics[topic_at].partitions.len() {
+                let (index, _) = self.topics[topic_at].partitions[partition_at];
+                let Ok(place) = map::place(&task.catalog(), &topic, index) else { continue };
+                let (shard, command) = map::describe(&place, producers_max);
+                in_flight.send((topic_at, partition_at), shard, command);
+                self.drain_to(WINDOW - 1, &mut in_flight).await?;
+            }
         }
-        self.in_flight == 0
+        self.drain_to(0, &mut in_flight).await?;
+        Ok(self.topics)
     }
 
-    /// Handles a reply, mapping errors with `code`. Returns true when every partition has a result.
-    pub fn reply(
+    /// Stores replies until at most `count` commands are in flight.
+    async fn drain_to(
         &mut self,
-        cx: &mut Cx<'_>,
-        part: u32,
-        result: Result<Described, DescribeError>,
-        code: fn(&DescribeError) -> ErrorCode,
-    ) -> bool {
-        self.in_flight = self.in_flight.saturating_sub(1);
-        if let Some((topic_at, partition_at)) = self.sent.get(part as usize)
-            && let Some(visited) = self.topics.get_mut(*topic_at as usize)
-            && let Some(partition) = visited.partitions.get_mut(*partition_at as usize)
+        count: usize,
+        in_flight: &mut InFlight<(usize, usize)>,
+    ) -> Result<(), UnexpectedReply> {
+        while in_flight.count() > count
+            && let Some(((topic_at, partition_at), reply)) = in_flight.next_reply().await
         {
-            partition.1 = result.map_err(|error| code(&error));
+            let Reply::Described(result) = reply else { return Err(UnexpectedReply) };
+            self.topics[topic_at].partitions[partition_at].1 = result.map_err(|error| errors::describe(&error));
         }
-        self.advance(cx)
+        Ok(())
     }
 }

@@ -4,7 +4,8 @@
 //! Each user succeeds or fails alone. As in Apache Kafka, a request may name a user only once. Source: KIP-554.
 
 use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error};
+use super::outcome::{Outcome, first_error};
+use super::task::{self, Finish, VerbTask};
 use crate::map;
 use crate::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
@@ -15,11 +16,10 @@ use crate::wire::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 use crate::wire::{ErrorCode, Text};
-use contract::login::{DriverRequest, Mechanism, Secret};
+use contract::login::{DriverReply, DriverRequest, Mechanism, Secret};
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::Action;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The mechanisms with their numbers on the wire.
 const MECHANISMS: [(i8, Mechanism); 2] = [(1, Mechanism::ScramSha256), (2, Mechanism::ScramSha512)];
@@ -29,13 +29,6 @@ type Failure = (ErrorCode, &'static str);
 const DENIED: Failure = (ErrorCode::ClusterAuthorizationFailed, "only an administrator may manage credentials");
 const MISSING: Failure = (ErrorCode::ResourceNotFound, "the user has no such credential");
 const REPEATED: Failure = (ErrorCode::DuplicateResource, "the request names the user twice");
-
-/// An AlterUserScramCredentials request, which edits one user at a time.
-pub struct Running {
-    /// The driver is working on the first entry.
-    waiting: BTreeMap<Text, Result<Edit, Failure>>,
-    results: Vec<AlterUserScramCredentialsResult>,
-}
 
 pub fn describe(cx: &mut Cx<'_>, request: DescribeUserScramCredentialsRequest) -> Outcome {
     let (failure, found) = match request.users.filter(|users| !users.is_empty()) {
@@ -63,54 +56,39 @@ pub fn describe(cx: &mut Cx<'_>, request: DescribeUserScramCredentialsRequest) -
     )
 }
 
-pub fn alter(cx: &mut Cx<'_>, request: AlterUserScramCredentialsRequest) -> Started<Running> {
+/// Edits one user at a time.
+pub async fn alter(task: VerbTask, request: AlterUserScramCredentialsRequest) -> Finish {
     let deletions =
         request.deletions.into_iter().map(|one| (one.name, mechanism(one.mechanism).map(Edit::RemoveScram)));
     let upsertions = request.upsertions.into_iter().map(|one| (one.name.clone(), upsertion(one)));
-    let mut running = Running { waiting: by_user(deletions.chain(upsertions)), results: Vec::new() };
-    if !map::may(cx.who, Action::Alter) {
-        running.waiting.values_mut().for_each(|edit| *edit = Err(DENIED));
+    let edits = by_user(deletions.chain(upsertions));
+    let is_allowed = map::may(&task.who(), Action::Alter);
+    let mut results = Vec::new();
+    for (user, edit) in edits {
+        let failure = match edit {
+            _ if !is_allowed => Some(DENIED),
+            Ok(edit) => {
+                let edit = EditUser { by: task.who(), user: user.as_str().into(), edits: vec![edit] };
+                let DriverReply::Edited(result) = task.ask_driver(DriverRequest::EditUser(edit)).await else {
+                    return task::unexpected_reply();
+                };
+                result.err().map(failure_of)
+            }
+            Err(failure) => Some(failure),
+        };
+        let (error_code, error_message) = error_fields(failure);
+        results.push(AlterUserScramCredentialsResult { user, error_code, error_message });
     }
-    match running.advance(cx) {
-        None => Started::Running(running),
-        Some(outcome) => Started::Done(outcome),
-    }
+    let error_code = first_error(results.iter().map(|result| result.error_code));
+    task::answer(AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }, error_code)
 }
 
-impl Running {
-    pub fn edited(&mut self, cx: &mut Cx<'_>, result: Result<(), EditError>) -> Option<Outcome> {
-        self.finish_first(result.err().map(|error| match error {
-            EditError::NotAllowed => DENIED,
-            EditError::NotFound => MISSING,
-            EditError::Invalid => (ErrorCode::UnacceptableCredential, "the name or the credential is not acceptable"),
-            EditError::Unavailable => (ErrorCode::RequestTimedOut, "the change may or may not take effect"),
-        }));
-        self.advance(cx)
-    }
-
-    /// Asks for the next valid edit, or answers the request.
-    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        while let Some((user, edit)) = self.waiting.first_key_value() {
-            match edit.clone() {
-                Ok(edit) => {
-                    let request =
-                        EditUser { by: Arc::new(cx.who.clone()), user: user.as_str().into(), edits: vec![edit] };
-                    cx.login.driver_request = Some(DriverRequest::EditUser(request));
-                    return None;
-                }
-                Err(failure) => self.finish_first(Some(failure)),
-            }
-        }
-        let results = std::mem::take(&mut self.results);
-        let error_code = first_error(results.iter().map(|result| result.error_code));
-        Some(cx.answer(&AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }, error_code))
-    }
-
-    fn finish_first(&mut self, failure: Option<Failure>) {
-        if let Some((user, _)) = self.waiting.pop_first() {
-            let (error_code, error_message) = error_fields(failure);
-            self.results.push(AlterUserScramCredentialsResult { user, error_code, error_message });
-        }
+fn failure_of(error: EditError) -> Failure {
+    match error {
+        EditError::NotAllowed => DENIED,
+        EditError::NotFound => MISSING,
+        EditError::Invalid => (ErrorCode::UnacceptableCredential, "the name or the credential is not acceptable"),
+        EditError::Unavailable => (ErrorCode::RequestTimedOut, "the change may or may not take effect"),
     }
 }
 

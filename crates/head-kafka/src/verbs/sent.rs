@@ -15,11 +15,7 @@ pub struct PendingReplies<P> {
 }
 
 impl<P> PendingReplies<P> {
-    pub fn none() -> PendingReplies<P> {
-        PendingReplies { places: Vec::new(), replies_left: 0 }
-    }
-
-    /// Like [`PendingReplies::none`], with room for `count` commands.
+    /// Allocates for `count` commands.
     pub fn with_capacity(count: usize) -> PendingReplies<P> {
         PendingReplies { places: Vec::with_capacity(count), replies_left: 0 }
     }

@@ -1,21 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! SyncGroup: the leader submits the assignments, and each member receives its own. The response waits for the leader.
 
-use super::asks::GroupReply;
-use super::context::Cx;
-use super::outcome::{Outcome, Started, unexpected_reply};
+use super::asks::{self, GroupReply};
+use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, Assignment, Sync, Synced};
 use crate::errors;
 use crate::wire::ErrorCode;
 use crate::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Started<()> {
+pub async fn run(task: VerbTask, request: SyncGroupRequest) -> Finish {
     if request.group_id.is_empty() {
-        return Started::Done(answer(cx, Synced::refused(ErrorCode::InvalidGroupId)));
+        return answer(Synced::refused(ErrorCode::InvalidGroupId));
     }
     // Both fields are required from version 5.
-    if cx.format.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
-        return Started::Done(answer(cx, Synced::refused(ErrorCode::InconsistentGroupProtocol)));
+    if task.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+        return answer(Synced::refused(ErrorCode::InconsistentGroupProtocol));
     }
     let assignment = |assignment: SyncGroupRequestAssignment| Assignment {
         member_id: assignment.member_id,
@@ -30,19 +29,14 @@ pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Started<()> {
         protocol_name: request.protocol_name,
         assignments: request.assignments.into_iter().map(assignment).collect(),
     });
-    cx.ask(&ask);
-    Started::Running(())
-}
-
-pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
-    match coordinated.answer {
-        Ok(Answer::Synced(synced)) => answer(cx, synced),
-        Ok(_) => unexpected_reply(),
-        Err(error) => answer(cx, Synced::refused(errors::coordinator(&error))),
+    match asks::send(&task, ask).await {
+        GroupReply::Answer(Answer::Synced(synced)) => answer(synced),
+        GroupReply::Failed(error) => answer(Synced::refused(errors::coordinator(&error))),
+        _ => task::unexpected_reply(),
     }
 }
 
-fn answer(cx: &Cx<'_>, synced: Synced) -> Outcome {
+fn answer(synced: Synced) -> Finish {
     let response = SyncGroupResponse {
         throttle_time_ms: 0,
         error_code: synced.error_code,
@@ -50,5 +44,5 @@ fn answer(cx: &Cx<'_>, synced: Synced) -> Outcome {
         protocol_name: synced.protocol_name,
         assignment: synced.assignment,
     };
-    cx.answer(&response, synced.error_code)
+    task::answer(response, synced.error_code)
 }

@@ -4,32 +4,72 @@
 //! Must not know: any one verb.
 //!
 //! A session runs one such request at a time, so each request has a runner of its own. A task cannot borrow the
-//! session. The task therefore ends with a [`Finish`], which writes the response. Every command acts as the client.
+//! session, so the task reaches the session in two ways. While the task runs, a [`VerbTask`] shows the client's rights
+//! and the little state that verbs need. The task then ends with a [`Finish`], which writes the response.
+//!
+//! A command has the rights that the client has when the command leaves, unless the verb uses [`Task::as_system`].
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started};
-use crate::coordinator::GROUPS;
-use crate::coordinator::messages::{Answer, Ask};
-use crate::errors;
-use crate::wire::{ErrorCode, Field};
-use contract::tasks::{REQUEST_ID_MIN, Task, Tasks};
-use kernel::{Command, Reply};
+use super::context::{Cx, Sender};
+use super::outcome::{self, Outcome, Started};
+use crate::Settings;
+use crate::brokers::Brokers;
+use crate::wire::Field;
+use contract::login::DriverReply;
+use contract::tasks::{Asked, REQUEST_ID_MIN, Shared, Task, TaskId, Tasks};
+use kernel::api::transaction::{self, Identity};
+use kernel::auth::Principal;
+use kernel::{Command, Ctx, Reply};
 use model::RequestId;
+use model::random::Random;
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// The last step of a task.
 pub type Finish = Box<dyn FnOnce(&mut Cx<'_>) -> Outcome + Send>;
 
-/// A task in flight.
-pub struct Running(Box<Tasks<Finish>>);
+/// The [`Task`] of one Kafka request, with a view of the request's session.
+pub struct VerbTask {
+    /// The request's API version.
+    pub version: i16,
+    pub settings: Arc<Settings>,
+    connected_us: u64,
+    session: Shared<SessionState>,
+    task: Task,
+}
 
-pub fn start<F>(cx: &mut Cx<'_>, verb: impl FnOnce(Task) -> F) -> Started<Running>
+/// The fields of [`Cx`] that can change during a request. The runner copies these fields from the session before each
+/// step of the task, and writes the task's changes back afterwards.
+struct SessionState {
+    who: Arc<Ctx>,
+    random: Random,
+    unopened: Option<Identity>,
+}
+
+/// A task in flight.
+pub struct Running {
+    tasks: Box<Tasks<Finish>>,
+    session: Shared<SessionState>,
+    /// Set while the task waits for the driver.
+    awaits_driver: Option<TaskId>,
+}
+
+/// Runs a verb up to its first wait.
+pub fn start<F>(cx: &mut Cx<'_>, verb: impl FnOnce(VerbTask) -> F) -> Started<Running>
 where
     F: Future<Output = Finish> + Send + 'static,
 {
-    let mut running = Running(Box::new(Tasks::new(cx.sequence.into(), cx.now)));
-    running.0.observe(cx.now, cx.catalog);
-    running.0.spawn(Arc::new(cx.who.clone()), verb);
+    let session = Shared::new(SessionState::of(cx));
+    let mut tasks = Box::new(Tasks::with_catalog(cx.sequence.into(), cx.now, Arc::new(cx.catalog.clone())));
+    tasks.spawn(cx.who.clone(), |task| {
+        verb(VerbTask {
+            version: cx.format.version,
+            settings: cx.settings.clone(),
+            connected_us: cx.connected_us,
+            session: session.clone(),
+            task,
+        })
+    });
+    let mut running = Running { tasks, session, awaits_driver: None };
     match running.advance(cx) {
         None => Started::Running(running),
         Some(outcome) => Started::Done(outcome),
@@ -41,41 +81,108 @@ pub fn answer(response: impl Field + Send + 'static, error_code: i16) -> Finish 
     Box::new(move |cx| cx.answer(&response, error_code))
 }
 
-/// Asks the group coordinator. The request leaves at once.
-pub fn coordinate(task: &Task, ask: &Ask) -> impl Future<Output = Result<Answer, ErrorCode>> + use<> {
-    let asked = task.ask(task.home_shard(), Command::Coordinator { which: GROUPS, input: ask.encode() });
-    async {
-        match asked.await {
-            Reply::Coordinated(Ok(answer)) => Answer::decode(answer).map_err(|_| ErrorCode::UnknownServerError),
-            Reply::Coordinated(Err(error)) => Err(errors::coordinator(&error)),
-            _ => Err(ErrorCode::UnknownServerError),
-        }
+/// Ends a task with [`outcome::unexpected_reply`].
+pub fn unexpected_reply() -> Finish {
+    Box::new(|_| outcome::unexpected_reply())
+}
+
+impl VerbTask {
+    /// The client with its present rights. [`Task::ctx`] keeps the rights from the start of the request, and so misses
+    /// a right that an administrator revokes while the verb waits.
+    pub fn who(&self) -> Arc<Ctx> {
+        self.session.lock().who.clone()
+    }
+
+    /// Draws from the session's generator. This method hides [`Task::random`], whose seed is the request's sequence
+    /// number: two connections would get the same topic ids and member ids from there.
+    pub fn random(&self) -> [u8; 16] {
+        self.session.lock().random.bytes()
+    }
+
+    /// Sets [`Cx::unopened`], and returns the previous value.
+    pub fn replace_unopened(&self, producer: Option<Identity>) -> Option<Identity> {
+        std::mem::replace(&mut self.session.lock().unopened, producer)
+    }
+
+    pub fn connection_age_us(&self) -> u64 {
+        self.now().mono_us.saturating_sub(self.connected_us)
+    }
+
+    /// True on the one broker that lists the namespace's groups and transactions ([`Brokers::reports`]).
+    pub fn reports_home_shard(&self) -> bool {
+        Brokers::new(&self.settings, &self.catalog()).reports(self.home_shard())
+    }
+
+    /// Sends a request about transactions to the namespace's home shard.
+    pub fn transact(&self, request: transaction::Request) -> Asked {
+        self.ask(self.home_shard(), Command::Transaction(Box::new(request)))
+    }
+}
+
+impl Deref for VerbTask {
+    type Target = Task;
+
+    fn deref(&self) -> &Task {
+        &self.task
+    }
+}
+
+impl SessionState {
+    fn of(cx: &Cx<'_>) -> SessionState {
+        SessionState { who: cx.who.clone(), random: cx.random.clone(), unopened: *cx.unopened }
+    }
+
+    fn write_back(&self, cx: &mut Cx<'_>) {
+        *cx.random = self.random.clone();
+        *cx.unopened = self.unopened;
     }
 }
 
 impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
-        self.0.handle_reply(RequestId(REQUEST_ID_MIN + u64::from(part)), reply);
+        self.tasks.handle_reply(RequestId(REQUEST_ID_MIN + u64::from(part)), reply);
+        self.advance(cx)
+    }
+
+    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: DriverReply) -> Option<Outcome> {
+        let Some(task) = self.awaits_driver.take() else { return Some(outcome::unexpected_reply()) };
+        self.tasks.handle_verdict(task, verdict);
         self.advance(cx)
     }
 
     /// Fires the due timers, and runs the task as far as possible.
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        self.0.observe(cx.now, cx.catalog);
-        let done = self.0.poll_done();
-        while let Some(submission) = self.0.poll_command() {
-            cx.send((submission.request_id.0 - REQUEST_ID_MIN) as u32, (submission.shard, submission.command));
+        self.tasks.observe(cx.now, cx.catalog);
+        *self.session.lock() = SessionState::of(cx);
+        let done = self.tasks.poll_done();
+        self.session.lock().write_back(cx);
+        while let Some(submission) = self.tasks.poll_command() {
+            let sender = if submission.ctx.principal == Principal::System { Sender::Broker } else { Sender::Client };
+            cx.send_as(
+                sender,
+                (submission.request_id.0 - REQUEST_ID_MIN) as u32,
+                (submission.shard, submission.command),
+            );
+        }
+        if let Some((task, driver_request)) = self.tasks.poll_driver_request() {
+            self.awaits_driver = Some(task);
+            cx.login.driver_request = Some(driver_request);
         }
         done.map(|(_, finish)| finish(cx))
     }
 
+    /// Frees the runner's empty queues.
+    pub fn shrink(&mut self) {
+        self.tasks.shrink();
+    }
+
     /// The task's next timer, in monotonic microseconds.
     pub fn deadline_us(&self) -> Option<u64> {
-        self.0.poll_timeout()
+        self.tasks.poll_timeout()
     }
 
     /// Bytes of records that wait for the response.
     pub fn bytes(&self) -> usize {
-        self.0.held_bytes()
+        self.tasks.held_bytes()
     }
 }

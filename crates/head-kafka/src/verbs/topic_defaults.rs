@@ -6,20 +6,28 @@
 //! the old default until its next change.
 
 use super::context::Cx;
+use super::task::VerbTask;
 use crate::config::topic::Defaults;
 use crate::coordinator::configs::{Answer, Ask, BROKER, Get, Resource, Stored};
 use crate::errors;
 use crate::map;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use contract::tasks::Asked;
 use kernel::api::error::CoordinatorError;
 
 /// The `part` number of this lookup.
-pub const PART: u32 = u32::MAX;
+const PART: u32 = u32::MAX;
 
 /// Requests the defaults from the config coordinator.
 pub fn ask(cx: &mut Cx<'_>) {
     cx.send(PART, map::configs(cx.catalog, cx.who, &query(cx.settings.node_id)));
+}
+
+/// Like [`ask`], for a task.
+pub fn fetch(task: &VerbTask) -> Asked {
+    let (shard, command) = map::configs(&task.catalog(), &task.who(), &query(task.settings.node_id));
+    task.ask(shard, command)
 }
 
 /// Asks for the settings of this broker and for the settings of all brokers.

@@ -8,45 +8,39 @@
 //! from an earlier transaction. KafkaJS never repeats EndTxn, so the head repeats the request where no such copy is
 //! possible: on a connection that is younger than the open transaction.
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use crate::wire::ErrorCode;
 use crate::wire::messages::transactions::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, EndTxnRequest, EndTxnResponse,
     PartitionCode, PartitionCodesResponse, TopicCodes,
 };
 use crate::{errors, map};
+use kernel::Reply;
 use kernel::api::error::TransactionalIdError;
 use kernel::api::transaction::{Answer, Marker, Request, Selection, TransactionError};
 use kernel::auth::Action;
+use std::sync::Arc;
 
 /// The first version of these three requests that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 const NOT_OPEN: TransactionError = TransactionError::TransactionalId(TransactionalIdError::NotOpen);
 const CHALLENGED: TransactionError = TransactionError::TransactionalId(TransactionalIdError::Challenged);
 
-/// A request that awaits the home shard's answer.
-pub enum Running {
-    AddPartitions(Vec<TopicCodes>),
-    AddOffsets,
-    End(Request),
-    /// The home shard has challenged this end, and is asked for the transaction's age.
-    Challenged(Request),
-    EndRepeated,
-}
-
 /// Joins all partitions or none. The partitions without a fault of their own then get OPERATION_NOT_ATTEMPTED.
-pub fn add_partitions(cx: &mut Cx<'_>, request: AddPartitionsToTxnRequest) -> Started<Running> {
-    let may_write = map::may_transaction(cx.who, request.transactional_id.as_str(), Action::Write);
+pub async fn add_partitions(task: VerbTask, request: AddPartitionsToTxnRequest) -> Finish {
+    let catalog = task.catalog();
+    let who = task.who();
+    let may_write = map::may_transaction(&who, request.transactional_id.as_str(), Action::Write);
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut partitions = Vec::new();
     for topic in request.topics {
         let found = match may_write {
-            true => map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Write),
+            true => map::topic_named(&catalog, &who, topic.name.as_str(), Action::Write),
             false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         };
         let code = |partition_index: i32| {
-            let placed = found.and_then(|topic| map::place(cx.catalog, topic, partition_index).map(|_| topic.id));
+            let placed = found.and_then(|topic| map::place(&catalog, topic, partition_index).map(|_| topic.id));
             partitions.extend(placed.map(|topic| (topic, partition_index as u32)));
             PartitionCode { partition_index, error_code: placed.err().map_or(0, ErrorCode::number) }
         };
@@ -54,83 +48,69 @@ pub fn add_partitions(cx: &mut Cx<'_>, request: AddPartitionsToTxnRequest) -> St
     }
     let producer = map::identity((request.producer_id, request.producer_epoch));
     let is_refused = !may_write || partitions.is_empty() || first_code(&topics) != 0;
-    *cx.unopened = is_refused.then_some(producer);
+    task.replace_unopened(is_refused.then_some(producer));
     if is_refused {
-        return Started::Done(answer_partitions(cx, topics, ErrorCode::OperationNotAttempted));
+        return answer_partitions(topics, ErrorCode::OperationNotAttempted);
     }
-    cx.transact(0, Request::Join { name: request.transactional_id.as_str().into(), producer, partitions });
-    Started::Running(Running::AddPartitions(topics))
+    let name = request.transactional_id.as_str().into();
+    match task.transact(Request::Join { name, producer, partitions }).await {
+        Reply::Transaction(Ok(Answer::Done(_))) => answer_partitions(topics, ErrorCode::None),
+        Reply::Transaction(Err(error)) => answer_partitions(topics, code_in(task.version, &error)),
+        _ => task::unexpected_reply(),
+    }
 }
 
 /// Only opens the transaction: the end of a transaction reaches every group by itself.
-pub fn add_offsets(cx: &mut Cx<'_>, request: &AddOffsetsToTxnRequest) -> Started<Running> {
-    if !map::may_transaction(cx.who, request.transactional_id.as_str(), Action::Write) {
-        return Started::Done(answer_offsets(cx, ErrorCode::TransactionalIdAuthorizationFailed));
+pub async fn add_offsets(task: VerbTask, request: AddOffsetsToTxnRequest) -> Finish {
+    if !map::may_transaction(&task.who(), request.transactional_id.as_str(), Action::Write) {
+        return answer_offsets(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    if !cx.who.may_group(request.group_id.as_str(), Action::Read) {
-        return Started::Done(answer_offsets(cx, ErrorCode::GroupAuthorizationFailed));
+    if !task.who().may_group(request.group_id.as_str(), Action::Read) {
+        return answer_offsets(ErrorCode::GroupAuthorizationFailed);
     }
+    let producer = map::identity((request.producer_id, request.producer_epoch));
     let name = request.transactional_id.as_str().into();
-    let producer = (request.producer_id, request.producer_epoch);
-    cx.transact(0, Request::Join { name, producer: map::identity(producer), partitions: Vec::new() });
-    Started::Running(Running::AddOffsets)
+    match task.transact(Request::Join { name, producer, partitions: Vec::new() }).await {
+        Reply::Transaction(Ok(Answer::Done(_))) => answer_offsets(ErrorCode::None),
+        Reply::Transaction(Err(error)) => answer_offsets(code_in(task.version, &error)),
+        _ => task::unexpected_reply(),
+    }
 }
 
-pub fn end(cx: &mut Cx<'_>, request: &EndTxnRequest) -> Started<Running> {
-    let end = Request::End {
-        name: request.transactional_id.as_str().into(),
-        producer: map::identity((request.producer_id, request.producer_epoch)),
-        marker: if request.committed { Marker::Commit } else { Marker::Abort },
-        bumps: cx.format.version >= 5,
+pub async fn end(task: VerbTask, request: EndTxnRequest) -> Finish {
+    let producer = map::identity((request.producer_id, request.producer_epoch));
+    let name: Arc<str> = request.transactional_id.as_str().into();
+    let marker = if request.committed { Marker::Commit } else { Marker::Abort };
+    let end = Request::End { name: name.clone(), producer, marker, bumps: task.version >= 5 };
+    let is_unopened = task.replace_unopened(None) == Some(producer);
+    let mut reply = task.transact(end.clone()).await;
+    match reply {
+        // librdkafka must abort such a transaction, and dies of the refusal that Apache Kafka would give.
+        Reply::Transaction(Err(NOT_OPEN)) if is_unopened && !request.committed => {
+            reply = Reply::Transaction(Ok(Answer::Done(producer)));
+        }
+        Reply::Transaction(Err(CHALLENGED)) => {
+            let Reply::Transaction(listed) = task.transact(Request::List(Selection::Named(vec![name]))).await else {
+                return task::unexpected_reply();
+            };
+            if let Ok(Answer::Listed(rows)) = listed
+                && rows.iter().any(|row| row.open_us > task.connection_age_us())
+            {
+                reply = task.transact(end).await;
+            }
+        }
+        _ => {}
+    }
+    let (error_code, producer_id, producer_epoch) = match reply {
+        Reply::Transaction(Ok(Answer::Done(producer))) => (0, producer.id.0, producer.epoch.0),
+        Reply::Transaction(Err(error)) => (code_in(task.version, &error).number(), -1, -1),
+        _ => return task::unexpected_reply(),
     };
-    cx.transact(0, end.clone());
-    Started::Running(Running::End(end))
+    task::answer(EndTxnResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }, error_code)
 }
 
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, result: Result<Answer, TransactionError>) -> Option<Outcome> {
-        let connection_age_us = cx.now.mono_us.saturating_sub(cx.connected_us);
-        let unopened = if matches!(self, Running::End(_)) { cx.unopened.take() } else { None };
-        match (&*self, result) {
-            // librdkafka must abort such a transaction, and dies of the refusal that Apache Kafka would give.
-            (Running::End(Request::End { producer, marker: Marker::Abort, .. }), Err(NOT_OPEN))
-                if unopened == Some(*producer) =>
-            {
-                let aborted = Answer::Done(*producer);
-                Some(self.answer(cx, Ok(aborted)))
-            }
-            (Running::End(end @ Request::End { name, .. }), Err(CHALLENGED)) => {
-                cx.transact(0, Request::List(Selection::Named(vec![name.clone()])));
-                *self = Running::Challenged(end.clone());
-                None
-            }
-            (Running::Challenged(end), Ok(Answer::Listed(rows)))
-                if rows.iter().any(|row| row.open_us > connection_age_us) =>
-            {
-                cx.transact(0, end.clone());
-                *self = Running::EndRepeated;
-                None
-            }
-            (Running::Challenged(_), _) => Some(self.answer(cx, Err(CHALLENGED))),
-            (_, result) => Some(self.answer(cx, result)),
-        }
-    }
-
-    fn answer(&mut self, cx: &Cx<'_>, result: Result<Answer, TransactionError>) -> Outcome {
-        let (code, (producer_id, producer_epoch)) = match result {
-            Ok(Answer::Done(producer)) => (ErrorCode::None, (producer.id.0, producer.epoch.0)),
-            Ok(Answer::Listed(_)) => return unexpected_reply(),
-            Err(error) => (errors::fenced_in(errors::transaction(&error), cx.format.version >= FENCED_FROM), (-1, -1)),
-        };
-        match self {
-            Running::AddPartitions(topics) => answer_partitions(cx, std::mem::take(topics), code),
-            Running::AddOffsets => answer_offsets(cx, code),
-            Running::End(_) | Running::Challenged(_) | Running::EndRepeated => {
-                let error_code = code.number();
-                cx.answer(&EndTxnResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }, error_code)
-            }
-        }
-    }
+fn code_in(version: i16, error: &TransactionError) -> ErrorCode {
+    errors::fenced_in(errors::transaction(error), version >= FENCED_FROM)
 }
 
 fn first_code(topics: &[TopicCodes]) -> i16 {
@@ -138,13 +118,13 @@ fn first_code(topics: &[TopicCodes]) -> i16 {
 }
 
 /// `code` goes to each partition that has no error yet.
-fn answer_partitions(cx: &Cx<'_>, mut topics: Vec<TopicCodes>, code: ErrorCode) -> Outcome {
+fn answer_partitions(mut topics: Vec<TopicCodes>, code: ErrorCode) -> Finish {
     let first = first_error([first_code(&topics), code.number()]);
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     partitions.filter(|partition| partition.error_code == 0).for_each(|partition| partition.error_code = code.number());
-    cx.answer(&PartitionCodesResponse { throttle_time_ms: 0, topics }, first)
+    task::answer(PartitionCodesResponse { throttle_time_ms: 0, topics }, first)
 }
 
-fn answer_offsets(cx: &Cx<'_>, code: ErrorCode) -> Outcome {
-    cx.answer(&AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code: code.number() }, code.number())
+fn answer_offsets(code: ErrorCode) -> Finish {
+    task::answer(AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code: code.number() }, code.number())
 }

@@ -4,8 +4,8 @@
 //! WriteTxnMarkers aborts a *whole* transaction, and never commits. Apache Kafka needs that request for a transaction
 //! that hangs on one partition, which cannot happen here. Source: KIP-664, KIP-994, KIP-1152.
 
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::outcome::first_error;
+use super::task::{self, Finish, VerbTask};
 use crate::wire::messages::transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction, ListTransactionsRequest,
     ListTransactionsResponse, ListedTransaction, PartitionCode, TopicCodes, TopicPartitions, WritableTxnMarkerResult,
@@ -13,10 +13,10 @@ use crate::wire::messages::transactions::{
 };
 use crate::wire::{ErrorCode, Text};
 use crate::{errors, map};
-use kernel::api::transaction::{
-    Answer, Marker, Request, Selection, Status, Target, TransactionDescription, TransactionError,
-};
+use contract::tasks::InFlight;
+use kernel::api::transaction::{Answer, Marker, Request, Selection, Status, Target, TransactionDescription};
 use kernel::auth::{Action, Pattern};
+use kernel::{Command, Reply};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,14 +32,7 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-/// A request that awaits the home shard's answers.
-pub enum Running {
-    List(Box<Filters>),
-    Describe(Vec<Text>),
-    Abort { response: WriteTxnMarkersResponse, replies_left: usize },
-}
-
-pub struct Filters {
+struct Filters {
     /// Empty for every state.
     states: BTreeSet<String>,
     producers: BTreeSet<i64>,
@@ -58,7 +51,7 @@ fn state(status: Status) -> &'static str {
 }
 
 /// Only the coordinator's broker lists anything, because clients add up the lists of all brokers.
-pub fn list(cx: &mut Cx<'_>, request: ListTransactionsRequest) -> Started<Running> {
+pub async fn list(task: VerbTask, request: ListTransactionsRequest) -> Finish {
     let mut filters = Filters {
         states: request.state_filters.iter().map(|state| state.as_str().to_owned()).collect(),
         producers: request.producer_id_filters.into_iter().collect(),
@@ -68,22 +61,25 @@ pub fn list(cx: &mut Cx<'_>, request: ListTransactionsRequest) -> Started<Runnin
     if let Some(pattern) = request.transactional_id_pattern.filter(|pattern| *pattern != Text::EMPTY) {
         match Pattern::filter(&format!("^(?:{})$", pattern.as_str())) {
             Ok(names) => filters.names = names,
-            Err(_) => return Started::Done(filters.answer(cx, ErrorCode::InvalidRegularExpression, Vec::new())),
+            Err(_) => return filters.answer(&task, ErrorCode::InvalidRegularExpression, Vec::new()),
         }
     }
-    if !cx.brokers().reports(cx.catalog.home_shard(cx.who.namespace)) {
-        return Started::Done(filters.answer(cx, ErrorCode::None, Vec::new()));
+    if !task.reports_home_shard() {
+        return filters.answer(&task, ErrorCode::None, Vec::new());
     }
     let wants_idle = filters.states.is_empty() || [0, 2, 3].iter().any(|at| filters.states.contains(STATES[*at]));
-    cx.transact(0, Request::List(if wants_idle { Selection::All } else { Selection::Open }));
-    Started::Running(Running::List(Box::new(filters)))
+    match task.transact(Request::List(if wants_idle { Selection::All } else { Selection::Open })).await {
+        Reply::Transaction(Ok(Answer::Listed(rows))) => filters.answer(&task, ErrorCode::None, rows),
+        Reply::Transaction(Err(error)) => filters.answer(&task, errors::transaction(&error), Vec::new()),
+        _ => task::unexpected_reply(),
+    }
 }
 
 impl Filters {
-    fn answer(&self, cx: &Cx<'_>, code: ErrorCode, rows: Vec<TransactionDescription>) -> Outcome {
-        let is_old = |row: &TransactionDescription, ms| {
-            row.status == Status::Open && cx.now.wall_ms.saturating_sub(row.since_ms) > ms
-        };
+    fn answer(&self, task: &VerbTask, code: ErrorCode, rows: Vec<TransactionDescription>) -> Finish {
+        let now_ms = task.now().wall_ms;
+        let is_old =
+            |row: &TransactionDescription, ms| row.status == Status::Open && now_ms.saturating_sub(row.since_ms) > ms;
         let matches = |row: &TransactionDescription| {
             (self.states.is_empty() || self.states.contains(state(row.status)))
                 && (self.producers.is_empty() || self.producers.contains(&row.producer.id.0))
@@ -102,24 +98,30 @@ impl Filters {
             unknown_state_filters: unknown.map(Text::from).collect(),
             transaction_states: rows.into_iter().filter(matches).map(listed).collect(),
         };
-        cx.answer(&response, code.number())
+        task::answer(response, code.number())
     }
 }
 
 /// A repeated id is described once.
-pub fn describe(cx: &mut Cx<'_>, request: DescribeTransactionsRequest) -> Started<Running> {
+pub async fn describe(task: VerbTask, request: DescribeTransactionsRequest) -> Finish {
     let mut seen = BTreeSet::new();
     let ids: Vec<Text> = request.transactional_ids.into_iter().filter(|id| seen.insert(id.clone())).collect();
-    cx.transact(0, Request::List(Selection::Named(ids.iter().map(|id| id.as_str().into()).collect())));
-    Started::Running(Running::Describe(ids))
+    let names = ids.iter().map(|id| id.as_str().into()).collect();
+    match task.transact(Request::List(Selection::Named(names))).await {
+        Reply::Transaction(Ok(Answer::Listed(rows))) => {
+            described(&task, ids, ErrorCode::TransactionalIdNotFound, &rows)
+        }
+        Reply::Transaction(Err(error)) => described(&task, ids, errors::transaction(&error), &[]),
+        _ => task::unexpected_reply(),
+    }
 }
 
-fn described(cx: &Cx<'_>, ids: Vec<Text>, otherwise: ErrorCode, rows: &[TransactionDescription]) -> Outcome {
+fn described(task: &VerbTask, ids: Vec<Text>, otherwise: ErrorCode, rows: &[TransactionDescription]) -> Finish {
     let describe = |id: Text| {
         let row = rows.binary_search_by(|row| (*row.name).cmp(id.as_str())).ok().map(|at| &rows[at]);
         let code = match row {
             Some(_) => ErrorCode::None,
-            None if !map::may_transaction(cx.who, id.as_str(), Action::Describe) => {
+            None if !map::may_transaction(&task.who(), id.as_str(), Action::Describe) => {
                 ErrorCode::TransactionalIdAuthorizationFailed
             }
             None => otherwise,
@@ -133,37 +135,39 @@ fn described(cx: &Cx<'_>, ids: Vec<Text>, otherwise: ErrorCode, rows: &[Transact
             transaction_start_time_ms: open.map_or(-1, |row| i64::try_from(row.since_ms).unwrap_or(i64::MAX)),
             producer_id: row.map_or(0, |row| row.producer.id.0),
             producer_epoch: row.map_or(0, |row| row.producer.epoch.0),
-            topics: open.map_or_else(Vec::new, |row| topics_of(cx, row)),
+            topics: open.map_or_else(Vec::new, |row| topics_of(task, row)),
         }
     };
     let transaction_states: Vec<_> = ids.into_iter().map(describe).collect();
     let first = first_error(transaction_states.iter().map(|state| state.error_code));
-    cx.answer(&DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }, first)
+    task::answer(DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }, first)
 }
 
 /// The joined partitions of the topics that the client may describe.
-fn topics_of(cx: &Cx<'_>, row: &TransactionDescription) -> Vec<TopicPartitions> {
+fn topics_of(task: &VerbTask, row: &TransactionDescription) -> Vec<TopicPartitions> {
     let mut by_topic: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     row.partitions.iter().for_each(|(topic, index)| by_topic.entry(*topic).or_default().push(*index as i32));
     let named = |(topic, partitions)| {
-        Some(TopicPartitions { name: Text::from(&*cx.catalog.by_id(cx.who, topic)?.name), partitions })
+        Some(TopicPartitions { name: Text::from(&*task.catalog().by_id(&task.who(), topic)?.name), partitions })
     };
     by_topic.into_iter().filter_map(named).collect()
 }
 
-pub fn abort(cx: &mut Cx<'_>, request: WriteTxnMarkersRequest) -> Started<Running> {
-    let may_abort = map::may_cluster(cx.who, Action::Alter);
+pub async fn abort(task: VerbTask, request: WriteTxnMarkersRequest) -> Finish {
+    let catalog = task.catalog();
+    let who = task.who();
+    let may_abort = map::may_cluster(&who, Action::Alter);
     let mut markers = Vec::with_capacity(request.markers.len());
-    let mut replies_left = 0;
+    let mut in_flight = InFlight::new(&task);
     for marker in request.markers {
         let codes = |topic: TopicPartitions| {
             let found = match (may_abort, marker.transaction_result) {
                 (false, _) => Err(ErrorCode::ClusterAuthorizationFailed),
                 (true, true) => Err(ErrorCode::InvalidRequest),
-                (true, false) => map::any_topic_named(cx.catalog, cx.who, topic.name.as_str()),
+                (true, false) => map::any_topic_named(&catalog, &who, topic.name.as_str()),
             };
             let code = |partition_index| {
-                let placed = found.and_then(|topic| map::place(cx.catalog, topic, partition_index));
+                let placed = found.and_then(|topic| map::place(&catalog, topic, partition_index));
                 PartitionCode { partition_index, error_code: placed.err().map_or(0, ErrorCode::number) }
             };
             TopicCodes { name: topic.name, partitions: topic.partitions.into_iter().map(code).collect() }
@@ -171,43 +175,18 @@ pub fn abort(cx: &mut Cx<'_>, request: WriteTxnMarkersRequest) -> Started<Runnin
         let topics: Vec<TopicCodes> = marker.topics.into_iter().map(codes).collect();
         if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.error_code == 0) {
             let producer = map::identity((marker.producer_id, marker.producer_epoch));
-            cx.transact(markers.len() as u32, Request::Abort(Target::Producer(producer)));
-            replies_left += 1;
+            let abort = Request::Abort(Target::Producer(producer));
+            in_flight.send(markers.len(), task.home_shard(), Command::Transaction(Box::new(abort)));
         }
         markers.push(WritableTxnMarkerResult { producer_id: marker.producer_id, topics });
     }
-    let response = WriteTxnMarkersResponse { markers };
-    match replies_left {
-        0 => Started::Done(aborted(cx, &response)),
-        _ => Started::Running(Running::Abort { response, replies_left }),
+    while let Some((at, reply)) = in_flight.next_reply().await {
+        let Reply::Transaction(result) = reply else { return task::unexpected_reply() };
+        let code = result.err().map_or(0, |error| errors::abort(&error).number());
+        let partitions = markers[at].topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.filter(|partition| partition.error_code == 0).for_each(|partition| partition.error_code = code);
     }
-}
-
-fn aborted(cx: &Cx<'_>, response: &WriteTxnMarkersResponse) -> Outcome {
-    let partitions = response.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions);
-    cx.answer(response, first_error(partitions.map(|partition| partition.error_code)))
-}
-
-impl Running {
-    pub fn reply(&mut self, cx: &Cx<'_>, part: u32, result: Result<Answer, TransactionError>) -> Option<Outcome> {
-        Some(match (self, result) {
-            (Running::List(filters), Ok(Answer::Listed(rows))) => filters.answer(cx, ErrorCode::None, rows),
-            (Running::List(filters), Err(error)) => filters.answer(cx, errors::transaction(&error), Vec::new()),
-            (Running::Describe(ids), Ok(Answer::Listed(rows))) => {
-                described(cx, std::mem::take(ids), ErrorCode::TransactionalIdNotFound, &rows)
-            }
-            (Running::Describe(ids), Err(error)) => {
-                described(cx, std::mem::take(ids), errors::transaction(&error), &[])
-            }
-            (Running::Abort { response, replies_left }, result) => {
-                let code = result.err().map_or(0, |error| errors::abort(&error).number());
-                let topics = response.markers.get_mut(part as usize)?.topics.iter_mut();
-                let asked = topics.flat_map(|topic| &mut topic.partitions).filter(|one| one.error_code == 0);
-                asked.for_each(|partition| partition.error_code = code);
-                *replies_left = replies_left.saturating_sub(1);
-                return (*replies_left == 0).then(|| aborted(cx, response));
-            }
-            (Running::List(_) | Running::Describe(_), Ok(Answer::Done(_))) => unexpected_reply(),
-        })
-    }
+    let partitions = markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions);
+    let error_code = first_error(partitions.map(|partition| partition.error_code));
+    task::answer(WriteTxnMarkersResponse { markers }, error_code)
 }

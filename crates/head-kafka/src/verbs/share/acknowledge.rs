@@ -6,12 +6,11 @@ use crate::map::Refusal;
 use crate::share_session::ShareSession;
 use crate::verbs::context::Cx;
 use crate::verbs::outcome::{Outcome, Started, first_error};
-use crate::verbs::task::{self, Finish};
+use crate::verbs::task::{self, Finish, VerbTask};
 use crate::wire::ErrorCode;
 use crate::wire::messages::share_acknowledge::{
     AcknowledgedPartition, AcknowledgedTopic, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
 };
-use contract::tasks::Task;
 
 pub fn start(cx: &mut Cx<'_>, mut request: ShareAcknowledgeRequest) -> Started<task::Running> {
     let resumed =
@@ -29,7 +28,7 @@ pub fn start(cx: &mut Cx<'_>, mut request: ShareAcknowledgeRequest) -> Started<t
     }
 }
 
-async fn run(task: Task, mut session: Box<ShareSession>, request: ShareAcknowledgeRequest) -> Finish {
+async fn run(task: VerbTask, mut session: Box<ShareSession>, request: ShareAcknowledgeRequest) -> Finish {
     let rules = match session::rules(&task, &mut session).await {
         Ok(rules) => rules,
         Err(refusal) => return Box::new(|cx| refuse(cx, refusal)),

@@ -5,8 +5,9 @@
 
 use crate::acl;
 use crate::coordinator::messages::{Answer, Ask, NamedGroup};
+use crate::verbs::asks;
 use crate::verbs::outcome::first_error;
-use crate::verbs::task::{self, Finish};
+use crate::verbs::task::{self, Finish, VerbTask};
 use crate::wire::messages::share_group_describe::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
@@ -16,7 +17,7 @@ use kernel::auth::Action;
 
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-pub async fn run(task: Task, request: ShareGroupDescribeRequest) -> Finish {
+pub async fn run(task: VerbTask, request: ShareGroupDescribeRequest) -> Finish {
     let mut groups = Vec::new();
     let mut bytes = 0;
     for id in request.group_ids {
@@ -39,7 +40,7 @@ pub async fn run(task: Task, request: ShareGroupDescribeRequest) -> Finish {
 }
 
 async fn describe(task: &Task, id: Text) -> DescribedShareGroup {
-    let group = match task::coordinate(task, &Ask::ShareDescribe(NamedGroup { group: id.clone() })).await {
+    let group = match asks::coordinate(task, Ask::ShareDescribe(NamedGroup { group: id.clone() })).await {
         Ok(Answer::ShareDescribed(group)) => group,
         Ok(_) => return DescribedShareGroup::refused(id, ErrorCode::UnknownServerError, ""),
         Err(code) => return DescribedShareGroup::refused(id, code, ""),

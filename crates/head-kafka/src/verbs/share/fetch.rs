@@ -15,7 +15,7 @@ use crate::map::{self, PartitionRef, Refusal};
 use crate::share_session::{PartitionKey, ShareSession};
 use crate::verbs::context::Cx;
 use crate::verbs::outcome::{Outcome, Started, first_error};
-use crate::verbs::task::{self, Finish};
+use crate::verbs::task::{self, Finish, VerbTask};
 use crate::wire::messages::share_fetch::{
     AcquiredRecords, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse, ShareFetchTopic,
 };
@@ -167,7 +167,7 @@ impl Fetch {
         }
     }
 
-    async fn run(mut self, task: Task, request: ShareFetchRequest) -> Finish {
+    async fn run(mut self, task: VerbTask, request: ShareFetchRequest) -> Finish {
         if let Some(replaced) = self.replaced.take() {
             session::close(&task, replaced).await;
         }

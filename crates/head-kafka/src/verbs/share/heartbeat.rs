@@ -5,16 +5,16 @@ use super::session::is_member_id;
 use crate::coordinator::messages::{Answer, Ask, ShareHeartbeat};
 use crate::coordinator::share::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::map::Refusal;
-use crate::verbs::task::{self, Finish};
+use crate::verbs::asks;
+use crate::verbs::task::{self, Finish, VerbTask};
 use crate::wire::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use crate::wire::{ErrorCode, Text};
-use contract::tasks::Task;
 use kernel::Ctx;
 use kernel::auth::Action;
 
-pub async fn run(task: Task, heartbeat: ShareHeartbeat) -> Finish {
+pub async fn run(task: VerbTask, heartbeat: ShareHeartbeat) -> Finish {
     let response = match check(&task.ctx, &heartbeat.request) {
-        Ok(()) => match task::coordinate(&task, &Ask::ShareHeartbeat(heartbeat)).await {
+        Ok(()) => match asks::coordinate(&task, Ask::ShareHeartbeat(heartbeat)).await {
             Ok(Answer::ShareHeartbeatDone(response)) => Ok(response),
             Ok(_) => Err(Refusal::new(ErrorCode::UnknownServerError, "")),
             Err(code) => Err(Refusal::new(code, "")),

@@ -13,8 +13,9 @@ use crate::coordinator::share::OffsetReset;
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::share_session::ledger_name;
+use crate::verbs::asks;
 use crate::verbs::outcome::first_error;
-use crate::verbs::task::{self, Finish};
+use crate::verbs::task::{self, Finish, VerbTask};
 use crate::wire::messages::share_group_offsets::*;
 use crate::wire::{ErrorCode, Text};
 use contract::tasks::{Asked, Task};
@@ -55,7 +56,7 @@ pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> R
     Ok(ledgers)
 }
 
-pub async fn describe(task: Task, request: DescribeShareGroupOffsetsRequest) -> Finish {
+pub async fn describe(task: VerbTask, request: DescribeShareGroupOffsetsRequest) -> Finish {
     let mut groups = Vec::new();
     let mut partition_count = 0;
     for WantedGroup { group_id, topics } in request.groups {
@@ -106,7 +107,7 @@ fn offsets_of(task: &Task, ledgers: &Ledgers, wanted: Option<Vec<WantedTopic>>) 
 
 /// Asks the coordinator whether the group is a share group without members.
 async fn check_empty(task: &Task, ask: Ask) -> Result<(), Refusal> {
-    let code = match task::coordinate(task, &ask).await {
+    let code = match asks::coordinate(task, ask).await {
         Ok(Answer::ShareChecked(done)) => {
             ErrorCode::from_number(done.error_code).unwrap_or(ErrorCode::UnknownServerError)
         }
@@ -121,7 +122,7 @@ async fn check_empty(task: &Task, ask: Ask) -> Result<(), Refusal> {
     }
 }
 
-pub async fn alter(task: Task, request: AlterShareGroupOffsetsRequest) -> Finish {
+pub async fn alter(task: VerbTask, request: AlterShareGroupOffsetsRequest) -> Finish {
     let checked = check_empty(&task, Ask::ShareOpen(NamedGroup { group: request.group_id.clone() })).await;
     let mut responses = Vec::new();
     for topic in request.topics.into_iter().filter(|_| checked.is_ok()) {
@@ -168,7 +169,7 @@ async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partiti
 
 /// Without this step, a group under `latest` would take the partitions above a reset partition for added partitions.
 async fn prepare_reset(task: &Task, group: &Text, topic: &kernel::catalog::Topic) -> Result<(), Refusal> {
-    match task::coordinate(task, &Ask::ShareRules(NamedGroup { group: group.clone() })).await {
+    match asks::coordinate(task, Ask::ShareRules(NamedGroup { group: group.clone() })).await {
         Ok(Answer::ShareRules(rules)) if rules.offset_reset() == OffsetReset::Latest => {
             Opener { task, ledger: &ledger_name(group.as_str()) }.open_last(topic).await
         }
@@ -177,7 +178,7 @@ async fn prepare_reset(task: &Task, group: &Text, topic: &kernel::catalog::Topic
     }
 }
 
-pub async fn delete(task: Task, request: DeleteShareGroupOffsetsRequest) -> Finish {
+pub async fn delete(task: VerbTask, request: DeleteShareGroupOffsetsRequest) -> Finish {
     let group = &request.group_id;
     let mut ledgers = match check_empty(&task, Ask::ShareCheck(NamedGroup { group: group.clone() })).await {
         Ok(()) => on_all_shards(&task, group, DESCRIBE).await,

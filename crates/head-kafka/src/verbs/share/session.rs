@@ -11,8 +11,8 @@ use crate::errors;
 use crate::fetch_session::next_epoch;
 use crate::map::{self, PartitionRef, Refusal};
 use crate::share_session::{AcknowledgeType, Acknowledged, PartitionKey, ShareSession};
+use crate::verbs::asks;
 use crate::verbs::context::Cx;
-use crate::verbs::task;
 use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
 use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, AcknowledgementBatch};
 use crate::wire::{ErrorCode, Text, Uuid};
@@ -76,8 +76,8 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
     let ask = || Ask::ShareRules(NamedGroup { group: session.group.clone() });
     let answer = match &session.rules {
         Some((rules, asked_us)) if now.mono_us < asked_us + RULES_AGE_MAX_MS * 1_000 => return Ok(rules.clone()),
-        Some(_) => task.until(now.mono_us_after_ms(RULES_WAIT_MS), task::coordinate(task, &ask())).await,
-        None => Some(task::coordinate(task, &ask()).await),
+        Some(_) => task.until(now.mono_us_after_ms(RULES_WAIT_MS), asks::coordinate(task, ask())).await,
+        None => Some(asks::coordinate(task, ask()).await),
     };
     let refused = |message: &str| Err(Refusal::new(ErrorCode::ShareSessionNotFound, message));
     let rules = match (answer, session.rules.take()) {
