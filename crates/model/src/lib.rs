@@ -10,6 +10,7 @@ compile_error!(
      is on disk, so acknowledged records could be lost."
 );
 
+pub mod backoff;
 pub mod base64;
 pub mod batch;
 pub mod cloud_event;
@@ -17,6 +18,7 @@ pub mod compression;
 pub mod crc;
 pub mod error;
 pub mod format;
+pub mod glob;
 pub mod ids;
 pub mod layout;
 pub mod limits;

@@ -354,14 +354,6 @@ pub fn check_name(name: &str) -> Result<(), String> {
     require(is_valid, format_args!("a name is a letter or digit, then up to {} of these or . _ -", NAME_BYTES_MAX - 1))
 }
 
-/// True if `name` fits `pattern`, in which each `*` stands for any text.
-pub fn matches(pattern: &str, name: &str) -> bool {
-    let Some((head, later)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, tail) = later.rsplit_once('*').unwrap_or(("", later));
-    let rest = name.strip_prefix(head).and_then(|rest| rest.strip_suffix(tail));
-    rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
-}
-
 fn check_list<'a>(what: &str, mut names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), String> {
     require((1..=RULES_MAX).contains(&names.len()), format_args!("a link needs 1 to {RULES_MAX} {what}"))?;
     require(names.all(|name| (1..=255).contains(&name.len())), format_args!("each of the {what} has 1 to 255 bytes"))
@@ -378,16 +370,6 @@ mod tests {
     fn copying(pairs: &[(&str, &str)]) -> Copying {
         let topics = pairs.iter().map(|(local, remote)| NamePair { local: (*local).into(), remote: (*remote).into() });
         Copying { direction: Direction::Out, topics: topics.collect(), hops_max: 1 }
-    }
-
-    #[test]
-    fn a_star_stands_for_any_text() {
-        for (pattern, name) in [("*", "a"), ("a*", "a"), ("a*c", "abc"), ("*b*d*", "abcde"), ("ab", "ab")] {
-            assert!(matches(pattern, name), "{pattern} {name}");
-        }
-        for (pattern, name) in [("a*a", "a"), ("ab", "abc"), ("*d*b*", "abcde"), ("a*", "ba")] {
-            assert!(!matches(pattern, name), "{pattern} {name}");
-        }
     }
 
     #[test]

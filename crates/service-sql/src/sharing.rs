@@ -13,6 +13,7 @@ use crate::store::{Entry, Halt, JobControl, Key, LeaseHolder, Run, Store};
 use crate::workers::Workers;
 use kernel::api::coordinator::{KvPair, LogCapacity};
 use kernel::auth::Access;
+use model::backoff::Backoff;
 use sql_api::job::{End, Status};
 use std::collections::BTreeMap;
 
@@ -99,7 +100,7 @@ impl AssignmentRound<'_> {
             }
             match report.and_then(|report| report.end.as_ref()) {
                 Some(End::Crashed(reason)) => {
-                    let pause_us = (PAUSE_US_MIN << run.crash_count.min(16)).min(PAUSE_US_MAX);
+                    let pause_us = Backoff { initial: PAUSE_US_MIN, max: PAUSE_US_MAX }.delay(run.crash_count);
                     (run.crash_count, run.not_before_us) = (run.crash_count.saturating_add(1), self.now_us + pause_us);
                     restart(&mut control, run, reason.clone());
                     control.lease_holder = None;

@@ -16,6 +16,7 @@ use super::roster::{Liveness, Roster};
 use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::view::{self, View};
 use crate::layout::{self, Change, Edit};
+use model::backoff::Backoff;
 use model::format::FormatGate;
 use model::layout::Layout;
 use model::nodes::{NodeTable, ShardEntry};
@@ -37,8 +38,7 @@ const REQUESTS_MAX: usize = 4096;
 /// A node opens this many shards at once. More would crowd out the lease renewals of the shards that already serve.
 const OPENINGS_MAX: usize = 64;
 /// The wait after a failed open doubles five times, from 10 s to 320 s.
-const FAILURE_WAIT_US: u64 = 10 * SECOND_US;
-const FAILURE_DOUBLINGS_MAX: u32 = 5;
+const OPEN_BACKOFF_US: Backoff = Backoff { initial: 10 * SECOND_US, max: 320 * SECOND_US };
 /// A node that lost a shard or the store waits for this many balance delays, because the trouble may return.
 const PROBATION_DELAYS: u64 = 10;
 /// An outranked node waits this long for its links. The hand-over then ends within 30 s of the cut.
@@ -335,8 +335,8 @@ impl Members {
             (Hold::Releasing(to), Closed::Released) => own.hold = Hold::Offered(to),
             (_, Closed::Failed) => {
                 own.hold = Hold::Failed;
-                local.retry_at_us = now_us + (FAILURE_WAIT_US << local.failure_count);
-                local.failure_count = (local.failure_count + 1).min(FAILURE_DOUBLINGS_MAX);
+                local.retry_at_us = now_us + OPEN_BACKOFF_US.delay(local.failure_count);
+                local.failure_count = local.failure_count.saturating_add(1);
                 self.settled_at_us = self.settled_at_us.max(local.retry_at_us);
             }
             (Hold::Serving, Closed::Lost | Closed::Overtaken { .. }) => self.begin_probation(now_us),

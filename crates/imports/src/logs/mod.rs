@@ -36,8 +36,9 @@ pub use records::WAVE_COMMANDS_MAX;
 
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
+use model::glob;
 use node::links::{Local, Runner};
-use service_links::definitions::{Kind, Order, matches};
+use service_links::definitions::{Kind, Order};
 use service_links::report::Counts;
 use source::{Inventory, Remote, Source, SourceGroup, SourceTopic};
 use std::collections::BTreeMap;
@@ -254,7 +255,7 @@ impl Choice {
 
 fn selects(patterns: &[String], name: &str) -> bool {
     let mut left_out = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
-    patterns.iter().any(|pattern| matches(pattern, name)) && !left_out.any(|pattern| matches(pattern, name))
+    patterns.iter().any(|pattern| glob::matches(pattern, name)) && !left_out.any(|pattern| glob::matches(pattern, name))
 }
 
 /// The notes under `prefix`, by the rest of their keys.

@@ -15,7 +15,7 @@ use crate::backlog::Backlog;
 use kernel::api::queue::{DeclareQueue, QueueError};
 use kernel::{Command, Reply};
 use node::links::{Runner, Running};
-use node::net::dial::Backoff;
+use node::net::dial::ReconnectDelay;
 use service_links::definitions::{Direction, Kind, NamePair};
 use service_links::report::{PARTS_MAX, Part, Report, State};
 use std::cell::{Cell, RefCell};
@@ -45,7 +45,7 @@ struct Health {
     error: Option<String>,
     /// The messages that the target can never take, and the latest reason. They stay unacknowledged at the source.
     stuck: Option<(u64, String)>,
-    backoff: Backoff,
+    backoff: ReconnectDelay,
 }
 
 pub fn start(runner: Runner) -> Running {
@@ -104,7 +104,7 @@ impl Route {
 
     fn moved(&self, count: u64) {
         let mut health = self.health.borrow_mut();
-        (health.error, health.backoff) = (None, Backoff::default());
+        (health.error, health.backoff) = (None, ReconnectDelay::default());
         health.backlog.moved(count);
     }
 

@@ -125,7 +125,7 @@ fn client(address: &str, ca_file: &str) -> Result<ureq::Agent, Box<dyn Error>> {
     if is_local {
         config = config.proxy(None);
     }
-    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(crate::net::tls::provider());
+    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(tls_config::provider());
     if !ca_file.is_empty() {
         let roots =
             CertificateDer::pem_file_iter(ca_file)?.map(|der| der.map(|der| Certificate::from_der(&der).to_owned()));

@@ -137,6 +137,5 @@ fn tls_config(ca_file: &str) -> Result<Arc<ClientConfig>, String> {
     if roots.is_empty() {
         return Err("the node trusts no certificate authority: install the system's, or set egress.ca_file".to_owned());
     }
-    let config = ClientConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions();
-    Ok(Arc::new(config.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth()))
+    tls_config::client(roots, None).map_err(|error| error.to_string())
 }

@@ -8,7 +8,7 @@
 use super::runner::{Runner, ask};
 use super::{Import, Start, site};
 use crate::net::accept::Shared;
-use crate::net::dial::Backoff;
+use crate::net::dial::ReconnectDelay;
 use crate::node::Node;
 use model::format::Format;
 use model::{NamespaceId, ShardId};
@@ -96,13 +96,13 @@ fn served_home_shards(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
 
 impl Post {
     fn keep_filled(self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelay::default();
         let mut last_error = None;
         for number in 0.. {
             let began = Instant::now();
             let Some(Ended { outcome, counts }) = self.attempt(number) else { return };
             if began.elapsed() > STEADY_TIME {
-                (backoff, last_error) = (Backoff::default(), None);
+                (backoff, last_error) = (ReconnectDelay::default(), None);
             }
             let rest = async {
                 if let Err(why) = outcome {

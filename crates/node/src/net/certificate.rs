@@ -206,9 +206,9 @@ fn sequence(parts: &[&[u8]]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::tls::provider;
     use rustls::pki_types::pem::PemObject;
     use std::time::Duration;
+    use tls_config::provider;
 
     fn read(name: &str) -> CertificateDer<'static> {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../polylog/tests/it/testdata/tls");

@@ -4,7 +4,7 @@
 //! Only administrators choose these addresses, so private networks are allowed. Addresses of users go through `egress`.
 //! Must not know: the protocol that a connection carries.
 
-use crate::net::tls;
+use model::backoff::Backoff;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -25,9 +25,8 @@ const DIAL_TIME_MAX: Duration = Duration::from_secs(10);
 /// A silent address gives way to the host's next address after this time.
 const ADDRESS_WAIT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(30);
-const BACKOFF_MS_MIN: u64 = 100;
-/// A site that returns waits at most this long for its link.
-const BACKOFF_MS_MAX: u64 = 5_000;
+/// A site that returns waits at most 5 s for its link.
+const BACKOFF_MS: Backoff = Backoff { initial: 100, max: 5_000 };
 
 /// The TLS of outgoing connections. Every text is PEM.
 #[derive(Clone, Copy, Default)]
@@ -55,7 +54,7 @@ pub enum Dialled {
 
 /// The waits between failed attempts, which double from 0.1 s to 5 s.
 #[derive(Debug, Default)]
-pub struct Backoff {
+pub struct ReconnectDelay {
     failure_count: u32,
 }
 
@@ -74,13 +73,16 @@ impl Trust<'_> {
         if roots.is_empty() {
             return Err("the node trusts no certificate authority: give the link one with --remote-ca".to_owned());
         }
-        let builder = ClientConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(roots);
-        let Some((chain, key)) = self.identity else { return Ok(Arc::new(builder.with_no_client_auth())) };
-        // The parser's error may quote a line of the key.
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "the client key is no PEM private key")?;
-        let config = builder.with_client_auth_cert(certificates(chain, "the client certificate")?, key);
-        config.map(Arc::new).map_err(|error| format!("the client certificate and its key are unusable: {error}"))
+        let identity = match self.identity {
+            None => None,
+            Some((chain, key)) => {
+                // The parser's error may quote a line of the key.
+                let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+                    .map_err(|_| "the client key is no PEM private key")?;
+                Some(tls_config::Identity { chain: certificates(chain, "the client certificate")?, key })
+            }
+        };
+        tls_config::client(roots, identity).map_err(|error| error.to_string())
     }
 }
 
@@ -124,10 +126,10 @@ impl Dialer {
     }
 }
 
-impl Backoff {
+impl ReconnectDelay {
     /// The wait after one more failure. A random part keeps many edges from returning at the same instant.
     pub fn next_wait(&mut self) -> Duration {
-        let wait_ms = (BACKOFF_MS_MIN << self.failure_count.min(8)).min(BACKOFF_MS_MAX);
+        let wait_ms = BACKOFF_MS.delay(self.failure_count);
         self.failure_count = self.failure_count.saturating_add(1);
         Duration::from_millis(wait_ms - random::seed() % (wait_ms / 4))
     }
@@ -205,10 +207,10 @@ mod tests {
 
     #[test]
     fn waits_grow_up_to_their_bound() {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelay::default();
         let waits_ms: Vec<_> = (0..100).map(|_| backoff.next_wait().as_millis() as u64).collect();
-        assert!(waits_ms[0] <= BACKOFF_MS_MIN && waits_ms[..6].is_sorted(), "{waits_ms:?}");
-        assert!(waits_ms[6..].iter().all(|ms| (BACKOFF_MS_MAX / 2..=BACKOFF_MS_MAX).contains(ms)), "{waits_ms:?}");
+        assert!(waits_ms[0] <= BACKOFF_MS.initial && waits_ms[..6].is_sorted(), "{waits_ms:?}");
+        assert!(waits_ms[6..].iter().all(|ms| (BACKOFF_MS.max / 2..=BACKOFF_MS.max).contains(ms)), "{waits_ms:?}");
     }
 
     #[tokio::test]

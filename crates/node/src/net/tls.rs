@@ -26,6 +26,7 @@ use std::io::{self, BufRead, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use tls_config::provider;
 
 /// The TLS of one listener. A reload reaches all clones.
 #[derive(Clone)]
@@ -109,11 +110,6 @@ fn self_signed() -> Result<ServerConfig, Box<dyn std::error::Error>> {
     Ok(builder.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?)
 }
 
-#[expect(deprecated, reason = "the other provider has post-quantum keys, and takes three times as long to build")]
-pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 /// Loads a listener's certificate, key and optional client CA.
 fn load(files: &TlsFiles) -> Result<ServerConfig, String> {
     let identity = identity(files)?;
@@ -152,10 +148,7 @@ fn first_expiry_ms(files: &TlsFiles) -> Option<u64> {
 }
 
 pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let wrong = |error: &dyn std::fmt::Display| format!("{}: cannot read a certificate: {error}", file.display());
-    let certificates = CertificateDer::pem_file_iter(file).map_err(|error| wrong(&error))?;
-    let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(|error| wrong(&error))?;
-    if certificates.is_empty() { Err(wrong(&"the file contains no PEM certificate")) } else { Ok(certificates) }
+    tls_config::read_certificates(file).map_err(|error| error.to_string())
 }
 
 /// The TLS state of one connection.

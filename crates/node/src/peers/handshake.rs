@@ -8,7 +8,6 @@
 //! Must not know: the traffic after the greeting.
 //! Invariant: this file returns a stream only after the peer has proven the key of a published fingerprint.
 
-use crate::net::tls::provider;
 use cluster::Versions;
 use cluster::members::Profile;
 use model::NodeId;
@@ -24,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::io;
 use std::sync::Arc;
+use tls_config::provider;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};

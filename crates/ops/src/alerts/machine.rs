@@ -9,6 +9,7 @@
 //! Invariant: a missing value resolves an alert only if the round could have seen the object.
 
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence};
+use model::backoff::Backoff;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -23,7 +24,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// Further alerts leave with the next round.
 const NOTICE_ALERTS_MAX: usize = 200;
 /// The pause after a failure doubles from one round up to 32 rounds, or about five minutes.
-const DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_ROUNDS: Backoff = Backoff { initial: 1, max: 32 };
 /// A resolution that a channel has not taken within this time is dropped.
 const RESOLUTION_MS_MAX: u64 = 3_600_000;
 
@@ -149,7 +150,7 @@ struct Pending {
 #[derive(Default)]
 struct Delivery {
     /// The rounds that the news still wait, for company or after a failure.
-    wait_rounds: u32,
+    wait_rounds: u64,
     failure_count: u32,
 }
 
@@ -393,8 +394,8 @@ impl Machine {
             self.deliveries.remove(channel);
         } else {
             let delivery = self.deliveries.entry(channel.to_owned()).or_default();
-            delivery.wait_rounds = (1 << delivery.failure_count) - 1;
-            delivery.failure_count = DOUBLINGS_MAX.min(delivery.failure_count + 1);
+            delivery.wait_rounds = BACKOFF_ROUNDS.delay(delivery.failure_count) - 1;
+            delivery.failure_count = delivery.failure_count.saturating_add(1);
             outcome = NotifyOutcome::Failed;
         }
         for sent in &notice.alerts {

@@ -4,6 +4,7 @@
 //! Owns: the meaning of a threshold and of a name pattern. Must not know: where a value comes from.
 //! `deploy/prometheus/alerts.yaml` has the same built-in rules, which a test compares.
 
+use model::glob;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -185,7 +186,7 @@ impl AlertRule {
     }
 
     pub(super) fn watches(&self, namespace: &str, name: &str) -> bool {
-        self.namespace.as_ref().is_none_or(|own| own == namespace) && matches(&self.pattern, name)
+        self.namespace.as_ref().is_none_or(|own| own == namespace) && glob::matches(&self.pattern, name)
     }
 
     pub(super) fn is_broken_by(&self, value: f64) -> bool {
@@ -196,7 +197,7 @@ impl AlertRule {
 impl AlertSilence {
     pub(crate) fn covers(&self, rule: &str, namespace: &str, name: &str, now_ms: u64) -> bool {
         let is_there = self.namespace.as_ref().is_none_or(|own| own == namespace);
-        now_ms < self.until_ms && is_there && matches(&self.rule, rule) && matches(&self.pattern, name)
+        now_ms < self.until_ms && is_there && glob::matches(&self.rule, rule) && glob::matches(&self.pattern, name)
     }
 }
 
@@ -244,12 +245,4 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ..AlertRule::new(name, series)
     };
     rules.map(rule).into()
-}
-
-/// Matches a whole name. The first fit of each part leaves the most room for the rest, so no step goes back.
-pub(super) fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (inner, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    middle.and_then(|middle| inner.split('*').try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }

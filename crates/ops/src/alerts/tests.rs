@@ -2,7 +2,7 @@
 //! The machine and the trends over virtual time. `polylog/tests/it/admin_http/alerts.rs` checks the formats.
 
 use super::machine::{Assignment, Machine, NotifyOutcome, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
-use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules, matches};
+use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules};
 use super::store::text_of;
 use super::trends::{DiskTrend, TakeOvers};
 use crate::admin::cluster::{Cluster, ClusterShard, ShardWord};
@@ -185,14 +185,6 @@ fn a_flood_of_one_tenant_leaves_capacity_for_another_and_long_names_stay_apart()
     world.rounds(2, &lags);
     assert_eq!((world.machine.states().count(), world.machine.left_out), (RULE_ALERTS_MAX + 1, 50));
     assert!(world.heard()[0].1.contains("+g") && world.machine.states().all(|state| state.object.name.len() <= 255));
-}
-
-#[test]
-fn a_pattern_matches_the_whole_name() {
-    let fitting = [("*", ""), ("a", "a"), ("a*", "ab"), ("*b", "ab"), ("a*b*c", "abxbc"), ("**", "x")];
-    let others = [("a", "ab"), ("a*a", "a"), ("*b*a*", "ab"), ("a.*", "ab")];
-    assert!(fitting.iter().all(|(pattern, name)| matches(pattern, name)));
-    assert!(!others.iter().any(|(pattern, name)| matches(pattern, name)));
 }
 
 #[test]

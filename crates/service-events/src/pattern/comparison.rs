@@ -5,6 +5,7 @@
 
 use crate::fields::Field;
 use kernel::auth::Network;
+use model::glob;
 use serde_json::Number;
 use std::ops::{Bound, RangeBounds};
 
@@ -49,7 +50,7 @@ impl Comparison {
             Comparison::SuffixWithoutCase(own) => {
                 text(&|text| folded(text).rev().take(own.len()).eq(own.iter().rev().copied()))
             }
-            Comparison::Wildcard(parts) => text(&|text| fits(parts, text)),
+            Comparison::Wildcard(parts) => text(&|text| glob::matches_parts(parts.iter().map(String::as_str), text)),
             Comparison::Range(low, high) => {
                 value.number().and_then(|number| number.as_f64()).is_some_and(|number| (*low, *high).contains(&number))
             }
@@ -92,11 +93,4 @@ pub(super) fn folded(text: &str) -> impl DoubleEndedIterator<Item = char> {
 /// Integers compare exactly, because neighbouring ids of 64 bits share one float.
 fn are_equal(one: &Number, other: &Number) -> bool {
     if one.is_f64() || other.is_f64() { one.as_f64() == other.as_f64() } else { one == other }
-}
-
-/// Takes each inner part at its first place, which leaves the most room for the rest. No backtracking is needed.
-fn fits(parts: &[String], text: &str) -> bool {
-    let [first, inner @ .., last] = parts else { return parts.first().is_some_and(|only| only == text) };
-    let rest = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    rest.and_then(|rest| inner.iter().try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }

@@ -6,14 +6,14 @@
 //! Invariant: every attempt of a request has the same key and the same bytes.
 
 use super::store::{Answer, Outcome, Request, StoreClient, StoreError, StoreRequestId};
+use model::backoff::Backoff;
 use model::random::Random;
 use std::collections::BTreeMap;
 
 /// The patience of a request that never gives up.
 pub const FOREVER: u64 = u64::MAX;
 
-const WAIT_US_FIRST: u64 = 20_000;
-const WAIT_US_MAX: u64 = 1_000_000;
+const BACKOFF_US: Backoff = Backoff { initial: 20_000, max: 1_000_000 };
 /// A refusal lasts until an operator acts or credentials are renewed, so quick retries only cost money.
 const WAIT_US_REFUSED: u64 = 5_000_000;
 
@@ -23,9 +23,7 @@ const WAIT_US_REFUSED: u64 = 5_000_000;
 pub fn backoff_us(failures: u32, error: &StoreError, random: &mut Random) -> u64 {
     let full_us = match error {
         StoreError::Refused(_) => WAIT_US_REFUSED,
-        StoreError::Conflict | StoreError::Unavailable(_) => {
-            (WAIT_US_FIRST << failures.saturating_sub(1).min(16)).min(WAIT_US_MAX)
-        }
+        StoreError::Conflict | StoreError::Unavailable(_) => BACKOFF_US.delay(failures.saturating_sub(1)),
     };
     full_us - random.u64() % (full_us / 2)
 }

@@ -18,7 +18,7 @@ const QUICK: &[(&str, &str)] = &[
     ("crates/head-http", "clippy unit:{name} it:{name} sim:sqs conformance:http"),
     ("crates/head-* crates/service-*", "clippy unit:{name} it:{name} sim:{*} conformance:{*}"),
     ("crates/console", "clippy unit:{name} it:admin-http conformance:{name}"),
-    ("crates/node crates/polylog", "clippy unit:{name} it"),
+    ("crates/node crates/polylog crates/tls-config", "clippy unit:{name} it"),
     ("crates/model crates/kernel crates/storage crates/cluster crates/contract", "clippy unit:{name} sim"),
     ("crates/sim crates/checker", "clippy unit:{name} sim"),
     ("crates/rig torture", "clippy unit:{name} torture"),
