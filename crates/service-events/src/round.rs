@@ -12,10 +12,11 @@ use crate::definitions::EVENTS;
 use crate::requests::{Position, Request};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use contract::tasks::Task;
 use kernel::Command;
 use kernel::api::queue::{FailedRoute, Lease};
-use model::TopicId;
 use model::batch::Batch;
+use model::{ShardId, TopicId};
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) struct TriggerRound {
@@ -74,6 +75,22 @@ pub(crate) enum Outcome {
     TooLarge,
     /// The same step may pass later.
     Busy,
+}
+
+impl TriggerRound {
+    /// Sends the round to the coordinator on `shard`, and returns one outcome for each step.
+    ///
+    /// If the shard refuses the whole round, or cannot tell whether the round was stored, every step counts as `Busy`.
+    /// The retry of a step that was stored after all gets `Moved`, and so writes no duplicate.
+    pub async fn commit(self, task: &Task, shard: ShardId) -> Vec<Outcome> {
+        let step_count = self.steps.len();
+        let reply = task.ask(shard, self.command());
+        // The command holds its own encoding of the batches, so they need not stay in memory until the reply.
+        drop(self);
+        let mut outcomes = TriggerRound::answer(reply.await).unwrap_or_default();
+        outcomes.resize(step_count, Outcome::Busy);
+        outcomes
+    }
 }
 
 impl Request for TriggerRound {

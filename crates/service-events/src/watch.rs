@@ -8,32 +8,15 @@
 
 use crate::definitions::Kind;
 use crate::requests::{Follow, Request, Update};
-use contract::Submission;
+use contract::tasks::{OWN_WATCH_MIN, Shared, Task, Tasks};
 use kernel::auth::Principal;
-use kernel::{Catalog, Ctx, Reply};
-use model::{ConnectionId, NamespaceId, Now, RequestId, ShardId};
+use kernel::{Catalog, Ctx};
+use model::{ConnectionId, NamespaceId, Now, ShardId};
 use std::sync::Arc;
 
-const RETRY_US: u64 = 100_000;
-
-/// A session calls `observe` in each of its `handle_*`, and passes the replies with [`Watch::REQUEST_ID`] on.
-pub struct Watch {
-    kind: Kind,
-    shard: ShardId,
-    connection: ConnectionId,
-    is_first: bool,
-    state: State,
-}
-
-enum State {
-    /// The request leaves as soon as the shard is the home shard of some namespace.
-    Due,
-    Ready(NamespaceId),
-    Asked,
-    Delayed {
-        until_us: u64,
-    },
-}
+/// The wake after a change of namespaces, users or rights.
+pub const ACCESS_CHANGED: u64 = OWN_WATCH_MIN;
+const RETRY_MS: u64 = 100;
 
 /// The broker's own identity, for the requests of its sessions to the coordinator.
 pub fn system_ctx(namespace: NamespaceId, connection: ConnectionId) -> Arc<Ctx> {
@@ -41,52 +24,35 @@ pub fn system_ctx(namespace: NamespaceId, connection: ConnectionId) -> Arc<Ctx> 
     Arc::new(Ctx { principal: Principal::System, namespace, connection })
 }
 
-impl Watch {
-    /// Below the request ids of `contract::tasks`, and far above those of `contract::RequestIds`.
-    pub const REQUEST_ID: RequestId = RequestId(contract::tasks::REQUEST_ID_MIN - 1);
-
-    pub fn new(kind: Kind, shard: ShardId, connection: ConnectionId) -> Watch {
-        Watch { kind, shard, connection, is_first: true, state: State::Due }
+/// [`Tasks::observe`], which also fires [`ACCESS_CHANGED`]. A session calls this function in each of its `handle_*`.
+pub fn observe(tasks: &mut Tasks<()>, now: Now, catalog: &Catalog) {
+    if !Arc::ptr_eq(&tasks.catalog().access, &catalog.access) {
+        tasks.handle_wake(ACCESS_CHANGED);
     }
+    tasks.observe(now, catalog);
+}
 
-    /// Prepares the next request, if one is due.
-    pub fn observe(&mut self, now: Now, catalog: &Catalog) {
-        if matches!(self.state, State::Delayed { until_us } if until_us <= now.mono_us) {
-            self.state = State::Due;
-        }
-        if matches!(self.state, State::Due) {
-            // A shard takes a request to a coordinator only in the name of one of its namespaces.
-            let named = catalog.access.namespaces().map(|(_, namespace)| namespace.id);
-            let mut namespaces = std::iter::once(NamespaceId::DEFAULT).chain(named);
-            self.state = namespaces.find(|id| catalog.home_shard(*id) == self.shard).map_or(State::Due, State::Ready);
-        }
-    }
-
-    pub fn handle_reply(&mut self, now: Now, catalog: &Catalog, reply: Reply) -> Vec<Update> {
-        let updates = Follow::answer(reply);
-        self.is_first &= updates.is_err();
-        self.state = if updates.is_ok() { State::Due } else { State::Delayed { until_us: now.mono_us + RETRY_US } };
-        self.observe(now, catalog);
-        updates.unwrap_or_default()
-    }
-
-    pub fn poll_command(&mut self) -> Option<Submission> {
-        let State::Ready(namespace) = self.state else { return None };
-        self.state = State::Asked;
-        let command = Follow { kind: self.kind, is_first: self.is_first }.command();
-        Some(Submission {
-            shard: self.shard,
-            ctx: system_ctx(namespace, self.connection),
-            request_id: Watch::REQUEST_ID,
-            command,
-        })
-    }
-
-    /// The next deadline for `observe`, in monotonic microseconds.
-    pub fn poll_timeout(&self) -> Option<u64> {
-        match self.state {
-            State::Delayed { until_us } => Some(until_us),
-            State::Due | State::Ready(_) | State::Asked => None,
+/// Long-polls the coordinator for as long as the session lasts. The session empties `updates` after each reply.
+pub async fn follow_definitions(task: Task, shard: ShardId, kind: Kind, updates: Shared<Vec<Update>>) {
+    let mut request = Follow { kind, is_first: true };
+    loop {
+        let Some(namespace) = any_namespace(&task.catalog(), shard) else {
+            task.watch(ACCESS_CHANGED).await;
+            continue;
+        };
+        let reply = task.acting_as(system_ctx(namespace, task.ctx.connection)).ask(shard, request.command()).await;
+        match Follow::answer(reply) {
+            Ok(changed) => {
+                request.is_first = false;
+                updates.lock().extend(changed);
+            }
+            Err(_) => task.sleep_until(task.now().mono_us_after_ms(RETRY_MS)).await,
         }
     }
+}
+
+/// A shard takes a request to a coordinator only in the name of a namespace whose home shard it is.
+fn any_namespace(catalog: &Catalog, shard: ShardId) -> Option<NamespaceId> {
+    let named = catalog.access.namespaces().map(|(_, namespace)| namespace.id);
+    std::iter::once(NamespaceId::DEFAULT).chain(named).find(|id| catalog.home_shard(*id) == shard)
 }

@@ -10,10 +10,12 @@
 //! Invariant: a task runs only inside [`Tasks::poll_done`]. An owner that stops calling builds no further answers.
 //! Bound: the owner limits [`Tasks::count`] and [`Tasks::held_bytes`], and stops reading requests at its limits.
 
+mod follower;
 mod in_flight;
 mod leases;
 mod poll;
 
+pub use follower::{Fetched, PartitionFollower};
 pub use in_flight::InFlight;
 pub use leases::Unsent;
 
@@ -39,8 +41,9 @@ const WAVE_READS_MAX: usize = 16;
 /// A task that waits with records has them in up to two forms, such as a message and the batch of its retry.
 const WORKING_COPIES: usize = 2;
 
+/// A runner never uses an id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TaskId(u64);
+pub struct TaskId(pub u64);
 
 /// The running tasks of one session or service. Each task ends with a `T`.
 pub struct Tasks<T> {
@@ -100,6 +103,7 @@ struct State {
     last_number: u64,
     ready: BTreeSet<TaskId>,
     commands: VecDeque<Submission>,
+    reads_in_waves: bool,
     waiting_reads: VecDeque<Submission>,
     wave: BTreeSet<RequestId>,
     asks: BTreeMap<RequestId, (TaskId, Option<Reply>)>,
@@ -133,6 +137,7 @@ impl<T> Tasks<T> {
             last_number: 0,
             ready: BTreeSet::new(),
             commands: VecDeque::new(),
+            reads_in_waves: true,
             waiting_reads: VecDeque::new(),
             wave: BTreeSet::new(),
             asks: BTreeMap::new(),
@@ -147,6 +152,14 @@ impl<T> Tasks<T> {
         };
         let (running, leases) = Default::default();
         Tasks { state: Shared::new(state), running, taken_bytes: 0, leases, ended: None }
+    }
+
+    /// A runner whose reads and polls leave at once, and not in waves. A service works for many users, and in a wave
+    /// one user's slow read or long poll would delay all others. The service bounds its reads and returns its leases.
+    pub fn for_service(seed: u64, now: Now) -> Tasks<T> {
+        let tasks = Tasks::new(seed, now);
+        tasks.state.lock().reads_in_waves = false;
+        tasks
     }
 
     /// Adds a task that acts as `ctx`. The future first runs in the next [`Tasks::poll_done`].
@@ -227,6 +240,11 @@ impl<T> Tasks<T> {
     /// Fires every watch on `number`.
     pub fn handle_wake(&mut self, number: u64) {
         self.state.lock().wake(number);
+    }
+
+    /// Fires the watch that one task has on `number`, if the task has that watch.
+    pub fn wake_task(&mut self, task: TaskId, number: u64) {
+        self.state.lock().wake_task(task, number);
     }
 
     /// Fires every watch below [`OWN_WATCH_MIN`]. A lost shard has forgotten its watches, so tasks must read again.
@@ -334,6 +352,10 @@ impl<T> Tasks<T> {
 }
 
 impl Task {
+    pub fn id(&self) -> TaskId {
+        self.id
+    }
+
     pub fn now(&self) -> Now {
         self.state.lock().now
     }
@@ -372,8 +394,9 @@ impl Task {
         let mut state = self.state.lock();
         let request_id = state.next_request_id();
         state.asks.insert(request_id, (self.id, None));
-        let line = if is_read(&command) { &mut state.waiting_reads } else { &mut state.commands };
-        line.push_back(Submission { shard, ctx: self.ctx.clone(), request_id, command });
+        let waits = is_read(&command) && state.reads_in_waves;
+        let queue = if waits { &mut state.waiting_reads } else { &mut state.commands };
+        queue.push_back(Submission { shard, ctx: self.ctx.clone(), request_id, command });
         Asked { request_id, state: self.state.clone() }
     }
 
@@ -391,6 +414,19 @@ impl Task {
     /// Fires the watches that this runner's tasks have on `number`.
     pub fn wake(&self, number: u64) {
         self.state.lock().wake(number);
+    }
+
+    /// Like [`Tasks::wake_task`], for another task of this runner.
+    pub fn wake_task(&self, task: TaskId, number: u64) {
+        self.state.lock().wake_task(task, number);
+    }
+
+    /// Waits for a wake on `number`, but at most until the monotonic instant `due_us`. `None` sets no timer.
+    pub async fn wait_for_wake(&self, number: u64, due_us: Option<u64>) {
+        match due_us {
+            Some(due_us) => _ = self.until(due_us, self.watch(number)).await,
+            None => self.watch(number).await,
+        }
     }
 
     /// Lowers the size of an answer to the client's quota, so that the next poll's delay stays short.
@@ -464,6 +500,12 @@ impl State {
         self.ready.extend(fired.map(|(_, task)| task));
     }
 
+    fn wake_task(&mut self, task: TaskId, number: u64) {
+        if self.watches.remove(&(number, task)) {
+            self.ready.insert(task);
+        }
+    }
+
     fn end_ask(&mut self, request_id: RequestId) -> Option<Reply> {
         self.wave.remove(&request_id);
         self.asks.remove(&request_id)?.1.inspect(|reply| self.held_bytes -= record_bytes(reply))
@@ -505,11 +547,17 @@ impl Drop for Asked {
     }
 }
 
+impl Watch {
+    fn has_fired(&self) -> bool {
+        !self.state.lock().watches.contains(&self.key)
+    }
+}
+
 impl Future for Watch {
     type Output = ();
 
     fn poll(self: Pin<&mut Watch>, _: &mut Context<'_>) -> Poll<()> {
-        if self.state.lock().watches.contains(&self.key) { Poll::Pending } else { Poll::Ready(()) }
+        if self.has_fired() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 

@@ -4,13 +4,16 @@
 use super::*;
 use crate::login::{Proof, Secret};
 use kernel::api::command::{Isolation, Read};
+use kernel::api::error::ReadError;
 use kernel::api::queue::QueueError;
 use kernel::api::reply::ReadReply;
 use kernel::auth::Principal;
+use kernel::catalog::Placement;
 use model::{ConnectionId, NamespaceId, Offset, PartitionId};
 use std::iter::from_fn;
 
 const SHARD: ShardId = ShardId(0);
+const PLACEMENT: Placement = Placement { partition: PartitionId(7), shard: SHARD, epoch_base: 0 };
 
 fn at(mono_us: u64) -> Now {
     Now { mono_us, wall_ms: 0 }
@@ -126,6 +129,73 @@ fn a_lost_shard_wakes_readers_but_not_the_watches_of_the_owner() {
     assert_eq!((tasks.poll_done(), tasks.poll_done()), (Some((reader, ())), None));
     tasks.handle_wake(OWN_WATCH_MIN);
     assert_eq!(tasks.poll_done(), Some((listener, ())));
+}
+
+#[test]
+fn the_reads_of_a_service_wait_for_no_wave() {
+    let mut tasks = Tasks::for_service(1, at(0));
+    for _ in 0..=WAVE_READS_MAX {
+        tasks.spawn(ctx(), |task| task.ask(SHARD, read()));
+    }
+    assert_eq!(submissions(&mut tasks).len(), WAVE_READS_MAX + 1);
+}
+
+#[test]
+fn a_wake_for_one_task_leaves_the_other_tasks_waiting() {
+    let mut tasks = Tasks::new(1, at(0));
+    let [_, second] =
+        [None, Some(100)].map(|due_us| tasks.spawn(ctx(), async move |task| task.wait_for_wake(1, due_us).await));
+    assert_eq!((tasks.poll_done(), tasks.poll_timeout()), (None, Some(100)));
+    tasks.wake_task(second, 1);
+    assert_eq!((tasks.poll_done(), tasks.poll_done(), tasks.poll_timeout()), (Some((second, ())), None, None));
+}
+
+/// A reply from a partition whose committed records end at offset 10.
+fn read_up_to(next: u64) -> ReadReply {
+    let Reply::Read(Ok(empty)) = records(0) else { unreachable!() };
+    ReadReply { next: Offset(next), stable: Offset(10), high: Offset(10), ..empty }
+}
+
+#[test]
+fn a_follower_tells_its_reader_where_to_continue() {
+    let out_of_range = Err(ReadError::OutOfRange { start: Offset(3), high: Offset(10) });
+    for (from, reply, expected) in [
+        (5, Ok(read_up_to(10)), Ok(Fetched::Records(read_up_to(10)))),
+        (10, Ok(read_up_to(10)), Ok(Fetched::CaughtUp)),
+        (5, Ok(read_up_to(5)), Ok(Fetched::Retry)),
+        (2, out_of_range.clone(), Ok(Fetched::Trimmed { start: Offset(3) })),
+        (11, out_of_range, Ok(Fetched::Truncated { end: Offset(10) })),
+        (5, Err(ReadError::Storage), Err(ReadError::Storage)),
+    ] {
+        let mut tasks = Tasks::new(1, at(0));
+        tasks
+            .spawn(ctx(), async move |task| PartitionFollower::default().read(&task, PLACEMENT, Offset(from), 1).await);
+        let sent = submissions(&mut tasks);
+        tasks.handle_reply(sent[0].request_id, Reply::Read(reply));
+        assert_eq!(outcomes(&mut tasks), [expected]);
+    }
+}
+
+#[test]
+fn a_follower_remembers_the_end_until_a_wake_even_if_the_wake_overtakes_a_reply() {
+    for overtaken in [None, Some(10), Some(5)] {
+        let mut tasks = Tasks::new(1, at(0));
+        tasks.spawn(ctx(), async |task| {
+            let mut follower = PartitionFollower::default();
+            for from in [10, 0] {
+                follower.read(&task, PLACEMENT, Offset(from), 1).await.unwrap();
+            }
+            [9, 10].map(|offset| follower.is_caught_up(Offset(offset)))
+        });
+        for next in [10, 5] {
+            let sent = submissions(&mut tasks);
+            if overtaken == Some(next) {
+                tasks.handle_wake(PLACEMENT.partition.0);
+            }
+            tasks.handle_reply(sent[0].request_id, Reply::Read(Ok(read_up_to(next))));
+        }
+        assert_eq!(outcomes(&mut tasks), [[false, overtaken.is_none()]]);
+    }
 }
 
 #[test]

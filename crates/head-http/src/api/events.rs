@@ -19,8 +19,8 @@ use crate::record::{self, Delivery};
 use crate::{Call, Request, Response};
 use bytes::Bytes;
 use contract::memory::Charge;
-use contract::tasks::{Sleep, Watch};
-use kernel::api::command::{Isolation, Locate, LocateBy, Read};
+use contract::tasks::{Fetched, PartitionFollower, Sleep, Watch};
+use kernel::api::command::{Isolation, Locate, LocateBy};
 use kernel::api::error::ReadError;
 use kernel::api::origin::Origin;
 use kernel::api::reply::ReadReply;
@@ -58,8 +58,8 @@ pub(crate) struct EventStream {
     /// The client has chosen no partitions, so the stream also reads those that the topic gains.
     reads_all: bool,
     subject: Option<String>,
-    /// The partitions that have no further records, each with the watch that fires when that changes.
-    caught_up: BTreeMap<u32, Watch>,
+    /// By the index of the partition, from its first read on.
+    followers: BTreeMap<u32, PartitionFollower>,
     /// The partition of the last read. The partitions take turns.
     last_index: u32,
     /// The events that wait for [`EventStream::flush`].
@@ -100,7 +100,7 @@ impl EventStream {
             topic,
             reads_all: query.text("partitions").is_none(),
             subject,
-            caught_up: BTreeMap::new(),
+            followers: BTreeMap::new(),
             last_index: u32::MAX,
             text: format!("retry: {RETRY_MS}\n"),
             charge: call.memory.try_charge(bytes).map_err(|_| Refusal::no_memory())?,
@@ -160,10 +160,11 @@ impl EventStream {
             if Pin::new(&mut *heartbeat).poll(context).is_ready() {
                 return Poll::Ready(StreamStep::Heartbeat);
             }
-            self.caught_up.retain(|_, watch| Pin::new(watch).poll(context).is_pending());
-            let due = self.position.offsets.keys().filter(|index| !self.caught_up.contains_key(index));
-            let next = due.min_by_key(|index| index.wrapping_sub(self.last_index).wrapping_sub(1));
-            next.map_or(Poll::Pending, |index| Poll::Ready(StreamStep::Partition(*index)))
+            let due = self.position.offsets.iter().filter(|(index, offset)| {
+                !self.followers.get(index).is_some_and(|follower| follower.is_caught_up(**offset))
+            });
+            let next = due.min_by_key(|(index, _)| index.wrapping_sub(self.last_index).wrapping_sub(1));
+            next.map_or(Poll::Pending, |(index, _)| Poll::Ready(StreamStep::Partition(*index)))
         })
         .await
     }
@@ -190,29 +191,14 @@ impl EventStream {
     async fn read(&mut self, call: &Call, index: u32) -> Result<(), Refusal> {
         self.last_index = index;
         let at = *self.topic.partitions.get(index as usize).ok_or(ReadError::NotFound)?;
-        let watch = call.watch(index.into());
-        let bytes_max = call.answer_bytes_max(READ_BYTES_MAX);
-        let from = self.position.offsets[&index];
-        let isolation = Isolation::Committed;
-        let read =
-            Read { partition: at.partition, from, bytes_max, isolation, leader_epoch: None, watch: Some(index.into()) };
-        let Reply::Read(read) = call.ask(at.shard, Command::Read(read)).await else {
-            return Err(Refusal::unexpected());
-        };
-        match read {
+        let follower = self.followers.entry(index).or_default();
+        match follower.read(call, at, self.position.offsets[&index], call.answer_bytes_max(READ_BYTES_MAX)).await? {
+            Fetched::Records(read) => self.deliver(call, index, read).await?,
             // Only an empty read ends a round, so a waiting stream holds no records.
-            Ok(read) if read.chunks.is_empty() && read.next <= from => _ = self.caught_up.insert(index, watch),
-            Ok(read) => self.deliver(call, index, read).await?,
-            Err(ReadError::OutOfRange { start, .. }) if from < start => {
-                self.skip(index, start, "the topic no longer has these records");
-            }
-            Err(ReadError::OutOfRange { high, .. }) if from > high => {
-                self.skip(index, high, "the position is beyond the partition's end");
-            }
-            Err(ReadError::NotOwner | ReadError::Storage) if call.catalog().nodes().is_cluster() => {
-                call.sleep_until(call.now().mono_us_after_ms(RETRY_MS)).await;
-            }
-            Err(error) => return Err(error.into()),
+            Fetched::CaughtUp => {}
+            Fetched::Trimmed { start } => self.skip(index, start, "the topic no longer has these records"),
+            Fetched::Truncated { end } => self.skip(index, end, "the position is beyond the partition's end"),
+            Fetched::Retry => call.sleep_until(call.now().mono_us_after_ms(RETRY_MS)).await,
         }
         Ok(())
     }

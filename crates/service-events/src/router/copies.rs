@@ -7,8 +7,9 @@
 //! ```
 //! Owns: that layout, and the compiled form of a trigger. Must not know: cursors or rounds.
 //!
-//! Every copy is a CloudEvent in binary mode, so `hops` survives any transform. A dead letter holds the event before
-//! its transform, so a redrive applies the transform of that day.
+//! Every copy is a CloudEvent in binary mode: its attributes are headers, which a transform of the value cannot remove.
+//! The attribute `hops` counts the triggers and webhook replies that an event has passed, and so ends a routing loop.
+//! A dead letter holds the event before its transform, so a user can mend the transform and then redrive the letter.
 
 use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
 use crate::event::Event;
@@ -40,10 +41,11 @@ const SUBJECT: &[u8] = b"subject";
 const OF_DATA: [&[u8]; 4] = [CONTENT_TYPE.as_bytes(), b"content-encoding", b"ce_datacontenttype", b"ce_dataschema"];
 /// The memory of a copy beside its content, and a bound on its own headers and framing.
 const COPY_BYTES: usize = 256;
-/// A transform's reads weigh this many times less than a copy's bytes, so the costliest transform fills one round.
+/// A transform can read much JSON for a tiny output, so the bytes that it reads count towards the round's size too,
+/// divided by this number. One run of the costliest transform then fills a round, and ends the task's turn.
 const READ_DISCOUNT: usize = 16;
 
-/// A trigger, ready for events.
+/// One revision of a trigger, with its pattern and its transforms compiled.
 pub(super) struct Rule {
     pub name: String,
     pub revision: u64,
@@ -51,11 +53,13 @@ pub(super) struct Rule {
     pub owner: Owner,
     pub pattern: Arc<Pattern>,
     pub targets: Vec<(Destination, Option<Transform>)>,
-    /// Shared by the owner's triggers in this router.
+    /// The committed cursor of each partition, at the time when the router got this definition.
+    pub start_cursors: Vec<Position>,
+    /// The account for uncommitted copies, which all triggers of the owner in this router share.
     pub memory: Arc<ClientMemory>,
 }
 
-/// A record without the headers that depend on its way.
+/// The key, value and headers of a copy, without the headers that depend on its trigger or its target.
 #[derive(Default)]
 pub(super) struct Content {
     pub key: Option<Bytes>,
@@ -70,11 +74,12 @@ pub(super) struct EventCopy {
     pub source: Source,
     /// `None` for a dead letter that no redrive can deliver.
     pub target: Option<u8>,
-    /// Fixed, so that a repeated round finds the verdicts on its batches.
+    /// The record's timestamp. A retry must send the same bytes, because the shard finds the result of a schema
+    /// validation by the hash of the batch.
     pub made_ms: u64,
     original: Arc<Content>,
     transformed: Option<Content>,
-    /// The JSON that the transform has read.
+    /// The bytes of JSON that the transform has read.
     read_bytes: usize,
     /// Set if the copy goes to the dead letters.
     pub failure: Option<Failure>,
@@ -92,12 +97,12 @@ pub(super) struct Failure {
     pub reason: Arc<str>,
 }
 
-/// An event whose copies share their content.
+/// A source event. All its copies share one `Content`, which the first copy builds.
 pub(super) struct Original<'a> {
     pub event: Event<'a>,
     record: Record<'a>,
     origin: Origin,
-    /// The count in the copies.
+    /// The value of the attribute `hops` in the copies.
     hops: u32,
     now_ms: u64,
     content: OnceCell<Arc<Content>>,
@@ -113,7 +118,8 @@ impl Rule {
         let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
         let name = active.trigger.name.clone();
         let owner = active.owner.clone();
-        Some(Rule { name, revision: active.revision, namespace, owner, pattern, targets, memory })
+        let start_cursors = active.cursors.clone();
+        Some(Rule { name, revision: active.revision, namespace, owner, pattern, targets, start_cursors, memory })
     }
 
     /// The target of a redriven letter: the same destination, or else the target that has taken its place.
@@ -160,8 +166,8 @@ impl<'a> Original<'a> {
         Original { hops: 1, ..self }
     }
 
-    /// True for a dead letter that has used its hops up. A topic with the name of a queue of dead letters gets such
-    /// letters, and another letter about this one would go round for ever.
+    /// True for a dead letter that has exceeded the hop limit. A topic with the name of a dead-letter queue receives
+    /// those letters too. A trigger on that topic must skip them, or each letter would cause another, for ever.
     pub fn is_spent_letter(&self) -> bool {
         self.hops > HOPS_MAX && self.origin == ORIGIN && header(&self.record, ERROR).is_some()
     }
@@ -209,7 +215,7 @@ impl<'a> Original<'a> {
         for (name, value) in event.headers(self.hops).iter().filter(|(name, _)| stays(name)) {
             put(name, Some(value));
         }
-        // Only the writer's own head can read the first header.
+        // Protocols such as AMQP keep their own properties in the first header, which no other protocol can read.
         for (name, value) in record.headers().skip(usize::from(self.origin > Origin::VERBATIM)) {
             let is_replaced = [CONTENT_TYPE.as_bytes(), SUBJECT, ERROR, TARGET, TARGET_INDEX].contains(&name)
                 || event.cloud_event().other_header(Spelling::Stored, name).is_none();
@@ -253,7 +259,7 @@ impl EventCopy {
         COPY_BYTES + self.content().bytes()
     }
 
-    /// Makes the copy a dead letter that only tells of an event that no frame can hold.
+    /// For an event that exceeds a frame of the WAL: makes the copy an empty dead letter with the offset and the size.
     pub fn drop_content(&mut self) {
         let place = match self.source {
             Source::Log(position) => format!(" at offset {}", position.offset),

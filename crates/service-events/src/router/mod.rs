@@ -1,20 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The session that runs the triggers of one shard's namespaces. See `docs/internals/events.md`.
 //!
-//! | file | owns |
-//! |---|---|
-//! | `bus.rs`, `partition.rs`, `lane.rs` | a topic's triggers, their reads and rounds, and one trigger's positions |
-//! | `scan.rs` | the matching of a read |
-//! | `copies.rs`, `packing.rs`, `pending.rs` | the records for a target, their batches, and their retries |
-//! | `redrive.rs` | the dead letters that return |
-//! | `agenda.rs` | turns and timers |
+//! A trigger works like a Kafka application that consumes, transforms and produces exactly once:
 //!
-//! This file owns the session's commands and events. Must not know: how the coordinator stores a round.
+//! 1. One task for each partition reads committed records, for all triggers of the topic together (`partition.rs`).
+//! 2. The task matches each record against the triggers' patterns (`scan.rs`).
+//! 3. A match yields one output record, a *copy*, for each target of the trigger (`copies.rs`). The copies wait in the
+//!    trigger's *lane*, which is the state of one trigger in one partition (`lane.rs`).
+//! 4. The task packs the copies into batches (`packing.rs`), and sends the coordinator a commit request, a *round*.
+//!    A round has one *step* for each trigger: its batches, and its old and new committed offset, the *cursor*.
+//! 5. If the old cursor is still the stored one, the coordinator writes the batches and the new cursor atomically, in
+//!    one frame of the WAL (`coordinator/rounds.rs`). That compare-and-set takes the place of Kafka's transaction.
+//! 6. The task retries a step that has failed. A copy that its target refuses goes to the trigger's dead-letter queue
+//!    (`pending.rs`). One more task for each trigger delivers the dead letters that a user sends back (`redrive.rs`).
 //!
-//! The router keeps nothing that must last. Only the coordinator's comparison of cursors makes a copy happen once.
-//! Bound: one call does one turn, which matches at most one slice. The driver calls again through the timeout.
+//! The router itself stores nothing. After a crash, a new router starts at the committed cursors. A retry, or a zombie
+//! router on the shard's former node, fails the comparison of step 5, and writes no duplicate.
+//!
+//! This file owns the start and the end of the tasks, and passes the session's events to them.
+//! Bound: one call of the driver matches for about two milliseconds (`scheduler.rs`). While further work waits, the
+//! session's timeout is due, so the driver calls again.
 
-mod agenda;
 mod bus;
 mod copies;
 mod lane;
@@ -23,137 +29,140 @@ mod partition;
 mod pending;
 mod redrive;
 mod scan;
+mod scheduler;
 
-use crate::debts::Debts;
 use crate::definitions::{Kind, Owner};
-use crate::requests::{Active, ActiveTrigger, Request, Update};
-use crate::round::TriggerRound;
-use crate::watch::{Watch, system_ctx};
-use agenda::{Agenda, UniqueQueue};
+use crate::requests::{Active, ActiveTrigger, Update};
+use crate::watch::{self, system_ctx};
 use bus::Bus;
 use contract::memory::{self, Budget, ClientMemory};
 use contract::service::{Opening, Service};
-use contract::{Close, Event, RequestIds, Served, Session, Submission};
+use contract::tasks::{Shared, TaskId, Tasks};
+use contract::{Close, Event, Served, Session, Submission};
 use copies::Rule;
 use core::net::Ipv4Addr;
-use kernel::api::command::{Isolation, Read};
-use kernel::api::error::ReadError;
 use kernel::api::queue::{Delivery, Notice};
 use kernel::ledger::queue::ConsumerId;
-use kernel::{Catalog, Command, Ctx, Reply};
-use model::{NamespaceId, Now, Offset, RequestId, ShardId, TopicId};
-use packing::RoundContext;
-use partition::{Next, Partition};
-use redrive::Redrive;
+use kernel::{Catalog, Ctx};
+use model::{NamespaceId, Now, TopicId};
+use partition::{Partition, Resources};
+use redrive::{Inbox, Redrive};
 use scan::ScanMemory;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
+use scheduler::{GRANTED, NEW_WORK, Scheduler};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
-
-const READ_BYTES_MAX: u32 = 1024 * 1024;
-/// At most this many partitions hold a read, or the round that follows. Further partitions wait in line.
-const READERS_MAX: usize = 32;
-/// One namespace's costly triggers leave the other reads to other namespaces.
-const NAMESPACE_READERS_MAX: usize = READERS_MAX * 3 / 4;
-
-/// A topic's id, and the index of a partition.
-type PartitionKey = (TopicId, u32);
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Job {
-    Partition(PartitionKey),
-    Redrive(ConsumerId),
-}
 
 struct Router {
     ctx: Arc<Ctx>,
-    shard: ShardId,
-    watch: Watch,
-    /// The topic and the consumer of each working trigger.
-    triggers: BTreeMap<(NamespaceId, String), (TopicId, ConsumerId)>,
-    buses: BTreeMap<TopicId, Bus>,
-    redrives: BTreeMap<ConsumerId, (Arc<Ctx>, Redrive)>,
-    /// The redrives of earlier definitions, which end with the answer to their round.
-    retired: BTreeSet<ConsumerId>,
-    consumer_count: u64,
-    agenda: Agenda<Job>,
-    readers: BTreeMap<PartitionKey, NamespaceId>,
-    waiting_readers: BTreeMap<NamespaceId, UniqueQueue<PartitionKey>>,
-    /// The namespace that has started the latest read.
-    last_reading: NamespaceId,
-    /// By the watch's number, which is the partition's id.
-    watches: BTreeMap<u64, (ShardId, PartitionKey)>,
-    request_ids: RequestIds<Job>,
-    commands: VecDeque<Submission>,
+    tasks: Tasks<()>,
+    resources: Arc<Resources>,
+    updates: Shared<Vec<Update>>,
+    /// The topic and the redrive task of each active trigger, by namespace and name.
+    triggers: BTreeMap<(NamespaceId, String), (TopicId, TaskId)>,
+    buses: BTreeMap<TopicId, Shared<Bus>>,
+    /// The inbox of each redrive task. The task's id is also the id of its consumer.
+    redrives: BTreeMap<TaskId, Shared<Inbox>>,
     budget: Budget,
+    /// The memory account that all triggers of one user share, by namespace and user.
     owners: BTreeMap<(NamespaceId, Option<String>), Weak<ClientMemory>>,
-    scan_memory: ScanMemory,
-    debts: Debts,
 }
 
 /// Opens the router of one shard.
 pub fn open(opening: &Opening) -> Box<dyn Service> {
+    let ctx = system_ctx(NamespaceId::DEFAULT, opening.connection);
+    let updates = Shared::default();
+    let mut tasks = Tasks::for_service(opening.seed, opening.now);
+    tasks.spawn(ctx.clone(), |task| watch::follow_definitions(task, opening.shard, Kind::Trigger, updates.clone()));
     Box::new(Router {
-        ctx: system_ctx(NamespaceId::DEFAULT, opening.connection),
-        shard: opening.shard,
-        watch: Watch::new(Kind::Trigger, opening.shard, opening.connection),
+        ctx,
+        tasks,
+        resources: Arc::new(Resources {
+            shard: opening.shard,
+            scheduler: Scheduler::default(),
+            scan_memory: ScanMemory::default(),
+            debts: Shared::default(),
+        }),
+        updates,
         triggers: BTreeMap::new(),
         buses: BTreeMap::new(),
         redrives: BTreeMap::new(),
-        retired: BTreeSet::new(),
-        consumer_count: 0,
-        agenda: Agenda::new(),
-        readers: BTreeMap::new(),
-        waiting_readers: BTreeMap::new(),
-        last_reading: NamespaceId::DEFAULT,
-        watches: BTreeMap::new(),
-        request_ids: RequestIds::default(),
-        commands: VecDeque::new(),
         budget: opening.memory.clone(),
         owners: BTreeMap::new(),
-        scan_memory: ScanMemory::default(),
-        debts: Debts::default(),
     })
 }
 
 impl Router {
+    /// Lets the tasks take their replies and timers, and then grants one turn and all free read permits.
+    fn work(&mut self, now: Now, catalog: &Catalog) {
+        watch::observe(&mut self.tasks, now, catalog);
+        self.run_tasks();
+        let updates = std::mem::take(&mut *self.updates.lock());
+        if !updates.is_empty() {
+            self.take_updates(catalog, updates);
+            self.run_tasks();
+        }
+        if let Some(task) = self.resources.scheduler.grant_turn() {
+            self.tasks.wake_task(task, GRANTED);
+            self.run_tasks();
+        }
+        while let Some(task) = self.resources.scheduler.grant_read_permit() {
+            self.tasks.wake_task(task, GRANTED);
+            self.run_tasks();
+        }
+    }
+
+    fn run_tasks(&mut self) {
+        while let Some((ended, ())) = self.tasks.poll_done() {
+            self.redrives.remove(&ended);
+        }
+    }
+
+    /// Any change of a trigger stops its old definition. The new definition starts, unless it is paused or deleted.
     fn take_updates(&mut self, catalog: &Catalog, updates: Vec<Update>) {
         let mut topics = BTreeSet::new();
         for Update { namespace, name, active } in updates {
-            topics.extend(self.stop_trigger((namespace, name)));
+            topics.extend(self.stop_trigger(namespace, &name));
             if let Some(Active::Trigger(active)) = active {
                 topics.insert(active.topic);
                 self.start_trigger(catalog, namespace, &active);
             }
         }
         self.owners.retain(|_, memory| memory.strong_count() > 0);
-        for topic in topics {
-            let count = self.buses.get(&topic).map_or(0, |bus| bus.partitions.len() as u32);
-            (0..count).for_each(|index| self.agenda.wake(Job::Partition((topic, index))));
+        self.buses.retain(|_, bus| !bus.lock().is_empty());
+        for bus in topics.iter().filter_map(|topic| self.buses.get(topic)) {
+            let mut bus = bus.lock();
+            bus.version += 1;
+            bus.index = None;
+            bus.partitions.values().for_each(|task| self.tasks.wake_task(*task, NEW_WORK));
         }
     }
 
-    /// Returns the trigger's topic.
-    fn stop_trigger(&mut self, key: (NamespaceId, String)) -> Option<TopicId> {
-        let (topic, consumer) = self.triggers.remove(&key)?;
-        self.buses.get_mut(&topic)?.remove(&key.1);
-        self.retired.insert(consumer);
-        self.agenda.wake(Job::Redrive(consumer));
+    /// Returns the trigger's topic, if the trigger was active.
+    fn stop_trigger(&mut self, namespace: NamespaceId, name: &str) -> Option<TopicId> {
+        let (topic, redrive) = self.triggers.remove(&(namespace, name.to_owned()))?;
+        self.buses.get(&topic)?.lock().rules.remove(name);
+        self.wake_redrive(redrive)?.lock().is_stopped = true;
         Some(topic)
     }
 
     fn start_trigger(&mut self, catalog: &Catalog, namespace: NamespaceId, active: &ActiveTrigger) {
         let memory = self.memory_of(catalog, namespace, &active.owner);
-        let Some(rule) = Rule::compile(namespace, active, memory) else { return };
-        let rule = Arc::new(rule);
+        let Some(rule) = Rule::compile(namespace, active, memory).map(Arc::new) else { return };
         let ctx = system_ctx(namespace, self.ctx.connection);
-        let bus = self.buses.entry(active.topic).or_insert_with(|| Bus::new(ctx.clone(), active.trigger.topic.clone()));
-        bus.insert(&rule, &active.cursors);
-        self.consumer_count += 1;
-        let consumer = ConsumerId(self.consumer_count);
-        self.triggers.insert((namespace, rule.name.clone()), (active.topic, consumer));
-        self.redrives.insert(consumer, (ctx, Redrive::new(rule, active.topic, consumer)));
-        self.agenda.wake(Job::Redrive(consumer));
+        let topic = active.topic;
+        let shared_bus = self.buses.entry(topic).or_default();
+        let mut bus = shared_bus.lock();
+        bus.topic.clone_from(&active.trigger.topic);
+        bus.rules.insert(rule.name.clone(), rule.clone());
+        for index in 0..active.cursors.len() as u32 {
+            let run = |task| Partition::new(task, self.resources.clone(), shared_bus.clone(), topic, index).run();
+            bus.partitions.entry(index).or_insert_with(|| self.tasks.spawn(ctx.clone(), run));
+        }
+        let inbox = Shared::new(Inbox::new(&rule));
+        let run = |task| Redrive::new(task, self.resources.clone(), inbox.clone(), topic, rule).run();
+        let redrive = self.tasks.spawn(ctx, run);
+        self.redrives.insert(redrive, inbox);
+        self.triggers.insert((namespace, active.trigger.name.clone()), (topic, redrive));
     }
 
     fn memory_of(&mut self, catalog: &Catalog, namespace: NamespaceId, owner: &Owner) -> Arc<ClientMemory> {
@@ -168,147 +177,17 @@ impl Router {
         })
     }
 
-    fn partition(&mut self, (topic, index): PartitionKey) -> Option<&mut Partition> {
-        self.buses.get_mut(&topic)?.partitions.get_mut(index as usize)
-    }
-
-    fn submit(&mut self, shard: ShardId, ctx: Arc<Ctx>, job: Option<Job>, command: Command) {
-        let request_id =
-            job.filter(|_| command.is_answered()).map_or(RequestIds::<Job>::NONE, |job| self.request_ids.put(job));
-        self.commands.push_back(Submission { shard, ctx, request_id, command });
-    }
-
-    fn take_reply(&mut self, now: Now, catalog: &Catalog, request_id: RequestId, reply: Reply) {
-        let Some(job) = self.request_ids.take(request_id) else { return };
-        match job {
-            Job::Partition((topic, index)) => {
-                let partition = self.buses.get_mut(&topic).and_then(|bus| bus.partitions.get_mut(index as usize));
-                if let Some(partition) = partition {
-                    for (rule, bytes) in partition.handle_reply(now, reply, &self.scan_memory) {
-                        self.debts.add(now, &catalog.access, (rule.namespace, &rule.owner), bytes);
-                    }
-                }
-            }
-            Job::Redrive(consumer) => {
-                if let Some((_, redrive)) = self.redrives.get_mut(&consumer) {
-                    redrive.handle_reply(now, reply);
-                }
-            }
-        }
-        self.agenda.wake(job);
+    /// Wakes a redrive task, and returns its inbox for the caller to fill. `None` if the task has ended.
+    fn wake_redrive(&mut self, task: TaskId) -> Option<&Shared<Inbox>> {
+        self.tasks.wake_task(task, NEW_WORK);
+        self.redrives.get(&task)
     }
 
     fn take_delivery(&mut self, delivery: Delivery) {
-        match delivery.consumer.and_then(|consumer| Some((consumer, self.redrives.get_mut(&consumer)?))) {
-            Some((consumer, (_, redrive))) => {
-                redrive.take_delivery(delivery);
-                self.agenda.wake(Job::Redrive(consumer));
-            }
-            None => self.submit(self.shard, self.ctx.clone(), None, redrive::release(vec![delivery.lease])),
-        }
-    }
-
-    fn wake_partition(&mut self, key: PartitionKey) {
-        if let Some(partition) = self.partition(key) {
-            partition.wake();
-            self.agenda.wake(Job::Partition(key));
-        }
-    }
-
-    /// Gives one job its turn, and starts the reads that have room.
-    fn work(&mut self, now: Now, catalog: &Catalog) {
-        self.watch.observe(now, catalog);
-        match self.agenda.pop(now.mono_us) {
-            Some(Job::Partition(key)) => self.advance_partition(now, catalog, key),
-            Some(Job::Redrive(consumer)) => self.advance_redrive(now, catalog, consumer),
-            None => {}
-        }
-        while self.readers.len() < READERS_MAX
-            && let Some(key) = self.next_reader()
-        {
-            self.read(now, catalog, key);
-        }
-    }
-
-    /// The namespaces take turns.
-    fn next_reader(&mut self) -> Option<PartitionKey> {
-        let later = self.waiting_readers.range((Bound::Excluded(self.last_reading), Bound::Unbounded));
-        let mut waiting =
-            later.chain(self.waiting_readers.range(..=self.last_reading)).map(|(namespace, _)| *namespace);
-        let held_count = |namespace: &NamespaceId| self.readers.values().filter(|other| *other == namespace).count();
-        self.last_reading = waiting.find(|namespace| held_count(namespace) < NAMESPACE_READERS_MAX)?;
-        let line = self.waiting_readers.get_mut(&self.last_reading)?;
-        let key = line.pop();
-        if line.is_empty() {
-            self.waiting_readers.remove(&self.last_reading);
-        }
-        key
-    }
-
-    fn advance_partition(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
-        let job = Job::Partition(key);
-        let (topic, partition) = key;
-        let Some(bus) = self.buses.get_mut(&topic) else { return };
-        let ctx = bus.ctx.clone();
-        let next = bus.advance(now, catalog, partition, &mut self.debts);
-        if !bus.partitions.get(partition as usize).is_some_and(Partition::is_busy) {
-            self.readers.remove(&key);
-            // A bus outlasts its commands, so that no reply reaches a later bus of the same topic.
-            if bus.is_empty() && !bus.partitions.iter().any(Partition::is_busy) {
-                self.buses.remove(&topic);
-                self.readers.retain(|(other, _), _| *other != topic);
-                self.watches.retain(|_, (_, (other, _))| *other != topic);
-            }
-        }
-        match next {
-            Some(Next::Turn) => self.agenda.wake(job),
-            Some(Next::Round(steps)) => {
-                self.submit(self.shard, ctx, Some(job), TriggerRound { topic, partition, steps }.command());
-            }
-            Some(Next::Read) => self.waiting_readers.entry(ctx.namespace).or_insert_with(UniqueQueue::new).push(key),
-            Some(Next::Wait(Some(due_us))) => self.agenda.sleep(job, due_us),
-            Some(Next::Wait(None)) | None => {}
-        }
-    }
-
-    fn read(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
-        let job = Job::Partition(key);
-        let (topic, index) = key;
-        let Some(bus) = self.buses.get_mut(&topic) else { return };
-        let Some(partition) = bus.partitions.get_mut(index as usize) else { return };
-        let Some(from) = partition.begin_read(now) else { return self.agenda.wake(job) };
-        let placement = catalog.by_id(&bus.ctx, topic).and_then(|topic| topic.partitions.get(index as usize));
-        let Some(placement) = placement else {
-            // The node's catalog is behind the coordinator, or the topic is gone and an update follows.
-            partition.handle_reply(now, Reply::Read(Err(ReadError::NotFound)), &self.scan_memory);
-            return self.agenda.wake(job);
-        };
-        let partition = placement.partition;
-        let ctx = bus.ctx.clone();
-        let from = Offset(from);
-        let isolation = Isolation::Committed;
-        let watch = Some(partition.0);
-        self.readers.insert(key, ctx.namespace);
-        self.watches.insert(partition.0, (placement.shard, key));
-        let read = Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch };
-        self.submit(placement.shard, ctx, Some(job), Command::Read(read));
-    }
-
-    fn advance_redrive(&mut self, now: Now, catalog: &Catalog, consumer: ConsumerId) {
-        let Some((ctx, redrive)) = self.redrives.get_mut(&consumer) else { return };
-        let job = Job::Redrive(consumer);
-        let ctx = ctx.clone();
-        if self.retired.contains(&consumer) {
-            if !redrive.is_busy() {
-                self.retired.remove(&consumer);
-                let commands = self.redrives.remove(&consumer).into_iter().flat_map(|(_, redrive)| redrive.end());
-                commands.for_each(|command| self.submit(self.shard, ctx.clone(), None, command));
-            }
-        } else if let Some(command) = redrive.advance(now, RoundContext { catalog, ctx: &ctx, partition: 0 }) {
-            self.submit(self.shard, ctx, Some(job), command);
-            self.agenda.wake(job);
-        } else if let Some(due_us) = redrive.due_us() {
-            self.agenda.sleep(job, due_us);
+        match delivery.consumer.and_then(|ConsumerId(id)| self.wake_redrive(TaskId(id))) {
+            Some(inbox) => inbox.lock().take_delivery(delivery),
+            // The record was already on its way when its consumer was cancelled.
+            None => self.tasks.tell(self.resources.shard, self.ctx.clone(), redrive::release(vec![delivery.lease])),
         }
     }
 }
@@ -320,26 +199,14 @@ impl Session for Router {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Reply(Watch::REQUEST_ID, reply) => {
-                let updates = self.watch.handle_reply(now, catalog, reply);
-                self.take_updates(catalog, updates);
-            }
-            Event::Reply(request_id, reply) => self.take_reply(now, catalog, request_id, reply),
-            Event::Wake(number) => {
-                if let Some((_, key)) = self.watches.get(&number) {
-                    self.wake_partition(*key);
-                }
-            }
+            Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
+            Event::Wake(partition) => self.tasks.handle_wake(partition),
+            Event::ShardLost(_) => self.tasks.wake_readers(),
             Event::Records(deliveries) => deliveries.into_iter().for_each(|delivery| self.take_delivery(delivery)),
-            Event::Notice(Notice::ConsumerGone(consumer)) => {
-                if let Some((_, redrive)) = self.redrives.get_mut(&consumer) {
-                    redrive.detach(now);
-                    self.agenda.wake(Job::Redrive(consumer));
+            Event::Notice(Notice::ConsumerGone(ConsumerId(id))) => {
+                if let Some(inbox) = self.wake_redrive(TaskId(id)) {
+                    inbox.lock().detach(now);
                 }
-            }
-            Event::ShardLost(lost) => {
-                let forgotten = self.watches.values().filter(|(shard, _)| *shard == lost).map(|(_, key)| *key);
-                Vec::from_iter(forgotten).into_iter().for_each(|key| self.wake_partition(key));
             }
             _ => {}
         }
@@ -351,7 +218,7 @@ impl Session for Router {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
-        self.watch.poll_command().or_else(|| self.commands.pop_front())
+        self.tasks.poll_command()
     }
 
     fn poll_served(&mut self) -> Option<Served> {
@@ -359,7 +226,7 @@ impl Session for Router {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        self.agenda.poll_timeout().into_iter().chain(self.watch.poll_timeout()).min()
+        if self.resources.scheduler.is_turn_wanted() { Some(0) } else { self.tasks.poll_timeout() }
     }
 
     fn poll_close(&self) -> Option<Close> {
@@ -375,7 +242,7 @@ impl Session for Router {
     }
 
     fn held_bytes(&self) -> usize {
-        self.scan_memory.read.bytes() + self.scan_memory.inflated.bytes()
+        self.resources.scan_memory.read.bytes() + self.resources.scan_memory.inflated.bytes()
     }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Packs a trigger's copies into as few batches as their routes allow.
+//! Packs a trigger's copies into as few batches as their routes allow. A *parcel* is one batch with its route.
 //!
 //! Owns: the partition of a copy, the size limit of a topic, and the history of a dead letter.
 //! Must not know: what becomes of a parcel.
@@ -21,7 +21,7 @@ use model::planted::{Bug, planted};
 /// A batch ends at this size, so that a reader of one record fetches little else.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// The surroundings of a round.
+/// The inputs for choosing the partition of a copy in a target topic.
 #[derive(Clone, Copy)]
 pub(super) struct RoundContext<'a> {
     pub catalog: &'a Catalog,
@@ -37,7 +37,7 @@ pub(super) struct Packed {
     pub members: Vec<Vec<usize>>,
 }
 
-/// Everything in which the copies of one parcel agree.
+/// The route of a copy. Only copies with the same route can share a batch.
 #[derive(PartialEq)]
 enum Way {
     Target { index: u8, key: Bytes, partition: Option<u32> },
@@ -51,7 +51,7 @@ struct OpenParcel {
     made_ms: u64,
 }
 
-/// The facts about one target.
+/// The properties of one target that decide how its copies are batched.
 struct Shape {
     fixed_key: Option<Bytes>,
     /// 0 for a target that is no topic.
@@ -63,7 +63,7 @@ impl Shape {
     fn of(to: &Destination, place: RoundContext<'_>) -> Shape {
         let plain = Shape { fixed_key: None, partition_count: 0, batch_bytes_max: usize::MAX };
         match to {
-            // The shard refuses the first partition of a missing topic.
+            // The copies for a missing topic go to partition 0. The shard refuses them, and they become dead letters.
             Destination::Topic(name) => match place.catalog.by_name(place.ctx, name) {
                 Some(topic) => {
                     let batch_bytes_max = topic.settings.batch_bytes_max as usize;
@@ -76,7 +76,8 @@ impl Shape {
         }
     }
 
-    /// The events without a key follow their own partition, and so keep their order.
+    /// A copy with a key goes to the partition of that key's hash. All keyless copies of one source partition go to
+    /// the same target partition, so they keep their order.
     fn partition(&self, copy: &EventCopy, place: RoundContext<'_>) -> Option<u32> {
         let following = (place.partition as usize).checked_rem(self.partition_count)?;
         Some(copy.content().key.as_ref().map_or(following, |key| place_of(key, self.partition_count)) as u32)
@@ -126,7 +127,8 @@ pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: RoundContext<'_
     packed
 }
 
-/// The shard applies a topic's size limit only to a direct append.
+/// Makes a dead letter of a copy that exceeds its topic's size limit. The shard checks that limit only when a producer
+/// appends directly, and not for the routed batches of a round.
 fn check_size(rule: &Rule, copy: &mut EventCopy, shapes: &[Shape], headers: &mut Vec<u8>) {
     let Some(index) = copy.target.filter(|_| copy.failure.is_none()).map(usize::from) else { return };
     let bytes_max = shapes[index].batch_bytes_max;
@@ -162,7 +164,8 @@ impl Packed {
     }
 }
 
-/// The letters seem to have died in the trigger's queue, so a redrive moves them there.
+/// Marks the dead letters as coming from the queue `trigger.NAME`, although they never were in that queue. A redrive
+/// returns each dead letter to the queue that its history names, and `redrive.rs` consumes that queue.
 fn with_history(rule: &Rule, batch: Batch, why: SettleReason, first_ms: u64) -> Batch {
     let death = Death { queue: Kind::Trigger.queue(&rule.name).into(), why, count: 1, first_ms, sent: None };
     let sent = DeadLetterRoute { topic: "".into(), keys: vec![Kind::Trigger.dead_queue(&rule.name).into()] };

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One trigger's copies from one source, between their making and their frame.
+//! One trigger's uncommitted copies, from one partition or from a redrive. Like a producer's buffer, with its retries.
 //!
-//! Owns: the response to each outcome of a step, and the owner's charge. Must not know: where the copies come from.
+//! Owns: the reaction to each outcome of a commit, and the memory charged to the trigger's owner.
+//! Must not know: where the copies come from.
 //!
 //! ```text
-//! a target refuses copies   -> those copies become dead letters, and the step goes again at once
-//! no frame holds the step   -> the first half goes alone
-//! the shard is busy         -> the same step goes again after a pause
+//! a target refuses copies          -> those copies become dead letters, and the step is retried at once
+//! the step exceeds a WAL frame     -> the first half of the copies is retried alone
+//! the shard is busy                -> the same step is retried after a back-off
 //! ```
 
 use super::copies::{EventCopy, Failure, Rule};
@@ -16,25 +17,27 @@ use contract::memory::{Charge, Exhausted};
 use kernel::api::queue::{FailedRoute, QueueError, RouteFailure};
 use kernel::ledger::queue::SettleReason;
 use model::Now;
+use model::backoff::Backoff;
 use std::sync::Arc;
 
-/// The pause doubles from the first value to the second value. A schema's verdict usually takes about the first.
-const RETRY_US: (u64, u64) = (2_000, 1_000_000);
+/// A shard also answers `Busy` while it validates the copies against a target's schema, which usually takes about as
+/// long as the first delay.
+const BACKOFF_US: Backoff = Backoff { initial: 2_000, max: 1_000_000 };
 
 pub(super) struct Pending {
     pub rule: Arc<Rule>,
     /// In the order of their source.
     pub copies: Vec<EventCopy>,
     charge: Charge,
-    /// A step takes at most this many copies.
+    /// A step takes at most this many copies. Each `TooLarge` halves the number, until all copies are committed.
     count_max: usize,
-    /// The copies in each parcel of the step that is under way.
+    /// For each batch of the step in flight, the indexes of its copies. A refusal names only the batch.
     sent: Vec<Vec<usize>>,
     /// The steps in a row that the shard was too busy for.
     pub busy_count: u32,
-    /// The monotonic time before which nothing happens.
+    /// The monotonic time at which the back-off or the throttling ends. `u64::MAX` once the trigger is outdated.
     pub due_us: u64,
-    /// For the trigger's stats, with the next step.
+    /// The next step reports this text, which users see as the trigger's last error.
     pub error: Option<String>,
 }
 
@@ -46,7 +49,8 @@ impl Pending {
         Pending { rule, copies, charge, count_max: usize::MAX, sent, busy_count: 0, due_us: 0, error: None }
     }
 
-    /// An owner who holds no copy gets one copy of any size, so that every event passes in the end.
+    /// Adds a copy, and charges its memory to the owner. An owner without any uncommitted copy may exceed the limit.
+    /// Otherwise an event that is larger than the owner's share would block its trigger for ever.
     ///
     /// # Errors
     /// The owner has no memory. The caller makes the copy again later.
@@ -69,7 +73,7 @@ impl Pending {
         &self.copies[..self.copies.len().min(self.count_max)]
     }
 
-    /// Packs [`Pending::next`]. Also returns the latest trouble.
+    /// Packs [`Pending::next`] into batches. Also returns the latest error, for the trigger's status.
     pub fn pack(&mut self, place: RoundContext<'_>) -> (Vec<Parcel>, Option<String>) {
         let count = self.next().len();
         if count == 0 {
@@ -114,18 +118,18 @@ impl Pending {
     }
 
     fn delay(&mut self, now: Now) {
-        self.due_us = now.mono_us + (RETRY_US.0 << self.busy_count.min(16)).min(RETRY_US.1);
+        self.due_us = now.mono_us + BACKOFF_US.delay(self.busy_count);
         self.busy_count = self.busy_count.saturating_add(1);
     }
 
-    /// Handles the refusal of one parcel.
+    /// A destination has refused the batch with the copies `members`. Only the copies at fault become dead letters.
     fn refuse(&mut self, now: Now, members: &[usize], why: &RouteFailure) {
         let Some(first) = members.first().and_then(|first| self.copies.get_mut(*first)) else { return };
         let Some(target) = first.target.filter(|_| first.failure.is_none()) else {
             if matches!(why, RouteFailure::Error(QueueError::TooLarge { .. })) {
                 return first.drop_content();
             }
-            // The copies have no other place, so the trigger waits.
+            // The dead-letter queue itself refuses. Dropping the copies would lose events, so the trigger retries.
             self.error = Some(format!("the trigger waits: its queue of dead letters {}", error(why)));
             return self.delay(now);
         };
@@ -149,7 +153,7 @@ impl Pending {
     }
 }
 
-/// The predicate of a sentence about the destination.
+/// Completes a sentence that begins with the destination, such as "the queue orders".
 fn error(why: &RouteFailure) -> String {
     match why {
         RouteFailure::Full { .. } => "is full".to_owned(),

@@ -1,22 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Sends redriven dead letters to their targets.
+//! The task that delivers a trigger's dead letters again, after a user has sent them back: a redrive.
 //!
 //! ```text
 //! trigger.NAME.dead -- a redrive job --> trigger.NAME -- this consumer --> one frame { the copy, the settlement }
 //! ```
 //! Owns: the consumer of one trigger's queue, and its leases. Must not know: who moved the letters there.
 //!
-//! A letter skips the pattern, and meets the target and the transform of today. A failure makes a dead letter again.
+//! A dead letter is not matched again. It goes to the one target that had failed, through that target's current
+//! transform, and another failure makes a new dead letter. A queue has no cursor, so the round that stores the copy
+//! acknowledges the letter instead. Both share one frame of the WAL, and a crash neither loses nor repeats the letter.
 
 use super::copies::{EventCopy, Failure, Original, Rule, Source};
 use super::packing::RoundContext;
-use super::partition::ROUND_BYTES;
+use super::partition::{ROUND_BYTES, Resources};
 use super::pending::Pending;
+use super::scheduler::NEW_WORK;
 use crate::definitions::Kind;
 use crate::event::{self, Event};
-use crate::requests::Request;
 use crate::round::{Advance, Outcome, Step, TriggerRound};
 use contract::memory::Charge;
+use contract::tasks::{Shared, Task};
 use kernel::api::queue::{Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::ledger::queue::ConsumerId;
 use kernel::{Command, Reply};
@@ -27,27 +30,29 @@ use std::sync::Arc;
 
 const PREFETCH_COUNT: u32 = 256;
 const PREFETCH_BYTES: u64 = 256 * 1024;
-/// A deleted queue returns with the trigger's next dead letter.
+/// A user may delete the trigger's queue. The next dead letter declares the queue again, so the consumer keeps trying.
 const ATTACH_RETRY_US: u64 = 5_000_000;
 
 pub(super) struct Redrive {
-    pub topic: TopicId,
+    task: Task,
+    router: Arc<Resources>,
+    inbox: Shared<Inbox>,
+    topic: TopicId,
     consumer: ConsumerId,
     pending: Pending,
-    arrived: VecDeque<Delivery>,
-    /// The memory of `arrived`. The prefetch bounds that memory, so the charge never refuses.
-    charge: Charge,
-    /// The credit of the letters that have become copies.
+    /// The prefetch bytes of the letters in `pending`. The queue gets this credit back after their commit.
     used_bytes: u64,
-    /// The monotonic time of the next `Consume`. `None` while the consumer is attached.
-    attach_due_us: Option<u64>,
-    flight: Option<Flight>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Flight {
-    Attach,
-    Round,
+/// The session's events for one redrive task.
+pub(super) struct Inbox {
+    arrived: VecDeque<Delivery>,
+    /// The memory of `arrived`. The prefetch limit bounds that memory, so no delivery needs to be refused.
+    charge: Charge,
+    /// The monotonic time of the next `Consume`. `None` while the consumer is attached.
+    attach_due_us: Option<u64>,
+    /// The trigger was changed, paused or deleted.
+    pub is_stopped: bool,
 }
 
 pub(super) fn release(leases: Vec<Lease>) -> Command {
@@ -61,12 +66,9 @@ fn leases_of(copies: &[EventCopy]) -> impl Iterator<Item = Lease> {
     })
 }
 
-impl Redrive {
-    pub fn new(rule: Arc<Rule>, topic: TopicId, consumer: ConsumerId) -> Redrive {
-        let charge = rule.memory.charge();
-        let pending = Pending::new(rule);
-        let arrived = VecDeque::new();
-        Redrive { topic, consumer, pending, arrived, charge, used_bytes: 0, attach_due_us: Some(0), flight: None }
+impl Inbox {
+    pub fn new(rule: &Rule) -> Inbox {
+        Inbox { arrived: VecDeque::new(), charge: rule.memory.charge(), attach_due_us: Some(0), is_stopped: false }
     }
 
     pub fn take_delivery(&mut self, delivery: Delivery) {
@@ -74,98 +76,102 @@ impl Redrive {
         self.arrived.push_back(delivery);
     }
 
-    /// The queue was deleted.
+    /// The queue was deleted, or has refused the consumer.
     pub fn detach(&mut self, now: Now) {
         self.attach_due_us = Some(now.mono_us + ATTACH_RETRY_US);
     }
+}
 
-    /// The next command. A command with a reply is the last one before [`Redrive::handle_reply`].
-    pub fn advance(&mut self, now: Now, place: RoundContext<'_>) -> Option<Command> {
-        if self.flight.is_some() {
-            return None;
+impl Redrive {
+    pub fn new(task: Task, router: Arc<Resources>, inbox: Shared<Inbox>, topic: TopicId, rule: Arc<Rule>) -> Redrive {
+        let consumer = ConsumerId(task.id().0);
+        Redrive { task, router, inbox, topic, consumer, pending: Pending::new(rule), used_bytes: 0 }
+    }
+
+    /// Consumes the trigger's queue until the trigger stops.
+    pub async fn run(mut self) {
+        loop {
+            self.router.scheduler.turn(&self.task).await;
+            if self.inbox.lock().is_stopped {
+                break;
+            }
+            let now = self.task.now();
+            if self.pending.copies.is_empty() {
+                self.make_copies(now);
+            }
+            let attach_us = self.inbox.lock().attach_due_us;
+            let commit_us = Some(self.pending.due_us).filter(|us| *us < u64::MAX && !self.pending.copies.is_empty());
+            let is_due = |due_us| due_us <= now.mono_us;
+            if attach_us.is_some_and(is_due) {
+                self.attach().await;
+            } else if commit_us.is_some_and(is_due) {
+                self.commit_round().await;
+            } else {
+                self.task.wait_for_wake(NEW_WORK, attach_us.into_iter().chain(commit_us).min()).await;
+            }
         }
-        if self.attach_due_us.take_if(|due_us| *due_us <= now.mono_us).is_some() {
-            self.flight = Some(Flight::Attach);
-            return Some(Command::Consume(Consume {
-                queue: Kind::Trigger.queue(&self.pending.rule.name).into(),
-                consumer: self.consumer,
-                priority: 0,
-                no_ack: false,
-                exclusive: false,
-                records_max: Some(PREFETCH_COUNT),
-                pool: None,
-                available_bytes: PREFETCH_BYTES,
-            }));
+        // No round is in flight here. A letter that was requeued during its round could reach its target twice.
+        let inbox = self.inbox.lock();
+        let leases = leases_of(&self.pending.copies).chain(inbox.arrived.iter().map(|delivery| delivery.lease));
+        self.task.tell(self.router.shard, Command::Cancel { consumer: self.consumer, is_listening: false });
+        self.task.tell(self.router.shard, release(leases.collect()));
+    }
+
+    async fn attach(&self) {
+        self.inbox.lock().attach_due_us = None;
+        let consume = Command::Consume(Consume {
+            queue: Kind::Trigger.queue(&self.pending.rule.name).into(),
+            consumer: self.consumer,
+            priority: 0,
+            no_ack: false,
+            exclusive: false,
+            records_max: Some(PREFETCH_COUNT),
+            pool: None,
+            available_bytes: PREFETCH_BYTES,
+        });
+        if !matches!(self.task.ask(self.router.shard, consume).await, Reply::Done(Ok(_))) {
+            self.inbox.lock().detach(self.task.now());
         }
-        if self.pending.due_us > now.mono_us {
-            return None;
+    }
+
+    /// No cursor protects this round against a retry after an unknown outcome. None is needed: an outcome is unknown
+    /// only if the shard was lost, and that loss ends the session with its leases.
+    async fn commit_round(&mut self) {
+        let advance = Advance::Letters(leases_of(self.pending.next()).collect());
+        let (parcels, error) =
+            self.pending.pack(RoundContext { catalog: &self.task.catalog(), ctx: &self.task.ctx, partition: 0 });
+        let revision = self.pending.rule.revision;
+        let step = Step { revision, advance, parcels, matched_count: 0, lost_count: 0, error };
+        let round = TriggerRound { topic: self.topic, partition: 0, steps: vec![step] };
+        match &round.commit(&self.task, self.router.shard).await[0] {
+            // The trigger has changed, and the update that stops this task is on its way.
+            Outcome::Outdated => self.pending.due_us = u64::MAX,
+            outcome => self.pending.take(self.task.now(), outcome),
         }
         if self.pending.copies.is_empty() {
-            if self.used_bytes > 0 {
-                let bytes = std::mem::take(&mut self.used_bytes);
-                return Some(Command::Credit(Credit::Capacity { consumer: self.consumer, bytes }));
-            }
-            self.make_copies(now);
-        }
-        let leases = Vec::from_iter(leases_of(self.pending.next()));
-        if leases.is_empty() {
-            return None;
-        }
-        let (parcels, error) = self.pending.pack(place);
-        let revision = self.pending.rule.revision;
-        let step =
-            Step { revision, advance: Advance::Letters(leases), parcels, matched_count: 0, lost_count: 0, error };
-        self.flight = Some(Flight::Round);
-        Some(TriggerRound { topic: self.topic, partition: 0, steps: vec![step] }.command())
-    }
-
-    /// The monotonic time at which [`Redrive::advance`] has something to do without an event.
-    pub fn due_us(&self) -> Option<u64> {
-        let has_letters = !self.pending.copies.is_empty() || !self.arrived.is_empty();
-        let retry_us = Some(self.pending.due_us).filter(|due_us| has_letters && *due_us < u64::MAX);
-        retry_us.into_iter().chain(self.attach_due_us).min().filter(|_| self.flight.is_none())
-    }
-
-    pub fn handle_reply(&mut self, now: Now, reply: Reply) {
-        match self.flight.take() {
-            Some(Flight::Attach) if !matches!(reply, Reply::Done(Ok(_))) => self.detach(now),
-            // An unknown outcome comes only with the loss of the shard, which ends the session and its leases.
-            Some(Flight::Round) => match TriggerRound::answer(reply).unwrap_or_default().pop().unwrap_or(Outcome::Busy)
-            {
-                Outcome::Outdated => self.pending.due_us = u64::MAX,
-                outcome => self.pending.take(now, &outcome),
-            },
-            Some(Flight::Attach) | None => {}
+            let bytes = std::mem::take(&mut self.used_bytes);
+            self.task.tell(self.router.shard, Command::Credit(Credit::Capacity { consumer: self.consumer, bytes }));
         }
     }
 
-    /// True while a round may still settle the leases.
-    pub fn is_busy(&self) -> bool {
-        self.flight == Some(Flight::Round)
-    }
-
-    /// The commands that give all letters back. Call this only while no round is under way.
-    pub fn end(self) -> [Command; 2] {
-        let leases = leases_of(&self.pending.copies).chain(self.arrived.iter().map(|delivery| delivery.lease));
-        [Command::Cancel { consumer: self.consumer, is_listening: false }, release(leases.collect())]
-    }
-
+    /// Turns arrived letters into the copies of one round.
     fn make_copies(&mut self, now: Now) {
+        let inbox = &mut *self.inbox.lock();
         let mut bytes = 0;
         while bytes < ROUND_BYTES
-            && let Some(delivery) = self.arrived.front()
+            && let Some(delivery) = inbox.arrived.front()
         {
             let copy = self.copy_of(now, delivery);
             bytes += copy.cost_bytes();
-            // The first copy takes the place of its letter, and so always passes.
+            // The letters may use up the owner's memory, and only a copy frees a letter. So the first copy must pass.
             if self.pending.copies.is_empty() {
                 self.pending.force(copy);
             } else if self.pending.push(copy).is_err() {
                 return;
             }
-            self.charge.shrink(delivery.record.len());
+            inbox.charge.shrink(delivery.record.len());
             self.used_bytes += u64::from(delivery.available_bytes);
-            self.arrived.pop_front();
+            inbox.arrived.pop_front();
         }
     }
 

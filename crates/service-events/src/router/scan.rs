@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Matches the records of one read with all triggers of a topic, slice by slice.
+//! A scan matches the records of one read against the patterns of all triggers of a topic.
 //!
-//! Owns: the place within the read, and the size of a slice. Must not know: rounds, or where the read came from.
+//! A mebibyte of records and hundreds of patterns can take a long time. The scan therefore works in *slices* of about
+//! two milliseconds, and other partitions run in between. Each record is parsed once for all triggers.
 //!
-//! Invariant: a lane joins a slice only if the lane has seen every record before that slice.
+//! Owns: the position within the read, and the size of a slice. Must not know: rounds, or where the read came from.
+//! Invariant: a lane joins a slice only if the lane has seen every earlier record. Otherwise it would skip events.
 
 use super::copies::{Failure, Original};
 use super::lane::TriggerLane;
@@ -21,14 +23,16 @@ use std::collections::VecDeque;
 
 /// A slice ends after this much work, or about two milliseconds. A byte and a step of a pattern each count once.
 const SLICE_WORK: usize = 256 * 1024;
-/// After this many slices, a scan gives its read up, and its partition waits in line for another read.
+/// After this many slices, the partition drops the rest of its read, and queues for a new read permit. Otherwise
+/// costly patterns could keep the permits from other partitions for a long time.
 const SLICES_MAX: u32 = 64;
-/// The work of a record beside its bytes.
+/// The fixed work for each record, so that many empty records end a slice too.
 const RECORD_WORK: usize = 256;
-/// A scan inflates no batch while the other scans hold more inflated bytes.
+/// A scan waits before it decompresses a batch, while the other scans hold more decompressed bytes than this.
 const INFLATED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The memory of a router's scans. A read serves many owners, so the node pays.
+/// The memory of a router's scans. One read serves the triggers of many users, so it counts against the node's fetch
+/// memory, and not against any user's share.
 #[derive(Default)]
 pub(super) struct ScanMemory {
     pub read: ClientMemory,
@@ -38,7 +42,7 @@ pub(super) struct ScanMemory {
 pub(super) struct Scan {
     chunks: VecDeque<Bytes>,
     open: Option<OpenBatch>,
-    /// The scan has passed all offsets from the read's start up to here.
+    /// The offset of the next record to match.
     pub front: u64,
     end: u64,
     slice_count: u32,
@@ -57,13 +61,17 @@ struct OpenBatch {
 /// The reason why a slice has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sliced {
+    /// The slice has used its time. The scan continues in the task's next turn.
     WorkSpent,
+    /// The copies must be committed before the scan continues.
     RoundFull,
+    /// The next batch is compressed, and must wait for memory: see [`INFLATED_BYTES_MAX`].
     NoMemory,
+    /// No lane needs a further record of this read.
     Finished,
 }
 
-/// The surroundings of one slice.
+/// The inputs of one slice, and the lanes that get its copies.
 pub(super) struct Slice<'a> {
     pub now: Now,
     pub topic: &'a str,
@@ -71,7 +79,7 @@ pub(super) struct Slice<'a> {
     /// Has the patterns of `lanes`, in their order.
     pub index: &'a Index,
     pub lanes: &'a mut [TriggerLane],
-    /// The room for further copies in the next round.
+    /// The bytes of further copies that fit into the next round.
     pub available_bytes: &'a mut usize,
 }
 
@@ -90,6 +98,7 @@ impl Scan {
         self.slice_count >= SLICES_MAX
     }
 
+    /// Matches one slice. The lanes that take part also move past the records that they do not match.
     pub fn advance(&mut self, mut slice: Slice<'_>) -> Sliced {
         for lane in slice.lanes.iter_mut() {
             lane.is_scanning = lane.can_scan(slice.now) && lane.scanned.offset >= self.front;
@@ -115,7 +124,7 @@ impl Scan {
         sliced
     }
 
-    /// `Some` ends the slice.
+    /// Takes the read's next batch, and decompresses it. `Some` ends the slice.
     fn open_batch(&mut self, slice: &mut Slice<'_>, work: &mut usize) -> Option<Sliced> {
         self.inflated.resize(0);
         let Some(chunk) = self.chunks.front_mut() else {
@@ -153,7 +162,7 @@ impl Scan {
         None
     }
 
-    /// `Some` ends the slice.
+    /// Matches the remaining records of a batch. `Some` ends the slice, and keeps the batch open for the next slice.
     fn match_batch(
         &mut self,
         open: OpenBatch,
@@ -168,7 +177,8 @@ impl Scan {
         loop {
             let next = (number, records.at(&open.records));
             let record = records.next()?.ok();
-            // Only the writer has seen the inside of a compressed batch, so its offsets may be anything.
+            // The broker stores a compressed batch without checking its records. A forged offset delta could move the
+            // cursors past the records of later batches.
             let Some(record) = record.filter(|record| (0..=header.last_offset_delta).contains(&record.offset_delta))
             else {
                 self.lose(&header, slice);
@@ -202,7 +212,8 @@ impl Scan {
 }
 
 impl Slice<'_> {
-    /// `Some` means that some lanes still lack the record.
+    /// Gives the record to each lane whose pattern matches. A pattern that cannot be evaluated yields dead letters.
+    /// `Some` means that the round is full, and that the next slice must start with the same record.
     fn take_record(
         &mut self,
         offset: u64,

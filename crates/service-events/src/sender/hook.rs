@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One active webhook: leases records from its queue, and starts a request for each record when its turn comes.
+//! The task of one active webhook: leases records from its queue, and starts a request for each record.
 //!
-//! Owns: the one poll, and the records at hand. Must not know: the answer to a request.
+//! Owns: the one poll, and the prefetched records ("at hand"). Must not know: the answer to a request.
 //! Invariants:
 //! - A request starts only while its lease outlasts its timeout. A record that waits longer goes back uncounted.
 //! - The owner's memory pays for every record at hand and for every open request.
 
-use super::endpoint::{Death, Endpoint, Identity};
-use super::outbox::{Asked, Outbox, UNTRIED};
-use super::pace::Pace;
-use contract::CallId;
+use super::endpoint::{Death, Endpoint};
+use super::outbox::{Outbox, UNTRIED};
+use super::state::{ATTEMPT_ENDED, Call, HookState, OUTPUT_WANTED, RECONFIGURED, State};
 use contract::memory::{self, Budget, Charge, ClientMemory};
-use contract::service::{Slot, Slots};
+use contract::service::Slot;
+use contract::tasks::{Asked, Shared, Task, unless};
 use core::net::Ipv4Addr;
-use kernel::api::lease::{Acquire, LeaseError, Leased, Order, Receipt, Resolution, Source};
-use kernel::auth::Access;
-use kernel::{Command, Ctx};
+use kernel::api::lease::{Acquire, LeaseError, Leased, Order, Resolution, Source};
+use kernel::{Command, Reply};
+use model::Now;
 use model::planted::{Bug, planted};
-use model::{ConnectionId, Now};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 /// A record waits at hand for at most this time.
@@ -40,19 +40,14 @@ const SLOT_RETRY_US: u64 = 200_000;
 const SWEEP_MAX: usize = 256;
 
 pub struct Hook {
-    pub number: u64,
-    pub endpoint: Arc<Endpoint>,
-    /// The owner's present rights. `None` while the owner lacks a right.
-    ctx: Option<Arc<Ctx>>,
+    task: Task,
+    shared: Shared<HookState>,
+    /// The revision under which the open poll and the records at hand were leased.
+    endpoint: Arc<Endpoint>,
     memory: ClientMemory,
-    pub pace: Pace,
-    pub open_count: usize,
-    /// The hook stands in the session's line for a slot.
-    pub is_in_line: bool,
     at_hand: VecDeque<AtHand>,
-    is_polling: bool,
-    /// The open poll has the rules of an earlier revision, such as a shorter lease.
-    is_poll_outdated: bool,
+    poll: Option<Asked>,
+    /// The monotonic time before which no poll leaves.
     poll_us: u64,
     /// The shard had no room for another waiting poll, so the next poll does not wait.
     is_crowded_out: bool,
@@ -66,79 +61,89 @@ struct AtHand {
     charge: Charge,
 }
 
-/// One attempt, from the start of its request until its record is resolved.
-pub struct Call {
-    pub hook: u64,
-    pub endpoint: Arc<Endpoint>,
-    pub identity: Identity,
-    pub receipt: Receipt,
-    /// 1 for the record's first attempt.
-    pub number: u32,
-    pub deadline_ms: u64,
-    pub started: Now,
-    pub is_probe: bool,
-    /// Held until the answer arrives.
-    pub slot: Option<Slot>,
-    _charge: Charge,
-}
-
-/// The open calls of all hooks.
-#[derive(Default)]
-pub struct Calls {
-    pub open: BTreeMap<CallId, Call>,
-    owner_counts: BTreeMap<Option<String>, usize>,
-    last_id: u64,
-}
-
-impl Calls {
-    fn add(&mut self, call: Call) -> CallId {
-        *self.owner_counts.entry(call.endpoint.owner.user.clone()).or_default() += 1;
-        self.last_id += 1;
-        self.open.insert(CallId(self.last_id), call);
-        CallId(self.last_id)
-    }
-
-    pub fn remove(&mut self, id: CallId) -> Option<Call> {
-        let call = self.open.remove(&id)?;
-        match self.owner_counts.get_mut(&call.endpoint.owner.user) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(self.owner_counts.remove(&call.endpoint.owner.user)),
-        }
-        Some(call)
-    }
-}
-
-/// Why a hook has stopped short.
-#[derive(Default)]
-pub struct Wait {
-    /// The monotonic time at which the hook must advance again, even without an event.
-    pub until_us: Option<u64>,
-    /// The hook has a record and no open request, but the node has no slot.
-    pub is_starved: bool,
-}
-
 impl Hook {
-    /// The hook does nothing before [`Hook::renew`].
-    pub fn new(number: u64, endpoint: Arc<Endpoint>) -> Hook {
+    pub fn new(task: Task, shared: Shared<HookState>) -> Hook {
+        let endpoint = shared.lock().endpoint.clone();
         Hook {
-            number,
+            task,
+            shared,
             endpoint,
-            ctx: None,
             memory: ClientMemory::default(),
-            pace: Pace::default(),
-            open_count: 0,
-            is_in_line: false,
             at_hand: VecDeque::new(),
-            is_polling: false,
-            is_poll_outdated: false,
+            poll: None,
             poll_us: 0,
             is_crowded_out: false,
             sweep_count: 0,
         }
     }
 
-    /// Takes the owner's present rights.
-    pub fn renew(&mut self, access: &Access, connection: ConnectionId, budget: &Budget, out: &mut Outbox) {
+    /// Delivers the queue's records whenever the owner has the necessary rights, until the webhook stops.
+    pub async fn run(mut self, state: Shared<State>) {
+        while !self.shared.lock().is_stopped {
+            let reconfigured = self.task.watch(RECONFIGURED);
+            let latest = self.shared.lock().endpoint.clone();
+            if !Arc::ptr_eq(&latest, &self.endpoint) {
+                // The leases of the old revision may be too short for the timeout of the new revision.
+                self.give_back(&state).await;
+                self.endpoint = latest;
+                continue;
+            }
+            let owner = self.renew(&state.lock().opening.memory);
+            if let Some(owner) = owner {
+                unless(reconfigured, pin!(self.deliver(&owner, &state))).await;
+            } else {
+                self.give_back(&state).await;
+                reconfigured.await;
+            }
+        }
+        self.give_back(&state).await;
+    }
+
+    /// Never ends. The caller may drop this future at any wait, because `self` keeps the poll and all records.
+    async fn deliver(&mut self, owner: &Task, state: &Shared<State>) {
+        loop {
+            // Many responses often arrive together. Wait for all of them, so that one poll replaces all their records.
+            let mut output_wanted = self.task.watch(OUTPUT_WANTED);
+            self.await_records_or(&mut output_wanted, state).await;
+            output_wanted.await;
+
+            let now = self.task.now();
+            let due_us = {
+                let state = &mut *state.lock();
+                while let Some(late) = self.at_hand.pop_front_if(|first| first.until_us <= now.mono_us) {
+                    state.out.resolve(self.endpoint.namespace, late.leased.receipt, UNTRIED);
+                }
+                let request_us = self.start_requests(now, state);
+                let poll_us = self.start_poll(now, owner, state);
+                let expiry_us = self.at_hand.front().map(|first| first.until_us);
+                [request_us, poll_us, expiry_us].into_iter().flatten().min()
+            };
+            self.await_records_or(pin!(owner.wait_for_wake(ATTEMPT_ENDED, due_us)), state).await;
+        }
+    }
+
+    /// Takes the reply to the open poll, unless `event` comes first.
+    async fn await_records_or(&mut self, event: impl Future<Output = ()> + Unpin, state: &Shared<State>) {
+        let Some(poll) = &mut self.poll else { return event.await };
+        if let Some(reply) = unless(event, Pin::new(poll)).await {
+            self.poll = None;
+            self.handle_records(self.task.now(), records_of(reply), &mut state.lock().out);
+        }
+    }
+
+    /// Releases the records at hand, and any records that the cancelled poll still brings. Open requests go on.
+    async fn give_back(&mut self, state: &Shared<State>) {
+        let release = |leased: Leased| state.lock().out.resolve(self.endpoint.namespace, leased.receipt, UNTRIED);
+        self.at_hand.drain(..).for_each(|record| release(record.leased));
+        if let Some(poll) = self.poll.take() {
+            self.task.tell(state.lock().opening.shard, Command::CancelPoll { poll: self.task.id().0 });
+            records_of(poll.await).into_iter().flatten().for_each(release);
+        }
+    }
+
+    /// Charges the present owner from now on. Returns the task with that owner's rights, unless a right is missing.
+    fn renew(&mut self, budget: &Budget) -> Option<Task> {
+        let access = &self.task.catalog().access;
         let Endpoint { namespace, owner, .. } = &*self.endpoint;
         let name = owner.user.as_deref().unwrap_or_default().into();
         let account =
@@ -146,27 +151,12 @@ impl Hook {
         if self.memory.owner() != account {
             self.memory = budget.open_for(account, owner.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), "events");
         }
-        self.ctx = self.endpoint.ctx(access, connection);
-        if self.ctx.is_none() {
-            self.halt(out);
-        }
-    }
-
-    /// Ends the poll, gives the records at hand back, and starts nothing until [`Hook::renew`]. Open requests go on.
-    pub fn halt(&mut self, out: &mut Outbox) {
-        self.ctx = None;
-        if self.is_polling && !std::mem::replace(&mut self.is_poll_outdated, true) {
-            out.tell(self.endpoint.namespace, Command::CancelPoll { poll: self.number });
-        }
-        for AtHand { leased, .. } in self.at_hand.drain(..) {
-            out.resolve(self.endpoint.namespace, leased.receipt, UNTRIED);
-        }
+        Some(self.task.acting_as(self.endpoint.ctx(access, self.task.ctx.connection)?))
     }
 
     /// Takes the reply to the hook's poll.
-    pub fn handle_records(&mut self, now: Now, polled: Result<Vec<Leased>, LeaseError>, out: &mut Outbox) {
-        (self.is_polling, self.is_crowded_out) = (false, polled == Err(LeaseError::Overloaded));
-        let is_outdated = std::mem::take(&mut self.is_poll_outdated);
+    fn handle_records(&mut self, now: Now, polled: Result<Vec<Leased>, LeaseError>, out: &mut Outbox) {
+        self.is_crowded_out = polled == Err(LeaseError::Overloaded);
         let records = polled.unwrap_or_else(|error| {
             self.poll_us = now.mono_us_after_ms(RETRY_MS);
             self.explain(error);
@@ -175,9 +165,7 @@ impl Hook {
         let is_all_old = records.iter().all(|leased| self.endpoint.deadline_ms(leased) <= now.wall_ms);
         self.sweep_count = if is_all_old { SWEEP_MAX.min(2 * records.len()) } else { 0 };
         for leased in records {
-            if is_outdated {
-                out.resolve(self.endpoint.namespace, leased.receipt, UNTRIED);
-            } else if self.endpoint.deadline_ms(&leased) <= now.wall_ms {
+            if self.endpoint.deadline_ms(&leased) <= now.wall_ms {
                 self.give_up(now, &leased, "the record is older than the webhook's greatest age", out);
             } else if let Ok(charge) = self.memory.try_charge(leased.record.len() + RECORD_BYTES) {
                 self.at_hand.push_back(AtHand { leased, until_us: now.mono_us_after_ms(AT_HAND_MS_MAX), charge });
@@ -189,40 +177,42 @@ impl Hook {
         }
     }
 
-    /// Starts all requests that may start, and polls for further records.
-    pub fn advance(&mut self, now: Now, slots: &Slots, calls: &mut Calls, out: &mut Outbox) -> Wait {
-        while let Some(late) = self.at_hand.pop_front_if(|first| first.until_us <= now.mono_us) {
-            out.resolve(self.endpoint.namespace, late.leased.receipt, UNTRIED);
-        }
-        let Wait { until_us, is_starved } = self.start_requests(now, slots, calls, out);
-        let expiry_us = self.at_hand.front().map(|first| first.until_us);
-        Wait { until_us: [until_us, expiry_us, self.poll(now, out)].into_iter().flatten().min(), is_starved }
-    }
-
-    fn start_requests(&mut self, now: Now, slots: &Slots, calls: &mut Calls, out: &mut Outbox) -> Wait {
-        while self.open_count < self.pace.window(&self.endpoint.webhook)
-            && let Some(first) = self.at_hand.front_mut()
+    /// Starts all requests that may start. Returns the monotonic time for the next try, if no wake will prompt one.
+    fn start_requests(&mut self, now: Now, state: &mut State) -> Option<u64> {
+        let hook = &mut *self.shared.lock();
+        let Endpoint { namespace, owner, webhook, .. } = &*self.endpoint;
+        if webhook.reply_topic.is_some()
+            && let Some(until_us) = state.debts.wait_us(now, &self.task.catalog().access, (*namespace, owner))
         {
-            if now.mono_us < self.pace.start_us() {
-                return Wait { until_us: Some(self.pace.start_us()), is_starved: false };
+            hook.pace.hold(until_us);
+        }
+        while hook.open_count < hook.pace.window(webhook) {
+            let first = self.at_hand.front_mut()?;
+            if now.mono_us < hook.pace.start_us() {
+                return Some(hook.pace.start_us());
             }
-            let owner_count = calls.owner_counts.get(&self.endpoint.owner.user).copied().unwrap_or(0);
-            let status = self.pace.status(now.mono_us, self.open_count, owner_count);
-            let Some(slot) = slots.try_take(status) else {
-                return Wait { until_us: Some(now.mono_us + SLOT_RETRY_US), is_starved: self.open_count == 0 };
+            let owner_count = state.calls.owner_counts.get(&owner.user).copied().unwrap_or(0);
+            let status = hook.pace.status(now.mono_us, hook.open_count, owner_count);
+            let Some(slot) = state.opening.slots.try_take(status) else {
+                if hook.open_count == 0 && !hook.is_starved {
+                    hook.is_starved = true;
+                    state.starved.push_back(self.shared.clone());
+                }
+                return Some(now.mono_us + SLOT_RETRY_US);
             };
             if first.charge.try_grow(REQUEST_BYTES + self.endpoint.answer_bytes_max()).is_err() {
-                return Wait { until_us: Some(now.mono_us_after_ms(RETRY_MS)), is_starved: false };
+                return Some(now.mono_us_after_ms(RETRY_MS));
             }
-            if let Some(first) = self.at_hand.pop_front() {
-                self.start(now, first, slot, calls, out);
-            }
+            let first = self.at_hand.pop_front()?;
+            self.start(now, first, slot, hook, state);
         }
-        Wait::default()
+        None
     }
 
-    fn start(&mut self, now: Now, record: AtHand, slot: Slot, calls: &mut Calls, out: &mut Outbox) {
+    /// Signs a request, and hands it to the driver. `attempt.rs` continues with the response.
+    fn start(&self, now: Now, record: AtHand, slot: Slot, hook: &mut HookState, state: &mut State) {
         let AtHand { leased, mut charge, .. } = record;
+        let State { calls, out, .. } = state;
         let endpoint = self.endpoint.clone();
         let Some((identity, event)) = endpoint.read(&leased) else {
             return self.give_up(now, &leased, "the stored record is malformed", out);
@@ -236,34 +226,35 @@ impl Hook {
         if planted(Bug::AckedBeforeAnswer) {
             out.resolve(endpoint.namespace, leased.receipt, Resolution::Ack);
         }
-        self.open_count += 1;
-        self.pace.track_start(now.mono_us, &endpoint.webhook);
+        hook.open_count += 1;
+        hook.pace.track_start(now.mono_us, &endpoint.webhook);
         let call = Call {
-            hook: self.number,
+            hook: self.shared.clone(),
             deadline_ms: endpoint.deadline_ms(&leased),
             endpoint,
             identity,
             receipt: leased.receipt,
             number: leased.deliveries,
             started: now,
-            is_probe: self.pace.is_probing(),
-            slot: Some(slot),
+            is_probe: hook.pace.is_probing(),
             _charge: charge,
         };
-        out.requests.push_back((calls.add(call), request));
+        out.requests.push_back((calls.add(call, slot), request));
     }
 
-    /// Returns the time of a poll that must wait.
-    fn poll(&mut self, now: Now, out: &mut Outbox) -> Option<u64> {
-        let ctx = self.ctx.as_ref().filter(|_| !self.is_polling)?;
+    /// Long-polls the queue for as many records as the webhook can use. Returns the time of a poll that must wait.
+    fn start_poll(&mut self, now: Now, owner: &Task, state: &State) -> Option<u64> {
+        if self.poll.is_some() {
+            return None;
+        }
+        let HookState { pace, open_count, .. } = &*self.shared.lock();
         let webhook = &self.endpoint.webhook;
-        let held_count = self.open_count + self.at_hand.len();
-        let count = self.pace.wanted_count(webhook, self.open_count).saturating_sub(held_count);
+        let count = pace.wanted_count(webhook, *open_count).saturating_sub(open_count + self.at_hand.len());
         let held_bytes: usize = self.at_hand.iter().map(|record| record.leased.record.len()).sum();
         if count == 0 || held_bytes >= AT_HAND_BYTES_MAX {
             return None;
         }
-        let due_us = self.poll_us.max(self.pace.start_us().saturating_sub(POLL_LEAD_US));
+        let due_us = self.poll_us.max(pace.start_us().saturating_sub(POLL_LEAD_US));
         if now.mono_us < due_us {
             return Some(due_us);
         }
@@ -272,14 +263,12 @@ impl Hook {
             records_max: count.max(self.sweep_count) as u32,
             bytes_max: (AT_HAND_BYTES_MAX - held_bytes) as u32,
             wait_ms: if self.is_crowded_out { 0 } else { POLL_WAIT_MS },
-            poll: self.number,
+            poll: self.task.id().0,
             order: if is_ordered { Order::KeyAlone } else { Order::None },
             ends_with_connection: true,
-            ..Acquire::plain(out.group.clone(), vec![Source::Queue(self.endpoint.queue.clone())], self.lease_ms())
+            ..Acquire::plain(state.out.group.clone(), vec![Source::Queue(self.endpoint.queue.clone())], self.lease_ms())
         };
-        let asked = Asked::Poll(self.number, self.endpoint.namespace);
-        out.ask(None, ctx.clone(), asked, Command::Acquire(Box::new(acquire)));
-        self.is_polling = true;
+        self.poll = Some(owner.ask(state.opening.shard, Command::Acquire(Box::new(acquire))));
         None
     }
 
@@ -311,4 +300,9 @@ impl Hook {
             format_args!("waits: {why}"),
         );
     }
+}
+
+fn records_of(reply: Reply) -> Result<Vec<Leased>, LeaseError> {
+    let Reply::Acquired(acquired) = reply else { return Err(LeaseError::Invalid) };
+    Ok(acquired?.records)
 }

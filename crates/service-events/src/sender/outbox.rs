@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gathers the sender's commands and requests, so that many records share one command.
 //!
-//! Owns: the request ids, the resolutions of one step, and the news for the coordinator. Must not know: any decision.
+//! Owns: the resolutions of one step, and the news for the coordinator. Must not know: any decision.
 //! Bound: a command stands for leased records or for a webhook, and the shard grants no lease while it lags.
 //!
 //! The broker resolves in its own name: an answer that has arrived must count even after the owner has lost its rights.
 
 use super::endpoint::Endpoint;
 use crate::definitions::{Cause, Kind, Pause};
-use crate::requests::{ATTEMPTS_MAX, Attempt, Report, Request, SetPause, WebhookReport};
+use crate::requests::{Report, Request, SetPause, WebhookReport};
 use crate::watch::system_ctx;
 use contract::service::HttpRequest;
+use contract::tasks::Tasks;
 use contract::{CallId, RequestIds, Submission};
+use kernel::Command;
 use kernel::api::lease::{DeadLetters, QUEUE_GROUP, Receipt, Resolution, Resolve};
-use kernel::{Command, Ctx};
 use model::{ConnectionId, NamespaceId, PartitionId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,26 +29,30 @@ pub const UNTRIED: Resolution = Resolution::Release { delay_ms: 0, counts: false
 
 type Runs = Vec<(Resolution, Vec<Receipt>)>;
 
-/// The reason for a command whose reply matters.
-pub enum Asked {
-    /// The poll of the hook with this number.
-    Poll(u64, NamespaceId),
-    /// A reply event of this call.
-    Publish(CallId),
-    Reject(Arc<Endpoint>),
+/// A record that the sender has given up.
+pub struct DeadLetter {
+    pub endpoint: Arc<Endpoint>,
+    pub receipt: Receipt,
+    pub letter: DeadLetters,
 }
 
 pub struct Outbox {
     shard: ShardId,
     connection: ConnectionId,
     pub group: Arc<str>,
-    pub request_ids: RequestIds<Asked>,
     pub requests: VecDeque<(CallId, HttpRequest)>,
-    commands: VecDeque<Submission>,
+    /// The session starts a task for each of these records.
+    pub dead_letters: Vec<DeadLetter>,
     /// One command for each queue, so that a deleted queue fails no other queue's receipts.
     resolutions: BTreeMap<(NamespaceId, PartitionId), Runs>,
     news: BTreeMap<NamespaceId, BTreeMap<Arc<str>, WebhookReport>>,
     report_us: u64,
+}
+
+/// The command that pauses one revision of a webhook.
+pub fn pause(name: &str, revision: u64, reason: &str) -> Command {
+    let pause = Pause { cause: Cause::Endpoint, reason: reason.to_owned() };
+    SetPause { kind: Kind::Webhook, name: name.to_owned(), pause, revision: Some(revision) }.command()
 }
 
 impl Outbox {
@@ -56,27 +61,12 @@ impl Outbox {
             shard,
             connection,
             group: QUEUE_GROUP.into(),
-            request_ids: RequestIds::default(),
             requests: VecDeque::new(),
-            commands: VecDeque::new(),
+            dead_letters: Vec::new(),
             resolutions: BTreeMap::new(),
             news: BTreeMap::new(),
             report_us: 0,
         }
-    }
-
-    /// `None` stands for the session's own shard.
-    pub fn ask(&mut self, shard: Option<ShardId>, ctx: Arc<Ctx>, asked: Asked, command: Command) {
-        let shard = shard.unwrap_or(self.shard);
-        let request_id = self.request_ids.put(asked);
-        self.commands.push_back(Submission { shard, ctx, request_id, command });
-    }
-
-    /// Sends a command in the broker's name, and ignores any reply.
-    pub fn tell(&mut self, namespace: NamespaceId, command: Command) {
-        let ctx = system_ctx(namespace, self.connection);
-        let request_id = RequestIds::<()>::NONE;
-        self.commands.push_back(Submission { shard: self.shard, ctx, request_id, command });
     }
 
     /// A resolution that fails needs no care: the lease runs out, and the record gets another attempt.
@@ -89,16 +79,7 @@ impl Outbox {
     }
 
     pub fn reject(&mut self, endpoint: &Arc<Endpoint>, receipt: Receipt, letter: DeadLetters) {
-        let resolve = Resolve::each(self.group.clone(), vec![receipt], Resolution::Reject(Some(letter)));
-        let ctx = system_ctx(endpoint.namespace, self.connection);
-        self.ask(None, ctx, Asked::Reject(endpoint.clone()), Command::Resolve(Box::new(resolve)));
-    }
-
-    /// Pauses one revision of a webhook.
-    pub fn pause(&mut self, namespace: NamespaceId, name: &str, revision: u64, reason: &str) {
-        let pause = Pause { cause: Cause::Endpoint, reason: reason.to_owned() };
-        let request = SetPause { kind: Kind::Webhook, name: name.to_owned(), pause, revision: Some(revision) };
-        self.tell(namespace, request.command());
+        self.dead_letters.push(DeadLetter { endpoint: endpoint.clone(), receipt, letter });
     }
 
     /// The webhook's next report. The caller sets the streak of failures.
@@ -107,21 +88,13 @@ impl Outbox {
         news.or_insert_with(|| WebhookReport { name: endpoint.webhook.name.clone(), ..WebhookReport::default() })
     }
 
-    pub fn track_attempt(&mut self, endpoint: &Endpoint, attempt: Attempt) {
-        let attempts = &mut self.news(endpoint).attempts;
-        if attempts.len() == ATTEMPTS_MAX {
-            attempts.remove(0);
-        }
-        attempts.push(attempt);
-    }
-
     /// The monotonic time of the next report.
     pub fn poll_timeout(&self) -> Option<u64> {
         (!self.news.is_empty()).then_some(self.report_us)
     }
 
     /// Reports the news, unless the last report is too young. `u64::MAX` reports in any case.
-    pub fn report(&mut self, now_us: u64) {
+    pub fn report(&mut self, now_us: u64, tasks: &mut Tasks<()>) {
         if self.poll_timeout().is_none_or(|due_us| now_us < due_us) {
             return;
         }
@@ -129,14 +102,15 @@ impl Outbox {
         for (namespace, news) in std::mem::take(&mut self.news) {
             let mut news = news.into_values().peekable();
             while news.peek().is_some() {
-                self.tell(namespace, Report(news.by_ref().take(REPORTED_WEBHOOKS_MAX).collect()).command());
+                let report = Report(news.by_ref().take(REPORTED_WEBHOOKS_MAX).collect());
+                tasks.tell(self.shard, system_ctx(namespace, self.connection), report.command());
             }
         }
     }
 
     /// Resolutions leave first, so that the step's polls find the next records of their keys.
-    pub fn poll_command(&mut self) -> Option<Submission> {
-        let Some(((namespace, _), runs)) = self.resolutions.pop_first() else { return self.commands.pop_front() };
+    pub fn poll_command(&mut self, tasks: &mut Tasks<()>) -> Option<Submission> {
+        let Some(((namespace, _), runs)) = self.resolutions.pop_first() else { return tasks.poll_command() };
         let command = Command::Resolve(Box::new(Resolve { group: self.group.clone(), runs, is_whole: false }));
         let ctx = system_ctx(namespace, self.connection);
         let request_id = RequestIds::<()>::NONE;

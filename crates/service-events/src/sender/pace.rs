@@ -6,6 +6,7 @@
 
 use crate::definitions::Webhook;
 use contract::service::{EndpointStatus, REQUESTS_MAX};
+use model::backoff::Backoff;
 use model::random::Random;
 
 /// After this many failures in a row, one request at a time probes the endpoint.
@@ -120,6 +121,6 @@ pub fn backoff_ms(number: u32, random: &mut Random) -> u64 {
 
 /// The jitter of a fifth either way keeps records that failed together from returning together.
 fn doubled_ms(times: u32, ms_max: u64, random: &mut Random) -> u64 {
-    let plain_ms = ms_max.min(FIRST_DELAY_MS << times.min(20));
+    let plain_ms = Backoff { initial: FIRST_DELAY_MS, max: ms_max }.delay(times);
     plain_ms * 4 / 5 + random.u64() % (plain_ms * 2 / 5)
 }

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives the sender with scripted shards and endpoints.
 
+use super::outbox::UNTRIED;
 use super::*;
 use crate::definitions::{Mode, Owner, Sealed, Secrets, Webhook};
-use crate::requests::{ActiveWebhook, EventsError, Report, Request, SetPause};
+use crate::requests::{ActiveWebhook, AttemptOutcome, EventsError, Follow, Report, Request, SetPause};
 use crate::signature::{self, Key};
 use contract::memory::Budget;
-use contract::service::Failure;
+use contract::service::{Failure, HttpResponse};
+use kernel::Reply;
 use kernel::api::command::TopicSettings;
 use kernel::api::error::PublishError;
-use kernel::api::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Receipt, Source};
+use kernel::api::lease::{Acquire, Acquired, DeadLetters, HeaderValue, Leased, Receipt, Source};
 use kernel::api::origin::Origin;
 use kernel::catalog::{Placement, Topic};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
@@ -83,13 +85,18 @@ impl Rig {
         let catalog = Catalog::default().with(Arc::new(topic));
         let (polls, requests, resolutions, others) = Default::default();
         let mut rig = Rig { sender, now, catalog, polls, requests, resolutions, others, offset: 0 };
+        rig.pass(0);
         rig.update(webhooks.into_iter().map(active).collect());
         rig
     }
 
     fn update(&mut self, updates: Vec<Update>) {
         let answer = borsh::to_vec(&Ok::<_, EventsError>(updates)).unwrap();
-        self.reply(Watch::REQUEST_ID, Reply::Coordinated(Ok(answer.into())));
+        let follow = self
+            .others
+            .iter()
+            .rfind(|other| matches!(&other.command, Command::Coordinator { input, .. } if input[0] == Follow::NUMBER));
+        self.reply(follow.expect("the sender waits for updates").request_id, Reply::Coordinated(Ok(answer.into())));
     }
 
     fn reply(&mut self, request_id: RequestId, reply: Reply) {
@@ -388,6 +395,45 @@ fn a_paused_webhook_gives_late_records_back_and_still_acknowledges() {
     rig.answer(answer(200, &[]));
     assert_eq!(rig.resolutions, [UNTRIED, Resolution::AckLate]);
     assert!(rig.polls.is_empty() && rig.requests.is_empty());
+}
+
+#[test]
+fn a_changed_webhook_gives_the_records_of_its_old_poll_back_and_then_polls_again() {
+    let mut rig = Rig::new([webhook("a")]);
+    rig.update(vec![active(Webhook { in_flight_max: 3, ..webhook("a") })]);
+    rig.fill("a");
+    assert_eq!((rig.requests.len(), &rig.resolutions[..]), (0, &[UNTRIED][..]));
+    rig.fill("a");
+    assert_eq!(rig.requests.len(), 3);
+}
+
+#[test]
+fn responses_and_records_that_arrive_together_share_the_next_poll() {
+    let mut rig = Rig::new([webhook("a")]);
+    let records = (0..15).map(|_| rig.record(&[])).collect();
+    rig.lease("a", records);
+    let mut open = std::mem::take(&mut rig.requests).into_iter().map(|(call, _)| call);
+    rig.sender.handle_response(rig.now, &rig.catalog, open.next().unwrap(), answer(500, &[]));
+    let (request_id, _) = rig.polls.remove("webhook.a").unwrap();
+    let acquired = Acquired { records: vec![rig.record(&[])], ..Acquired::default() };
+    rig.sender.handle_event(rig.now, &rig.catalog, Event::Reply(request_id, Reply::Acquired(Ok(acquired))));
+    rig.sender.handle_response(rig.now, &rig.catalog, open.next().unwrap(), answer(500, &[]));
+    rig.drain();
+    assert_eq!((rig.requests.len(), rig.polls["webhook.a"].1.records_max), (1, 2));
+}
+
+#[test]
+fn a_starved_webhook_gets_a_freed_slot_before_the_webhook_that_has_freed_it() {
+    let names: Vec<String> = (0..400).map(|number| format!("w{number}")).collect();
+    let mut rig = Rig::new(names.iter().map(|name| webhook(name)));
+    let starved = names.iter().find(|name| {
+        let count = rig.requests.len();
+        rig.fill(name);
+        rig.requests.len() == count
+    });
+    let count = rig.requests.len() - 1;
+    rig.answer(answer(200, &[]));
+    assert_eq!(*rig.requests[count].1.url, webhook(starved.unwrap()).url);
 }
 
 #[test]

@@ -161,6 +161,20 @@ fn a_pause_loses_nothing_and_a_replay_sends_again_and_both_fall_into_step() {
 }
 
 #[test]
+fn a_resume_while_the_partitions_are_stopping_leaves_one_reader_for_each_partition() {
+    for steps in [0, 10, 100] {
+        let mut world = plain_world(1, 40);
+        world.settle();
+        world.request(&SetPause::by_user(Kind::Trigger, "all", "")).unwrap();
+        (0..steps).for_each(|_| _ = world.step());
+        world.request(&Resume(Kind::Trigger, "all".to_owned())).unwrap();
+        world.settle();
+        (0..40).for_each(|index| world.publish("bus", index, ["{}"]));
+        assert_eq!((world.take("out").len(), world.round_count), (40, 40));
+    }
+}
+
+#[test]
 fn an_idle_bus_does_nothing_and_events_without_a_match_cost_one_pair_a_second() {
     let mut world = World::new(1);
     world.add_topic("bus", 1, TopicSettings::default());
