@@ -49,7 +49,7 @@ impl StateStore for Traces {
 
     fn snapshot(&self, _emit: &mut dyn FnMut(KvPair)) {}
 
-    fn pair(&self, _key: &Bytes) -> Option<Bytes> {
+    fn get(&self, _key: &Bytes) -> Option<Bytes> {
         None
     }
 }

@@ -146,7 +146,7 @@ impl StateStore for Registry {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.spaces.get(&Key::decode(key)?.0)?.pairs.get(key).cloned()
     }
 }

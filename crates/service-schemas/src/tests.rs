@@ -60,7 +60,7 @@ impl HomeShard {
         let mut copy = Registry::default();
         self.registry.snapshot(&mut |pair| pairs.push(pair));
         for pair in pairs.iter().rev() {
-            assert!(copy.knows(&pair.key, pair.value.as_deref()) && self.registry.pair(&pair.key) == pair.value);
+            assert!(copy.knows(&pair.key, pair.value.as_deref()) && self.registry.get(&pair.key) == pair.value);
             copy.apply(pair);
         }
         assert_eq!((&copy.spaces, copy.held_bytes()), (&self.registry.spaces, self.registry.held_bytes()));

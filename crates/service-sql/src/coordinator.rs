@@ -297,7 +297,7 @@ impl StateStore for SqlJobs {
         self.store.snapshot(emit);
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.store.pair(key)
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.value(key)
     }
 }

@@ -175,7 +175,7 @@ impl Store {
         self.entries.iter().for_each(|(key, entry)| emit(key.control(&entry.control)));
     }
 
-    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
+    pub fn value(&self, key: &[u8]) -> Option<Bytes> {
         let (kind, key) = Key::decode(key)?;
         let entry = self.entries.get(&key)?;
         Some(if kind == FIXED { json(&entry.fixed) } else { json(&entry.control) })

@@ -5,7 +5,7 @@ use crate::coordinator::SqlJobs;
 use crate::message::*;
 use crate::sharing::{PAUSE_US_MAX, PAUSE_US_MIN};
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, CoordinatorCall, LogCapacity, RequestClass, ShardChange};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, LogCapacity, RequestClass, ShardChange, StateStore};
 use kernel::auth::access::SUPERUSER;
 use kernel::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use kernel::auth::{Access, Principal};
@@ -97,7 +97,7 @@ impl HomeShard {
     fn restart(&mut self) {
         let mut machine = SqlJobs::default();
         self.machine.snapshot(&mut |pair| {
-            assert_eq!(self.machine.pair(&pair.key), pair.value);
+            assert_eq!(self.machine.get(&pair.key), pair.value);
             machine.apply(&pair);
         });
         machine.observe(ShardChange::Access(&Arc::new(self.access.clone())));

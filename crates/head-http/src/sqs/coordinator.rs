@@ -293,7 +293,7 @@ impl StateStore for Deduplicator {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.pairs.get(&first_of(key)?).map(|value| Bytes::copy_from_slice(value))
     }
 }

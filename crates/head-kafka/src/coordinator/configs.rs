@@ -360,7 +360,7 @@ impl StateStore for Configs {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         let key = read_key(key)?;
         pair(&key, self.given.get(&key)?).value
     }
@@ -435,7 +435,7 @@ mod tests {
         assert_eq!(get(&mut configs, 1, BROKER, ""), [], "another namespace");
         let mut copy = Configs::new();
         configs.snapshot(&mut |pair| {
-            assert_eq!(configs.pair(&pair.key), pair.value);
+            assert_eq!(StateStore::get(&configs, &pair.key), pair.value);
             copy.apply(&pair);
         });
         assert_eq!(copy.given, configs.given);

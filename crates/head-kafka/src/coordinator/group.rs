@@ -193,7 +193,7 @@ impl ActiveGroup {
     }
 
     /// The state to persist.
-    pub fn pair(&self) -> GroupValue {
+    pub fn stored_value(&self) -> GroupValue {
         let member = |(id, member): (&Text, &Member)| MemberValue {
             member_id: id.clone(),
             group_instance_id: member.instance_id.clone(),

@@ -700,7 +700,7 @@ impl StateStore for Groups {
         self.staged.snapshot(emit);
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
-        self.staged.pair(key).or_else(|| self.stored.pair(key))
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
+        self.staged.value(key).or_else(|| self.stored.value(key))
     }
 }

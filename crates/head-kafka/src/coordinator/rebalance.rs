@@ -423,7 +423,7 @@ impl GroupContext<'_> {
     /// Adds a key-value pair with the group's current state to the decision.
     fn persist(&mut self) {
         let key = Key::Group(self.name.clone()).encode();
-        let value = pairs::encode(&self.live.pair());
+        let value = pairs::encode(&self.live.stored_value());
         self.out.pairs.push(KvPair { key, value: Some(value) });
     }
 

@@ -228,13 +228,13 @@ impl Staged {
         keys
     }
 
-    pub fn pair(&self, key: &[u8]) -> Option<Bytes> {
+    pub fn value(&self, key: &[u8]) -> Option<Bytes> {
         let (producer, name, place) = decode_key(key)?;
         self.by_group.get(&name)?.get(&(place, producer)).map(pairs::encode)
     }
 
     pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        self.keys().for_each(|key| emit(KvPair { key: key.clone(), value: self.pair(key) }));
+        self.keys().for_each(|key| emit(KvPair { key: key.clone(), value: self.value(key) }));
     }
 }
 

@@ -346,7 +346,7 @@ impl Stored {
     }
 
     /// The value that `snapshot` emits for this key.
-    pub fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    pub fn value(&self, key: &Bytes) -> Option<Bytes> {
         let Ok(decoded) = Key::decode(key) else { return self.foreign.get(key).cloned() };
         let known = match decoded {
             Key::Group(name) => {

@@ -5,7 +5,7 @@ use super::client::{Event, Kernel};
 use crate::coordinator::{CONFIGS, Configs, GROUPS, GroupSettings, Groups};
 use bytes::Bytes;
 use kernel::api::command::{Isolation, LocateBy};
-use kernel::api::coordinator::{Coordinator, Decision};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, StateStore};
 use kernel::api::error::{
     DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, PublishError, ReadError,
 };
@@ -68,12 +68,27 @@ impl Kernel for PlainKernel {
     fn submit(&mut self, now: Now, _shard: ShardId, request_id: RequestId, command: Command) {
         match command {
             Command::Coordinator { which: GROUPS, input } if self.instead.is_empty() => {
-                let decision = self.groups.handle(now, &who(), request_id, &input);
+                let decision = self.groups.handle(CoordinatorCall {
+                    now,
+                    ctx: &who(),
+                    request_id,
+                    input: &input,
+                    capacity: &Default::default(),
+                });
                 self.decided(decision);
             }
             // The broker has no dynamic configs.
             Command::Coordinator { which: CONFIGS, input } => {
-                for (_, request_id, answer) in Configs::new().handle(now, &who(), request_id, &input).replies {
+                for (_, request_id, answer) in Configs::new()
+                    .handle(CoordinatorCall {
+                        now,
+                        ctx: &who(),
+                        request_id,
+                        input: &input,
+                        capacity: &Default::default(),
+                    })
+                    .replies
+                {
                     self.reply(request_id, Reply::Coordinated(Ok(answer)));
                 }
             }

@@ -427,7 +427,7 @@ impl StateStore for Sessions {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.store.get(Table::Durable, &Key(key.clone())).map(Bytes::copy_from_slice)
     }
 }

@@ -366,7 +366,7 @@ impl StateStore for Registry {
         self.pairs.all().for_each(emit);
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.pairs.raw(key).cloned()
     }
 

@@ -76,7 +76,7 @@ pub trait StateStore: Any + Send {
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
 
     /// The value that `snapshot` would emit for this key.
-    fn pair(&self, key: &Bytes) -> Option<Bytes>;
+    fn get(&self, key: &Bytes) -> Option<Bytes>;
 
     /// The memory of all durable and volatile state, which counts as declared memory. Must be cheap.
     fn held_bytes(&self) -> u64 {

@@ -482,7 +482,7 @@ impl StateStore for Registry {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.access.entry(&AuthEntryKey::decode(key)?).map(|entry| entry.encode())
     }
 }

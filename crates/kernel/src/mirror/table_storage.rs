@@ -40,7 +40,7 @@ impl StateStore for SiteTable {
         self.since(&SiteTable::default()).into_iter().for_each(emit);
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         match Key::decode(key)? {
             Key::Order(scope) => self.orders.get(&scope).map(Order::encode),
             Key::History(id) => self.histories.get(&id).map(History::encode),

@@ -194,7 +194,7 @@ impl State {
             }
             capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
             for (which, key) in pairs {
-                let value = self.store(which).and_then(|store| store.pair(&key)).map(|value| value.to_vec());
+                let value = self.store(which).and_then(|store| store.get(&key)).map(|value| value.to_vec());
                 capture.out.push((object::key_pair(which, &key), value));
             }
         }

@@ -174,7 +174,7 @@ impl StateStore for AccountUsage {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         let (which, key) = key.split_first()?;
         self.account_of(*which, Life::Durable, key).map(Account::encode)
     }

@@ -125,7 +125,7 @@ impl Jobs {
                     jobs.filter(|(namespace, row)| !row.subject.is_empty() && !self.suspended.contains(namespace));
                 Answer::Running(running.map(|(namespace, row)| (namespace, row.id)).collect())
             }
-            Request::Marks(topic) => Answer::Marks(self.pair(&marks_key(topic)).unwrap_or_default()),
+            Request::Marks(topic) => Answer::Marks(self.get(&marks_key(topic)).unwrap_or_default()),
             Request::Put { row, marks } => {
                 if marks.iter().map(|(_, marks)| marks).chain([&row.state]).any(|it| it.len() > VALUE_BYTES_MAX) {
                     return Answer::Invalid;
@@ -243,7 +243,7 @@ impl StateStore for Jobs {
         self.pairs.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.pairs.get(key).cloned()
     }
 }

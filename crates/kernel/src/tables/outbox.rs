@@ -88,7 +88,7 @@ pub fn untaken(
     (sender, sent): (ShardId, &dyn StateStore),
     (receiver, received): (ShardId, Option<&dyn StateStore>),
 ) -> Vec<Transfer> {
-    let taken = received.and_then(|pairs| pairs.pair(&Key::Taken(Link { sibling: sender, stage }).pair(None).key));
+    let taken = received.and_then(|pairs| pairs.get(&Key::Taken(Link { sibling: sender, stage }).pair(None).key));
     let taken = taken.map_or(0, |number| Fields::of(&number).u64());
     let mut transfers = Vec::new();
     sent.snapshot(&mut |pair| {
@@ -226,7 +226,7 @@ impl StateStore for Outbox {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.value(Key::decode(key)?)
     }
 }

@@ -106,7 +106,7 @@ impl StateStore for Recalls {
             .for_each(|(key, recalled)| emit(KvPair { key: key.clone(), value: Some(recalled.encode()) }));
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.by_key.get(key).map(Recalled::encode)
     }
 }

@@ -103,7 +103,7 @@ impl<R: Row> StateStore for Table<R> {
         self.rows.iter().for_each(|(key, value)| emit(Self::pair(key, Some(value))));
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.rows.get(&R::Key::decode(key)?).map(Codec::encode)
     }
 
@@ -190,7 +190,7 @@ mod tests {
         let mut snapshot = Vec::new();
         table.snapshot(&mut |kv_pair| snapshot.push(kv_pair));
         assert_eq!(snapshot, [pair(1, Some("one")), pair(4, Some("four"))]);
-        assert!(snapshot.iter().all(|kv_pair| table.pair(&kv_pair.key) == kv_pair.value));
+        assert!(snapshot.iter().all(|kv_pair| table.get(&kv_pair.key) == kv_pair.value));
         assert_eq!(table.held_bytes(), 7);
         assert!(table.knows(&[1], None) && !table.knows(&[1, 2], None));
     }

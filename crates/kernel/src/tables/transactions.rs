@@ -352,7 +352,7 @@ impl StateStore for TransactionTable {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         match Key::decode(key)? {
             Key::Metadata(name) => self.by_name.get(&name).map(TransactionMetadata::encode),
             Key::Joined(producer, partition) => self.joined.get(&(producer, partition)).map(Joined::encode),

@@ -86,7 +86,7 @@ impl StateStore for Counter {
         };
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.counts.get(key).map(|count| count.to_string().into())
     }
 

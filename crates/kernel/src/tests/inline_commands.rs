@@ -46,7 +46,7 @@ fn a_crash_keeps_pairs_acts_and_follow_up_pairs_together_or_not_at_all() {
         assert_eq!(system.decide(&ctx(1), [delete, large(800_000), large(800_000)]), None);
         system.hold_wal = false;
         system.crash(frames_kept);
-        let pairs = ["decided", "acted"].map(|key| system.counter().pair(&key.into()).is_some());
+        let pairs = ["decided", "acted"].map(|key| system.counter().get(&key.into()).is_some());
         assert_eq!((pairs, system.take_all("q").len()), ([frames_kept == 1; 2], 2 * frames_kept));
     }
 }

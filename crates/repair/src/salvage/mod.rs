@@ -1193,7 +1193,7 @@ impl StateStore for PairKeeper {
         };
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.pairs.get(key).cloned()
     }
 

@@ -270,7 +270,7 @@ impl StateStore for Events {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.store.pairs.get(key).cloned()
     }
 }

@@ -160,7 +160,7 @@ impl StateStore for Links {
         }
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         let (key, progress) = Key::decode(key)?;
         let entry = self.entries.get(&key)?;
         match progress {

@@ -7,7 +7,7 @@ use crate::report::{Counts, Report, State};
 use kernel::api::coordinator::{CoordinatorCall, StateStore};
 use kernel::auth::Principal;
 use kernel::{Command, Reply};
-use model::{ConnectionId, NamespaceId};
+use model::{ConnectionId, NamespaceId, RequestId};
 
 #[derive(Default)]
 struct HomeShard {
@@ -68,7 +68,7 @@ fn a_link_and_its_progress_survive_a_checkpoint_and_leave_nothing_behind() {
     let mut again = HomeShard::default();
     home_shard.links.snapshot(&mut |pair| {
         assert!(home_shard.links.knows(&pair.key, pair.value.as_deref()));
-        assert_eq!(home_shard.links.pair(&pair.key), pair.value);
+        assert_eq!(home_shard.links.get(&pair.key), pair.value);
         again.links.apply(&pair);
     });
     assert_eq!(again.links.held_bytes(), home_shard.links.held_bytes());

@@ -71,7 +71,7 @@ impl Consumer {
         }
     }
 
-    pub fn pair(&self) -> Bytes {
+    pub fn stored_value(&self) -> Bytes {
         pairs::encode(&ConsumerValue {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,

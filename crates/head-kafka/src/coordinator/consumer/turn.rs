@@ -193,7 +193,7 @@ impl Turn<'_, '_> {
             self.cx.out.pairs.push(head.pair(self.cx.name));
         }
         for member in self.changed {
-            let value = self.group.members.get(&member).map(Consumer::pair);
+            let value = self.group.members.get(&member).map(Consumer::stored_value);
             self.cx
                 .out
                 .pairs

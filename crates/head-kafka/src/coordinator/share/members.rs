@@ -46,7 +46,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn pair(&self) -> Option<MemberValue> {
+    pub fn stored_value(&self) -> Option<MemberValue> {
         pairs::decode(self.value.clone()).ok()
     }
 }

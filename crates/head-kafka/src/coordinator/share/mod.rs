@@ -132,7 +132,7 @@ impl Groups {
             }
             _ => {}
         }
-        let before = member.and_then(members::Member::pair);
+        let before = member.and_then(members::Member::stored_value);
         if let Some(before) = &before
             && ![JOIN_EPOCH, before.epoch, before.previous_epoch].contains(&member_epoch)
         {
@@ -277,7 +277,8 @@ impl Groups {
         };
         let mut members = Vec::new();
         let mut bytes = 0;
-        for (id, pair) in group.share_members.by_id.iter().filter_map(|(id, member)| Some((id, member.pair()?))) {
+        for (id, pair) in group.share_members.by_id.iter().filter_map(|(id, member)| Some((id, member.stored_value()?)))
+        {
             let assigned = self.assigned(name, &pair.topics);
             bytes += assigned.iter().map(|topic| 32 + topic.name.len() + 4 * topic.partitions.len()).sum::<usize>();
             if bytes > DESCRIBED_BYTES_MAX {

@@ -11,7 +11,7 @@ use crate::coordinator::pairs::GroupName;
 use crate::wire::Text;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Coordinator, CoordinatorCall};
+use kernel::api::coordinator::{Coordinator, CoordinatorCall, ShardChange, StateStore};
 use kernel::auth::{self, Action, Names, Principal, Rule};
 use kernel::limits::capacity::{Bound, Capacity};
 use model::{ConnectionId, NamespaceId, RequestId};
@@ -270,7 +270,7 @@ fn kafka_19431_an_assignment_never_has_an_unsubscribed_topic() {
         capacity: &Default::default(),
     };
     let decision = Configs::new().handle(call);
-    world.harness.groups.follow(&decision.pairs[0]);
+    world.harness.groups.observe(ShardChange::Followed(&decision.pairs[0]));
     let a = world.add(Style::New, &["t", "u"]);
     world.settle(&[a]);
     (world.clients[a].topics, world.clients[a].tells_all) = (vec![Text::from("u")], true);

@@ -106,7 +106,7 @@ impl Harness {
     pub fn check(&self) {
         assert_eq!(snapshot(&self.groups), self.pairs);
         for (key, value) in &self.pairs {
-            assert_eq!(self.groups.pair(key).as_ref(), Some(value));
+            assert_eq!(self.groups.get(key).as_ref(), Some(value));
         }
         let mut bytes = 0;
         for (_, group) in self.groups.stored.from(0) {
@@ -115,7 +115,7 @@ impl Harness {
             }
             if let Some(consumers) = &group.consumers {
                 consumers.check();
-                let pairs = consumers.members.iter().map(|(id, member)| (id.clone(), member.pair()));
+                let pairs = consumers.members.iter().map(|(id, member)| (id.clone(), member.stored_value()));
                 assert_eq!(BTreeMap::from_iter(pairs), group.consumer_pairs, "every change of a member is noted");
                 assert_eq!(group.head.map(|head| head.epoch), Some(consumers.epoch));
             }

@@ -87,7 +87,7 @@ impl StateStore for Committer {
         self.recorded.iter().for_each(|key| emit(KvPair { key: key.clone(), value: Some(key.clone()) }));
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.recorded.get(key).cloned()
     }
 }

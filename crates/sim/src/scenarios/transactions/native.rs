@@ -201,7 +201,7 @@ impl Coordinator for Positions {
     fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let name = call.input;
         let is_pending = self.pairs.iter().any(|(key, staged)| key.len() > 1 && staged.starts_with(name));
-        let answer = if is_pending { PENDING.into() } else { self.pair(name).unwrap_or_default() };
+        let answer = if is_pending { PENDING.into() } else { self.get(name).unwrap_or_default() };
         call.reply(answer)
     }
 
@@ -218,7 +218,7 @@ impl Transactional for Positions {
 
     fn ended(&mut self, producer: ProducerId, marker: Marker) -> Decision {
         let key = staging_key(producer);
-        let Some(staged) = self.pair(&key) else { return Decision::default() };
+        let Some(staged) = self.get(&key) else { return Decision::default() };
         let mut pairs = vec![KvPair { key, value: None }];
         if marker == Marker::Commit {
             pairs.push(KvPair { key: staged.slice(..1), value: Some(staged.slice(1..)) });
@@ -247,7 +247,7 @@ impl StateStore for Positions {
         self.pairs.iter().for_each(|(key, value)| emit(KvPair { key: key.clone(), value: Some(value.clone()) }));
     }
 
-    fn pair(&self, key: &Bytes) -> Option<Bytes> {
+    fn get(&self, key: &Bytes) -> Option<Bytes> {
         self.pairs.get(key).cloned()
     }
 }

@@ -370,7 +370,7 @@ impl ReplicationOps<'_> {
             Mirroring::Partition(topic, index) => objects.log_at(topic, index).is_some(),
             _ => objects.owns_pair(which, &pair.key),
         };
-        let before = machine.pair(&pair.key);
+        let before = machine.get(&pair.key);
         let clashes =
             || objects.state.machine::<TransactionTable>(which).is_some_and(|writers| !writers.fits_mirrored(&pair));
         if !is_placed || before == pair.value || clashes() {

@@ -204,7 +204,7 @@ impl<'a> Objects<'a> {
     }
 
     pub fn pair_value(self, which: u8, key: &Bytes) -> Option<Bytes> {
-        self.state.store(which)?.pair(key)
+        self.state.store(which)?.get(key)
     }
 
     pub fn precedes_records(self, which: u8) -> bool {
