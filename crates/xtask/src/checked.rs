@@ -9,6 +9,7 @@
 //!
 //! Invariant: every command selects the whole workspace and its dev-dependencies. Cargo merges the features of the
 //! selected packages, so any other selection would compile the libraries again. Commands differ only in their targets.
+//! The exception is [`RIG_PACKAGES`], which ask for no feature that the product's crates do not have already.
 
 use crate::process;
 use crate::workspace::Workspace;
@@ -22,6 +23,12 @@ use std::sync::OnceLock;
 pub const PROFILE: &str = "checked";
 /// The tests of these packages run longer without optimisation than they compile with optimisation.
 const OPTIMISED_TESTS: [&str; 1] = ["specs"];
+
+/// Tools that test the product. Only `--full` builds and runs their own tests.
+pub const RIG_PACKAGES: [&str; 4] = ["bench", "sim", "specs", "torture"];
+
+/// The simulator as a target. Cargo refuses the feature in a command that excludes the package.
+pub const SIMULATOR: [&str; 2] = ["--bin=polylog-sim", "--features=sim/planted"];
 
 /// A compiled test target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +54,7 @@ impl TestProgram {
 pub fn build(workspace: &Workspace, targets: &[&str]) -> Result<Command, String> {
     let mut command = workspace.cargo(&["build", "--locked", "--workspace", "--profile", PROFILE]);
     // `--examples` selects the dev-dependencies' features without building a test.
-    command.args(["--features=polylog/planted,sim/planted", "--examples"]).args(targets);
+    command.args(["--features=polylog/planted", "--examples"]).args(targets);
     command.env("RUSTC_WORKSPACE_WRAPPER", std::env::current_exe().map_err(|why| why.to_string())?);
     Ok(command)
 }
@@ -70,8 +77,30 @@ pub fn everything(workspace: &Workspace) -> Result<Vec<TestProgram>, String> {
     // Even a build with nothing to do would wait for cargo's lock, while clippy holds that lock.
     static BUILT: OnceLock<Result<Vec<TestProgram>, String>> = OnceLock::new();
     broker(workspace)?;
-    let targets = ["--bin=polylog-sim", "--bin=polylog-torture", "--tests"];
+    let targets = [SIMULATOR, ["--bin=polylog-torture", "--tests"]].concat();
     BUILT.get_or_init(|| stage(workspace, "build tests", &targets)).clone()
+}
+
+/// A shorter second stage, for the default run: the tests of all packages but [`RIG_PACKAGES`].
+///
+/// # Errors
+/// See [`broker`].
+pub fn product_tests(workspace: &Workspace) -> Result<Vec<TestProgram>, String> {
+    static BUILT: OnceLock<Result<Vec<TestProgram>, String>> = OnceLock::new();
+    broker(workspace)?;
+    let mut targets = vec!["--tests"];
+    targets.extend(RIG_PACKAGES.iter().flat_map(|package| ["--exclude", package]));
+    BUILT.get_or_init(|| stage(workspace, "build tests", &targets)).clone()
+}
+
+/// Builds the simulator after [`product_tests`], so that the tests against the real broker can run meanwhile.
+///
+/// # Errors
+/// See [`broker`].
+pub fn simulator(workspace: &Workspace) -> Result<(), String> {
+    static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
+    product_tests(workspace)?;
+    BUILT.get_or_init(|| stage(workspace, "build simulator", &SIMULATOR).map(drop)).clone()
 }
 
 fn stage(workspace: &Workspace, name: &str, targets: &[&str]) -> Result<Vec<TestProgram>, String> {

@@ -16,10 +16,12 @@ mod missing;
 mod mutants;
 mod nightly;
 mod process;
+mod processor_time;
 mod programs;
 mod progress;
 mod readme;
 mod report;
+mod seeds;
 mod sql;
 mod test;
 mod tidy;
@@ -34,8 +36,9 @@ use workspace::Workspace;
 const USAGE: &str = "\
 cargo xtask COMMAND [--install]
 
-  test [--list] [--seed N] [--only STEP[:PART]]...
-                                      run every check; the last line counts the results
+  test [--seed N]                     run the main checks, and name the checks that only --full runs
+  test --full [--seed N]              run every check, as CI does; the last line counts the results
+  test --only STEP[:PART]...          run some steps of --full; --list names the steps
   test --quick [PATH]...              run the checks that suit the changed files, or the named paths
   tidy                                check the repository's rules
   sql [--debug]                       build polylog-sql and put it beside the broker; --debug builds faster

@@ -10,8 +10,8 @@
 //!
 //! `--part N` runs every step with one Nth of the seeds, minutes and mutants.
 
-use crate::process;
 use crate::workspace::Workspace;
+use crate::{process, seeds};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,18 +25,18 @@ const GRACE_S: u64 = 60;
 
 /// One `cargo xtask` command.
 struct Step {
-    words: &'static str,
+    words: String,
     /// An option and its value, which `--part` divides.
     much: Option<(&'static str, u64)>,
     minutes_max: u64,
 }
 
-const fn step(minutes_max: u64, words: &'static str) -> Step {
-    Step { words, much: None, minutes_max }
+fn step(minutes_max: u64, words: &str) -> Step {
+    Step { words: words.to_owned(), much: None, minutes_max }
 }
 
-const fn more(minutes_max: u64, words: &'static str, option: &'static str, much: u64) -> Step {
-    Step { words, much: Some((option, much)), minutes_max }
+fn more(minutes_max: u64, words: &str, option: &'static str, much: u64) -> Step {
+    Step { words: words.to_owned(), much: Some((option, much)), minutes_max }
 }
 
 impl Step {
@@ -44,63 +44,46 @@ impl Step {
     fn command(&self, part: u64) -> String {
         match self.much {
             Some((option, much)) => format!("{} {option} {}", self.words, much.div_ceil(part)),
-            None => self.words.to_owned(),
+            None => self.words.clone(),
         }
     }
 }
 
-const STEPS: &[Step] = &[
-    step(44, "test"),
-    // The later steps reuse this build, which takes 20 minutes on two idle cores.
-    step(35, "sql"),
-    step(16, "readme --release"),
-    step(10, "sim --release --planted"),
-    more(18, "sim --release kernel --require-sometimes", "--seeds", 280_000),
-    more(3, "sim --release tiered --shards 2 --require-sometimes", "--seeds", 3_000),
-    more(8, "sim --release kernel --shards 2 --require-sometimes", "--seeds", 100_000),
-    more(6, "sim --release kafka --require-sometimes", "--seeds", 20_000),
-    more(10, "sim --release groups --shards 2 --require-sometimes", "--seeds", 8_000),
-    more(5, "sim --release compaction --shards 2 --require-sometimes", "--seeds", 15_000),
-    more(4, "sim --release rot --require-sometimes", "--seeds", 50_000),
-    more(6, "sim --release queues --require-sometimes", "--seeds", 40_000),
-    more(7, "sim --release amqp --shards 2 --require-sometimes", "--seeds", 30_000),
-    more(2, "sim --release transactions --require-sometimes", "--seeds", 1_000),
-    more(2, "sim --release transactions --shards 2 --require-sometimes", "--seeds", 1_000),
-    more(3, "sim --release transactions-bucket --require-sometimes", "--seeds", 1_000),
-    more(2, "sim --release bucket --require-sometimes", "--seeds", 10_000),
-    more(2, "sim --release owners --shards 2", "--seeds", 2_000),
-    more(6, "sim --release cluster --require-sometimes", "--seeds", 8_000),
-    more(1, "sim --release moves", "--seeds", 300),
-    more(2, "sim --release balance", "--seeds", 50),
-    more(1, "sim --release overload --shards 2 --require-sometimes", "--seeds", 1_500),
-    more(1, "sim --release cut --shards 3 --require-sometimes", "--seeds", 1_500),
-    more(2, "sim --release events --shards 2 --require-sometimes", "--seeds", 400),
-    more(1, "sim --release sqs --require-sometimes", "--seeds", 400),
-    more(3, "sim --release mirrors", "--seeds", 1_000),
-    more(2, "sim --release copies", "--seeds", 1_000),
-    more(2, "sim --release encrypted", "--seeds", 1_000),
-    more(4, "sim --release meta", "--seeds", 1_000),
-    step(12, "bench cost"),
-    more(12, "torture kill", "--rounds", 200),
-    more(8, "torture power", "--cuts", 10),
-    step(1, "torture kill-mqtt --rounds 50"),
-    step(5, "torture rot --count 1000"),
-    step(4, "torture disk --rounds 14"),
-    step(30, "dist --target aarch64-unknown-linux-gnu"),
-    step(12, "stores"),
-    more(11, "torture bucket --unrecorded", "--percent", 40),
-    step(15, "torture flood"),
-    step(30, "torture flood-table"),
-    step(23, "conformance kafka amqp --release"),
-    more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
-    more(25, "conformance sql --release", "--rounds", 50),
-    step(5, "conformance schemas --release"),
-    step(10, "conformance dapr --release"),
-    step(85, "conformance --cluster --release"),
-    more(16, "torture soak", "--minutes", 12),
-    more(25, "fuzz", "--seconds", 120),
-    more(17, "mutants --minutes 10", "--count", 100),
-];
+fn steps() -> Vec<Step> {
+    let first = [
+        step(44, "test --full"),
+        // The later steps reuse this build, which takes 20 minutes on two idle cores.
+        step(35, "sql"),
+        step(16, "readme --release"),
+        step(10, "sim --release --planted"),
+    ];
+    let simulations = seeds::NIGHTLY.iter().map(|&(arguments, count, minutes_max)| {
+        more(minutes_max, &format!("sim --release {arguments}"), "--seeds", count)
+    });
+    let last = [
+        step(12, "bench cost"),
+        more(12, "torture kill", "--rounds", 200),
+        more(8, "torture power", "--cuts", 10),
+        step(1, "torture kill-mqtt --rounds 50"),
+        step(5, "torture rot --count 1000"),
+        step(4, "torture disk --rounds 14"),
+        step(30, "dist --target aarch64-unknown-linux-gnu"),
+        step(12, "stores"),
+        more(11, "torture bucket --unrecorded", "--percent", 40),
+        step(15, "torture flood"),
+        step(30, "torture flood-table"),
+        step(23, "conformance kafka amqp --release"),
+        more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
+        more(25, "conformance sql --release", "--rounds", 50),
+        step(5, "conformance schemas --release"),
+        step(10, "conformance dapr --release"),
+        step(85, "conformance --cluster --release"),
+        more(16, "torture soak", "--minutes", 12),
+        more(25, "fuzz", "--seconds", 120),
+        more(17, "mutants --minutes 10", "--count", 100),
+    ];
+    first.into_iter().chain(simulations).chain(last).collect()
+}
 
 /// How a step ended.
 struct StepResult {
@@ -146,7 +129,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         }
     }
     if is_listed {
-        STEPS.iter().for_each(|step| println!("{:>3} min  cargo xtask {}", step.minutes_max, step.command(part)));
+        steps().iter().for_each(|step| println!("{:>3} min  cargo xtask {}", step.minutes_max, step.command(part)));
         return Ok(true);
     }
     let commit = commit(workspace)?;
@@ -156,12 +139,12 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     }
     fs::create_dir_all(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
     let itself = std::env::current_exe().map_err(|why| why.to_string())?;
-    let commands: Vec<String> = STEPS.iter().map(|step| step.command(part)).collect();
+    let commands: Vec<String> = steps().iter().map(|step| step.command(part)).collect();
     let mut ended: Vec<Option<StepResult>> = Vec::new();
     for command in &commands {
         ended.push(fs::read_to_string(place(&folder, command)).ok().and_then(|text| StepResult::read(&text)));
     }
-    for (at, (step, command)) in STEPS.iter().zip(&commands).enumerate() {
+    for (at, (step, command)) in steps().iter().zip(&commands).enumerate() {
         if ended[at].is_some() {
             continue;
         }
@@ -186,7 +169,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 /// Gives a new seed to a command whose default seed is fixed. The torture rigs and the fuzzer pick their own seeds.
 fn with_seed(command: &str, seed: u128) -> String {
     match command {
-        "test" => format!("test --seed {seed}"),
+        "test --full" => format!("test --full --seed {seed}"),
         _ if command.contains("--seeds") => format!("{command} --from {seed}"),
         _ => command.to_owned(),
     }
@@ -229,7 +212,7 @@ fn write_report(folder: &Path, commit: &str, commands: &[String], ended: &[Optio
 fn report(commit: &str, commands: &[String], ended: &[Option<StepResult>]) -> String {
     let mut text =
         format!("# Nightly run of {commit}\n\n| command | outcome | took | its last line |\n|---|---|---|---|\n");
-    for ((step, command), ended) in STEPS.iter().zip(commands).zip(ended) {
+    for ((step, command), ended) in steps().iter().zip(commands).zip(ended) {
         let _ = match ended {
             Some(ended) => writeln!(
                 text,
@@ -251,13 +234,13 @@ mod tests {
 
     #[test]
     fn a_night_uses_new_seeds() {
-        let seeded = ["test", "sim rot --seeds 5", "sim --planted"].map(|command| with_seed(command, 7));
-        assert_eq!(seeded, ["test --seed 7", "sim rot --seeds 5 --from 7", "sim --planted"]);
+        let seeded = ["test --full", "sim rot --seeds 5", "sim --planted"].map(|command| with_seed(command, 7));
+        assert_eq!(seeded, ["test --full --seed 7", "sim rot --seeds 5 --from 7", "sim --planted"]);
     }
 
     #[test]
     fn a_night_is_long_enough_for_every_step() {
-        assert!(STEPS.iter().map(|step| step.minutes_max).sum::<u64>() <= MINUTES_MAX);
+        assert!(steps().iter().map(|step| step.minutes_max).sum::<u64>() <= MINUTES_MAX);
     }
 
     #[test]
@@ -278,11 +261,11 @@ mod tests {
 
     #[test]
     fn the_report_lists_failed_and_unstarted_steps() {
-        let mut ended: Vec<Option<StepResult>> = STEPS.iter().map(|_| None).collect();
+        let mut ended: Vec<Option<StepResult>> = steps().iter().map(|_| None).collect();
         ended[0] = Some(StepResult { passed: false, seconds: 2, said: "1 failed".to_owned() });
-        let commands: Vec<String> = STEPS.iter().map(|step| step.command(1)).collect();
+        let commands: Vec<String> = steps().iter().map(|step| step.command(1)).collect();
         let text = report("abc", &commands, &ended);
-        assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2640 | 1 failed |"), "{text}");
+        assert!(text.contains("| `cargo xtask test --full` | **failed** | 2 s of 2640 | 1 failed |"), "{text}");
         assert!(text.contains("| `cargo xtask sim --release --planted` | not started | | |"), "{text}");
     }
 }

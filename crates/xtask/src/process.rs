@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs programs, either passing their output through or capturing it.
 
+use crate::processor_time;
 use crate::progress::Activity;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -38,9 +39,12 @@ pub fn watch(command: &mut Command, log: &Path, status_of: impl FnMut(&str) -> O
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn();
         // The pipe ends only when the command has dropped its copies of the writer too.
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        let activity = Activity::begin(&log.file_stem().unwrap_or_default().to_string_lossy());
+        let name = log.file_stem().unwrap_or_default().to_string_lossy();
+        let activity = Activity::begin(&name);
         output = copy(BufReader::new(pipe), &mut file, &activity, status_of);
-        child?.wait()
+        let mut child = child?;
+        processor_time::add(&name, &child);
+        child.wait()
     });
     match &ended {
         Ok(status) if status.success() => {}

@@ -79,7 +79,7 @@ pub fn bench_program(workspace: &Workspace) -> PathBuf {
 pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let (profile, arguments) = Profile::among(arguments);
     let (mut build, folder) = match profile {
-        Profile::Checked => (checked::build(workspace, &["--bin=polylog-sim"])?, checked::PROFILE),
+        Profile::Checked => (checked::build(workspace, &checked::SIMULATOR)?, checked::PROFILE),
         Profile::Release => (SIM.command(workspace), "release"),
     };
     let mut sim = Command::new(workspace.program(folder, "polylog-sim"));

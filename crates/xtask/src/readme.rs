@@ -8,7 +8,7 @@
 //! <!-- tested: server -->              runs in the background; the next block waits for port 9092
 //! <!-- tested: same lines -->          all output lines are equal, such as two checksums
 //! <!-- tested: kills the server -->    succeeds, and the server has exited
-//! <!-- tested: is this command -->     `cargo xtask test` itself
+//! <!-- tested: is this command -->     `cargo xtask test` itself, with or without `--full`
 //! <!-- not run: WHY -->                for readers only
 //! ```
 //! Every block in README.md needs such a comment. In other pages, only `sh` blocks do.
@@ -185,7 +185,7 @@ pub fn untested_blocks(texts: &[(&str, &str)]) -> Vec<String> {
                 None if block.is_shell || path == PAGE => {
                     findings.push(format!("{path}:{line}: no `<!-- tested: … -->` before the block"));
                 }
-                Some(Expectation::IsThisCommand) if block.text.trim() != "cargo xtask test" => {
+                Some(Expectation::IsThisCommand) if !block.text.lines().all(is_test_command) => {
                     findings.push(format!("{path}:{line}: only `cargo xtask test` may be marked `is this command`"));
                 }
                 Some(Expectation::Prints) if shown_after(&blocks, at).is_none() => {
@@ -196,6 +196,11 @@ pub fn untested_blocks(texts: &[(&str, &str)]) -> Vec<String> {
         }
     }
     findings
+}
+
+fn is_test_command(line: &str) -> bool {
+    let command = line.split('#').next().unwrap_or_default();
+    matches!(command.trim(), "cargo xtask test" | "cargo xtask test --full")
 }
 
 /// The expected output in the following block.
@@ -285,7 +290,7 @@ fn prepare<'a>(
     let first_with = |word: &str| blocks.iter().position(|block| is_run(block) && block.text.contains(word));
     let mut block_count = blocks.len();
     if let Some(at) = first_use_of_worker(&blocks).filter(|_| !given.has_worker) {
-        let reason = "this run builds no polylog-sql (add --only sql-pages)";
+        let reason = "this run builds no polylog-sql (`--full` does)";
         report.missing(&format!("{path} from line {}", blocks[at].line), Missing::optional(reason));
         block_count = at;
     }

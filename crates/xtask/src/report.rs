@@ -20,11 +20,13 @@ pub struct Report {
     /// The name of each failure, and the end of its output.
     pub failed: Vec<(String, String)>,
     skipped: Vec<(String, Missing)>,
+    /// Whole lines, which the summary prints after the skips.
+    pub remark: String,
 }
 
 impl Report {
     pub fn new(policy: Policy) -> Report {
-        Report { policy, passed: 0, failed: Vec::new(), skipped: Vec::new() }
+        Report { policy, passed: 0, failed: Vec::new(), skipped: Vec::new(), remark: String::new() }
     }
 
     pub fn pass(&mut self, count: usize) {
@@ -110,6 +112,7 @@ impl Report {
         if !line.is_empty() {
             let _ = writeln!(text, "This line installs the missing tools on Debian or Ubuntu:\n    {line}");
         }
+        text += &self.remark;
         for (name, end) in &self.failed {
             let _ = write!(text, "failed: {name}\n{end}");
         }

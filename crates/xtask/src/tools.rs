@@ -50,7 +50,8 @@ impl Tool {
         Ok(())
     }
 
-    fn variable(&self) -> String {
+    /// The variable in which a test finds the program. An empty value tells the test to skip its cases on purpose.
+    pub fn variable(&self) -> String {
         format!("POLYLOG_{}", self.name.to_uppercase().replace('-', "_"))
     }
 

@@ -21,13 +21,18 @@ mod steps;
 use crate::progress::{self, minutes};
 use crate::report::{Report, counted};
 use crate::workspace::Workspace;
-use crate::{deploy, fuzz, process, tidy};
+use crate::{checked, deploy, fuzz, process, processor_time, tidy};
 use plan::{Plan, step_of};
 use std::path::Path;
 use std::time::Instant;
 pub use steps::other_stores;
 
 const SEED_DEFAULT: u64 = 1;
+/// The selectors of a run without arguments. Such a run compiles the workspace once, and `sql/` not at all.
+const DEFAULT_PLAN: &str = "format tidy unit it sim readme:README.md \
+                            conformance:kafka conformance:amqp conformance:rocketmq conformance:mqtt conformance:http";
+/// The lines of the table of processor times that a run prints. The table's file has all lines.
+const SHOWN_TIMES_MAX: usize = 13;
 
 /// The steps of one lane run in sequence.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,8 +61,19 @@ struct Run<'a> {
     workspace: &'a Workspace,
     plan: Plan,
     seed: u64,
-    /// The simulator runs few seeds, the rigs few rounds, and each suite one client.
-    is_quick: bool,
+    scope: Scope,
+}
+
+/// How much a run checks. Below `Full`, the simulator runs a tenth of its seeds, the fault rigs a tenth of their
+/// rounds, and each suite one client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// `--quick`: the steps that suit the changed files.
+    Quick,
+    /// No argument: [`DEFAULT_PLAN`], without an S3 server.
+    Default,
+    /// `--full`, and the steps of `--only`.
+    Full,
 }
 
 const fn step(name: &'static str, lane: Lane, about: &'static str, run: fn(&Run, &mut Report)) -> Step {
@@ -127,12 +143,41 @@ pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> 
             }
         });
         progress::say("all steps have ended");
+        report_processor_time(workspace, whole);
+        if run.scope == Scope::Default {
+            whole.remark = left_to_full(&run.plan);
+        }
     })
+}
+
+fn report_processor_time(workspace: &Workspace, report: &mut Report) {
+    let table = processor_time::table();
+    let file = workspace.log("processor time");
+    println!("Processor time, with the whole table in {}:", file.display());
+    table.lines().take(SHOWN_TIMES_MAX).for_each(|line| println!("{line}"));
+    if let Err(why) = std::fs::write(&file, table) {
+        report.fail("processor time", &format!("{}: {why}", file.display()));
+    }
+}
+
+/// Names everything that the default run has not checked. A new step shows here unless [`DEFAULT_PLAN`] has the step.
+fn left_to_full(plan: &Plan) -> String {
+    let tests_of_rigs = format!("the tests of {}", checked::RIG_PACKAGES.join(", "));
+    let parts = [
+        ("sim", "nine tenths of the seeds, and the planted bugs"),
+        ("unit", &tests_of_rigs),
+        ("it", "the tests of buckets and clusters, which need MinIO"),
+        ("conformance", "all further clients, the schema registry, the console in a browser, and three nodes"),
+        ("readme", "the pages in docs/user/"),
+    ];
+    let whole_steps = STEPS.iter().filter(|step| !plan.has(step.name)).map(|step| (step.name, step.about));
+    let lines = parts.into_iter().chain(whole_steps).map(|(name, what)| format!("    {name:12} {what}\n"));
+    format!("Left to `cargo xtask test --full`:\n{}", String::from_iter(lines))
 }
 
 impl<'a> Run<'a> {
     fn parse(workspace: &'a Workspace, arguments: &[String]) -> Result<Run<'a>, String> {
-        let mut run = Run { workspace, plan: Plan::default(), seed: SEED_DEFAULT, is_quick: false };
+        let mut run = Run { workspace, plan: Plan::default(), seed: SEED_DEFAULT, scope: Scope::Default };
         let mut paths = Vec::new();
         let mut words = arguments.iter();
         while let Some(word) = words.next() {
@@ -141,24 +186,33 @@ impl<'a> Run<'a> {
                     let selector = words.next().filter(|word| STEPS.iter().any(|step| step.name == step_of(word)));
                     run.plan.add(selector.ok_or("--only needs one of the steps that --list prints")?);
                 }
-                "--quick" => run.is_quick = true,
+                "--quick" | "--full" if run.scope != Scope::Default => {
+                    return Err("choose one of --quick and --full".to_owned());
+                }
+                "--quick" => run.scope = Scope::Quick,
+                "--full" => run.scope = Scope::Full,
                 "--seed" => {
                     run.seed = words.next().and_then(|word| word.parse().ok()).ok_or("--seed needs a number")?
                 }
-                path if run.is_quick && !path.starts_with('-') => paths.push(relative(workspace, path)?),
+                path if run.scope == Scope::Quick && !path.starts_with('-') => paths.push(relative(workspace, path)?),
                 other => {
-                    let known = "--install, --list, --only STEP[:PART], --quick [PATH]..., --seed N";
+                    let known = "--full, --install, --list, --only STEP[:PART], --quick [PATH]..., --seed N";
                     return Err(format!("unknown argument {other:?} ({known})"));
                 }
             }
         }
-        if run.is_quick && (run.plan.is_empty() || !paths.is_empty()) {
+        if run.scope == Scope::Default && !run.plan.is_empty() {
+            run.scope = Scope::Full;
+        }
+        if run.scope == Scope::Quick && (run.plan.is_empty() || !paths.is_empty()) {
             if paths.is_empty() {
                 paths = changed_files(workspace).map_err(|why| format!("{why}\nName the paths: --quick PATH..."))?;
             }
             paths.iter().for_each(|path| run.plan.add_change(path));
             ["format", "tidy"].into_iter().for_each(|step| run.plan.add(step));
             println!("quick: {}", run.plan);
+        } else if run.scope == Scope::Default {
+            DEFAULT_PLAN.split_whitespace().for_each(|selector| run.plan.add(selector));
         } else if run.plan.is_empty() {
             STEPS.iter().for_each(|step| run.plan.add(step.name));
         }
@@ -168,6 +222,26 @@ impl<'a> Run<'a> {
             }
         }
         Ok(run)
+    }
+
+    fn is_full(&self) -> bool {
+        self.scope == Scope::Full
+    }
+
+    /// Waits for the build of the test programs.
+    fn built_tests(&self) -> Result<Vec<checked::TestProgram>, String> {
+        match self.scope {
+            Scope::Default => checked::product_tests(self.workspace),
+            Scope::Quick | Scope::Full => checked::everything(self.workspace),
+        }
+    }
+
+    /// Waits for the build of the test programs and of the simulator.
+    fn built_simulator(&self) -> Result<(), String> {
+        match self.scope {
+            Scope::Default => checked::simulator(self.workspace),
+            Scope::Quick | Scope::Full => self.built_tests().map(drop),
+        }
     }
 
     fn lane(&self, lane: Lane) -> Report {
@@ -218,5 +292,19 @@ mod tests {
         let names: BTreeSet<&str> = STEPS.iter().map(|step| step.name).collect();
         assert_eq!(names.len(), STEPS.len());
         assert!(IMPLIED.iter().all(|(step, more)| more.split(' ').chain([*step]).all(|name| names.contains(name))));
+    }
+
+    #[test]
+    fn the_default_run_names_each_step_that_it_leaves_out_or_shortens() {
+        let mut plan = Plan::default();
+        for selector in DEFAULT_PLAN.split_whitespace() {
+            assert!(STEPS.iter().any(|step| step.name == step_of(selector)), "{selector}");
+            plan.add(selector);
+        }
+        let left = left_to_full(&plan);
+        for step in STEPS.iter().filter(|step| !plan.has(step.name) || !plan.parts(step.name).is_empty()) {
+            assert!(left.contains(&format!("    {} ", step.name)), "{}", step.name);
+        }
+        assert!(!left.contains("tidy"));
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The steps of `cargo xtask test` that have no command of their own, with their seeds and rounds.
+//! The steps of `cargo xtask test` that have no command of their own.
 
-use super::{Run, libtest};
+use super::{Run, Scope, libtest};
 use crate::checked::{self, PROFILE, TestProgram};
 use crate::conformance::{Selection, Suite};
 use crate::missing::{Missing, Remedy};
@@ -10,11 +10,11 @@ use crate::readme::Programs;
 use crate::report::Report;
 use crate::tools::{GARAGE, MINIO, VERSITYGW};
 use crate::workspace::Workspace;
-use crate::{conformance, process, readme, sql};
+use crate::{conformance, process, readme, seeds, sql};
 use std::process::Command;
 
-/// A quick run divides seeds and rounds by this number.
-const QUICK_DIVISOR: u32 = 10;
+/// Every run but `--full` divides seeds and rounds by this number.
+const SHORT_DIVISOR: u32 = 10;
 /// These crates use no clock either, but have no `clippy.toml` that forbids one.
 const PURE_WITHOUT_FENCE: [&str; 3] = ["checker", "sim", "specs"];
 
@@ -23,7 +23,7 @@ pub fn broker(run: &Run, report: &mut Report) {
 }
 
 pub fn build(run: &Run, report: &mut Report) {
-    report.check("build", checked::everything(run.workspace).map(drop));
+    report.check("build", run.built_simulator());
 }
 
 pub fn format(Run { workspace, .. }: &Run, report: &mut Report) {
@@ -62,21 +62,21 @@ pub fn release(Run { workspace, .. }: &Run, report: &mut Report) {
 
 pub fn pure(run: &Run, report: &mut Report) {
     let is_selected = |package: &str| run.plan.has_part("unit", package) || !run.plan.has("unit");
-    for test in tests(run.workspace, report).iter().filter(|test| is_pure(test) && is_selected(test.package())) {
+    for test in tests(run.built_tests(), report).iter().filter(|test| is_pure(test) && is_selected(test.package())) {
         libtest::run(run.workspace, test, &mut seeded(run, test), report);
     }
 }
 
 pub fn unit(run: &Run, report: &mut Report) {
     let is_selected = |test: &TestProgram| !is_pure(test) && !is_it(test) && run.plan.has_part("unit", test.package());
-    for test in tests(run.workspace, report).iter().filter(|test| is_selected(test)) {
+    for test in tests(run.built_tests(), report).iter().filter(|test| is_selected(test)) {
         libtest::run(run.workspace, test, &mut with_store(run, test, report), report);
     }
     report.check("no test hides in a docstring", no_doctests(run.workspace));
 }
 
 pub fn it(run: &Run, report: &mut Report) {
-    for test in tests(run.workspace, report).iter().filter(|test| is_it(test)) {
+    for test in tests(run.built_tests(), report).iter().filter(|test| is_it(test)) {
         let mut command = with_store(run, test, report);
         command.args(run.plan.parts("it").iter().map(|folder| format!("{}::", folder.replace('-', "_"))));
         libtest::run(run.workspace, test, &mut command, report);
@@ -89,7 +89,7 @@ pub fn other_stores(workspace: &Workspace, whole: &mut Report) {
     let sound = ["bucket", "tier", "cluster", "a_real_store", "--skip", "garage"];
     for (server, filters) in [(VERSITYGW, &sound[..]), (GARAGE, &["--ignored", "garage", "damage::"])] {
         let mut report = Report::new(workspace.policy);
-        for test in tests(workspace, &mut report).iter().filter(|test| uses_store(test)) {
+        for test in tests(checked::everything(workspace), &mut report).iter().filter(|test| uses_store(test)) {
             let mut command = libtest::command(test);
             if report.needs(server.name, server.offer(workspace, command.args(filters))).is_some() {
                 libtest::run(workspace, test, &mut command, &mut report);
@@ -102,9 +102,9 @@ pub fn other_stores(workspace: &Workspace, whole: &mut Report) {
     }
 }
 
-/// Waits for the build, and returns the test programs. A failed build gives none.
-fn tests(workspace: &Workspace, report: &mut Report) -> Vec<TestProgram> {
-    let built = checked::everything(workspace).and_then(|tests| match tests.iter().any(is_it) {
+/// The test programs of a build. A failed build gives none.
+fn tests(built: Result<Vec<TestProgram>, String>, report: &mut Report) -> Vec<TestProgram> {
+    let built = built.and_then(|tests| match tests.iter().any(is_it) {
         true => Ok(tests),
         false => Err("cargo named no test program for crates/polylog/tests/it".to_owned()),
     });
@@ -119,7 +119,9 @@ fn seeded(run: &Run, test: &TestProgram) -> Command {
 
 fn with_store(run: &Run, test: &TestProgram, report: &mut Report) -> Command {
     let mut command = seeded(run, test);
-    if uses_store(test) {
+    if run.scope == Scope::Default {
+        command.env(MINIO.variable(), "");
+    } else if uses_store(test) {
         report.needs(&format!("{}: the tests of buckets", test.package()), MINIO.offer(run.workspace, &mut command));
     }
     command
@@ -150,11 +152,11 @@ fn no_doctests(workspace: &Workspace) -> Result<(), String> {
 
 pub fn install(run: &Run, _: &mut Report) {
     let includes = |suite: &Suite| if suite.needs_worker { run.plan.has("sql") } else { is_plain_suite(run, suite) };
-    conformance::install_clients(run.workspace, &Selection { includes: &includes, has_one_client: run.is_quick });
+    conformance::install_clients(run.workspace, &Selection { includes: &includes, has_one_client: !run.is_full() });
 }
 
 pub fn conformance(run: &Run, report: &mut Report) {
-    let selection = Selection { includes: &|suite| is_plain_suite(run, suite), has_one_client: run.is_quick };
+    let selection = Selection { includes: &|suite| is_plain_suite(run, suite), has_one_client: !run.is_full() };
     conformance::step(run.workspace, &selection, report);
 }
 
@@ -183,7 +185,7 @@ pub fn sql(run: &Run, report: &mut Report) {
     for test in &built.tests {
         libtest::run(run.workspace, test, seeded(run, test).env("POLYLOG", &broker).env("SQL_SEEDS", &seeds), report);
     }
-    let selection = Selection { includes: &|suite| suite.needs_worker, has_one_client: run.is_quick };
+    let selection = Selection { includes: &|suite| suite.needs_worker, has_one_client: !run.is_full() };
     conformance::step(run.workspace, &selection, report);
     conformance::worker_cases(run.workspace, report);
 }
@@ -205,37 +207,16 @@ pub fn sql_pages(run: &Run, report: &mut Report) {
     readme::step(run.workspace, programs, &|_, needs_worker| needs_worker, report);
 }
 
-/// Seeds of a scenario with one shard and with two: some seconds each.
-fn seed_counts(scenario: &str) -> [u32; 2] {
-    match scenario {
-        "kernel" => [1500, 1500],
-        "rot" => [1000, 1000],
-        "compaction" | "queues" => [500, 300],
-        "groups" => [120, 80],
-        "kafka" | "leases" => [300, 300],
-        "rocketmq" | "mqtt" | "share" => [40, 40],
-        "events" | "sqs" | "mirrors" | "copies" => [8, 8],
-        "tiered" => [60, 60],
-        "encrypted" => [13, 6],
-        "transactions" => [16, 8],
-        "transactions-bucket" => [8, 4],
-        "bucket" => [1000, 200],
-        "cluster" => [300, 40],
-        "overload" | "cut" => [30, 30],
-        "meta" | "moves" => [6, 6],
-        "balance" => [6, 1],
-        _ => [80, 80],
-    }
-}
-
 fn scaled(run: &Run, count: u32) -> u32 {
-    if run.is_quick { count.div_ceil(QUICK_DIVISOR) } else { count }
+    if run.is_full() { count } else { count.div_ceil(SHORT_DIVISOR) }
 }
 
 pub fn sim(run: &Run, report: &mut Report) {
     let Run { workspace, plan, seed, .. } = run;
     let program = || Command::new(workspace.program(PROFILE, "polylog-sim"));
-    let scenarios = match checked::everything(workspace).and_then(|_| process::answer(program().arg("--list"))) {
+    let with_seeds = |name: &str| Ok((name.to_owned(), seeds::in_full_run(name)?));
+    let names = run.built_simulator().and_then(|()| process::answer(program().arg("--list")));
+    let scenarios: Vec<_> = match names.and_then(|names| names.trim().split(", ").map(with_seeds).collect()) {
         Ok(scenarios) => scenarios,
         Err(why) => return report.fail("sim", &why),
     };
@@ -244,11 +225,11 @@ pub fn sim(run: &Run, report: &mut Report) {
         report.check(&format!("sim {arguments}"), kept.into_check());
     };
     // The planted bugs use one processor, so they come first, while other lanes have work for the other processors.
-    if plan.has_part("sim", "planted") && !run.is_quick {
+    if plan.has_part("sim", "planted") && run.is_full() {
         check("planted", "--planted --once");
     }
-    for scenario in scenarios.trim().split(", ").filter(|scenario| plan.has_part("sim", scenario)) {
-        for (shards, seeds) in (1..).zip(seed_counts(scenario)) {
+    for (scenario, counts) in scenarios.into_iter().filter(|(scenario, _)| plan.has_part("sim", scenario)) {
+        for (shards, seeds) in (1..).zip(counts) {
             let arguments = format!("{scenario} --shards {shards} --seeds {} --from {seed}", scaled(run, seeds));
             check(&format!("{scenario} {shards}"), &arguments);
         }

@@ -104,13 +104,16 @@ impl Server {
     }
 }
 
+/// An empty variable asks for the skip. The runner treats any other skip that names a variable as a missing tool.
 fn program(variable: &str) -> Option<String> {
-    let program = std::env::var(variable).ok();
-    if program.is_none() {
-        let test = std::thread::current().name().unwrap_or("a test").to_owned();
-        // The test harness would swallow the output of `eprintln`.
-        let line = format!("skipped: {test}, because {variable} names no S3 server\n");
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
-    }
-    program
+    let reason = match std::env::var(variable) {
+        Ok(program) if !program.is_empty() => return Some(program),
+        Ok(_) => "this run starts no S3 server (`--full` does)".to_owned(),
+        Err(_) => format!("{variable} names no S3 server"),
+    };
+    let test = std::thread::current().name().unwrap_or("a test").to_owned();
+    // The test harness would swallow the output of `eprintln`.
+    std::io::stderr().write_all(format!("skipped: {test}, because {reason}
+").as_bytes()).unwrap();
+    None
 }
