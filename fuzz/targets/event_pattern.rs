@@ -14,7 +14,8 @@ fuzz_target!(|data: &[u8]| {
     let [pattern, event, path, template] = [(); 4].map(|()| parts.next().unwrap_or_default());
     let event = Event::sample(event);
     if let Ok(pattern) = Pattern::parse(pattern) {
-        let (verdict, mut matched) = (pattern.matches(&event), Vec::new());
+        let verdict = pattern.matches(&event);
+        let mut matched = Vec::new();
         let _ = Index::new([Arc::new(pattern)].into_iter()).matching(&event, &mut matched);
         assert_eq!(verdict == Ok(true), matched == [0]);
     }

@@ -22,7 +22,7 @@ fn read(bytes: &[u8], chunk_bytes: usize) -> (Vec<(Request, ResponseMode)>, bool
             match reader.read(&mut input) {
                 Ok(Step::Incomplete) => break,
                 Ok(Step::Continue) => {}
-                Ok(Step::Whole(request, manner)) => requests.push((request, manner)),
+                Ok(Step::Whole(request, mode)) => requests.push((request, mode)),
                 Err(_) => return (requests, true),
             }
         }

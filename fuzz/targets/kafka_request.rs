@@ -56,7 +56,7 @@ fuzz_target!(|data: &[u8]| {
     while session.poll_output(now).is_some() {}
     for (machine, mut again) in machines.iter().zip(coordinator::machines(&settings)) {
         let written = snapshot(&**machine);
-        written.iter().for_each(|note| again.apply(note));
+        written.iter().for_each(|pair| again.apply(pair));
         assert_eq!(snapshot(&*again), written);
     }
 });
@@ -74,15 +74,15 @@ fn topic() -> Topic {
 }
 
 fn answer(session: &mut Session, machine: &mut dyn Coordinator, now: Now, catalog: &Catalog, decision: Decision) {
-    decision.notes.iter().for_each(|note| machine.apply(note));
+    decision.pairs.iter().for_each(|pair| machine.apply(pair));
     for (_, request_id, answer) in decision.replies {
         session.handle_event(now, catalog, Event::Reply(request_id, Reply::Coordinated(Ok(answer))));
     }
 }
 
 fn snapshot(machine: &dyn Coordinator) -> Vec<KvPair> {
-    let mut notes = Vec::new();
-    machine.snapshot(&mut |note| notes.push(note));
-    notes.sort_by(|one, other| one.key.cmp(&other.key));
-    notes
+    let mut pairs = Vec::new();
+    machine.snapshot(&mut |pair| pairs.push(pair));
+    pairs.sort_by(|one, other| one.key.cmp(&other.key));
+    pairs
 }

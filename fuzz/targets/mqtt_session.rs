@@ -13,7 +13,8 @@ mod rig;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let (mut rig, mut rest) = (rig::Rig::new(5, Default::default()), data);
+    let mut rig = rig::Rig::new(5, Default::default());
+    let mut rest = data;
     while let Some(&[action, length]) = rest.split_off(..2) {
         let client = ["a", "b", "c", "d"][usize::from(action & 3)];
         match action >> 2 {

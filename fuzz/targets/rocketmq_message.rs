@@ -15,8 +15,10 @@ fuzz_target!(|data: &[u8]| {
         deliver(&View::of(record, ORIGIN));
         deliver(&View::of(record, Origin::VERBATIM));
     }
-    let (body, properties) = (Bytes::copy_from_slice(data), Default::default());
-    let (born_host, codec) = (UNKNOWN_HOST, None);
+    let body = Bytes::copy_from_slice(data);
+    let properties = Default::default();
+    let born_host = UNKNOWN_HOST;
+    let codec = None;
     let envelope = Message { flag: 0, born_ms: 0, born_host, reconsume_times: 0, properties, body, codec };
     let read = stored::read(&envelope.body).unwrap_or_default().into_iter().map(|decoded| decoded.message);
     for message in read.chain(stored::read_batch(&envelope).unwrap_or_default()) {

@@ -149,7 +149,8 @@ mod tests {
             batch_s in 0.002..0.1,
         ) {
             let rates = run(constraints.len(), 120, batch_s, |node, _| constraints[node]);
-            let (sum, due) = (rates.iter().sum::<f64>(), constraints.iter().sum::<f64>().min(1.0));
+            let sum = rates.iter().sum::<f64>();
+            let due = constraints.iter().sum::<f64>().min(1.0);
             prop_assert!((sum - due).abs() <= 0.1 * due, "{rates:?}");
             for (rate, wish) in rates.iter().zip(&constraints) {
                 prop_assert!(*rate >= 0.85 * wish.min(1.0 / constraints.len() as f64), "{rates:?}");

@@ -145,11 +145,17 @@ impl Size {
 impl Budget {
     /// The log names `setting` for each refusal.
     pub fn new(setting: &'static str, bytes_max: usize) -> Budget {
-        let (used_bytes, refusal_count) = Default::default();
         let unauthenticated_bytes = Arc::<AtomicUsize>::default();
         // The budget counts as a client of this party, which therefore never leaves the map.
         let parties = Mutex::new(BTreeMap::from([(Party::UnauthenticatedClients, (1, unauthenticated_bytes.clone()))]));
-        Budget(Arc::new(Pool { setting, bytes_max, used_bytes, unauthenticated_bytes, refusal_count, parties }))
+        Budget(Arc::new(Pool {
+            setting,
+            bytes_max,
+            used_bytes: Default::default(),
+            unauthenticated_bytes,
+            refusal_count: Default::default(),
+            parties,
+        }))
     }
 
     /// Admits a client, whose address is its first owner.

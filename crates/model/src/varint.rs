@@ -99,8 +99,10 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
-            let (mut a, mut b) = (bytes.as_slice(), bytes.as_slice());
-            let (_, _) = (read_i32(&mut a), read_u64(&mut b));
+            let mut a = bytes.as_slice();
+            let mut b = bytes.as_slice();
+            let _ = read_i32(&mut a);
+            let _ = read_u64(&mut b);
         }
     }
 

@@ -42,8 +42,18 @@ impl BucketDisk {
     pub fn new(blobs: impl Blobs + 'static, cipher: &Cipher) -> BucketDisk {
         let blobs = Box::new(blobs);
         let cipher = cipher.clone();
-        let (lengths, window, last_read, pinned, previewed, vanished, failure, done) = Default::default();
-        BucketDisk { blobs, cipher, lengths, window, last_read, pinned, previewed, vanished, failure, done }
+        BucketDisk {
+            blobs,
+            cipher,
+            lengths: Default::default(),
+            window: Default::default(),
+            last_read: Default::default(),
+            pinned: Default::default(),
+            previewed: Default::default(),
+            vanished: Default::default(),
+            failure: Default::default(),
+            done: Default::default(),
+        }
     }
 
     /// Lists a shard's blobs now, and shows only those that `keep` accepts from then on.
@@ -120,7 +130,8 @@ impl BucketDisk {
 
     fn read_stored(&mut self, name: BlobName, at: u64, len: u32) -> Result<Bytes, DiskError> {
         let length = *self.lengths.get(&name).ok_or(DiskError::Missing)?;
-        let (at, end) = (at.min(length), at.saturating_add(len.into()).min(length));
+        let end = at.saturating_add(len.into()).min(length);
+        let at = at.min(length);
         if let Some((cached, from, bytes)) = &self.window
             && *cached == name
             && *from <= at

@@ -342,8 +342,10 @@ proptest! {
     /// The model is a map from a job's name to its id and its halt. Workers 0 and 1 are shared; worker 2 is Bob's.
     #[test]
     fn every_job_that_can_run_ends_up_on_exactly_one_fitting_worker(steps in prop::collection::vec(step(), 0..40)) {
-        let (mut home_shard, mut model) = (HomeShard::new(), BTreeMap::<String, (u64, Option<State>)>::new());
-        let (mut workers, mut is_up) = (["a", "b", "c"].map(worker), [true; 3]);
+        let mut home_shard = HomeShard::new();
+        let mut model = BTreeMap::<String, (u64, Option<State>)>::new();
+        let mut workers = ["a", "b", "c"].map(worker);
+        let mut is_up = [true; 3];
         workers.iter_mut().for_each(|worker| worker.beat.jobs_max = 3);
         workers[2].beat.worker.user = Some(owner("bob"));
         for step in steps.into_iter().chain([Step::Pass(PAUSE_US_MAX / SECOND_US + 7)]) {

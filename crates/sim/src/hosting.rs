@@ -70,8 +70,15 @@ pub struct Hosting {
 
 impl Hosting {
     pub fn new(seed: u64, shard_count: u32, services: &'static [Open]) -> Hosting {
-        let (sessions, slots, requests) = Default::default();
-        Hosting { services, shard_count, sessions, opened_count: 0, slots, rng: Rng::of(seed, 103), requests }
+        Hosting {
+            services,
+            shard_count,
+            sessions: Default::default(),
+            opened_count: 0,
+            slots: Default::default(),
+            rng: Rng::of(seed, 103),
+            requests: Default::default(),
+        }
     }
 
     /// Opens a twin of every service for a shard, in a random process.

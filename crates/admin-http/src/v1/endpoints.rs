@@ -235,7 +235,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.trim_topic(call.namespace(), call.name(), trim).await;
     /// Reads records of one partition.
     records: GET "/v1/topics/{name}/records", Manage, [NAMESPACE, RECORDS] -> Records = {
-        let (partition, mut offset) = (call.parsed("partition")?.unwrap_or(0), call.parsed("offset")?);
+        let partition = call.parsed("partition")?.unwrap_or(0);
+        let mut offset = call.parsed("offset")?;
         if let (None, Some(time_ms)) = (offset, call.parsed("time_ms")?) {
             offset = Some(call.admin()?.offset_by_time(call.namespace(), call.name(), partition, time_ms).await?);
         }
@@ -459,7 +460,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await;
     /// Deletes a queue or a stream with its messages.
     delete_queue: DELETE "/v1/queues/{name}", Manage, [NAMESPACE, IF_UNUSED, IF_EMPTY] = {
-        let (if_unused, if_empty) = (call.flag("if_unused")?, call.flag("if_empty")?);
+        let if_unused = call.flag("if_unused")?;
+        let if_empty = call.flag("if_empty")?;
         call.admin()?.delete_queue(call.namespace(), call.name(), if_unused, if_empty).await
     };
     /// Deletes the ready messages of a queue.

@@ -234,8 +234,14 @@ impl Observations {
                 }
             }
             Event::Write(write) => {
-                let (is_acknowledged, offset, is_seen, is_drained) = Default::default();
-                let record = Record { write, written_at: at, is_acknowledged, offset, is_seen, is_drained };
+                let record = Record {
+                    write,
+                    written_at: at,
+                    is_acknowledged: Default::default(),
+                    offset: Default::default(),
+                    is_seen: Default::default(),
+                    is_drained: Default::default(),
+                };
                 self.records.insert(write.value, record);
             }
             Event::Stored { value, offset } => {

@@ -72,13 +72,13 @@ impl Output {
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        if steers(letter) { out.extend(letter.escape_default()) } else { out.push(letter) }
+        if is_control(letter) { out.extend(letter.escape_default()) } else { out.push(letter) }
     }
     out
 }
 
 /// Whether a terminal acts on the character instead of showing it.
-pub fn steers(letter: char) -> bool {
+pub fn is_control(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

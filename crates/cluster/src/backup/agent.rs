@@ -86,7 +86,6 @@ struct Pin {
 impl Agent {
     /// Each process needs another `seed`.
     pub fn new(seed: u64) -> Agent {
-        let (order, running_until_us, hold, pins, pinned, uploads, leader) = Default::default();
         let requests = Retrier::new(seed, ORDER_LIFE_US);
         let random = Random::new(!seed);
         let read_due_us = Some(0);
@@ -97,14 +96,14 @@ impl Agent {
             requests,
             random,
             read_due_us,
-            order,
-            running_until_us,
-            hold,
-            pins,
-            pinned,
-            uploads,
+            order: Default::default(),
+            running_until_us: Default::default(),
+            hold: Default::default(),
+            pins: Default::default(),
+            pinned: Default::default(),
+            uploads: Default::default(),
             cipher,
-            leader,
+            leader: Default::default(),
         }
     }
 

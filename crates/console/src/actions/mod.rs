@@ -190,7 +190,8 @@ fn form(input: &Input, fault: Option<&Fault>, preview: Markup) -> Markup {
         @for field in action.fields { (control(view, field, input.get(field.name), error_of(Some(field.name)))) }
         (preview)
         @if action.risk == Risk::DestroysData {
-            @let (name, error) = (name_to_type(input), error_of(Some(CONFIRM)));
+            @let name = name_to_type(input);
+            @let error = error_of(Some(CONFIRM));
             div.field {
                 label for=(CONFIRM) { (say!(view, "Type “{name}” to confirm", "输入“{name}”以确认")) }
                 input id=(CONFIRM) name=(CONFIRM) value=(typed_name(view)) autocomplete="off"

@@ -53,7 +53,7 @@ impl ClusterDetails {
         let mut found = Vec::new();
         for node in &self.stats {
             let id = node.node_id;
-            found.extend(troubles(view, node).into_iter().map(|(tone, problem)| match self.nodes.len() {
+            found.extend(problems(view, node).into_iter().map(|(tone, problem)| match self.nodes.len() {
                 1 => (tone, problem),
                 _ => (tone, say!(view, "Node {id}: {problem}", "节点 {id}：{problem}")),
             }));
@@ -79,7 +79,7 @@ impl ClusterDetails {
     }
 }
 
-fn troubles(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
+fn problems(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
     let mut found = Vec::new();
     let storage = &node.storage;
     if !matches!(node.phase, PhaseWord::Ready) {

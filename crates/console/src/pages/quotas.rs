@@ -85,7 +85,8 @@ fn explain(view: &View, it: &QuotaUse) -> Markup {
             (detail(view.t(("Throttled for", "已限流")), html! { (text::duration(view, ms)) }))
         }
         @for node in it.nodes.iter().filter(|_| is_shared) {
-            @let (id, percent) = (node.node, (100.0 * node.share).round());
+            @let id = node.node;
+            @let percent = (100.0 * node.share).round();
             (detail(&say!(view, "Node {id}, share {percent} %", "节点 {id}，份额 {percent}%"), html! {
                 (show(node.used)) span.muted { " ≤ " } (show(node.limit))
                 @if node.reason != it.reason { br; small { (view.t(why(node.reason))) } }

@@ -253,7 +253,7 @@ async fn changes(view: &View<'_>, subject: &SubjectAnswer, chosen: u32) -> Resul
     };
     let choices = [("from", ("Old version", "旧版本"), from), ("version", ("New version", "新版本"), to)];
     let body = html! {
-        form.question action=(view.path) {
+        form class="question" action=(view.path) {
             (parts::hidden(&view.fields_without(&["from", "version"])))
             @for (name, label, chosen) in choices {
                 div.field {

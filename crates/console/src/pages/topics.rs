@@ -224,7 +224,8 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
         (("Set explicitly", "显式配置"), parts::pairs(settings.set.clone())),
         (("Topic id", "主题 ID"), text::code(&topic.topic_id)),
     ];
-    html! { (parts::details(view, ("Settings", "配置"), details)) (acknowledgement(view, topic)) (validation(view, topic)) }
+    let settings = parts::details(view, ("Settings", "配置"), details);
+    html! { (settings) (acknowledgement(view, topic)) (validation(view, topic)) }
 }
 
 fn acknowledgement(view: &View, topic: &TopicAnswer) -> Markup {

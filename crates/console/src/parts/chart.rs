@@ -119,7 +119,7 @@ fn tile_body(view: &View, label: Words, stat: impl Render, points: &[Option<f64>
     let shown = thinned(points, points.iter().skip_while(|point| point.is_none()).count().max(2));
     html! {
         small { (view.t(label)) }
-        div.figure { (stat) }
+        div class="figure" { (stat) }
         @if points.iter().flatten().nth(1).is_some() {
             svg.spark.accent viewBox="0 0 1000 100" preserveAspectRatio="none" aria-hidden="true" {
                 (curve(&shown, ceiling(&shown), true))

@@ -31,10 +31,11 @@ impl<'a> Entry<'a> {
 pub fn card(view: &View, title: Words, entries: &[Entry], verb: Words, answer: Option<Result<Markup>>) -> Markup {
     let names: Vec<&str> = entries.iter().map(|entry| entry.name).collect();
     let body = html! {
-        form.question action={ (view.path) "#question" } {
+        form class="question" action={ (view.path) "#question" } {
             (hidden(&view.fields_without(&names)))
             @for Entry { name, label, example, choices } in entries {
-                @let (id, value) = (format!("ask-{name}"), view.query.get(name));
+                @let id = format!("ask-{name}");
+                @let value = view.query.get(name);
                 div.field {
                     label for=(id) { (view.t(*label)) }
                     @if choices.is_empty() {
@@ -55,5 +56,5 @@ pub fn card(view: &View, title: Words, entries: &[Entry], verb: Words, answer: O
             } },
         }
     };
-    html! { div #question { (super::card(view.t(title), html! {}, body)) } }
+    html! { div id="question" { (super::card(view.t(title), html! {}, body)) } }
 }

@@ -75,7 +75,8 @@ impl<'a, T> Table<'a, T> {
                     input type="search" name="q" value=(filter) placeholder=(label) aria-label=(label);
                 }
                 @if let Some(total) = list.total {
-                    @let (shown, total) = (list.rows.len(), super::text::grouped(total));
+                    @let shown = list.rows.len();
+                    @let total = super::text::grouped(total);
                     span.muted.small { (say!(view, "{shown} of {total}", "{shown} / {total}")) }
                 }
             }

@@ -150,8 +150,13 @@ impl<T> Tasks<T> {
             driver_requests: VecDeque::new(),
             verdicts: BTreeMap::new(),
         };
-        let (running, leases) = Default::default();
-        Tasks { state: Shared::new(state), running, taken_bytes: 0, leases, ended: None }
+        Tasks {
+            state: Shared::new(state),
+            running: Default::default(),
+            taken_bytes: 0,
+            leases: Default::default(),
+            ended: None,
+        }
     }
 
     /// A runner whose reads and polls leave at once, and not in waves. A service works for many users, and in a wave

@@ -5,7 +5,7 @@
 //! Must not know: packets, versions, or the delivery of queued messages.
 //!
 //! ```text
-//! verb or timer -> acts, and a `Sequel` -> the shard acts -> the sequel writes key-value pairs and answers     (one frame)
+//! one frame: verb or timer -> inline commands, and a `Sequel` -> their results -> the sequel writes pairs and answers
 //! ```
 //! Invariants:
 //! - A pair that describes an inline command follows the inline command's success, in the same frame.

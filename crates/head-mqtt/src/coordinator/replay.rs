@@ -172,7 +172,8 @@ mod tests {
             filter in "((a|a!|0|\\+|)/){0,2}(a|!|\\+|#)",
         ) {
             let is_match = |name: &&String| topic::matches(filter.as_bytes(), name.as_bytes());
-            let (mut visited, mut from) = (Vec::new(), Some(Vec::new()));
+            let mut visited = Vec::new();
+            let mut from = Some(Vec::new());
             while let Some(name) = from.and_then(|from| names.iter().find(|name| *name.as_bytes() >= *from)) {
                 prop_assert!(visited.last() < Some(&name));
                 visited.push(name);

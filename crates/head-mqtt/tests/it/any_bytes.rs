@@ -29,7 +29,8 @@ proptest! {
         level in 3u8..=5,
         damage in prop::collection::vec(any::<(Index, u8)>(), 1..4),
     ) {
-        let (mut rig, mut bytes) = (Rig::new(level, Settings::default()), lines::encode(TALK, level));
+        let mut rig = Rig::new(level, Settings::default());
+        let mut bytes = lines::encode(TALK, level);
         damage.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
         rig.send_bytes("a", &bytes);
         rig.crash();

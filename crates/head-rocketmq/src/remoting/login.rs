@@ -52,8 +52,13 @@ pub(super) enum Outcome {
 
 impl Login {
     pub fn new(ctx: Ctx) -> Login {
-        let (driver_requests, waiting) = Default::default();
-        Login { ctx: Arc::new(ctx), state: State::Unknown, driver_requests, waiting, waiting_bytes: 0 }
+        Login {
+            ctx: Arc::new(ctx),
+            state: State::Unknown,
+            driver_requests: Default::default(),
+            waiting: Default::default(),
+            waiting_bytes: 0,
+        }
     }
 
     pub fn has_entered(&self) -> bool {

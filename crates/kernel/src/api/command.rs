@@ -252,7 +252,7 @@ pub(crate) enum Owner {
     /// The meta shard.
     Meta,
     /// The home shard of the requester's namespace.
-    Cell,
+    HomeShard,
 }
 
 impl Owner {
@@ -272,7 +272,7 @@ impl Owner {
                 | logs::Request::PromoteTopic { .. }
                 | logs::Request::Kept
                 | logs::Request::Restore { .. }
-                | logs::Request::Discard { .. } => Owner::Cell,
+                | logs::Request::Discard { .. } => Owner::HomeShard,
             },
             mirror::Request::State(request) => match request {
                 state::Request::Begin
@@ -282,7 +282,7 @@ impl Owner {
                 | state::Request::Apply(_) => Owner::Addressee,
                 state::Request::ListOrphans { .. }
                 | state::Request::ReadOrphans { .. }
-                | state::Request::DropOrphans { .. } => Owner::Cell,
+                | state::Request::DropOrphans { .. } => Owner::HomeShard,
             },
         }
     }
@@ -338,7 +338,7 @@ impl Command {
             | Command::Take { .. }
             | Command::Peek(_)
             | Command::Browse(_)
-            | Command::DescribeQueues(_) => Owner::Cell,
+            | Command::DescribeQueues(_) => Owner::HomeShard,
             Command::Mirror(request) => Owner::of_link(request),
         }
     }

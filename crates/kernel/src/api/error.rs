@@ -145,13 +145,13 @@ pub enum DeclareError {
     Exists,
     Full(Full),
     /// Empty, too long, `.`, `..`, or a character outside `[A-Za-z0-9._-]`.
-    Name(#[borsh(deserialize_with = "flaw::read")] &'static str),
+    Name(#[borsh(deserialize_with = "violation::read")] &'static str),
     /// The count is zero or exceeds `max`.
     PartitionCount {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(#[borsh(deserialize_with = "flaw::read")] &'static str),
+    Setting(#[borsh(deserialize_with = "violation::read")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -177,7 +177,7 @@ pub enum AlterError {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(#[borsh(deserialize_with = "flaw::read")] &'static str),
+    Setting(#[borsh(deserialize_with = "violation::read")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -288,7 +288,7 @@ pub enum OpenError {
 }
 
 /// The reasons for refusing a topic's name or settings.
-pub(crate) mod flaw {
+pub(crate) mod violation {
     use borsh::BorshDeserialize;
     use std::io;
 

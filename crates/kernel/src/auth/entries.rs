@@ -306,7 +306,11 @@ mod tests {
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
             AuthEntryKey::decode(&bytes);
             for key in
-                [AuthEntryKey::User("".into()), AuthEntryKey::Namespace("".into()), AuthEntryKey::Grant(NamespaceId(0), "".into())]
+                [
+                    AuthEntryKey::User("".into()),
+                    AuthEntryKey::Namespace("".into()),
+                    AuthEntryKey::Grant(NamespaceId(0), "".into()),
+                ]
             {
                 AuthEntry::decode(&key, &bytes);
             }

@@ -16,7 +16,8 @@
 //!
 //! ```text
 //! chunk: version u8 | first name text | 0, or 1 and the last name text | the namespace's name text
-//!        | entries to the end, each { key, value }, both as varint length and bytes of `entries.rs`, with namespace id 0
+//!        | entries to the end, each { key, value }, both as varint length and bytes of `entries.rs`,
+//!          with namespace id 0
 //! ```
 //! The namespace's own entries belong to the empty name, like the rules for everyone.
 

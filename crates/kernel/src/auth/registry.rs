@@ -140,9 +140,15 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places each new namespace on the emptiest of `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        let (access, home_shard_counts, key_words) = Default::default();
         let shards = Arc::new(ShardTable::new(shard_count.max(1)));
-        Registry { access, entries: 0, bytes: 0, shards, home_shard_counts, key_words }
+        Registry {
+            access: Default::default(),
+            entries: 0,
+            bytes: 0,
+            shards,
+            home_shard_counts: Default::default(),
+            key_words: Default::default(),
+        }
     }
 
     pub(crate) fn set_shards(&mut self, shards: ShardTable) {

@@ -8,7 +8,7 @@
 
 use super::Placement;
 use crate::api::command::{Ctx, TopicSettings};
-use crate::api::error::flaw;
+use crate::api::error::violation;
 use crate::auth::{Action, Resource};
 use crate::catalog::pools::{self, Fill, ShardTable};
 use model::{PartitionId, ShardId};
@@ -45,13 +45,13 @@ impl Choice<'_> {
         }
         // The right comes first, so that a tenant cannot probe for the names of pools.
         if !ctx.may(Resource::Node, Action::Alter) {
-            return Err(flaw::POOL_DENIED);
+            return Err(violation::POOL_DENIED);
         }
         match pool {
             None => Ok(()),
-            Some(_) if !self.has_pools => Err(flaw::POOL_FORMAT),
-            Some(_) if self.shards.members(pool).is_empty() => Err(flaw::POOL_UNKNOWN),
-            Some(_) if after.is_queue && pool != self.shards.pool_of(self.home_shard) => Err(flaw::POOL_OF_STREAM),
+            Some(_) if !self.has_pools => Err(violation::POOL_FORMAT),
+            Some(_) if self.shards.members(pool).is_empty() => Err(violation::POOL_UNKNOWN),
+            Some(_) if after.is_queue && pool != self.shards.pool_of(self.home_shard) => Err(violation::POOL_OF_STREAM),
             Some(_) => Ok(()),
         }
     }

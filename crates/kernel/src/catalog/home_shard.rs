@@ -6,7 +6,7 @@
 
 use crate::api::check::Check;
 use crate::api::command::{Ack, AlterTopic, Ctx, DeclareTopic, TopicSettings};
-use crate::api::error::{AlterError, DeclareError, DeleteError, Full, flaw};
+use crate::api::error::{AlterError, DeclareError, DeleteError, Full, violation};
 use crate::auth::{Access, Action, Resource};
 use crate::catalog::choice::{self, Choice, Counts};
 use crate::catalog::{Catalog, Placement, Topic};
@@ -41,9 +41,17 @@ pub struct Topics {
 
 impl Topics {
     pub(crate) fn new(catalog: Catalog) -> Topics {
-        let (by_log, checks, on_shards) = Default::default();
         let tally = Tally::default();
-        Topics { catalog, by_log, checks, partitions: 0, on_shards, tally, written_count: 0, last_lsn: Lsn(0) }
+        Topics {
+            catalog,
+            by_log: Default::default(),
+            checks: Default::default(),
+            partitions: 0,
+            on_shards: Default::default(),
+            tally,
+            written_count: 0,
+            last_lsn: Lsn(0),
+        }
     }
 
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
@@ -137,7 +145,7 @@ pub(crate) fn decide_declare(
         return Err(DeclareError::Exists);
     }
     if declare.topic == TopicId::NONE {
-        return Err(DeclareError::Setting(flaw::ID_ZERO));
+        return Err(DeclareError::Setting(violation::ID_ZERO));
     }
     if declare.partition_count == 0 || declare.partition_count > PARTITIONS_PER_TOPIC_MAX {
         refuse_partitions(ctx, &declare.name, "partitions of a topic", PARTITIONS_PER_TOPIC_MAX.into());
@@ -145,7 +153,7 @@ pub(crate) fn decide_declare(
     }
     check_settings(&declare.settings).map_err(DeclareError::Setting)?;
     if declare.settings.is_mirror() {
-        return Err(DeclareError::Setting(flaw::MIRROR));
+        return Err(DeclareError::Setting(violation::MIRROR));
     }
     choice.check_pool(ctx, None, &declare.settings).map_err(DeclareError::Setting)?;
     if topics.partitions + u64::from(declare.partition_count) > PARTITIONS_MAX {
@@ -189,7 +197,7 @@ pub(crate) fn decide_alter(
     }
     check_settings(&alter.settings).map_err(AlterError::Setting)?;
     if topic.is_mirror() || alter.settings.is_mirror() {
-        return Err(AlterError::Setting(flaw::MIRROR));
+        return Err(AlterError::Setting(violation::MIRROR));
     }
     choice.check_pool(ctx, Some(&topic.settings), &alter.settings).map_err(AlterError::Setting)?;
     if topics.partitions + u64::from(more) > PARTITIONS_MAX {
@@ -217,7 +225,7 @@ pub(crate) fn decide_mirrored(
     check_name(&name).map_err(DeclareError::Name)?;
     check_settings(&settings).map_err(DeclareError::Setting)?;
     if id == TopicId::NONE {
-        return Err(DeclareError::Setting(flaw::ID_ZERO));
+        return Err(DeclareError::Setting(violation::ID_ZERO));
     }
     if !(1..=PARTITIONS_PER_TOPIC_MAX).contains(&partition_count) {
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
@@ -248,27 +256,27 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
 /// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.
 fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
-        return Err(flaw::NAME_EMPTY);
+        return Err(violation::NAME_EMPTY);
     }
     if name == "." || name == ".." {
-        return Err(flaw::NAME_DOTS);
+        return Err(violation::NAME_DOTS);
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
-        return Err(flaw::NAME_LONG);
+        return Err(violation::NAME_LONG);
     }
     if name.chars().any(char::is_control) {
-        return Err(flaw::NAME_CONTROL);
+        return Err(violation::NAME_CONTROL);
     }
     Ok(())
 }
 
 fn check_settings(settings: &TopicSettings) -> Result<(), &'static str> {
     if settings.batch_bytes_max as usize > BATCH_BYTES_MAX {
-        return Err(flaw::BATCH_LARGE);
+        return Err(violation::BATCH_LARGE);
     }
     let stored: usize = settings.stored.iter().map(|(name, value)| name.len() + value.len()).sum();
     if stored > STORED_BYTES_MAX {
-        return Err(flaw::SETTINGS_LARGE);
+        return Err(violation::SETTINGS_LARGE);
     }
     Ok(())
 }

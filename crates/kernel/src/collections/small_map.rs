@@ -117,7 +117,8 @@ mod tests {
     proptest! {
         #[test]
         fn behaves_like_a_tree(steps in prop::collection::vec((0..3u8, any::<Option<u8>>()), 1..40)) {
-            let (mut small, mut tree) = (SmallMap::default(), BTreeMap::new());
+            let mut small = SmallMap::default();
+            let mut tree = BTreeMap::new();
             for (key, value) in steps {
                 prop_assert_eq!(small.get(&key), tree.get(&key));
                 prop_assert_eq!(small.get_mut(&key), tree.get_mut(&key));

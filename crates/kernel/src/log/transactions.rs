@@ -226,7 +226,8 @@ mod tests {
             let mut lists = Transactions::default();
             let mut log: Vec<(Header, Option<Marker>)> = Vec::new();
             for (producer, step) in steps {
-                let (producer_id, producer_epoch) = (ProducerId(producer), ProducerEpoch(0));
+                let producer_id = ProducerId(producer);
+                let producer_epoch = ProducerEpoch(0);
                 let numbering = Numbering { producer_id, producer_epoch, base_sequence: 0 };
                 let marker = Marker::from_number(step);
                 let batch = match marker {

@@ -69,20 +69,20 @@ pub fn retention(
         removal = Removal { before: end, bytes: removal.bytes + bytes };
         true
     };
-    'pieces: {
+    'chunks: {
         for run_ref in &partition.runs[partition.run_index(partition.start)..] {
-            let Some((index, run)) = segments.run(run_ref) else { break 'pieces };
+            let Some((index, run)) = segments.run(run_ref) else { break 'chunks };
             let blocks = index.blocks_from(run, partition.start);
             for (number, block) in blocks.iter().enumerate() {
                 let end = blocks.get(number + 1).map_or(run_ref.end, |next| next.first_offset);
                 if !removes(block.max_timestamp_ms, block.bytes, end) {
-                    break 'pieces;
+                    break 'chunks;
                 }
             }
         }
         for entry in partition.tail.range(partition.tail_index(partition.start)..) {
             if !removes(max_timestamp_ms(tail, entry), entry.bytes, entry.end()) {
-                break 'pieces;
+                break 'chunks;
             }
         }
     }

@@ -91,7 +91,7 @@ pub enum Answer {
 /// The shard that takes a chunk at the other site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TargetShard {
-    Cell,
+    HomeShard,
     /// The shard of the topic's partition with this index.
     Partition(TopicId, u32),
 }
@@ -106,7 +106,7 @@ pub struct ChangeChunk {
 /// A part of one shard's round. A page can be empty before the round's end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Page {
-    /// Definitions and the records of queues. All of them go to [`TargetShard::Cell`].
+    /// Definitions and the records of queues. All of them go to [`TargetShard::HomeShard`].
     pub chunks: Vec<ChangeChunk>,
     /// The number of queue records in `chunks`.
     pub record_count: u64,

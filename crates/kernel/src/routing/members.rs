@@ -173,7 +173,8 @@ mod tests {
     proptest! {
         #[test]
         fn counts_as_a_map_does(steps in prop::collection::vec((0..700u64, 0..5u8), 1..2_000)) {
-            let (mut members, mut plain) = (Members::default(), BTreeMap::<u64, u32>::new());
+            let mut members = Members::default();
+            let mut plain = BTreeMap::<u64, u32>::new();
             for (number, what) in steps {
                 let queue = Destination::Queue(PartitionId(number));
                 if what > 0 {

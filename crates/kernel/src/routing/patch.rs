@@ -111,11 +111,14 @@ mod tests {
         let step = (0..12u8, 0..2usize, 0..4u64, prop::sample::select(&["#", "a.b", "a.*", "c"][..]));
         let plans = prop::collection::vec(prop::collection::vec(step, 1..5), 1..8);
         proptest!(ProptestConfig::with_cases(64), |(rounds in plans)| {
-            let (mut router, mut cache) = (wide.clone(), Destinations::default());
+            let mut router = wide.clone();
+            let mut cache = Destinations::default();
             for steps in rounds {
-                let (version, before) = (router.version(), router.route(TOPICS[0], &MESSAGE).unwrap());
+                let version = router.version();
+                let before = router.route(TOPICS[0], &MESSAGE).unwrap();
                 for (what, topic, queue, key) in steps.iter().copied() {
-                    let (topic, queue) = (TOPICS[topic], Destination::Queue(PartitionId(queue)));
+                    let topic = TOPICS[topic];
+                    let queue = Destination::Queue(PartitionId(queue));
                     match what {
                         0 => bind(&mut router, TOPICS[0], Destination::Topic(TOPICS[1]), key),
                         1 => drop(router.remove_destination(queue)),

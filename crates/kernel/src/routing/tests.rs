@@ -199,7 +199,8 @@ fn queues_of(router: &Router, from: u8, keys: &[&str], headers: &Pairs) -> Optio
 proptest! {
     #[test]
     fn routes_as_the_rule_says_and_a_snapshot_stays_as_it_was(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut router, mut plain) = (Router::default(), Plain::default());
+        let mut router = Router::default();
+        let mut plain = Plain::default();
         let mut snapshot = (router.clone(), plain.clone());
         let mut destinations = Destinations::default();
         for step in steps {
@@ -249,7 +250,8 @@ proptest! {
                         continue;
                     }
                     let made = plain.bindings.remove(index.index(plain.bindings.len()));
-                    let (source, key) = (topic(made.source), Arc::from(made.key.as_bytes()));
+                    let source = topic(made.source);
+                    let key = Arc::from(made.key.as_bytes());
                     prop_assert!(router.unbind(source, made.destination, &key, &made.arguments()));
                     prop_assert!(!router.unbind(source, made.destination, &key, &made.arguments()));
                 }
@@ -292,7 +294,9 @@ proptest! {
         let mut router = Router::default();
         router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Key), None);
         for (source, queue, unbinds) in made {
-            let (source, queue, key) = (topic(source), Destination::Queue(PartitionId(queue)), Arc::from(&b"no"[..]));
+            let source = topic(source);
+            let queue = Destination::Queue(PartitionId(queue));
+            let key = Arc::from(&b"no"[..]);
             match unbinds {
                 true => drop(router.unbind(source, queue, &key, &Arguments::default())),
                 false => router.make(source, queue, key, Arguments::default()),

@@ -216,7 +216,8 @@ mod tests {
             records in prop::collection::vec(record(), 1..6),
             odd in 0..20u8,
         ) -> Given {
-            let (is_verbatim, is_numbered) = (odd < 3, odd == 3);
+            let is_verbatim = odd < 3;
+            let is_numbered = odd == 3;
             Given { records, is_verbatim, is_numbered, skipped: u64::from(odd == 4) * 7, next_epoch: odd == 5 }
         }
     }
@@ -224,7 +225,8 @@ mod tests {
     proptest! {
         #[test]
         fn packing_preserves_every_record(given in prop::collection::vec(given(), 1..60)) {
-            let (mut next, mut epoch) = (0, 1);
+            let mut next = 0;
+            let mut epoch = 1;
             let mut batches = Vec::new();
             for given in &given {
                 let numbering = Numbering {

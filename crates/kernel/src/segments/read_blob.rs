@@ -84,8 +84,14 @@ struct Wanted<P> {
 
 impl<P: Copy> Reader<P> {
     pub(crate) fn new(reads_max: usize) -> Reader<P> {
-        let (due, open, complete) = Default::default();
-        Reader { reads_max, tag_next: 0, due, in_flight: 0, open, complete }
+        Reader {
+            reads_max,
+            tag_next: 0,
+            due: Default::default(),
+            in_flight: 0,
+            open: Default::default(),
+            complete: Default::default(),
+        }
     }
 
     pub(crate) fn push(&mut self, purpose: P, range: Range) {

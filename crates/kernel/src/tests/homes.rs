@@ -5,7 +5,7 @@ use super::client::{WRITER, ask_as, batch, binding, exchange, queue, topic};
 use super::system::{Out, System, ctx};
 use crate::api::command::{AlterTopic, Command, Ctx, Publish};
 use crate::api::config::ShardConfig;
-use crate::api::error::{AlterError, DeclareError, flaw};
+use crate::api::error::{AlterError, DeclareError, violation};
 use crate::api::queue::QueueSettings;
 use crate::api::reply::Reply;
 use crate::auth::entries::{AuthEntry, AuthEntryKey, Namespace};
@@ -265,7 +265,7 @@ fn a_wrong_wish_for_a_pool_or_a_shard_is_refused_with_its_reason() {
     }
     assert_eq!(
         ask(system, FIRST, in_pool("t", 1, "slow")),
-        Reply::Declared(Err(DeclareError::Setting(flaw::POOL_UNKNOWN)))
+        Reply::Declared(Err(DeclareError::Setting(violation::POOL_UNKNOWN)))
     );
 
     let actions = [Action::Create, Action::Alter, Action::AlterSettings];
@@ -273,14 +273,14 @@ fn a_wrong_wish_for_a_pool_or_a_shard_is_refused_with_its_reason() {
     let tenant = Ctx { principal: Principal::with_rules("ann", rules), ..ctx(1) };
     for pool in ["fast", "slow"] {
         let reply = ask_as(system, &tenant, ShardId::META, in_pool("t", 1, pool));
-        assert_eq!(reply, Reply::Declared(Err(DeclareError::Setting(flaw::POOL_DENIED))));
+        assert_eq!(reply, Reply::Declared(Err(DeclareError::Setting(violation::POOL_DENIED))));
     }
     succeed(system, FIRST, [in_pool("t", 1, "fast")]);
     let grow = grown(&find(system, FIRST, "t"), 2);
     let mut leave = grown(&find(system, FIRST, "t"), 2);
     leave.settings.stored = Arc::default();
     let reply = ask_as(system, &tenant, ShardId::META, Command::AlterTopic(leave));
-    assert_eq!(reply, Reply::Altered(Err(AlterError::Setting(flaw::POOL_DENIED))));
+    assert_eq!(reply, Reply::Altered(Err(AlterError::Setting(violation::POOL_DENIED))));
     assert!(matches!(ask_as(system, &tenant, ShardId::META, Command::AlterTopic(grow)), Reply::Altered(Ok(_))));
     assert_eq!(shards(system, FIRST, "t"), [2, 2]);
 }
@@ -294,7 +294,7 @@ fn only_the_meta_shard_is_a_home_until_the_format_allows_more() {
     assert_eq!(shards(system, second, "old"), [1, 1, 1]);
     assert_eq!(
         ask(system, FIRST, in_pool("t", 1, "fast")),
-        Reply::Declared(Err(DeclareError::Setting(flaw::POOL_FORMAT)))
+        Reply::Declared(Err(DeclareError::Setting(violation::POOL_FORMAT)))
     );
     system.crash_alone(1);
     assert!(!system.messages.iter().any(|(.., message)| matches!(message, ShardMessage::Reconcile { .. })));

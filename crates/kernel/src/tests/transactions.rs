@@ -256,7 +256,8 @@ proptest! {
         let mut system = bound_system(2);
         let names = [("a", true), ("b", false), ("c", true)];
         let mut clients = names.map(|(name, bumps)| Client::begin(&mut system, name, bumps));
-        let (mut logs, mut delivered) = ([Vec::<Written>::new(), Vec::new()], Vec::new());
+        let mut logs = [Vec::<Written>::new(), Vec::new()];
+        let mut delivered = Vec::new();
         let marker = |commits| if commits { Marker::Commit } else { Marker::Abort };
         for (number, step) in steps.into_iter().enumerate() {
             let is_open = |client| logs.iter().flatten().any(|(_, open)| *open == Some(client));

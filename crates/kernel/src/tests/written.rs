@@ -8,7 +8,7 @@ use crate::api::command::{
     Trim,
 };
 use crate::api::config::ShardConfig;
-use crate::api::error::{AlterError, DeclareError, PublishError, ReadError, flaw};
+use crate::api::error::{AlterError, DeclareError, PublishError, ReadError, violation};
 use crate::api::queue::{Atomic, QueueSettings};
 use crate::api::reply::{Published, Reply};
 use model::batch::{Batch, NewRecord, Numbering, build};
@@ -262,7 +262,7 @@ fn the_choice_reaches_every_shard_and_survives_the_wal_and_a_checkpoint() {
 fn a_bucket_and_an_older_format_refuse_the_choice_and_an_inherited_choice_has_no_effect() {
     let in_bucket = ShardConfig { is_in_bucket: true, ..ShardConfig::default() };
     let older = ShardConfig { format: FormatGate::new(Format::V3), ..ShardConfig::default() };
-    for (config, why) in [(in_bucket, flaw::ACK_IN_BUCKET), (older, flaw::ACK_FORMAT)] {
+    for (config, why) in [(in_bucket, violation::ACK_IN_BUCKET), (older, violation::ACK_FORMAT)] {
         let system = &mut System::with(1, config);
         let topic = TopicId([1; 16]);
         let name = "w".into();

@@ -94,8 +94,18 @@ impl Host {
         let (events, receiver) = mpsc::unbounded_channel();
         let log_ends = (0..cluster::layout::SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
         let part = Mutex::new(budgets::part(resources.budgets, node.shards.len() as u32));
-        let (restraint, orders) = Default::default();
-        (Arc::new(Host { node, resources, log_ends, part, restraint, orders, events }), receiver)
+        (
+            Arc::new(Host {
+                node,
+                resources,
+                log_ends,
+                part,
+                restraint: Default::default(),
+                orders: Default::default(),
+                events,
+            }),
+            receiver,
+        )
     }
 
     /// Starts to claim and open the shard, unless this node has a task for the shard already.

@@ -120,7 +120,7 @@ impl LogStores {
             }
             if began.elapsed() > START_WAIT_MAX {
                 tracing::warn!(
-                    trouble = problem,
+                    "trouble" = problem,
                     "starting without the log stores: the bucket takes the log meanwhile"
                 );
                 return Ok(());

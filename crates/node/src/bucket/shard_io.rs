@@ -47,10 +47,18 @@ pub(super) enum Done {
 
 impl ShardIo<'_> {
     pub fn new(host: &Host, shard: ShardId) -> ShardIo<'_> {
-        let (blobs, appended, withheld, answered) = Default::default();
         let jobs = JoinSet::new();
         let restraint = host.restraint.subscribe();
-        ShardIo { host, shard, jobs, blobs, appended, restraint, withheld, answered }
+        ShardIo {
+            host,
+            shard,
+            jobs,
+            blobs: Default::default(),
+            appended: Default::default(),
+            restraint,
+            withheld: Default::default(),
+            answered: Default::default(),
+        }
     }
 
     pub fn start(&mut self, owner: &mut Owner, effect: Effect) {

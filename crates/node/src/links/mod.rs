@@ -3,7 +3,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `supervisor.rs` | the set of running links, which follows the coordinators of the home shards that this node serves |
+//! | `supervisor.rs` | the running links, which follows the coordinators of the home shards that this node serves |
 //! | `runner.rs` | one link's definition, secrets, reports, orders and progress |
 //! | `entrance.rs`, `local.rs` | the sessions of a link's local user |
 //! | `site.rs`, `head.rs`, `protocol.rs` | the dialling end and the listening end of a link between two sites |

@@ -115,9 +115,16 @@ pub struct Hold {
 impl FetchMemory {
     /// Creates a budget of `bytes_max`.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<FetchMemory> {
-        let (overdraft_bytes, accounts, wait_queues, waiting_count) = Default::default();
         let node = FetchAccount::new(None);
-        Arc::new(FetchMemory { bytes_max, node, overdraft_bytes, accounts, wait_queues, waiting_count, metrics })
+        Arc::new(FetchMemory {
+            bytes_max,
+            node,
+            overdraft_bytes: Default::default(),
+            accounts: Default::default(),
+            wait_queues: Default::default(),
+            waiting_count: Default::default(),
+            metrics,
+        })
     }
 
     pub fn bytes_max(&self) -> u64 {

@@ -334,8 +334,15 @@ impl LinkHandler for Forwarding {
         let Some(node) = self.node.upgrade() else { return };
         self.run(&node, Drain::Here, |state, now| {
             state.router.link_up(now, link.peer());
-            let (unsent, encoder, is_full) = Default::default();
-            state.wires.insert(link.peer(), Arc::new(Wire { link, unsent, encoder, is_full }));
+            state.wires.insert(
+                link.peer(),
+                Arc::new(Wire {
+                    link,
+                    unsent: Default::default(),
+                    encoder: Default::default(),
+                    is_full: Default::default(),
+                }),
+            );
         });
     }
 

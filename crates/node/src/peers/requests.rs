@@ -74,8 +74,15 @@ struct Wire {
 impl PeerRequests {
     pub fn new(metrics: Arc<Metrics>) -> PeerRequests {
         let [waiting, answering] = [WAITING_MAX, ANSWERING_MAX].map(|count| Arc::new(Semaphore::new(count)));
-        let (answerer, backup_answerer, report_reader, wires) = Default::default();
-        PeerRequests { answerer, backup_answerer, report_reader, wires, waiting, answering, metrics }
+        PeerRequests {
+            answerer: Default::default(),
+            backup_answerer: Default::default(),
+            report_reader: Default::default(),
+            wires: Default::default(),
+            waiting,
+            answering,
+            metrics,
+        }
     }
 
     /// Sends a request at once. The future yields each node with its answer, or with `None` for a missing answer.
@@ -138,7 +145,7 @@ impl PeerRequests {
             // After the time limit, nobody waits for the answer.
             let answer = timeout(TIME_MAX, turn).await;
             if !answer.is_ok_and(|answer| send(&link, ANSWER, number, &answer)) {
-                tracing::warn!(asker = link.peer().0, "an answer for another node is too late or too large");
+                tracing::warn!("asker" = link.peer().0, "an answer for another node is too late or too large");
                 send(&link, REFUSAL, number, &[]);
             }
             drop(place);

@@ -37,9 +37,13 @@ pub struct Current {
 impl Effective {
     /// Begins without central values, because the log is not open yet.
     pub fn new(own: Loaded) -> Effective {
-        let (write_stall_us, request_us_max) = Default::default();
         let current = Current::new(own.clone(), &own, &Central::default(), None);
-        let effective = Effective { own, current: Mutex::new(Arc::new(current)), write_stall_us, request_us_max };
+        let effective = Effective {
+            own,
+            current: Mutex::new(Arc::new(current)),
+            write_stall_us: Default::default(),
+            request_us_max: Default::default(),
+        };
         effective.set_timeouts(&effective.own.settings);
         effective
     }

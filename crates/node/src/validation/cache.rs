@@ -93,8 +93,13 @@ pub struct SchemaCache {
 
 impl SchemaCache {
     pub fn new(bytes_max: u64) -> Arc<SchemaCache> {
-        let (subjects, compiled, use_count, hashing) = Default::default();
-        Arc::new(SchemaCache { bytes_max: bytes_max as usize, subjects, compiled, use_count, hashing })
+        Arc::new(SchemaCache {
+            bytes_max: bytes_max as usize,
+            subjects: Default::default(),
+            compiled: Default::default(),
+            use_count: Default::default(),
+            hashing: Default::default(),
+        })
     }
 
     /// The versions that are good enough to let records pass.

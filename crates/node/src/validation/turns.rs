@@ -24,8 +24,13 @@ pub struct DeferralTurns {
 impl DeferralTurns {
     pub fn new(processor_count: usize) -> DeferralTurns {
         let count = processor_count.max(4);
-        let (arrivals, arrived, shares) = Default::default();
-        DeferralTurns { arrivals, arrived, all: Semaphore::new(count), share_count: count / 2, shares }
+        DeferralTurns {
+            arrivals: Default::default(),
+            arrived: Default::default(),
+            all: Semaphore::new(count),
+            share_count: count / 2,
+            shares: Default::default(),
+        }
     }
 
     pub fn put(&self, shard: ShardId, deferral: Deferral) {

@@ -93,8 +93,12 @@ impl Admin {
         self.require(Right::Monitor)?;
         let allows_tables = self.host.keys().allows_tables();
         if self.host.keys().own().is_none() {
-            let (nodes, missing_nodes) = Default::default();
-            return Ok(Encryption { state: EncryptionWord::Off, allows_tables, nodes, missing_nodes });
+            return Ok(Encryption {
+                state: EncryptionWord::Off,
+                allows_tables,
+                nodes: Default::default(),
+                missing_nodes: Default::default(),
+            });
         }
         let Answers { given, missing_nodes } = self.ask_all(&ReadKeys).await?;
         let mut nodes: Vec<NodeKeys> = given.into_iter().flatten().collect();

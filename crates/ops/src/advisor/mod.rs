@@ -228,8 +228,17 @@ impl Finding {
     fn new(code: Code, severity: Severity, object: Object, stats: &[(&str, u64)], evidence: String) -> Finding {
         let weight = stats.first().map_or(0, |(_, value)| *value);
         let stats = stats.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-        let (remedy, command) = Default::default();
-        Finding { code, severity, object, evidence, stats, remedy, change: None, command, weight }
+        Finding {
+            code,
+            severity,
+            object,
+            evidence,
+            stats,
+            remedy: Default::default(),
+            change: None,
+            command: Default::default(),
+            weight,
+        }
     }
 
     fn mended(self, remedy: &str, command: String) -> Finding {

@@ -43,8 +43,16 @@ pub struct Watch {
 
 impl Watch {
     pub fn new(host: Arc<dyn Host>, assignment: Assignment) -> Watch {
-        let (disk, take_overs, walk, walked) = Default::default();
-        Watch { host, assignment, running: None, round_count: 0, disk, take_overs, walk, walked }
+        Watch {
+            host,
+            assignment,
+            running: None,
+            round_count: 0,
+            disk: Default::default(),
+            take_overs: Default::default(),
+            walk: Default::default(),
+            walked: Default::default(),
+        }
     }
 
     /// Notes the owners of the shards. Every node looks, so that a new owner of shard 0 knows the recent take-overs.

@@ -612,7 +612,9 @@ mod tests {
             bytes_max in prop_oneof![Just(usize::MAX), 3_000..30_000usize],
             flipped in any::<prop::sample::Index>(),
         ) {
-            let (mut recorder, mut plain, mut step) = (Recorder::new(bytes_max), BTreeMap::new(), START);
+            let mut recorder = Recorder::new(bytes_max);
+            let mut plain = BTreeMap::new();
+            let mut step = START;
             for (pause, counts) in samples {
                 step += pause;
                 recorder.begin(step, Coverage::Complete);
@@ -622,7 +624,9 @@ mod tests {
                 }
                 plain.insert(step, counts);
             }
-            let (mut saved, mut restarted, bytes) = (recorder.save("c"), Recorder::new(usize::MAX), recorder.bytes());
+            let mut saved = recorder.save("c");
+            let mut restarted = Recorder::new(usize::MAX);
+            let bytes = recorder.bytes();
             recorder.count_bytes();
             prop_assert_eq!(recorder.bytes(), bytes);
             prop_assert!(restarted.load("other", &saved).is_err());

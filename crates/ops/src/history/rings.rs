@@ -139,7 +139,9 @@ mod tests {
             writes in prop::collection::vec((pause(), 0..99u8), 1..60),
             fold in prop::sample::select(vec![Fold::Sum, Fold::Last, Fold::Largest]),
         ) {
-            let (mut rings, mut all, mut step) = (Rings::default(), Vec::new(), 1_000_000);
+            let mut rings = Rings::default();
+            let mut all = Vec::new();
+            let mut step = 1_000_000;
             for (pause, value) in writes {
                 step += pause;
                 rings.write(step, value.into(), fold);

@@ -85,8 +85,15 @@ struct Streak {
 
 impl BucketMetrics {
     pub fn new(url: String, prices: Prices, started: Instant) -> BucketMetrics {
-        let (sent, received, kinds, minutes) = Default::default();
-        BucketMetrics { sent, received, url, prices, started, kinds, minutes }
+        BucketMetrics {
+            sent: Default::default(),
+            received: Default::default(),
+            url,
+            prices,
+            started,
+            kinds: Default::default(),
+            minutes: Default::default(),
+        }
     }
 
     pub fn of(&self, kind: RequestKind) -> &KindMetrics {

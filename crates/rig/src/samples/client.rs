@@ -81,8 +81,16 @@ impl Client {
             stream_balance_bytes: 0,
             arriving: HashMap::new(),
         };
-        let (waiting, input) = Default::default();
-        Ok(Client { wire, sent_bytes: 0, received_bytes: 0, socket, waiting, writing: preface(wire), input, streams })
+        Ok(Client {
+            wire,
+            sent_bytes: 0,
+            received_bytes: 0,
+            socket,
+            waiting: Default::default(),
+            writing: preface(wire),
+            input: Default::default(),
+            streams,
+        })
     }
 
     /// Connects, and waits until the broker has accepted the user.

@@ -70,8 +70,15 @@ pub(super) struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     pub(super) fn new(schema: &'a Json, steps: &'a mut Steps) -> Checker<'a> {
-        let (scratch, identity, present) = Default::default();
-        Checker { schema, steps, depth: 0, in_trial: false, scratch, identity, present }
+        Checker {
+            schema,
+            steps,
+            depth: 0,
+            in_trial: false,
+            scratch: Default::default(),
+            identity: Default::default(),
+            present: Default::default(),
+        }
     }
 
     /// Whether `value` matches. Only a match adds to `evaluated`.

@@ -151,7 +151,8 @@ proptest! {
     #[test]
     fn json_validation_agrees_with_the_library(tape in vec(any::<u8>(), 80), values in vec(any::<u8>(), 300)) {
         let schema = json_schema(&mut Choices(tape.iter()), 2, true);
-        let (ours, theirs) = (parse(Format::Json, &schema.to_string()), jsonschema::draft202012::new(&schema).unwrap());
+        let ours = parse(Format::Json, &schema.to_string());
+        let theirs = jsonschema::draft202012::new(&schema).unwrap();
         let mut choices = Choices(values.iter());
         for value in (0..40).map(|_| json_value(&mut choices, 2)) {
             let verdict = verdict(&ours, value.to_string());
@@ -186,7 +187,8 @@ proptest! {
         let [reader, writer] = texts.each_ref().map(|text| parse(Format::Avro, &text.to_string()));
         let library = [&reader, &writer].map(|schema| apache_avro::Schema::parse_str(schema.canonical()).unwrap());
         let decoder = apache_avro::reader::datum::GenericDatumReader::builder(&library[1]).build().unwrap();
-        let (is_compatible, mut choices) = (reader.incompatibilities(&writer).is_empty(), Choices(values.iter()));
+        let is_compatible = reader.incompatibilities(&writer).is_empty();
+        let mut choices = Choices(values.iter());
         for body in (0..10).map(|_| avro_value(&mut choices, &texts[1])) {
             prop_assert_eq!(verdict(&writer, &body), "valid");
             let resolved = decoder.read_value(&mut &body[..]).unwrap().resolve(&library[0]);
@@ -199,7 +201,8 @@ proptest! {
         for (schema, good) in &*SAMPLES {
             for body in [changed(good, &changes), noise.clone(), [good.clone(), noise.clone()].concat()] {
                 for payload in [Payload::Bare(&body), Payload::Framed(&body)] {
-                    let (checked, decoded) = (schema.validate(payload), schema.to_json(payload));
+                    let checked = schema.validate(payload);
+                    let decoded = schema.to_json(payload);
                     let is_wide_decimal = decoded.as_ref().is_err_and(|invalid| invalid.reason().contains("38 digits"));
                     prop_assert!(checked.is_err() || decoded.is_ok() || is_wide_decimal, "{:?}", decoded);
                 }
@@ -213,12 +216,14 @@ proptest! {
             let text = "syntax='proto3'; message M { uint64 a = 1; repeated sint32 b = 3; map<sint32, N> c = 4;
                 repeated N d = 5; N e = 6; oneof o { string f = 10; int32 g = 11; } }
                 message N { string a = 1; float b = 2; }";
-            let (schema, mut pool) = (parse(Format::Protobuf, text), prost_reflect::DescriptorPool::new());
+            let schema = parse(Format::Protobuf, text);
+            let mut pool = prost_reflect::DescriptorPool::new();
             let file = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
             pool.decode_file_descriptor_proto(&file[..]).unwrap();
             (schema, pool.get_message_by_name("M").unwrap())
         });
-        let ((schema, message), body) = (&*MESSAGE, changed(&protobuf::order(), &changes));
+        let (schema, message) = &*MESSAGE;
+        let body = changed(&protobuf::order(), &changes);
         if verdict(schema, &body) == "valid" {
             // The library's bytes hold each field once, so our decoder must merge as the library does.
             let decoded = prost_reflect::DynamicMessage::decode(message.clone(), &body[..]).unwrap();

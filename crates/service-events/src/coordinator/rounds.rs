@@ -2,7 +2,7 @@
 //! Stores the router's copies in one frame with their cursors.
 //!
 //! ```text
-//! compare each cursor -> one atomic inline command for each trigger -> note the cursors of the inline commands that passed
+//! compare each cursor -> one atomic inline command for each trigger -> store the cursors of those that passed
 //! ```
 //! Owns: that comparison, and the route to each target. Must not know: what a copy holds.
 //!

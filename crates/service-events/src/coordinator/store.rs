@@ -281,10 +281,14 @@ impl Store {
         }
         let entry = match before {
             Some(before) => Entry { definition, fitness, ..before },
-            None => {
-                let (trigger_stats, webhook_counts, failure_streak, attempts) = Default::default();
-                Entry { definition, fitness, trigger_stats, webhook_counts, failure_streak, attempts }
-            }
+            None => Entry {
+                definition,
+                fitness,
+                trigger_stats: Default::default(),
+                webhook_counts: Default::default(),
+                failure_streak: Default::default(),
+                attempts: Default::default(),
+            },
         };
         self.entries.insert(id.clone(), entry);
     }

@@ -83,8 +83,16 @@ impl Rig {
         let settings = TopicSettings::default();
         let topic = Topic { id, namespace, name: "replies".into(), partitions, settings, owner: None };
         let catalog = Catalog::default().with(Arc::new(topic));
-        let (polls, requests, resolutions, others) = Default::default();
-        let mut rig = Rig { sender, now, catalog, polls, requests, resolutions, others, offset: 0 };
+        let mut rig = Rig {
+            sender,
+            now,
+            catalog,
+            polls: Default::default(),
+            requests: Default::default(),
+            resolutions: Default::default(),
+            others: Default::default(),
+            offset: 0,
+        };
         rig.pass(0);
         rig.update(webhooks.into_iter().map(active).collect());
         rig

@@ -78,9 +78,16 @@ enum LaneState {
 /// Sends for as long as the connection lasts.
 pub(crate) async fn send(link: LinkTask, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
     link.until_open().await;
-    let (topics, lanes, turns) = Default::default();
     let receiver = SiteTag::of(&sites.other.id.0);
-    let mut sender = Sender { link: link.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
+    let mut sender = Sender {
+        link: link.clone(),
+        copying,
+        receiver,
+        chosen_under: None,
+        topics: Default::default(),
+        lanes: Default::default(),
+        turns: Default::default(),
+    };
     let mut bundle = Bundle::new(Call::Copy);
     let mut maintenance_us = 0;
     let mut charge = link.memory.charge();

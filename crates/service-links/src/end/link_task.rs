@@ -94,23 +94,21 @@ pub(crate) struct Sites {
 
 impl Common {
     pub fn new(ctx: Arc<Ctx>) -> Common {
-        let (exchange, phase, warnings, woken) = Default::default();
-        let (greeting, link, theirs, stance, follower, backlog) = Default::default();
         let theirs_us = 0;
         let lane_count_max = 0;
         Common {
             ctx,
-            exchange,
-            greeting,
-            link,
-            theirs,
+            exchange: Default::default(),
+            greeting: Default::default(),
+            link: Default::default(),
+            theirs: Default::default(),
             theirs_us,
-            stance,
-            phase,
-            follower,
-            backlog,
-            warnings,
-            woken,
+            stance: Default::default(),
+            phase: Default::default(),
+            follower: Default::default(),
+            backlog: Default::default(),
+            warnings: Default::default(),
+            woken: Default::default(),
             lane_count_max,
         }
     }

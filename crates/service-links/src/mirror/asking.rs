@@ -130,7 +130,7 @@ pub(super) fn placement(catalog: &Catalog, ctx: &Ctx, Address { topic, index }: 
 /// The shard that takes a chunk. `None` if this site lacks the chunk's partition.
 fn shard_of(catalog: &Catalog, ctx: &Ctx, place: state::TargetShard) -> Option<ShardId> {
     match place {
-        state::TargetShard::Cell => Some(catalog.home_shard(ctx.namespace)),
+        state::TargetShard::HomeShard => Some(catalog.home_shard(ctx.namespace)),
         state::TargetShard::Partition(topic, index) => Some(placement(catalog, ctx, Address { topic, index })?.shard),
     }
 }

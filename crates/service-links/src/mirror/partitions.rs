@@ -49,8 +49,15 @@ struct Row {
 
 impl Partitions {
     pub fn new(term: u64) -> Partitions {
-        let (rows, due, cursors, edition) = Default::default();
-        Partitions { term, rows, due, cursors, edition, topic_count: 0, count_due_us: 0 }
+        Partitions {
+            term,
+            rows: Default::default(),
+            due: Default::default(),
+            cursors: Default::default(),
+            edition: Default::default(),
+            topic_count: 0,
+            count_due_us: 0,
+        }
     }
 
     /// Learns how far the mirror has each partition that it knows.

@@ -55,8 +55,14 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, 
         let mut calls = vec![link.until(|common| common.exchange.take_call()).await];
         match calls[0] {
             Call::Lead { term } => {
-                let (fenced, listed, kept_names) = Default::default();
-                follower = Some(Follower { link: &link, sites: &sites, term, fenced, listed, kept_names });
+                follower = Some(Follower {
+                    link: &link,
+                    sites: &sites,
+                    term,
+                    fenced: Default::default(),
+                    listed: Default::default(),
+                    kept_names: Default::default(),
+                });
             }
             Call::Append(_) => calls.extend(std::iter::from_fn(|| link.common.lock().exchange.take_records())),
             _ => {}

@@ -10,7 +10,7 @@ fn samples() -> Vec<Frame> {
     let site = Site { id: SiteId(id), key_fingerprint: [8; 16], version: "1.2".into() };
     let address = Address { topic: TopicId(id), index: 300 };
     let chunk = |place| ChangeChunk { place, bytes: Bytes::from_static(b"piece") };
-    let chunks = vec![chunk(TargetShard::Cell), chunk(TargetShard::Partition(TopicId(id), 2))];
+    let chunks = vec![chunk(TargetShard::HomeShard), chunk(TargetShard::Partition(TopicId(id), 2))];
     let from = Offset(5);
     let next = Offset(9);
     let start = Offset(1);

@@ -96,8 +96,16 @@ const TIMEOUT_US_MAX: u64 = 2_000_000;
 impl SimBucket {
     /// An empty bucket.
     pub fn new(clock: Clock, rng: Rng, knobs: Knobs) -> SimBucket {
-        let (memory, misread, landings, cut_until_us, sightings) = Default::default();
-        let store = Store { memory, misread, landings, cut_until_us, serial: 0, knobs, rng, sightings };
+        let store = Store {
+            memory: Default::default(),
+            misread: Default::default(),
+            landings: Default::default(),
+            cut_until_us: Default::default(),
+            serial: 0,
+            knobs,
+            rng,
+            sightings: Default::default(),
+        };
         SimBucket { store: Rc::new(RefCell::new(store)), clock }
     }
 

@@ -133,17 +133,16 @@ impl Backups {
     /// Every second cluster gets backups.
     pub fn draw(seed: u64, layout: Layout) -> Option<Backups> {
         let mut rng = Rng::of(seed, 131);
-        let (agents, requests, serial, order, order_count, restore_count) = Default::default();
         let tick_us = Some(TICK_US);
         (layout == Layout::Cluster && rng.percent(50)).then_some(Backups {
             rng,
-            agents,
-            requests,
-            serial,
+            agents: Default::default(),
+            requests: Default::default(),
+            serial: Default::default(),
             tick_us,
-            order,
-            order_count,
-            restore_count,
+            order: Default::default(),
+            order_count: Default::default(),
+            restore_count: Default::default(),
         })
     }
 

@@ -82,9 +82,17 @@ pub fn run(setup: &Setup) -> Outcome {
         };
         Planned { gap_us: 0, step }
     });
-    let (clients, sends, replies, confirmed, delivered) = Default::default();
     let world = World::new(setup.seed, options.settings.clone(), options.knobs);
-    let run = Run { world, rng: Rng::of(setup.seed, 14), clients, request_id: 0, sends, replies, confirmed, delivered };
+    let run = Run {
+        world,
+        rng: Rng::of(setup.seed, 14),
+        clients: Default::default(),
+        request_id: 0,
+        sends: Default::default(),
+        replies: Default::default(),
+        confirmed: Default::default(),
+        delivered: Default::default(),
+    };
     drive::play(
         &Setup { layout: Some(Layout::Cluster), ..setup.clone() },
         &options.settings,

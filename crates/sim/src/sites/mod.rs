@@ -88,9 +88,17 @@ impl Site {
 impl Sites {
     /// The worlds must share `clock`. Each connection picks one of `profiles`.
     pub fn new(seed: u64, clock: Clock, all: Vec<Site>, profiles: Vec<LinkProfile>) -> Sites {
-        let (replies, alarms_us, spawned) = Default::default();
         let wires = Wires::new(seed, profiles);
-        Sites { clock, all, wires, replies, alarms_us, spawned, task_count: 0, last_number: 0 }
+        Sites {
+            clock,
+            all,
+            wires,
+            replies: Default::default(),
+            alarms_us: Default::default(),
+            spawned: Default::default(),
+            task_count: 0,
+            last_number: 0,
+        }
     }
 
     /// Ends a site's process after this many operations on its disk, and keeps the site down for `downtime_us`.

@@ -69,11 +69,10 @@ impl Side {
 
 impl Wires {
     pub(super) fn new(seed: u64, profiles: Vec<LinkProfile>) -> Wires {
-        let (runners, sides, isolated_until_us) = Default::default();
         Wires {
-            runners,
-            sides,
-            isolated_until_us,
+            runners: Default::default(),
+            sides: Default::default(),
+            isolated_until_us: Default::default(),
             profiles,
             rng: Rng::of(seed, 140),
             last_connection: FIRST_CONNECTION,
@@ -201,9 +200,18 @@ impl Wires {
                 0 => End::dial(&peer, entries, Arc::new(sites[site].ctx(peer.connection)), link.clone(), None),
                 _ => End::accept(&peer, entries),
             };
-            let (flow, input, inbox) = Default::default();
             let other = connections[1 - at];
-            let side = Side { site, end, flow, input, inbox, held_until_us: 0, other, profile, is_fresh: true };
+            let side = Side {
+                site,
+                end,
+                flow: Default::default(),
+                input: Default::default(),
+                inbox: Default::default(),
+                held_until_us: 0,
+                other,
+                profile,
+                is_fresh: true,
+            };
             self.sides.insert(peer.connection, side);
         }
     }

@@ -246,7 +246,8 @@ mod tests {
             reads in prop::collection::vec((0..2_000usize, 1..900usize), 1..20),
         ) {
             let object: Vec<u8> = (0..1_995u32).map(|at| (at % 251) as u8).collect();
-            let (mut cache, mut store) = (ReadCache::new(1, BYTES_MAX), store_of(&object));
+            let mut cache = ReadCache::new(1, BYTES_MAX);
+            let mut store = store_of(&object);
             for (at, len) in reads {
                 let BlobDone::Got(got) = read(&mut cache, &mut store, at as u64, len as u32) else { panic!() };
                 prop_assert_eq!(got.as_deref().ok(), object.get(at..at + len));

@@ -116,19 +116,18 @@ impl Claim {
 impl Head {
     /// An object without frames. A tiered node that does not know its next frame passes 0.
     pub fn marker(kind: Kind, cluster_id: [u8; 16], shard: ShardId, epoch: ShardEpoch, seq: u64, next: Lsn) -> Head {
-        let (in_flight, frame_count, frames_crc, stores, stores_print) = Default::default();
         Head {
             kind,
             cluster_id,
             shard,
             epoch,
             seq,
-            in_flight,
+            in_flight: Default::default(),
             first: next,
-            frame_count,
-            frames_crc,
-            stores,
-            stores_print,
+            frame_count: Default::default(),
+            frames_crc: Default::default(),
+            stores: Default::default(),
+            stores_print: Default::default(),
         }
     }
 

@@ -88,20 +88,26 @@ proptest! {
         steps in proptest::collection::vec(prop_oneof![0..40usize, Just(4096), 4000..9000usize], 1..6),
         (from, to) in any::<(prop::sample::Index, prop::sample::Index)>(),
     ) {
-        let (disk, cipher, name) = (TestDisk::new(), seeded_cipher(3), segment(1));
+        let disk = TestDisk::new();
+        let cipher = seeded_cipher(3);
+        let name = segment(1);
         let mut blobs = EncryptedBlobs::new(LocalBlobs::new(disk.clone()), &cipher);
-        let (plain, mut at) = (text(steps.iter().sum()), 0);
+        let plain = text(steps.iter().sum());
+        let mut at = 0;
         for (index, bytes) in steps.iter().enumerate() {
-            let (parts, is_last) = (vec![plain.slice(at..at + bytes)], index + 1 == steps.len());
+            let parts = vec![plain.slice(at..at + bytes)];
+            let is_last = index + 1 == steps.len();
             let done = run(&mut blobs, BlobOp::PutChunk { name, at: at as u64, parts, is_last });
             prop_assert_eq!(done, BlobDone::PutChunk(Ok(())));
             at += bytes;
         }
-        let (from, to) = (from.index(at + 1), to.index(at + 1));
-        let (from, to) = (from.min(to), from.max(to));
+        let from = from.index(at + 1);
+        let to = to.index(at + 1);
+        let (from, to) = if from <= to { (from, to) } else { (to, from) };
         let got = run(&mut blobs, BlobOp::Get { name, at: from as u64, len: (to - from) as u32 });
         prop_assert_eq!(got, BlobDone::Got(Ok(plain.slice(from..to))));
-        let (file, dir) = (FileName::Blob(name), DirName::Blobs(SHARD, BlobKind::Segment));
+        let file = FileName::Blob(name);
+        let dir = DirName::Blobs(SHARD, BlobKind::Segment);
         prop_assert_eq!(list(&mut disk.clone(), dir).unwrap(), [(file, cipher.stored_bytes(at as u64))]);
         let mut view = Decrypted::new(disk, &cipher);
         prop_assert_eq!(list(&mut view, dir).unwrap(), [(file, at as u64)]);

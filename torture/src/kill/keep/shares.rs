@@ -47,14 +47,13 @@ pub struct Shares {
 impl Shares {
     pub fn new(named: u32) -> Shares {
         let name = format!("shares-{named}");
-        let (accepted, in_doubt) = Default::default();
         Shares {
             writer: Writer::new(&name, &[]),
             name,
             sharer: None,
             floor: 0,
-            accepted,
-            in_doubt,
+            accepted: Default::default(),
+            in_doubt: Default::default(),
             idle_start: (-1, None),
             opened_at: None,
         }

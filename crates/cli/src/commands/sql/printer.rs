@@ -4,7 +4,7 @@
 //! Invariant: no cell and no name can steer a terminal. Only CSV into a file or a pipe keeps every character as is.
 
 use crate::outcome::CommandError;
-use crate::terminal::output::{Output, Table, plain, steers};
+use crate::terminal::output::{Output, Table, is_control, plain};
 use ops::admin::queries::SqlPage;
 use ops::text::counted;
 use ops::text::sql::{cell, csv_line, is_number};
@@ -117,7 +117,7 @@ fn json_line(columns: &[Column], row: &[Value]) -> String {
     let field = |(column, value): (&Column, &Value)| format!("{}:{value}", Value::from(column.name.as_str()));
     let mut line = String::from("{");
     for letter in columns.iter().zip(row).map(field).collect::<Vec<_>>().join(",").chars() {
-        if steers(letter) { line.push_str(&format!("\\u{:04x}", u32::from(letter))) } else { line.push(letter) }
+        if is_control(letter) { line.push_str(&format!("\\u{:04x}", u32::from(letter))) } else { line.push(letter) }
     }
     line + "}\n"
 }

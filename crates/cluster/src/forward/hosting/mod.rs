@@ -94,9 +94,17 @@ impl Hosting {
     }
 
     pub(super) fn open(&mut self, ownership: Ownership) {
-        let (guests, started, applied, changing, held, awaited, unpaused) = Default::default();
-        let hosted =
-            Hosted { ownership, phase: Phase::Opening, guests, started, applied, changing, held, awaited, unpaused };
+        let hosted = Hosted {
+            ownership,
+            phase: Phase::Opening,
+            guests: Default::default(),
+            started: Default::default(),
+            applied: Default::default(),
+            changing: Default::default(),
+            held: Default::default(),
+            awaited: Default::default(),
+            unpaused: Default::default(),
+        };
         self.shards.insert(ownership.shard, hosted);
     }
 

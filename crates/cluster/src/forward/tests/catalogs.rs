@@ -40,7 +40,8 @@ proptest! {
         let mut rig = Rig::new();
         let admin = rig.client(0);
         for (kind, number) in steps {
-            let (name, topic) = (&number.to_string(), TopicId::from_random([number; 16]));
+            let name = &number.to_string();
+            let topic = TopicId::from_random([number; 16]);
             let mut submit = |command| rig.submit(&admin, 0, command);
             match kind {
                 0 => submit(declare(number)),

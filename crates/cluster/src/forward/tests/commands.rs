@@ -92,7 +92,8 @@ proptest! {
     #[test]
     fn replies_are_true_and_no_publish_overtakes_a_dropped_one(steps in prop::collection::vec(step(), 0..200)) {
         let mut rig = Rig::new();
-        let (partitions, mut sent) = (rig.topic(), BTreeMap::new());
+        let partitions = rig.topic();
+        let mut sent = BTreeMap::new();
         let clients = [0, 1, 2].map(|node| rig.client(node));
         for (number, step) in (1..).zip(steps) {
             match step {

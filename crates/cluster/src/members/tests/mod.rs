@@ -312,7 +312,8 @@ proptest! {
         shard_count in 1..8u32,
         steps in prop::collection::vec((0..3usize, prop::option::weighted(0.7, faults()), 0..4_000u64), 1..10),
     ) {
-        let (mut world, mut running) = (World::balanced(3, shard_count), [0, 1, 2]);
+        let mut world = World::balanced(3, shard_count);
+        let mut running = [0, 1, 2];
         for (node, faults, ms) in steps {
             match faults {
                 Some(faults) => world.processes[running[node]].faults = faults,

@@ -67,7 +67,8 @@ proptest! {
         previous.truncate(member_count);
         let targets = assign(Assignor::Uniform, &counts, &alike(&counts, previous.clone()));
         let total = counts.iter().sum::<i32>() as usize;
-        let (share, extra) = (total / member_count, total % member_count);
+        let share = total / member_count;
+        let extra = total % member_count;
         prop_assert!(targets.iter().all(|target| (share..=share + 1).contains(&target.len())));
         let kept: usize = targets.iter().zip(&previous).map(|(now, before)| now.intersection(before).count()).sum();
         let heavy_count = previous.iter().filter(|before| before.len() > share).count();

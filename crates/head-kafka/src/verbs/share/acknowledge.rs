@@ -64,14 +64,13 @@ async fn run(task: VerbTask, mut session: Box<ShareSession>, request: ShareAckno
 
 fn empty(result: Result<(), Refusal>) -> ShareAcknowledgeResponse {
     let (error_code, error_message) = spelled(result);
-    let (throttle_time_ms, acquisition_lock_timeout_ms, responses, node_endpoints) = Default::default();
     ShareAcknowledgeResponse {
-        throttle_time_ms,
+        throttle_time_ms: Default::default(),
         error_code,
         error_message,
-        acquisition_lock_timeout_ms,
-        responses,
-        node_endpoints,
+        acquisition_lock_timeout_ms: Default::default(),
+        responses: Default::default(),
+        node_endpoints: Default::default(),
     }
 }
 

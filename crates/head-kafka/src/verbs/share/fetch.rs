@@ -318,14 +318,13 @@ fn respond(cx: &Cx<'_>, mut partitions: BTreeMap<PartitionKey, ShareFetchPartiti
 
 fn empty(result: Result<(), Refusal>) -> ShareFetchResponse {
     let (error_code, error_message) = spelled(result);
-    let (throttle_time_ms, acquisition_lock_timeout_ms, responses, node_endpoints) = Default::default();
     ShareFetchResponse {
-        throttle_time_ms,
+        throttle_time_ms: Default::default(),
         error_code,
         error_message,
-        acquisition_lock_timeout_ms,
-        responses,
-        node_endpoints,
+        acquisition_lock_timeout_ms: Default::default(),
+        responses: Default::default(),
+        node_endpoints: Default::default(),
     }
 }
 

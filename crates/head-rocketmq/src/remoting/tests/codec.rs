@@ -71,11 +71,14 @@ proptest! {
         topic in "t{1,255}",
     ) {
         let mut pairs: BTreeMap<&str, &str> = pairs.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let (properties, born_host) = (pairs.clone().into_iter().collect(), (address, 7).into());
+        let properties = pairs.clone().into_iter().collect();
+        let born_host = (address, 7).into();
         let codec = Codec::numbered(flag as u8 % 4);
         let message = Message { flag, born_ms, born_host, reconsume_times, properties, body: body.into(), codec };
-        let (place, mut out) = (StoredPosition { topic: &topic, queue: 1, offset: 2, physical_offset: 3 }, Vec::new());
-        let (settings, batch) = (Settings::default(), message.to_batch(9));
+        let place = StoredPosition { topic: &topic, queue: 1, offset: 2, physical_offset: 3 };
+        let mut out = Vec::new();
+        let settings = Settings::default();
+        let batch = message.to_batch(9);
         stored::write(&mut out, (&settings, settings.store_host), place, &View::of(first(&batch), ORIGIN), &[]);
         let out = Bytes::from(out);
         let read = stored::read(&out).unwrap().remove(0);

@@ -169,8 +169,14 @@ impl World {
         self.last_connection += 1;
         let peer = Peer::local(ConnectionId(self.last_connection), self.last_connection, self.shards.now);
         let session = Session::new(Arc::new(self.settings.clone()), &peer);
-        let (input, responses, pushes) = Default::default();
-        Client { session, input, is_reading: true, responses, pushes, principal: Principal::Anonymous }
+        Client {
+            session,
+            input: Default::default(),
+            is_reading: true,
+            responses: Default::default(),
+            pushes: Default::default(),
+            principal: Principal::Anonymous,
+        }
     }
 }
 

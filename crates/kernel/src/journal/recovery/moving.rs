@@ -31,10 +31,10 @@ impl Journal {
     /// Reads and reservations are not part of the state, because a router repeats both at the next owner.
     pub(crate) fn capture(&mut self) -> (MovedJournal, Vec<(ConnectionId, Starved)>) {
         self.wake_watchers();
-        let mut partings = BTreeMap::from([(OUTBOX, self.outbox().hand_over())]);
-        partings.extend(self.state.coordinators().map(|coordinator| (coordinator.which(), coordinator.hand_over())));
+        let mut handovers = BTreeMap::from([(OUTBOX, self.outbox().hand_over())]);
+        handovers.extend(self.state.coordinators().map(|coordinator| (coordinator.which(), coordinator.hand_over())));
         let mut coordinators = Vec::new();
-        for (which, HandoverState { state, replies }) in partings {
+        for (which, HandoverState { state, replies }) in handovers {
             for (connection, request_id, reply) in replies {
                 self.reply_now(connection, request_id, Reply::Coordinated(Ok(reply)));
             }

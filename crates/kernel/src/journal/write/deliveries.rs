@@ -36,8 +36,15 @@ pub(in crate::journal) struct PendingDelivery {
 
 impl PendingDelivery {
     pub(in crate::journal) fn new(connection: ConnectionId, take: Option<(RequestId, u64)>) -> PendingDelivery {
-        let (deliveries, open, with_meta) = Default::default();
-        PendingDelivery { connection, take, deliveries, open, with_meta, lsn: Lsn(0), memory_bytes: 0 }
+        PendingDelivery {
+            connection,
+            take,
+            deliveries: Default::default(),
+            open: Default::default(),
+            with_meta: Default::default(),
+            lsn: Lsn(0),
+            memory_bytes: 0,
+        }
     }
 
     pub(in crate::journal) fn memory_bytes(&self) -> u64 {

@@ -140,9 +140,16 @@ impl Consumers {
             return Err(AttachError::TooMany);
         }
         self.next += 1;
-        let (leases, lease_bytes, overdrawn_bytes, paused, starving, turn) = Default::default();
-        let consumer =
-            Consumer { attach, leases, lease_bytes, overdrawn_bytes, paused, starving, turn, came: self.next };
+        let consumer = Consumer {
+            attach,
+            leases: Default::default(),
+            lease_bytes: Default::default(),
+            overdrawn_bytes: Default::default(),
+            paused: Default::default(),
+            starving: Default::default(),
+            turn: Default::default(),
+            came: self.next,
+        };
         self.by_id.insert(attach.consumer, consumer);
         self.line_up(attach.consumer);
         if is_single && self.active.is_none() {

@@ -347,7 +347,8 @@ mod tests {
 
         #[test]
         fn is_a_set(steps in prop::collection::vec((any::<bool>(), 0..4u8, 0..150_000u64, 1..100u64), 1..20)) {
-            let (mut set, mut plain) = (KeySet::default(), BTreeSet::new());
+            let mut set = KeySet::default();
+            let mut plain = BTreeSet::new();
             for (is_in, what, at, count) in steps {
                 let (first, step, count) = match what {
                     0 => (at, 1, count),

@@ -53,19 +53,18 @@ struct Batched {
 
 impl<'a> Filling<'a> {
     pub(super) fn new(acquire: &'a Acquire, stamp: u64, attempt: u64, memory_bytes_max: u64) -> Filling<'a> {
-        let (records, batches, count, bytes, memory_bytes, is_full, lacking_bytes) = Default::default();
         Filling {
             acquire,
             stamp,
             attempt,
-            records,
-            batches,
-            count,
-            bytes,
-            memory_bytes,
+            records: Default::default(),
+            batches: Default::default(),
+            count: Default::default(),
+            bytes: Default::default(),
+            memory_bytes: Default::default(),
             memory_bytes_max,
-            is_full,
-            lacking_bytes,
+            is_full: Default::default(),
+            lacking_bytes: Default::default(),
         }
     }
 

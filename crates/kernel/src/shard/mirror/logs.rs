@@ -6,7 +6,7 @@
 
 use super::{Failure, Shard};
 use crate::api::command::{Ctx, DeclareTopic};
-use crate::api::error::{DeclareError, flaw};
+use crate::api::error::{DeclareError, violation};
 use crate::auth::{Action, Resource};
 use crate::catalog::Topic;
 use crate::catalog::pools;
@@ -177,7 +177,7 @@ impl Shard {
             return Err(Error::Declare(DeclareError::Exists).into());
         }
         if pools::named_in(&wanted.settings.stored).is_some() && !ctx.may(Resource::Node, Action::Alter) {
-            return Err(Error::Declare(DeclareError::Setting(flaw::POOL_DENIED)).into());
+            return Err(Error::Declare(DeclareError::Setting(violation::POOL_DENIED)).into());
         }
         if !wanted.settings.is_mirror() {
             let mut stored = wanted.settings.stored.to_vec();

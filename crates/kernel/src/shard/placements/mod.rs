@@ -21,7 +21,7 @@ mod siblings;
 
 use crate::api::command::{Ack, AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
 use crate::api::effect::{Effect, ShardMessage};
-use crate::api::error::{AlterError, DeclareError, DeleteError, flaw};
+use crate::api::error::{AlterError, DeclareError, DeleteError, violation};
 use crate::api::lease::Source;
 use crate::api::reply::{Altered, Declared, Reply, log_failed};
 use crate::api::system;
@@ -129,7 +129,7 @@ impl PlacementOps<'_> {
         match command.owner() {
             Owner::Addressee => !(self.journal.config().is_in_bucket && self.awaits_placement(command)),
             Owner::Meta => self.journal.config().shard == ShardId::META,
-            Owner::Cell => self.placements.home_shards.get(ctx.namespace) == Some(self.journal.config().shard),
+            Owner::HomeShard => self.placements.home_shards.get(ctx.namespace) == Some(self.journal.config().shard),
         }
     }
 
@@ -227,11 +227,11 @@ impl PlacementOps<'_> {
         if after.settings.ack() == Ack::Synced || before.is_some_and(|before| before.settings.ack() == Ack::Written) {
             Ok(())
         } else if config.is_in_bucket {
-            Err(flaw::ACK_IN_BUCKET)
+            Err(violation::ACK_IN_BUCKET)
         } else if config.format.allows(Format::V4) {
             Ok(())
         } else {
-            Err(flaw::ACK_FORMAT)
+            Err(violation::ACK_FORMAT)
         }
     }
 

@@ -26,9 +26,10 @@ pub struct SiteStats {
 pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteStats> {
     let catalog = host.catalog();
     let mut sites = Vec::new();
-    let standings =
+    let site_statuses =
         catalog.access.namespaces().map(|(name, namespace)| (name.clone(), catalog.site_status(namespace.id)));
-    let mirrored: Vec<_> = standings.filter(|(_, site_status)| *site_status != mirror::SiteStatus::default()).collect();
+    let mirrored: Vec<_> =
+        site_statuses.filter(|(_, site_status)| *site_status != mirror::SiteStatus::default()).collect();
     for (namespace, mirror::SiteStatus { role, term, .. }) in mirrored {
         let Ok(scope) = Scope::system(host, &namespace) else { continue };
         let orphan_records = count_orphans(&scope).await.ok();

@@ -130,8 +130,13 @@ impl Admin {
         let name = Name::table(topic);
         let id = topics::find(&scope, topic)?.id;
         let inputs = vec![topic.to_owned()];
-        let (statement, plan) = Default::default();
-        let definition = Definition { kind: Kind::Table, statement, topic: topic.to_owned(), inputs, plan };
+        let definition = Definition {
+            kind: Kind::Table,
+            statement: Default::default(),
+            topic: topic.to_owned(),
+            inputs,
+            plan: Default::default(),
+        };
         rights::check_creation(&scope, topic, &definition)?;
         if !self.host.keys().allows_tables() {
             return Err(AdminError::conflict(

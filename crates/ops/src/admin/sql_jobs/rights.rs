@@ -7,7 +7,7 @@
 //! | see | ownership, or the right to read every input and to describe the output |
 //! | steer | ownership |
 //!
-//! An administrator sees and steers every object. Must not know: how an object is stored.
+//! An administrator sees and controls every object. Must not know: how an object is stored.
 
 use super::noun;
 use crate::admin::{Admin, AdminError, Result, Scope, registry};
@@ -65,7 +65,7 @@ impl Admin {
         self.is_operator() || self.account(&self.user).is_ok_and(|account| is_administrator(&account))
     }
 
-    fn steers(&self, shown: &Shown) -> bool {
+    fn controls(&self, shown: &Shown) -> bool {
         (*self.user == shown.object.owner && !shown.is_orphan) || self.administers_sql()
     }
 
@@ -73,14 +73,14 @@ impl Admin {
     pub(super) fn sees(&self, scope: &Scope, shown: &Shown) -> bool {
         let Definition { kind, topic, inputs, .. } = &shown.object.definition;
         let on_topic = if matches!(kind, Kind::Sink | Kind::View) { Action::Describe } else { Action::Read };
-        self.steers(shown)
+        self.controls(shown)
             || (scope.ctx.allows_topic(&shown.object.name, Action::Describe)
                 && scope.ctx.allows_topic(topic, on_topic)
                 && inputs.iter().all(|input| scope.ctx.allows_topic(input, Action::Read)))
     }
 
     pub(super) fn check_control(&self, scope: &Scope, shown: &Shown) -> Result<()> {
-        if self.steers(shown) {
+        if self.controls(shown) {
             return Ok(());
         }
         let noun = noun(shown.object.definition.kind);

@@ -177,7 +177,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
         let [user, request, status, expected] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
-        let (user, is_weakest) = (user.trim_end_matches('+'), status.starts_with('2') && !user.ends_with('+'));
+        let is_weakest = status.starts_with('2') && !user.ends_with('+');
+        let user = user.trim_end_matches('+');
         for weaker in WEAKEST_FIRST.into_iter().take_while(|weaker| *weaker != user && is_weakest) {
             let refusals: &[u16] = match weaker {
                 "" => &[401],

@@ -44,8 +44,14 @@ pub struct Endpoints {
 
 impl Endpoints {
     pub fn new(seed: u64, failure_percent: u64) -> Endpoints {
-        let (heard, events_by_id, answers) = Default::default();
-        Endpoints { rng: Rng::of(seed, 24), failure_percent, heard, events_by_id, answers, position: 0 }
+        Endpoints {
+            rng: Rng::of(seed, 24),
+            failure_percent,
+            heard: Default::default(),
+            events_by_id: Default::default(),
+            answers: Default::default(),
+            position: 0,
+        }
     }
 
     /// Notes a request and decides its answer.

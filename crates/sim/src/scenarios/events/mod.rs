@@ -94,8 +94,17 @@ impl<'a> Run<'a> {
         world.rival_at_death = around.odds.swarm.has(Fault::Rival);
         let hosting = Hosting::new(setup.seed, setup.shard_count, SERVICES);
         let endpoints = Endpoints::new(setup.seed, options.failure_percent);
-        let (judge, topics, asked) = Default::default();
-        Run { world, options, hosting, endpoints, judge, topics, asked, answer: None, request_ids: 0 }
+        Run {
+            world,
+            options,
+            hosting,
+            endpoints,
+            judge: Default::default(),
+            topics: Default::default(),
+            asked: Default::default(),
+            answer: None,
+            request_ids: 0,
+        }
     }
 
     /// Every webhook and trigger, with the command that saves the definition.

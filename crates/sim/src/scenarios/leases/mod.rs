@@ -94,8 +94,16 @@ impl<'a> Run<'a> {
         let mut world = World::new(setup.seed, around.settings.clone(), around.knobs.clone());
         world.storm_one_in = around.storm_one_in;
         world.rival_at_death = around.odds.swarm.has(Fault::Rival);
-        let (judge, topic, dead, asked) = Default::default();
-        Run { world, options, judge, topic, dead, asked, answer: None, request_ids: 0 }
+        Run {
+            world,
+            options,
+            judge: Default::default(),
+            topic: Default::default(),
+            dead: Default::default(),
+            asked: Default::default(),
+            answer: None,
+            request_ids: 0,
+        }
     }
 
     fn now_ms(&self) -> u64 {

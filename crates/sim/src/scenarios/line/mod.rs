@@ -66,8 +66,17 @@ pub fn run(setup: &Setup) -> Outcome {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
         Planned { gap_us: rng.magnitude(18), step: options.odds.fault(&mut rng).map_or(publish, Step::Fault) }
     });
-    let (partial, flow, clients, log) = Default::default();
-    let run = Run { world, service, link, partial, machine, flow, clients, published: 0, log };
+    let run = Run {
+        world,
+        service,
+        link,
+        partial: Default::default(),
+        machine,
+        flow: Default::default(),
+        clients: Default::default(),
+        published: 0,
+        log: Default::default(),
+    };
     drive::play(setup, &options, plan.collect(), run, |run, plan| {
         run.start()?;
         run.carry_out(plan)?;

@@ -20,7 +20,8 @@ use head_http::Web;
 /// Runs a seed. Every fourth seed runs on a cluster.
 pub fn run(setup: &Setup) -> Outcome {
     let layout = setup.layout.or(setup.seed.is_multiple_of(4).then_some(Layout::Cluster));
-    let (setup, mut rng) = (&Setup { layout, ..setup.clone() }, Rng::of(setup.seed, 25));
+    let setup = &Setup { layout, ..setup.clone() };
+    let mut rng = Rng::of(setup.seed, 25);
     let environment = Environment::draw(setup, &mut rng, || Web::coordinators(&Default::default()));
     let count = rng.within(2..5) as usize;
     let receives_max = rng.pick(&[1, 2, 5]);

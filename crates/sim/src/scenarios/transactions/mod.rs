@@ -89,8 +89,15 @@ impl<'a> Run<'a> {
         let head = head_kafka::Kafka(head_kafka::Settings::default().into());
         let kafka = Service::new(setup.seed, head, options.profiles.clone(), swarm.has(Fault::Late));
         let scene = Scene::new(world, kafka, options.width, Rng::of(setup.seed, 34));
-        let (writers, readers, listeners, appends, errands) = Default::default();
-        Run { options, scene, writers, readers, listeners, appends, errands }
+        Run {
+            options,
+            scene,
+            writers: Default::default(),
+            readers: Default::default(),
+            listeners: Default::default(),
+            appends: Default::default(),
+            errands: Default::default(),
+        }
     }
 
     /// Repeats a command, across crashes, until `accept` takes a reply.

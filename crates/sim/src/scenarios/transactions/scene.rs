@@ -100,24 +100,23 @@ const STRAY_LINGERS_US: u64 = 1_000_000;
 
 impl Scene {
     pub fn new(world: World, kafka: Service<Kafka>, width: u32, rng: Rng) -> Scene {
-        let (direct, history, places, to_append, to_watch, delayed, spent) = Default::default();
         let is_busy = false;
         let is_healed = false;
         let last_number = 0;
         Scene {
             world,
             kafka,
-            direct,
-            history,
-            places,
+            direct: Default::default(),
+            history: Default::default(),
+            places: Default::default(),
             width,
             rng,
             is_busy,
             is_healed,
-            to_append,
-            to_watch,
-            delayed,
-            spent,
+            to_append: Default::default(),
+            to_watch: Default::default(),
+            delayed: Default::default(),
+            spent: Default::default(),
             last_number,
         }
     }

@@ -79,22 +79,21 @@ impl Writer {
     pub fn new(scene: &mut Scene, name: usize, dialect: Dialect, timeout_ms: u32) -> Writer {
         let bumps = dialect != Dialect::OldKafka;
         let port = dialect.port(scene);
-        let (jobs, is_zombie, is_dead, commit_count, identity, sequences, work) = Default::default();
         let caller = Caller::new(port);
         let process = scene.number();
         Writer {
             name,
             caller,
-            jobs,
-            is_zombie,
-            is_dead,
-            commit_count,
+            jobs: Default::default(),
+            is_zombie: Default::default(),
+            is_dead: Default::default(),
+            commit_count: Default::default(),
             process,
             bumps,
             timeout_ms,
-            identity,
-            sequences,
-            work,
+            identity: Default::default(),
+            sequences: Default::default(),
+            work: Default::default(),
         }
     }
 

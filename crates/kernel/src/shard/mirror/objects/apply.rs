@@ -58,7 +58,7 @@ impl ReplicationOps<'_> {
     }
 
     pub(super) fn apply_change(&mut self, ctx: &Ctx, change: Change) -> Result<(), Error> {
-        if self.objects(ctx).place(&change) == TargetShard::Cell && !self.is_home_shard(ctx.namespace) {
+        if self.objects(ctx).place(&change) == TargetShard::HomeShard && !self.is_home_shard(ctx.namespace) {
             return Err(Error::Malformed);
         }
         match change {

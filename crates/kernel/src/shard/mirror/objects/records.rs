@@ -211,15 +211,14 @@ impl Span {
                 || run.builder.bytes() + record.fields.len() > BATCH_BYTES_MAX
         });
         self.finish(ended, out);
-        let (builder, awaiting) = Default::default();
         let run = run.get_or_insert(Run {
-            builder,
+            builder: Default::default(),
             first: key,
             lane,
             origin,
             numbering,
             arrivals_ms: at_ms..at_ms,
-            awaiting,
+            awaiting: Default::default(),
         });
         run.arrivals_ms = with(&run.arrivals_ms);
         run

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use model::NamespaceId;
 
 fn chunk(stamp: Stamp, is_own: bool) -> ChangeChunk {
-    ChangeChunk { place: TargetShard::Cell, bytes: Change::Stamp { stamp, is_own }.encode().into() }
+    ChangeChunk { place: TargetShard::HomeShard, bytes: Change::Stamp { stamp, is_own }.encode().into() }
 }
 
 impl ReplicationOps<'_> {

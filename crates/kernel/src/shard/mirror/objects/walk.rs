@@ -337,9 +337,9 @@ impl<'a> Objects<'a> {
             Change::Ledger { topic, index, .. } => TargetShard::Partition(*topic, *index),
             Change::KvPair { which, pair, .. } => match self.mirroring(*which, &pair.key) {
                 Mirroring::Partition(topic, index) => TargetShard::Partition(topic, index),
-                _ => TargetShard::Cell,
+                _ => TargetShard::HomeShard,
             },
-            _ => TargetShard::Cell,
+            _ => TargetShard::HomeShard,
         }
     }
 }

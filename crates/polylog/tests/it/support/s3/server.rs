@@ -113,7 +113,14 @@ fn program(variable: &str) -> Option<String> {
     };
     let test = std::thread::current().name().unwrap_or("a test").to_owned();
     // The test harness would swallow the output of `eprintln`.
-    std::io::stderr().write_all(format!("skipped: {test}, because {reason}
-").as_bytes()).unwrap();
+    std::io::stderr()
+        .write_all(
+            format!(
+                "skipped: {test}, because {reason}
+"
+            )
+            .as_bytes(),
+        )
+        .unwrap();
     None
 }

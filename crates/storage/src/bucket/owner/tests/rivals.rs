@@ -49,21 +49,20 @@ struct Contest {
 
 impl Contest {
     fn new(seed: u64) -> Contest {
-        let (store, rivals, steps, checkpoint, promised, answered) = Default::default();
         let random = Random::new(seed);
         let log_stores = vec![MemoryStore::new(); [0, 1, 3, 3][seed as usize % 4]];
         let mut contest = Contest {
             random,
-            store,
+            store: Default::default(),
             log_stores,
             away: None,
             now_us: 0,
             is_calm: false,
-            rivals,
-            steps,
-            checkpoint,
-            promised,
-            answered,
+            rivals: Default::default(),
+            steps: Default::default(),
+            checkpoint: Default::default(),
+            promised: Default::default(),
+            answered: Default::default(),
         };
         (0..contest.log_stores.len()).for_each(|index| contest.wipe(index));
         contest
