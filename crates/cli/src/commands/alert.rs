@@ -81,9 +81,9 @@ pub struct SetRule {
     /// The names of the objects; * stands for any text
     #[arg(long, value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Only this vhost; the empty name selects all
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Only this namespace; the empty name selects all
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     /// Fire above this value
     #[arg(long, value_name = "NUMBER", conflicts_with = "below")]
     above: Option<f64>,
@@ -129,9 +129,9 @@ pub struct AddSilence {
     /// The names of the objects [default: *]
     #[arg(long, value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Only this vhost
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Only this namespace
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     /// The reason
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
@@ -167,7 +167,7 @@ impl RuleCommand {
                     (Text("NAME"), "name"),
                     (Text("CONDITION"), "condition"),
                     (Number("FOR"), "for"),
-                    (Text("VHOST"), "vhost"),
+                    (Text("NAMESPACE"), "vhost"),
                     (Text("PATTERN"), "pattern"),
                     (Text("SEVERITY"), "severity"),
                     (Text("ENABLED"), "enabled"),
@@ -184,7 +184,7 @@ impl RuleCommand {
             RuleCommand::Set(set) => {
                 let threshold = set.above.or(set.below);
                 let body = json!({
-                    "series": set.series, "pattern": set.pattern, "namespace": set.vhost, "threshold": threshold,
+                    "series": set.series, "pattern": set.pattern, "namespace": set.namespace, "threshold": threshold,
                     "below": threshold.map(|_| set.below.is_some()), "duration_ms": set.duration_ms,
                     "growing": set.growing, "severity": set.severity, "enabled": set.enabled,
                 });
@@ -237,7 +237,7 @@ impl SilenceCommand {
                 let columns = [
                     (Text("ID"), "id"),
                     (Text("RULE"), "rule"),
-                    (Text("VHOST"), "vhost"),
+                    (Text("NAMESPACE"), "vhost"),
                     (Text("PATTERN"), "pattern"),
                     (Text("UNTIL"), "until"),
                     (Text("AUTHOR"), "author"),
@@ -245,9 +245,9 @@ impl SilenceCommand {
                 ];
                 list(api, "alert-silences", &columns, |row| row["until"] = moment(&row["until_ms"]))
             }
-            SilenceCommand::Add(AddSilence { duration_ms, rule, pattern, vhost, comment, api }) => {
+            SilenceCommand::Add(AddSilence { duration_ms, rule, pattern, namespace, comment, api }) => {
                 let body = json!({
-                    "duration_ms": duration_ms, "rule": rule, "pattern": pattern, "namespace": vhost,
+                    "duration_ms": duration_ms, "rule": rule, "pattern": pattern, "namespace": namespace,
                     "comment": comment,
                 });
                 let silence = api.call("silence", "POST", "alert-silences", Some(&body))?;

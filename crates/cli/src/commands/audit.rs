@@ -16,7 +16,7 @@ const COLUMNS: &[Shown] = &[
     (Column::Text("USER"), "user"),
     (Column::Text("ADDRESS"), "address"),
     (Column::Text("PROTOCOL"), "protocol"),
-    (Column::Text("VHOST"), "namespace"),
+    (Column::Text("NAMESPACE"), "namespace"),
     (Column::Text("RESULT"), "result"),
     (Column::Text("OBJECT"), "object"),
     (Column::Text("ACTION"), "action"),
@@ -31,9 +31,9 @@ pub struct Audit {
     /// Only this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Only clients of this vhost
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Only clients of this namespace
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     /// Only this protocol: http, kafka, amqp, rocketmq or mqtt
     #[arg(long, value_name = "NAME")]
     protocol: Option<String>,
@@ -58,7 +58,7 @@ impl Audit {
         let filters = [
             ("kind", &self.kind),
             ("user", &self.user),
-            ("namespace", &self.vhost),
+            ("namespace", &self.namespace),
             ("protocol", &self.protocol),
             ("contains", &self.contains),
             ("since_ms", &self.since),

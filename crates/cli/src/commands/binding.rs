@@ -4,7 +4,7 @@
 //! A binding has no name. `delete` therefore takes the arguments of `create`, or the id that `describe` prints.
 
 use super::exchange::{refuse_default, wire_name, with_default_named};
-use super::flags::{InVhost, InVhosts, object, read_field};
+use super::flags::{InNamespace, InNamespaces, object, read_field};
 use crate::outcome::{CommandError, NOT_FOUND};
 use crate::remote::api::{Shown, table, with_printed_names};
 use crate::terminal::output::Column;
@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 
-const VHOST: Shown = (Column::Text("VHOST"), "vhost");
+const NAMESPACE: Shown = (Column::Text("NAMESPACE"), "vhost");
 const ID: Shown = (Column::Text("ID"), "id");
 const COLUMNS: &[Shown] = &[
     (Column::Text("SOURCE"), "source"),
@@ -29,7 +29,7 @@ pub enum BindingCommand {
     /// Send an exchange's matching messages to a queue, a topic or another exchange
     Create(Create),
     /// List bindings
-    List(InVhosts),
+    List(InNamespaces),
     /// Show the bindings between two objects, with their ids
     Describe(Describe),
     /// Delete the binding that `create` makes from the same arguments
@@ -65,7 +65,7 @@ pub struct Create {
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -73,7 +73,7 @@ pub struct Describe {
     #[command(flatten)]
     ends: Ends,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -89,7 +89,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl BindingCommand {
@@ -98,7 +98,7 @@ impl BindingCommand {
             BindingCommand::Create(create) => create.run(),
             BindingCommand::List(place) => {
                 let rows = place.api.printed_rows("bindings", &place.parameter())?;
-                let columns = [&[VHOST], COLUMNS].concat();
+                let columns = [&[NAMESPACE], COLUMNS].concat();
                 place.api.print(&json!({ "bindings": rows }), &with_default_named(&rows, "source"), &columns)
             }
             BindingCommand::Describe(Describe { ends, place }) => {
@@ -154,7 +154,7 @@ impl Delete {
 
 impl Ends {
     /// Returns at least one binding between the two objects.
-    fn bindings(&self, place: &InVhost) -> Result<Vec<Value>, CommandError> {
+    fn bindings(&self, place: &InNamespace) -> Result<Vec<Value>, CommandError> {
         let mut bindings = match find(place, &format!("source={}", encoded(wire_name(&self.source)))) {
             Err(CommandError { exit: NOT_FOUND, .. }) => {
                 return Err(place.api.missing_among("exchange", "name", &self.source, &place.parameter()));
@@ -194,8 +194,8 @@ impl Filter {
     }
 }
 
-/// Gets the bindings of a vhost that the query parameter `end` selects.
-pub fn find(place: &InVhost, end: &str) -> Result<Vec<Value>, CommandError> {
+/// Gets the bindings of a namespace that the query parameter `end` selects.
+pub fn find(place: &InNamespace, end: &str) -> Result<Vec<Value>, CommandError> {
     place.api.printed_rows("bindings", &format!("{}&{end}", place.parameter()))
 }
 

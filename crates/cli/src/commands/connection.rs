@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog connection`: lists and closes the client connections of all nodes, for every protocol.
 
-use super::flags::InVhosts;
+use super::flags::InNamespaces;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, cell};
@@ -14,7 +14,7 @@ const COLUMNS: &[Shown] = &[
     (Column::Number("ID"), "id"),
     (Column::Number("NODE"), "node"),
     (Column::Text("PROTOCOL"), "protocol"),
-    (Column::Text("VHOST"), "vhost"),
+    (Column::Text("NAMESPACE"), "vhost"),
     (Column::Text("USER"), "user"),
     (Column::Text("PEER"), "peer"),
     (Column::Number("AGE"), "age"),
@@ -41,7 +41,7 @@ pub struct List {
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     #[command(flatten)]
-    place: InVhosts,
+    place: InNamespaces,
 }
 
 #[derive(Args, Debug)]

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog dead-letters` and `polylog queue move`: list dead letters, and run the jobs that take messages away.
 
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, parse, table};
 use crate::terminal::output::{Column, Output, Progress, details, plain, reasons};
@@ -84,7 +84,7 @@ pub struct List {
     #[arg(long, value_name = "N", default_value_t = 100)]
     count: usize,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -123,7 +123,7 @@ pub(super) struct Orders {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -160,7 +160,7 @@ pub struct ShowJobs {
     /// Show this job
     id: Option<u64>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -168,7 +168,7 @@ pub struct Cancel {
     /// An id from `dead-letters jobs`
     id: u64,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl DeadLettersCommand {
@@ -233,7 +233,7 @@ impl List {
     }
 
     fn sources(&self) -> Result<(), CommandError> {
-        let InVhost { api, .. } = &self.place;
+        let InNamespace { api, .. } = &self.place;
         let answer = api.call("dead letters", "GET", &format!("dead-letters?{}", self.place.parameter()), None)?;
         let LetterSources { sources, unsearched_count } = parse(answer.clone())?;
         let mut rows = rows(&sources);
@@ -299,7 +299,7 @@ fn rows(shapes: &[impl serde::Serialize]) -> Vec<Value> {
     shapes.iter().map(|shape| json!(shape)).collect()
 }
 
-fn fetch_job(place: &InVhost, id: u64) -> Result<Job, CommandError> {
+fn fetch_job(place: &InNamespace, id: u64) -> Result<Job, CommandError> {
     parse(place.api.call(&format!("job {id}"), "GET", &place.path("job", &id.to_string(), ""), None)?)
 }
 
@@ -315,7 +315,7 @@ fn preview_text(preview: &JobPreview) -> String {
     text
 }
 
-fn print_job(place: &InVhost, job: &Job) -> Result<(), CommandError> {
+fn print_job(place: &InNamespace, job: &Job) -> Result<(), CommandError> {
     let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
     let summary = details([
         ("job", format!("{} ({})", job.id, word(json!(job.kind)))),

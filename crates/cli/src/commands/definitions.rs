@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog definitions` exports and imports users, vhosts, policies, exchanges, queues and bindings in RabbitMQ's
+//! `polylog definitions` exports and imports users, namespaces, policies, exchanges, queues and bindings in RabbitMQ's
 //! definitions format.
 
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost, parse};
+use crate::remote::api::{Api, in_namespace, parse};
 use crate::terminal::output::{Output, plain};
 use clap::{Args, Subcommand};
 use ops::api::shapes::Imported;
@@ -21,9 +21,9 @@ pub enum DefinitionsCommand {
 
 #[derive(Args, Debug)]
 pub struct Export {
-    /// Export only this vhost, without users
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Export only this namespace, without users
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     api: Api,
 }
@@ -32,31 +32,31 @@ pub struct Export {
 pub struct Import {
     /// Definitions file, or - for standard input
     file: PathBuf,
-    /// Import into this vhost, without users
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Import into this namespace, without users
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     api: Api,
 }
 
-fn path(vhost: Option<&String>) -> String {
-    format!("definitions?{}", in_vhost(vhost))
+fn path(namespace: Option<&String>) -> String {
+    format!("definitions?{}", in_namespace(namespace))
 }
 
 impl DefinitionsCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            DefinitionsCommand::Export(Export { vhost, api }) => {
-                let all = api.call("definitions", "GET", &path(vhost.as_ref()), None)?;
+            DefinitionsCommand::Export(Export { namespace, api }) => {
+                let all = api.call("definitions", "GET", &path(namespace.as_ref()), None)?;
                 if let Some(note) = all["polylog_note"].as_str() {
                     tell!("polylog: {}", plain(note));
                 }
                 Output::new(true).document(&all)
             }
-            DefinitionsCommand::Import(Import { file, vhost, api }) => {
+            DefinitionsCommand::Import(Import { file, namespace, api }) => {
                 let name = file.display().to_string();
                 let all = read(file).map_err(|why| CommandError::usage(format!("{name}: {why}")))?;
-                let Imported { skipped } = parse(api.call(&name, "POST", &path(vhost.as_ref()), Some(&all))?)?;
+                let Imported { skipped } = parse(api.call(&name, "POST", &path(namespace.as_ref()), Some(&all))?)?;
                 skipped.iter().for_each(|part| tell!("polylog: skipped {}", plain(part)));
                 api.say("imported", &[name])
             }

@@ -4,7 +4,7 @@
 //! JSON: the answer of `/v1/advice`, `{findings, omitted, unchecked}`. With `--all-contexts`,
 //! `{"contexts": [{context, advice, error}]}`.
 
-use super::flags::InVhosts;
+use super::flags::InNamespaces;
 use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};
 use crate::remote::contexts::{self, Contexts};
@@ -25,7 +25,7 @@ pub struct Doctor {
     #[arg(long)]
     all_contexts: bool,
     #[command(flatten)]
-    place: InVhosts,
+    place: InNamespaces,
 }
 
 impl Doctor {
@@ -103,8 +103,8 @@ fn texts(advice: &Advice, context: Option<&str>) -> Vec<String> {
 
 fn paragraph(finding: &Finding, context: Option<&str>) -> String {
     let Finding { code, severity, object, evidence, remedy, change, command, .. } = finding;
-    let vhost = object.namespace.as_ref().filter(|name| *name != "/");
-    let labels = [("topic", object.topic.as_ref()), ("user", object.user.as_ref()), ("vhost", vhost)];
+    let namespace = object.namespace.as_ref().filter(|name| *name != "/");
+    let labels = [("topic", object.topic.as_ref()), ("user", object.user.as_ref()), ("namespace", namespace)];
     let labels: String = labels.iter().filter_map(|(label, name)| Some(format!(", {label} {}", (*name)?))).collect();
     let protocol = object.protocol.as_ref().map(|name| format!("{name} ")).unwrap_or_default();
     let title = format!("{} {}: {protocol}{} {}{labels}", word(severity), word(code), word(&object.kind), object.name);

@@ -4,7 +4,7 @@
 //! The default exchange has the empty name. Tables call that exchange `amq.default`, and arguments take both names.
 
 use super::binding;
-use super::flags::{InVhost, InVhosts, Names, object, read_field};
+use super::flags::{InNamespace, InNamespaces, Names, object, read_field};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, parse, with_printed_names};
 use crate::terminal::output::{Column, Output, details, plain};
@@ -16,7 +16,7 @@ use ops::text::query::encoded;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
+    (Column::Text("NAMESPACE"), "vhost"),
     (Column::Text("NAME"), "name"),
     (Column::Text("TYPE"), "type"),
     (Column::Text("DURABLE"), "durable"),
@@ -28,7 +28,7 @@ pub enum ExchangeCommand {
     /// Create exchanges; an existing exchange must have the same options
     Create(Create),
     /// List exchanges
-    List(InVhosts),
+    List(InNamespaces),
     /// Show options, traffic and bindings
     Describe(Describe),
     /// Show the queues and topics that a message would reach; nothing is published
@@ -57,7 +57,7 @@ pub struct Create {
     #[arg(long = "argument", short, value_name = "NAME=VALUE", value_parser = read_field)]
     arguments: Vec<(String, Value)>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -66,7 +66,7 @@ pub struct Describe {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -80,7 +80,7 @@ pub struct Test {
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = read_field)]
     headers: Vec<(String, Value)>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -94,7 +94,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl ExchangeCommand {
@@ -211,7 +211,7 @@ fn to_text(exchange: &Value) -> String {
     }
     let text = details([
         ("exchange", field("name")),
-        ("vhost", field("vhost")),
+        ("namespace", field("vhost")),
         ("type", kind.join(", ")),
         ("messages", format!("{} in, {} out since the node started", field("received"), field("routed"))),
         ("arguments", field("arguments")),

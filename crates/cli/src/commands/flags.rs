@@ -2,28 +2,28 @@
 //! The arguments that the commands for queues, exchanges and bindings share.
 
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost};
+use crate::remote::api::{Api, in_namespace};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use ops::text::query::encoded;
 use serde_json::Value;
 
-/// The vhost of an object, and the node to ask.
+/// The namespace of an object, and the node to ask.
 #[derive(Args, Debug)]
-pub struct InVhost {
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    pub vhost: String,
+pub struct InNamespace {
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    pub namespace: String,
     #[command(flatten)]
     pub api: Api,
 }
 
-/// The vhosts of a list, and the node to ask.
+/// The namespaces of a list, and the node to ask.
 #[derive(Args, Debug)]
-pub struct InVhosts {
-    /// List only this vhost [default: all that the user may see]
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+pub struct InNamespaces {
+    /// List only this namespace [default: all that the user may see]
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     pub api: Api,
 }
@@ -35,13 +35,13 @@ pub struct Names {
     pub names: Vec<String>,
 }
 
-impl InVhost {
-    /// The query parameter that selects the vhost.
+impl InNamespace {
+    /// The query parameter that selects the namespace.
     pub fn parameter(&self) -> String {
-        in_vhost(Some(&self.vhost))
+        in_namespace(Some(&self.namespace))
     }
 
-    /// Returns `{noun}s/{name}{rest}` with the vhost as its query.
+    /// Returns `{noun}s/{name}{rest}` with the namespace as its query.
     pub fn path(&self, noun: &str, name: &str, rest: &str) -> String {
         format!("{noun}s/{}{rest}?{}", encoded(name), self.parameter())
     }
@@ -65,7 +65,9 @@ impl InVhost {
             match self.api.call(&format!("{noun} {name:?}"), "PUT", &self.path(noun, name, ""), Some(body)) {
                 Ok(saved) => {
                     lines.push(format!("{}: {name}", if saved["created"] == true { "created" } else { "exists" }));
-                    rows.push(serde_json::json!({ "vhost": self.vhost, "name": name, "created": saved["created"] }));
+                    rows.push(
+                        serde_json::json!({ "vhost": self.namespace, "name": name, "created": saved["created"] }),
+                    );
                 }
                 Err(error) => errors.push(error),
             }
@@ -75,10 +77,10 @@ impl InVhost {
     }
 }
 
-impl InVhosts {
-    /// The query parameter that selects the vhost, or nothing.
+impl InNamespaces {
+    /// The query parameter that selects the namespace, or nothing.
     pub fn parameter(&self) -> String {
-        in_vhost(self.vhost.as_ref())
+        in_namespace(self.namespace.as_ref())
     }
 }
 

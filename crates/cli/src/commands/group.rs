@@ -4,7 +4,7 @@
 use super::topic;
 use crate::now_ms;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, NodeInVhost, parse, table};
+use crate::remote::api::{Api, NodeInNamespace, parse, table};
 use crate::terminal::output::{Column, Output, Table, plain};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
@@ -38,7 +38,7 @@ pub struct List {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -49,7 +49,7 @@ pub struct Describe {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -68,7 +68,7 @@ pub struct Reset {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -105,7 +105,7 @@ pub struct Delete {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -119,7 +119,7 @@ pub struct Resend {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog message`: finds, shows and follows the messages of any protocol, and consumes none of them.
 
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{cell, parse};
 use crate::terminal::interrupt;
@@ -55,7 +55,7 @@ pub struct Find {
     #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -69,7 +69,7 @@ pub struct Show {
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -93,7 +93,7 @@ pub struct Tail {
     #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -120,7 +120,7 @@ impl MessageCommand {
 }
 
 impl Stored {
-    fn request(&self, place: &InVhost) -> Value {
+    fn request(&self, place: &InNamespace) -> Value {
         let bytes_max = if place.api.json { JSON_BODY_BYTES_MAX } else { LINE_BODY_BYTES_MAX };
         json!({ "topic": self.topic, "partition": self.partition, "queue": self.queue, "value_bytes_max": bytes_max })
     }
@@ -231,7 +231,7 @@ fn read_moment(text: &str) -> Result<i64, String> {
 }
 
 /// A refused step keeps its cursor, so a repetition loses nothing.
-fn step<T: DeserializeOwned>(place: &InVhost, verb: &str, request: &Value) -> Result<T, CommandError> {
+fn step<T: DeserializeOwned>(place: &InNamespace, verb: &str, request: &Value) -> Result<T, CommandError> {
     let path = format!("{verb}?{}", place.parameter());
     let mut retries = 0;
     loop {
@@ -246,7 +246,7 @@ fn step<T: DeserializeOwned>(place: &InVhost, verb: &str, request: &Value) -> Re
 }
 
 /// Prints place, time, key and body, separated by tabs.
-fn print(output: &mut Output, place: &InVhost, messages: &[StoredMessage]) -> Result<(), CommandError> {
+fn print(output: &mut Output, place: &InNamespace, messages: &[StoredMessage]) -> Result<(), CommandError> {
     for message in messages {
         if place.api.json {
             output.line(message)?;

@@ -22,6 +22,7 @@ mod log_store;
 mod message;
 mod mosquitto_acl;
 mod mqtt;
+mod namespace;
 mod nodes;
 mod permission;
 mod placement;
@@ -44,7 +45,6 @@ mod trace;
 mod transaction;
 mod upgrade;
 mod user;
-mod vhost;
 
 use crate::help::{Row, Task};
 use crate::outcome::CommandError;
@@ -147,16 +147,16 @@ pub enum Command {
     /// Manage users with their passwords, keys and tokens
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Create, list and delete vhosts
-    #[command(subcommand)]
-    Vhost(vhost::VhostCommand),
-    /// Manage the permissions of users in vhosts
+    /// Create, list and delete namespaces, which AMQP calls vhosts
+    #[command(subcommand, alias = "vhost")]
+    Namespace(namespace::NamespaceCommand),
+    /// Manage the permissions of users in namespaces
     #[command(subcommand)]
     Permission(permission::PermissionCommand),
     /// Allow and deny actions on topics and groups
     #[command(subcommand)]
     Rule(rule::RuleCommand),
-    /// Limit users, client ids, vhosts and addresses
+    /// Limit users, client ids, namespaces and addresses
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
 }
@@ -174,7 +174,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain nodes, move and add shards, see stores"),
     Row::new(Task::Operation, &["link", "encryption"], "Mirror, copy and import data; rotate keys"),
-    Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
+    Row::new(Task::Access, &["user", "namespace", "definitions"], "Manage users and namespaces; export, import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];
 
@@ -217,7 +217,7 @@ impl Command {
             Command::Link(command) => command.run(),
             Command::Upgrade(command) => command.run(),
             Command::User(command) => command.run(),
-            Command::Vhost(command) => command.run(),
+            Command::Namespace(command) => command.run(),
             Command::Permission(command) => command.run(),
             Command::Rule(command) => command.run(),
             Command::Quota(command) => command.run(),
@@ -244,6 +244,23 @@ mod tests {
         assert!(found.iter().any(|(name, _)| name == "polylog queue list"));
         for (name, verb) in found {
             assert!(verb.get_arguments().any(|flag| flag.get_long() == Some("json")), "`{name}` has no --json");
+        }
+    }
+
+    #[test]
+    fn every_flag_for_a_namespace_also_has_its_former_name() {
+        let mut found = Vec::new();
+        verbs(&Command::augment_subcommands(clap::Command::new("polylog")), "polylog", &mut found);
+        for (name, verb) in found {
+            let shown = verb.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(clap::Arg::get_long);
+            let spellings = verb
+                .get_arguments()
+                .flat_map(|flag| flag.get_all_aliases().into_iter().flatten().chain(flag.get_long()));
+            let spellings: Vec<&str> = spellings.collect();
+            for flag in shown {
+                assert!(!flag.contains("vhost"), "`{name}` shows --{flag}");
+                assert!(spellings.contains(&&*flag.replace("namespace", "vhost")), "`{name}`: --{flag} has no alias");
+            }
         }
     }
 }

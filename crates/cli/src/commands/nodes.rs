@@ -54,7 +54,7 @@ pub enum ShardCommand {
     Add {
         /// The number of new shards
         count: u32,
-        /// Reserve the new shards for the topics and vhosts of this pool
+        /// Reserve the new shards for the topics and namespaces of this pool
         #[arg(long, value_name = "NAME")]
         pool: Option<String>,
         /// Add only if the cluster has this many shards, so that a script can safely repeat the command
@@ -79,7 +79,7 @@ pub enum ShardCommand {
         #[command(flatten)]
         api: Api,
     },
-    /// Put a shard, with its topics and vhosts, into a pool of nodes
+    /// Put a shard, with its topics and namespaces, into a pool of nodes
     Pool {
         /// The shard's number
         shard: u32,

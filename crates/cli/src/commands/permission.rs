@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog permission` manages the permissions of users in vhosts.
+//! `polylog permission` manages the permissions of users in namespaces.
 //!
 //! JSON: `list` prints `{"permissions": [{user, vhost, configure, write, read, stored, rules}]}`; the other commands
 //! print `{"done": [user]}`.
 
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost, with_printed_names};
+use crate::remote::api::{Api, in_namespace, with_printed_names};
 use crate::terminal::output::Column;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum PermissionCommand {
-    /// Grant a user access to a vhost's exchanges and queues
+    /// Grant a user access to a namespace's exchanges and queues
     Set(Set),
     /// List permissions
     List(List),
-    /// Revoke a user's access to a vhost
+    /// Revoke a user's access to a namespace
     Clear(Clear),
 }
 
@@ -26,9 +26,9 @@ pub enum PermissionCommand {
 pub struct Set {
     /// The user
     user: String,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    namespace: String,
     /// Names that the user may declare and delete
     #[arg(long, value_name = "EXPRESSION", default_value = ".*")]
     configure: String,
@@ -52,26 +52,26 @@ pub struct List {
 pub struct Clear {
     /// The user
     user: String,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    namespace: String,
     #[command(flatten)]
     api: Api,
 }
 
 impl PermissionCommand {
     pub fn run(&self) -> Result<(), CommandError> {
-        let path = |vhost, user: &str| format!("permissions/{}?{}", encoded(user), in_vhost(Some(vhost)));
-        let about = |vhost: &str, user: &str| format!("{user} in {vhost}");
+        let path = |namespace, user: &str| format!("permissions/{}?{}", encoded(user), in_namespace(Some(namespace)));
+        let about = |namespace: &str, user: &str| format!("{user} in {namespace}");
         match self {
-            PermissionCommand::Set(Set { user, vhost, configure, write, read, api }) => {
+            PermissionCommand::Set(Set { user, namespace, configure, write, read, api }) => {
                 let body = json!({ "configure": configure, "write": write, "read": read });
-                api.call(&about(vhost, user), "PUT", &path(vhost, user), Some(&body))?;
+                api.call(&about(namespace, user), "PUT", &path(namespace, user), Some(&body))?;
                 api.say("changed", std::slice::from_ref(user))
             }
             PermissionCommand::List(List { api }) => list(api),
-            PermissionCommand::Clear(Clear { user, vhost, api }) => {
-                api.call(&about(vhost, user), "DELETE", &path(vhost, user), None)?;
+            PermissionCommand::Clear(Clear { user, namespace, api }) => {
+                api.call(&about(namespace, user), "DELETE", &path(namespace, user), None)?;
                 api.say("cleared", std::slice::from_ref(user))
             }
         }
@@ -81,7 +81,7 @@ impl PermissionCommand {
 fn list(api: &Api) -> Result<(), CommandError> {
     let permissions: Vec<Value> = api.rows("permissions", "")?.into_iter().map(with_printed_names).collect();
     let mut columns = vec![
-        (Column::Text("VHOST"), "vhost"),
+        (Column::Text("NAMESPACE"), "vhost"),
         (Column::Text("USER"), "user"),
         (Column::Text("CONFIGURE"), "configure"),
         (Column::Text("WRITE"), "write"),

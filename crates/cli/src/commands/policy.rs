@@ -6,7 +6,7 @@
 
 use super::flags::{object, read_field};
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost};
+use crate::remote::api::{Api, in_namespace};
 use crate::terminal::output::Column;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
@@ -38,12 +38,12 @@ impl Kind {
     }
 }
 
-/// The vhost and kind of a policy.
+/// The namespace and kind of a policy.
 #[derive(Args, Debug)]
 pub struct Location {
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    namespace: String,
     #[command(flatten)]
     kind: Kind,
 }
@@ -51,8 +51,8 @@ pub struct Location {
 impl Location {
     /// Sends a request for the named policy and reports success.
     fn ask(&self, name: &String, method: &str, body: Option<&Value>, done: &str) -> Result<(), CommandError> {
-        let Location { vhost, kind } = self;
-        let path = format!("policies/{}?{}&{}", encoded(name), in_vhost(Some(vhost)), kind.parameter());
+        let Location { namespace, kind } = self;
+        let path = format!("policies/{}?{}&{}", encoded(name), in_namespace(Some(namespace)), kind.parameter());
         kind.api.call(name, method, &path, body)?;
         kind.api.say(done, std::slice::from_ref(name))
     }
@@ -104,7 +104,7 @@ impl PolicyCommand {
                 "policies",
                 kind.parameter(),
                 &[
-                    (Column::Text("VHOST"), "vhost"),
+                    (Column::Text("NAMESPACE"), "vhost"),
                     (Column::Text("NAME"), "name"),
                     (Column::Text("PATTERN"), "pattern"),
                     (Column::Text("APPLIES TO"), "apply-to"),

@@ -2,7 +2,7 @@
 //! `polylog queue`: creates, lists, describes, purges and deletes queues through `/v1`.
 
 use super::binding;
-use super::flags::{InVhost, InVhosts, Names, object, read_field};
+use super::flags::{InNamespace, InNamespaces, Names, object, read_field};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, table, with_printed_names};
 use crate::terminal::output::{Column, Output, details, reasons};
@@ -14,7 +14,7 @@ use ops::text::query::encoded;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
+    (Column::Text("NAMESPACE"), "vhost"),
     (Column::Text("NAME"), "name"),
     (Column::Number("READY"), "messages_ready"),
     (Column::Number("UNACKED"), "messages_unacknowledged"),
@@ -35,7 +35,7 @@ pub enum QueueCommand {
     /// Create queues; an existing queue must have the same options
     Create(Create),
     /// List queues
-    List(InVhosts),
+    List(InNamespaces),
     /// Show messages, options, bindings and consumers
     Describe(Describe),
     /// Move the messages that wait to another queue, each exactly once
@@ -63,7 +63,7 @@ pub struct Create {
     #[arg(long = "argument", short, value_name = "NAME=VALUE", value_parser = read_field)]
     arguments: Vec<(String, Value)>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -71,7 +71,7 @@ pub struct Describe {
     #[command(flatten)]
     names: Names,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -82,7 +82,7 @@ pub struct Purge {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -99,7 +99,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl QueueCommand {
@@ -166,7 +166,7 @@ impl Delete {
 }
 
 /// Sums these counts over the queues. One wrong name thus stops a command before any deletion.
-fn count_messages(place: &InVhost, names: &[String], counts: &[&str]) -> Result<u64, CommandError> {
+fn count_messages(place: &InNamespace, names: &[String], counts: &[&str]) -> Result<u64, CommandError> {
     let mut sum = 0;
     for name in names {
         let queue = place.fetch("queue", name)?;
@@ -191,7 +191,7 @@ fn to_text(queue: &Value) -> String {
     let dropped = queue["dropped"].as_object().into_iter().flatten();
     let mut text = details([
         ("queue", field("name")),
-        ("vhost", field("vhost")),
+        ("namespace", field("vhost")),
         ("type", kind.join(", ")),
         ("messages", format!("{ready} ready, {unacknowledged} unacknowledged, {size}")),
         ("dropped", reasons(dropped.map(|(reason, count)| (reason, count.as_u64().unwrap_or(0))))),

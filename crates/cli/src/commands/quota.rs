@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog quota` manages the quotas of users, client ids, vhosts and addresses.
+//! `polylog quota` manages the quotas of users, client ids, namespaces and addresses.
 //!
 //! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits, usage, uses}]}`, and `explain`
 //! prints `{"uses": [...]}`. The other commands print `{"done": [subject]}`.
@@ -28,7 +28,7 @@ const USES: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum QuotaCommand {
     /// Set limits, and keep the subject's other limits
-    #[command(override_usage = "polylog quota set [OPTIONS] <--user|--vhost|...> <MEASURE=AMOUNT>...")]
+    #[command(override_usage = "polylog quota set [OPTIONS] <--user|--namespace|...> <MEASURE=AMOUNT>...")]
     Set {
         /// Measures: in_bytes_per_s, out_bytes_per_s, requests_per_s, busy_percent, connections_per_s,
         /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max, stored_bytes_max.
@@ -40,7 +40,7 @@ pub enum QuotaCommand {
         #[command(flatten)]
         api: Api,
     },
-    /// List quotas, and each vhost's use of its maximums
+    /// List quotas, and each namespace's use of its maximums
     List {
         #[command(flatten)]
         api: Api,
@@ -51,7 +51,7 @@ pub enum QuotaCommand {
         api: Api,
     },
     /// Remove limits
-    #[command(override_usage = "polylog quota clear [OPTIONS] <--user|--vhost|...> [MEASURE]...")]
+    #[command(override_usage = "polylog quota clear [OPTIONS] <--user|--namespace|...> [MEASURE]...")]
     Clear {
         /// The limits to remove [default: all of the subject]
         #[arg(value_name = "MEASURE")]
@@ -72,9 +72,9 @@ pub struct Subject {
     /// A client id, alone or together with a user
     #[arg(long, value_name = "NAME")]
     client_id: Option<String>,
-    /// A vhost
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// A namespace
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     /// The IP address of clients
     #[arg(long, value_name = "IP")]
     address: Option<String>,
@@ -98,7 +98,7 @@ impl QuotaCommand {
                 let columns = [
                     (Column::Text("USER"), "user"),
                     (Column::Text("CLIENT ID"), "client_id"),
-                    (Column::Text("VHOST"), "vhost"),
+                    (Column::Text("NAMESPACE"), "vhost"),
                     (Column::Text("ADDRESS"), "address"),
                     (Column::Text("LIMITS"), "limits"),
                     (Column::Text("USAGE"), "usage"),
@@ -111,10 +111,9 @@ impl QuotaCommand {
 
 impl Subject {
     fn change(&self, api: &Api, verb: &str, limits: &NewLimits) -> Result<(), CommandError> {
-        let Subject { user, client_id, vhost, address } = self;
-        let name = [user, client_id, vhost, address].into_iter().flatten().cloned().collect::<Vec<_>>().join(" ");
-        let body =
-            json!({ "user": user, "client_id": client_id, "namespace": vhost, "address": address, "limits": limits });
+        let Subject { user, client_id, namespace, address } = self;
+        let name = [user, client_id, namespace, address].into_iter().flatten().cloned().collect::<Vec<_>>().join(" ");
+        let body = json!({ "user": user, "client_id": client_id, "namespace": namespace, "address": address, "limits": limits });
         api.call(&name, "POST", "quotas", Some(&body))?;
         api.say(verb, &[name])
     }

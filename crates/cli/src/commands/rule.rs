@@ -6,7 +6,7 @@
 
 use super::mosquitto_acl;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost, parse};
+use crate::remote::api::{Api, in_namespace, parse};
 use crate::terminal::output::{Column, Output, plain};
 use clap::{ArgGroup, Args, Subcommand};
 use contract::users::ANONYMOUS;
@@ -35,7 +35,7 @@ pub enum RuleCommand {
 
 /// A name that ends with * is a prefix, and * alone covers all names.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("effect").required(true)), group(ArgGroup::new("resource").required(true)))]
+#[command(group(ArgGroup::new("effect").required(true)), group(ArgGroup::new("resource")))]
 pub struct Change {
     /// A user, or * for all users
     user: String,
@@ -60,24 +60,20 @@ pub struct Change {
     /// A transactional id
     #[arg(long, value_name = "NAME", group = "resource")]
     transaction: Option<String>,
-    /// The vhost itself, which Kafka's tools call the cluster
-    #[arg(long, group = "resource")]
-    namespace: bool,
+    #[command(flatten)]
+    scope: RuleScope,
     /// Only these routing keys of the topic, such as devices.{client_id}.#
     #[arg(long, value_name = "FILTER")]
     keys: Option<String>,
     /// Only clients with this IP address, or in this CIDR range
     #[arg(long, value_name = "ADDRESS")]
     source: Option<String>,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
     #[command(flatten)]
     api: Api,
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("resource").required(true)))]
+#[command(group(ArgGroup::new("resource")))]
 pub struct Check {
     /// A user
     user: String,
@@ -95,9 +91,8 @@ pub struct Check {
     /// A transactional id
     #[arg(long, value_name = "NAME", group = "resource")]
     transaction: Option<String>,
-    /// The vhost itself, which Kafka's tools call the cluster
-    #[arg(long, group = "resource")]
-    namespace: bool,
+    #[command(flatten)]
+    scope: RuleScope,
     /// Only this routing key of the topic
     #[arg(long)]
     key: Option<String>,
@@ -107,20 +102,32 @@ pub struct Check {
     /// The client's id
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
     #[command(flatten)]
     api: Api,
+}
+
+// The namespace of a rule or a check. Up to version 0.2.0, `--vhost` named the namespace, and `--namespace` without a
+// value meant what `--cluster` means now. Scripts may use both together, so `--vhost` cannot be a mere alias here.
+#[derive(Args, Debug)]
+struct RuleScope {
+    /// The namespace itself, which Kafka's tools call the cluster
+    #[arg(long, group = "resource")]
+    cluster: bool,
+    /// The namespace [default: /]; without a name, the same as --cluster
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<Option<String>>,
+    /// The former name of --namespace
+    #[arg(long, value_name = "NAME", hide = true)]
+    vhost: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     /// Only this user
     user: Option<String>,
-    /// Only this vhost
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+    /// Only this namespace
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     api: Api,
 }
@@ -129,9 +136,9 @@ pub struct List {
 pub struct ImportMosquitto {
     /// A file in the format of Mosquitto's acl_file
     file: PathBuf,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    namespace: String,
     #[command(flatten)]
     api: Api,
 }
@@ -148,13 +155,31 @@ impl RuleCommand {
     }
 }
 
+impl RuleScope {
+    /// The query parameter that selects the namespace. `names_object` tells of a flag such as `--topic`.
+    fn parameter(&self, names_object: bool) -> Result<String, CommandError> {
+        let is_cluster = self.cluster || self.namespace == Some(None);
+        if is_cluster == names_object {
+            return Err(CommandError::usage(
+                "give exactly one of --topic, --mqtt, --group, --transaction and --cluster",
+            ));
+        }
+        match (&self.namespace, &self.vhost) {
+            (Some(Some(_)), Some(_)) => Err(CommandError::usage("--vhost and --namespace both name the namespace")),
+            (Some(Some(name)), None) | (_, Some(name)) => Ok(in_namespace(Some(name))),
+            (_, None) => Ok(in_namespace(Some(&"/".to_owned()))),
+        }
+    }
+}
+
 impl Change {
     fn send(&self, path: &str, verb: &str) -> Result<(), CommandError> {
         let denials = [("deny", &self.deny), ("deny_by_default", &self.deny_by_default)];
         let denial = denials.into_iter().find(|(_, actions)| !actions.is_empty());
         let (effect, actions) = denial.unwrap_or(("allow", &self.allow));
         let folder = if self.mqtt.is_some() { "mqtt/" } else { "" };
-        let path = format!("{folder}{path}?{}", in_vhost(Some(&self.vhost)));
+        let names_object = [&self.topic, &self.mqtt, &self.group, &self.transaction].iter().any(|name| name.is_some());
+        let path = format!("{folder}{path}?{}", self.scope.parameter(names_object)?);
         for action in actions {
             self.api.call(&format!("{effect} {action}"), "POST", &path, Some(&self.body(effect, action)))?;
         }
@@ -195,7 +220,7 @@ impl Check {
             "user": user, "action": action, "resource": resource, "name": name,
             "key": key, "address": source, "client_id": client_id,
         });
-        let path = format!("rules/check?{}", in_vhost(Some(&self.vhost)));
+        let path = format!("rules/check?{}", self.scope.parameter(name.is_some())?);
         let document = self.api.call(&format!("user {user:?}"), "POST", &path, Some(&body))?;
         let answer: AccessAnswer = parse(document.clone())?;
         let line = format!("{}\n", plain(&answer.sentence()));
@@ -212,7 +237,7 @@ impl ImportMosquitto {
             std::fs::read_to_string(&self.file).map_err(|error| CommandError::usage(format!("{file}: {error}")))?;
         let rules =
             mosquitto_acl::rules(&text).map_err(|(line, why)| CommandError::usage(format!("{file}:{line}: {why}")))?;
-        let path = format!("rules?{}", in_vhost(Some(&self.vhost)));
+        let path = format!("rules?{}", in_namespace(Some(&self.namespace)));
         for (line, rule) in &rules {
             self.api.call(&format!("{file}:{line}"), "POST", &path, Some(rule))?;
         }
@@ -227,12 +252,12 @@ impl ImportMosquitto {
 impl List {
     fn print(&self) -> Result<(), CommandError> {
         let user = self.user.as_ref().map(|user| format!("&user={}", encoded(user))).unwrap_or_default();
-        let rules: Vec<Rule> = self.api.rows("rules", &(in_vhost(self.vhost.as_ref()) + &user))?;
+        let rules: Vec<Rule> = self.api.rows("rules", &(in_namespace(self.namespace.as_ref()) + &user))?;
         let row = |rule: &Rule| {
             let origin = if rule.stored { "rule" } else { "permission" };
-            json!({ "VHOST": rule.namespace, "USER": rule.user, "ORIGIN": origin, "RULE": rule.sentence() })
+            json!({ "NAMESPACE": rule.namespace, "USER": rule.user, "ORIGIN": origin, "RULE": rule.sentence() })
         };
-        let columns = ["VHOST", "USER", "ORIGIN", "RULE"].map(|title| (Column::Text(title), title));
+        let columns = ["NAMESPACE", "USER", "ORIGIN", "RULE"].map(|title| (Column::Text(title), title));
         self.api.print(&json!({ "rules": rules }), &rules.iter().map(row).collect::<Vec<_>>(), &columns)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! JSON: each verb prints the answer of its operation in `/v1`, and `list` prints `{"subjects": [...]}`.
 
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::parse;
 use crate::terminal::output::{Column, Output, Table, details, plain};
@@ -33,7 +33,7 @@ pub enum SchemaCommand {
     Check(Offer),
     /// Delete a subject or one version
     Delete(Delete),
-    /// Print or change the compatibility and the mode of a subject or a vhost
+    /// Print or change the compatibility and the mode of a subject or a namespace
     Config(Configure),
 }
 
@@ -43,7 +43,7 @@ pub struct List {
     #[arg(long)]
     deleted: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -61,7 +61,7 @@ pub struct Show {
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -73,7 +73,7 @@ pub struct Diff {
     /// The new version [default: the latest]
     to: Option<u32>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -92,7 +92,7 @@ pub struct Offer {
     #[arg(long)]
     normalize: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -105,12 +105,12 @@ pub struct Delete {
     #[arg(long)]
     permanent: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
 pub struct Configure {
-    /// The subject [default: all subjects of the vhost]
+    /// The subject [default: all subjects of the namespace]
     subject: Option<String>,
     /// backward, forward or full, each also with _transitive, or none
     #[arg(long, value_name = "LEVEL")]
@@ -127,11 +127,11 @@ pub struct Configure {
     /// The subject for which this subject stands; an empty name ends the alias
     #[arg(long, value_name = "SUBJECT", requires = "subject")]
     alias: Option<String>,
-    /// Return to the vhost's config, or to the defaults
+    /// Return to the namespace's config, or to the defaults
     #[arg(long, conflicts_with_all = ["compatibility", "mode", "normalize", "alias"])]
     reset: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl SchemaCommand {
@@ -159,7 +159,13 @@ impl SchemaCommand {
     }
 }
 
-fn call(place: &InVhost, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
+fn call(
+    place: &InNamespace,
+    subject: &str,
+    method: &str,
+    path: &str,
+    body: Option<&Value>,
+) -> Result<Value, CommandError> {
     place.api.call(&format!("subject {subject:?}"), method, path, body)
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog sql-job` and `polylog topic table`: show and steer the jobs of SQL, and the jobs that keep tables.
 
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
@@ -38,7 +38,7 @@ const WORKERS: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum SqlJobCommand {
     /// List sinks, views and tables with their states
-    List(InVhost),
+    List(InNamespace),
     /// Show a job's figures and statement
     Show(Named),
     /// Stop a job, and keep its state
@@ -73,7 +73,7 @@ pub struct Named {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -91,7 +91,7 @@ pub struct Topic {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     topic: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]

@@ -5,7 +5,7 @@
 
 use crate::now_ms;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, NodeInVhost, parse};
+use crate::remote::api::{Api, NodeInNamespace, parse};
 use crate::terminal::output::{Column, Output, Table, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
@@ -63,13 +63,13 @@ pub struct Create {
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -78,7 +78,7 @@ pub struct Describe {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -102,7 +102,7 @@ pub struct Alter {
     #[arg(long, value_name = "BOOL")]
     index: Option<bool>,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -119,7 +119,7 @@ pub struct Trim {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -131,7 +131,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    node: NodeInVhost,
+    node: NodeInNamespace,
 }
 
 fn read_setting(text: &str) -> Result<(String, String), String> {

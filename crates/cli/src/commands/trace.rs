@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog trace`: shows who published, got and settled messages, and starts and stops the traces that need a start.
 
-use super::flags::{InVhost, InVhosts};
+use super::flags::{InNamespace, InNamespaces};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, parse, table, with_printed_names};
 use crate::terminal::output::{Column, Output};
@@ -23,7 +23,7 @@ const STEP_COLUMNS: &[Shown] = &[
     (Column::Text("MESSAGE-ID"), "message_id"),
 ];
 const RUNNING_COLUMNS: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
+    (Column::Text("NAMESPACE"), "vhost"),
     (Column::Text("QUEUE"), "queue"),
     (Column::Text("CONNECTION"), "connection"),
     (Column::Text("UNTIL"), "until"),
@@ -60,7 +60,7 @@ pub enum TraceCommand {
     /// End the trace of a queue or a connection; its steps stay
     Stop(Subject),
     /// List the running traces of queues and connections
-    List(InVhosts),
+    List(InNamespaces),
 }
 
 #[derive(Args, Debug)]
@@ -73,7 +73,7 @@ pub struct Subject {
     #[arg(long, value_name = "ID", group = "subject")]
     connection: Option<u64>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl Subject {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog transaction`: lists open transactions, and aborts one that holds its readers back.
 
-use super::flags::{InVhost, InVhosts};
+use super::flags::{InNamespace, InNamespaces};
 use crate::outcome::CommandError;
 use crate::remote::api::Shown;
 use crate::terminal::output::{Column, age};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const COLUMNS: &[Shown] = &[
     (Column::Text("TRANSACTIONAL-ID"), "transactional_id"),
-    (Column::Text("VHOST"), "vhost"),
+    (Column::Text("NAMESPACE"), "vhost"),
     (Column::Number("AGE"), "age"),
     (Column::Number("TIMEOUT"), "timeout"),
     (Column::Number("PARTITIONS"), "partition_count"),
@@ -21,7 +21,7 @@ const COLUMNS: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum TransactionCommand {
     /// List the open transactions, oldest first
-    List(InVhosts),
+    List(InNamespaces),
     /// Abort an open transaction; its producer gets an error
     Abort(Abort),
 }
@@ -32,7 +32,7 @@ pub struct Abort {
     #[arg(value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     id: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl TransactionCommand {

@@ -6,7 +6,7 @@
 
 use super::rocketmq_acl;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost, parse};
+use crate::remote::api::{Api, in_namespace, parse};
 use crate::remote::read_timeout;
 use crate::terminal::output::{Column, Output, plain};
 use crate::terminal::prompt::{confirm, read_secret, require_secret};
@@ -95,12 +95,12 @@ pub struct Create {
     /// Tag, such as administrator or monitoring; repeatable
     #[arg(long, short, value_name = "TAG")]
     tag: Vec<String>,
-    /// Add the tag administrator, and every permission in the user's vhost
+    /// Add the tag administrator, and every permission in the user's namespace
     #[arg(long)]
     admin: bool,
-    /// Vhost for protocols that cannot name one [default: /]
-    #[arg(long)]
-    vhost: Option<String>,
+    /// Namespace for protocols that cannot name one [default: /]
+    #[arg(long, alias = "vhost")]
+    namespace: Option<String>,
     /// Set no password: the user logs in with an access key, a token or a certificate
     #[arg(long)]
     no_password: bool,
@@ -193,7 +193,7 @@ impl UserCommand {
 
 impl Create {
     fn run(&self) -> Result<(), CommandError> {
-        let Create { name, vhost, api, .. } = self;
+        let Create { name, namespace, api, .. } = self;
         if api.find::<User>(name, &path(name))?.is_some() {
             return Err(CommandError::failed(format!("user {name:?} already exists")));
         }
@@ -201,16 +201,16 @@ impl Create {
         let given = if self.no_password { None } else { read_secret(&prompt)? };
         let made = (given.is_none() && !self.no_password).then(random::secret);
         let tags: Value = self.tag.iter().map(String::as_str).chain(self.admin.then_some(ADMINISTRATOR)).collect();
-        let body = json!({ "password": given.or(made.clone()), "tags": tags, "namespace": vhost });
+        let body = json!({ "password": given.or(made.clone()), "tags": tags, "namespace": namespace });
         api.call(name, "PUT", &path(name), Some(&body))?;
         created(api, name, made)?;
         if self.admin {
-            let path = format!("permissions/{}?{}", encoded(name), in_vhost(vhost.as_ref()));
+            let path = format!("permissions/{}?{}", encoded(name), in_namespace(namespace.as_ref()));
             api.call(name, "PUT", &path, Some(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
         } else if !api.json {
             let name = plain(name);
             tell!("The user has no rights yet. Grant some: polylog rule add {name} --allow read --topic NAME");
-            tell!("For MQTT, use --mqtt FILTER. `polylog permission set {name}` grants the whole vhost.");
+            tell!("For MQTT, use --mqtt FILTER. `polylog permission set {name}` grants the whole namespace.");
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ pub struct Login<'a> {
     pub tls: Option<Tls>,
     /// `None` logs in with the client's certificate.
     pub credentials: Option<Credentials>,
-    pub vhost: &'a str,
+    pub namespace: &'a str,
     pub timeout: Duration,
 }
 
@@ -108,7 +108,7 @@ impl Publisher {
         // Without heartbeats, a user may pause between two typed lines for any time.
         let tune_ok = ConnectionTuneOk { channel_max: CHANNEL, frame_max: publisher.frame_bytes_max, heartbeat: 0 };
         frame::put_method(&mut publisher.output, 0, &tune_ok.into());
-        publisher.call(0, ConnectionOpen { virtual_host: short("the vhost", login.vhost.as_bytes())? })?;
+        publisher.call(0, ConnectionOpen { virtual_host: short("the namespace", login.namespace.as_bytes())? })?;
         publisher.open_channel()?;
         Ok(publisher)
     }

@@ -31,7 +31,7 @@ const FLAG: &str = "--api or POLYLOG_API";
 /// The default data directory, and the data directory of the container and the systemd unit.
 const DATA_DIRS: [&str; 2] = ["polylog-data", "/var/lib/polylog"];
 
-/// The command line prints RabbitMQ's words, which the users of queues know. Each pair is `/v1`'s word and that word.
+/// `--json` prints RabbitMQ's words, on which scripts for queues rely. Each pair is `/v1`'s word and that word.
 const PRINTED_NAMES: [(&str, &str); 6] = [
     ("namespaces", "vhosts"),
     ("namespace", "vhost"),
@@ -66,9 +66,9 @@ pub struct Api {
     /// The nodes whose part the answers so far have lacked.
     #[arg(skip)]
     missing_nodes: RefCell<BTreeSet<u64>>,
-    /// The vhost of the requests for topics and groups, unless that is the default vhost.
+    /// The namespace of the requests for topics and groups, unless that is the default namespace.
     #[arg(skip)]
-    log_vhost: Option<String>,
+    log_namespace: Option<String>,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.
@@ -83,21 +83,21 @@ pub struct NodeFlags {
     listener: Listener,
 }
 
-/// The vhost of a topic or a group, and the node to ask.
+/// The namespace of a topic or a group, and the node to ask.
 #[derive(Args, Debug)]
-pub struct NodeInVhost {
-    /// The vhost [default: /]
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
+pub struct NodeInNamespace {
+    /// The namespace [default: /]
+    #[arg(long, alias = "vhost", value_name = "NAME")]
+    namespace: Option<String>,
     #[command(flatten)]
     node: NodeFlags,
 }
 
-impl NodeInVhost {
+impl NodeInNamespace {
     /// Like [`NodeFlags::connect`].
     pub fn connect(&self) -> Result<(Api, i32), CommandError> {
         let (api, node_id) = self.node.connect()?;
-        Ok((Api { log_vhost: self.vhost.clone(), ..api }, node_id))
+        Ok((Api { log_namespace: self.namespace.clone(), ..api }, node_id))
     }
 }
 
@@ -139,7 +139,7 @@ impl NodeFlags {
 }
 
 impl Api {
-    /// The API of the node behind the flags of `consume`, in the vhost of that command's user.
+    /// The API of the node behind the flags of `consume`, in the namespace of that command's user.
     pub fn beside(broker: &kafka::Broker, address: Option<String>) -> Result<Api, CommandError> {
         let host = broker.server.as_deref().map(|server| split_server(server, kafka::DEFAULT_PORT)).transpose()?;
         Ok(Api {
@@ -151,11 +151,11 @@ impl Api {
             http: OnceCell::new(),
             guards_login: broker.listener.guards_login(),
             missing_nodes: RefCell::default(),
-            log_vhost: None,
+            log_namespace: None,
         })
     }
 
-    /// Gets a document of the schema registry's own API, which chooses the vhost as a listener for Kafka does.
+    /// Gets a document of the schema registry's own API, which chooses the namespace as a listener for Kafka does.
     pub fn find_in_registry<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, CommandError> {
         let credentials = self.security.credentials()?;
         let answer = send(self.http()?, &Request::get(&format!("/registry/{path}")), credentials.as_ref())?;
@@ -179,9 +179,9 @@ impl Api {
     pub fn call(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
         let json = body.map(Value::to_string);
         let mut path = format!("/v1/{path}");
-        if self.log_vhost.is_some() {
+        if self.log_namespace.is_some() {
             path.push(if path.contains('?') { '&' } else { '?' });
-            path += &in_vhost(self.log_vhost.as_ref());
+            path += &in_namespace(self.log_namespace.as_ref());
         }
         let answer = self.ask(&Request { method, path: &path, json: json.as_deref() })?;
         match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
@@ -261,7 +261,7 @@ impl Api {
     /// Like [`Api::missing`], for the part of the list that `parameters` select.
     pub fn missing_among(&self, noun: &str, field: &str, name: &str, parameters: &str) -> CommandError {
         match self.rows::<Value>(&format!("{noun}s"), parameters) {
-            // The vhost itself is missing.
+            // The namespace itself is missing.
             Err(error) if error.exit == NOT_FOUND => error,
             rows => CommandError::missing(noun, name, rows.unwrap_or_default().iter().map(|row| cell(&row[field]))),
         }
@@ -414,9 +414,9 @@ pub fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, CommandError> {
     serde_json::from_value(answer).map_err(|error| CommandError::failed(format!("unexpected answer: {error}")))
 }
 
-/// Returns the query parameter that selects a vhost, or nothing for all vhosts.
-pub fn in_vhost(vhost: Option<&String>) -> String {
-    vhost.map(|vhost| format!("namespace={}", encoded(vhost))).unwrap_or_default()
+/// Returns the query parameter that selects a namespace, or nothing for all namespaces.
+pub fn in_namespace(namespace: Option<&String>) -> String {
+    namespace.map(|namespace| format!("namespace={}", encoded(namespace))).unwrap_or_default()
 }
 
 pub fn table(rows: &[Value], columns: &[Shown]) -> String {

@@ -38,7 +38,7 @@ impl Clients<'_> {
         let guest = || self.security.identity_files().is_none().then(Credentials::guest);
         let tls = self.tls.clone();
         let credentials = self.plain_credentials()?.or_else(guest);
-        let login = amqp::Login { server, tls, credentials, vhost: DEFAULT_NAMESPACE, timeout: self.timeout };
+        let login = amqp::Login { server, tls, credentials, namespace: DEFAULT_NAMESPACE, timeout: self.timeout };
         amqp::Publisher::connect(&login).map(Some)
     }
 

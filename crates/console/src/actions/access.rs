@@ -124,7 +124,7 @@ pub static ACTIONS: &[Action] = &[
         body: |it| Ok(json!({ "configure": it.get("configure"), "write": it.get("write"), "read": it.get("read") })),
         command: |it| {
             let options = ["configure", "write", "read"].map(|name| format!(" --{name}={}", quoted(it.get(name))));
-            Some(it.line("permission set {user} --vhost={ns}")? + &options.concat())
+            Some(it.line("permission set {user} --namespace={ns}")? + &options.concat())
         },
         then: "access?tab=permissions",
         ..ACTION
@@ -139,7 +139,7 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::Disrupts,
         operation: "clear_permission",
         names: &["user"],
-        command: |it| it.line("permission clear {user} --vhost={ns}"),
+        command: |it| it.line("permission clear {user} --namespace={ns}"),
         then: "access?tab=permissions",
         ..ACTION
     },
@@ -255,7 +255,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "save_namespace",
         body: |it| Ok(json!({ "pool": it.optional("pool") })),
         new_by: Some("namespace"),
-        command: |it| it.line("vhost create {name} --pool={pool}"),
+        command: |it| it.line("namespace create {name} --pool={pool}"),
         then: "access?tab=namespaces",
         ..GLOBAL
     },
@@ -268,7 +268,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_namespace",
-        command: |it| it.line("vhost delete {name}"),
+        command: |it| it.line("namespace delete {name}"),
         then: "access?tab=namespaces&ns=/",
         ..GLOBAL
     },
@@ -296,7 +296,8 @@ pub static ACTIONS: &[Action] = &[
             Ok(json!({ "pattern": pattern, "apply_to": target, "priority": priority, "definition": definition }))
         },
         command: |it| {
-            let set = "policy set {name} {pattern} {settings} --apply-to={target} --priority={priority} --vhost={ns}";
+            let set =
+                "policy set {name} {pattern} {settings} --apply-to={target} --priority={priority} --namespace={ns}";
             policy_line(it, set)
         },
         then: "access?tab=policies",
@@ -309,7 +310,7 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::Disrupts,
         operation: "delete_policy",
         parameters: &["operator"],
-        command: |it| policy_line(it, "policy clear {name} --vhost={ns}"),
+        command: |it| policy_line(it, "policy clear {name} --namespace={ns}"),
         then: "access?tab=policies",
         ..ACTION
     },
@@ -345,7 +346,7 @@ pub static ACTIONS: &[Action] = &[
         },
         command: |it| {
             let set =
-                "quota set --user={user} --client-id={client_id} --vhost={namespace} --address={address} {limits}";
+                "quota set --user={user} --client-id={client_id} --namespace={namespace} --address={address} {limits}";
             it.line(set).filter(|_| it.lines("limits").all(|line| !line.ends_with('=')))
         },
         then: "quotas",
@@ -367,9 +368,10 @@ fn rule(input: &Input, name: Option<&str>, prefix: Option<&str>) -> Value {
 
 fn rule_line(input: &Input, verb: &str, name: &str) -> Option<String> {
     let effect = EFFECTS.iter().find(|effect| **effect == input.get("effect"))?.replace('_', "-");
-    let line = format!("rule {verb} {{user}} --{effect}={{action}} --keys={{keys}} --source={{source}} --vhost={{ns}}");
+    let line =
+        format!("rule {verb} {{user}} --{effect}={{action}} --keys={{keys}} --source={{source}} --namespace={{ns}}");
     let object = match *RESOURCES.iter().find(|resource| **resource == input.get("resource"))? {
-        "namespace" => " --namespace".to_owned(),
+        "namespace" => " --cluster".to_owned(),
         resource => format!(" --{resource}={}", quoted(if name.is_empty() { "*" } else { name })),
     };
     Some(input.line(&line)? + &object)

@@ -148,7 +148,7 @@ pub static ACTIONS: &[Action] = &[
         },
         command: |it| {
             it.line(
-                "alert silence add --for={duration} --rule={rule} --pattern={pattern} --vhost={vhost} \
+                "alert silence add --for={duration} --rule={rule} --pattern={pattern} --namespace={vhost} \
                  --comment={comment}",
             )
         },
@@ -190,7 +190,8 @@ fn rule(input: &Input) -> Result<Value, Fault> {
 fn rule_command(input: &Input) -> Option<String> {
     let side = if input.get("side") == "below" { "below" } else { "above" };
     input.line(&format!(
-        "alert rule set {{name}} --series={{series}} --pattern={{pattern}} --vhost={{vhost}} --{side}={{threshold}} \
+        "alert rule set {{name}} --series={{series}} --pattern={{pattern}} --namespace={{vhost}} \
+         --{side}={{threshold}} \
          --for={{duration}} --growing={{growing}} --severity={{severity}} --enabled={{enabled}}"
     ))
 }

@@ -47,7 +47,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "create_topic",
         body: topic_change,
         command: |it| {
-            it.line("topic create {name} --partitions={partitions} --pool={pool} --config={settings} --vhost={ns}")
+            it.line("topic create {name} --partitions={partitions} --pool={pool} --config={settings} --namespace={ns}")
         },
         then: "topic?name",
         ..ACTION
@@ -67,7 +67,9 @@ pub static ACTIONS: &[Action] = &[
                 Some(name) => format!(" --delete-config {}", quoted(name)),
                 None => format!(" --config {}", quoted(line)),
             };
-            Some(it.line("topic alter {name} --vhost={ns}")? + &it.lines("settings").map(option).collect::<String>())
+            Some(
+                it.line("topic alter {name} --namespace={ns}")? + &it.lines("settings").map(option).collect::<String>(),
+            )
         },
         then: "topic?name&tab=settings",
         ..ACTION
@@ -101,7 +103,7 @@ pub static ACTIONS: &[Action] = &[
                 None => "--delete-config schema.subject".to_owned(),
             };
             let validation = quoted(&format!("schema.validation={}", it.optional("validation").unwrap_or("full")));
-            Some(format!("{} --config {validation} {subject}", it.line("topic alter {name} --vhost={ns}")?))
+            Some(format!("{} --config {validation} {subject}", it.line("topic alter {name} --namespace={ns}")?))
         },
         then: "topic?name&tab=settings",
         ..ACTION
@@ -116,7 +118,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[Field::new("ack", ("Acknowledge when", "确认时机"), Control::Choice(&["synced", "written"]))],
         operation: "alter_topic",
         body: |it| Ok(json!({ "settings": { ACK: it.get("ack") } })),
-        command: |it| it.line("topic alter {name} --ack={ack} --vhost={ns}"),
+        command: |it| it.line("topic alter {name} --ack={ack} --namespace={ns}"),
         then: "topic?name&tab=settings",
         ..ACTION
     },
@@ -130,7 +132,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[Field::text("partitions", ("Partitions in total", "分区总数")).required()],
         operation: "alter_topic",
         body: topic_change,
-        command: |it| it.line("topic alter {name} --partitions={partitions} --vhost={ns}"),
+        command: |it| it.line("topic alter {name} --partitions={partitions} --namespace={ns}"),
         then: "topic?name&tab=partitions",
         ..ACTION
     },
@@ -146,7 +148,7 @@ pub static ACTIONS: &[Action] = &[
         body: |it| Ok(json!({ "settings": { WRITE_QUEUES: it.number("queues")?.map(|count| count.to_string()) } })),
         command: |it| {
             let setting = quoted(&format!("{WRITE_QUEUES}={}", it.get("queues").trim()));
-            Some(format!("{} --config {setting}", it.line("topic alter {name} --vhost={ns}")?))
+            Some(format!("{} --config {setting}", it.line("topic alter {name} --namespace={ns}")?))
         },
         then: "topic?name&tab=names",
         ..ACTION
@@ -160,7 +162,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "trim_topic",
         body: |it| Ok(json!({ "before": it.position("position")? })),
         has_preview: true,
-        command: |it| it.line("topic trim {name} --before={position} --vhost={ns}"),
+        command: |it| it.line("topic trim {name} --before={position} --namespace={ns}"),
         then: "topic?name&tab=partitions",
         ..ACTION
     },
@@ -173,7 +175,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_topic",
-        command: |it| it.line("topic delete {name} --vhost={ns}"),
+        command: |it| it.line("topic delete {name} --namespace={ns}"),
         then: "topics",
         ..ACTION
     },
@@ -194,7 +196,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "publish-queue",
-        command: |it| piped(it, "produce --queue={name} --vhost={ns}"),
+        command: |it| piped(it, "produce --queue={name} --namespace={ns}"),
         then: "queue?name",
         ..PUBLISH
     },
@@ -227,7 +229,7 @@ pub static ACTIONS: &[Action] = &[
         id: "publish-exchange",
         fields: &[KEY, PAYLOAD],
         body: |it| Ok(json!({ "exchange": it.get("name"), "key": it.get("key"), "payload": payload(it) })),
-        command: |it| piped(it, "produce --exchange={name} --routing-key={key} --vhost={ns}"),
+        command: |it| piped(it, "produce --exchange={name} --routing-key={key} --namespace={ns}"),
         then: "exchange?name",
         ..PUBLISH
     },
@@ -247,7 +249,7 @@ pub static ACTIONS: &[Action] = &[
             Ok(json!({ "arguments": arguments }))
         },
         new_by: Some("queue"),
-        command: |it| it.line("queue create {name} --type={type} --argument={arguments} --vhost={ns}"),
+        command: |it| it.line("queue create {name} --type={type} --argument={arguments} --namespace={ns}"),
         then: "queue?name",
         ..ACTION
     },
@@ -260,7 +262,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "purge_queue",
-        command: |it| it.line("queue purge {name} --vhost={ns}"),
+        command: |it| it.line("queue purge {name} --namespace={ns}"),
         then: "queue?name",
         ..ACTION
     },
@@ -270,7 +272,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("Deletes the queue with its messages and bindings, for good.", "永久删除该队列及其消息和绑定。"),
         risk: Risk::DestroysData,
         operation: "delete_queue",
-        command: |it| it.line("queue delete {name} --vhost={ns}"),
+        command: |it| it.line("queue delete {name} --namespace={ns}"),
         then: "queues",
         ..ACTION
     },
@@ -286,7 +288,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "declare_exchange",
         body: |it| Ok(json!({ "type": it.get("type"), "arguments": it.pairs("arguments", typed)? })),
         new_by: Some("exchange"),
-        command: |it| it.line("exchange create {name} --type={type} --argument={arguments} --vhost={ns}"),
+        command: |it| it.line("exchange create {name} --type={type} --argument={arguments} --namespace={ns}"),
         then: "exchange?name",
         ..ACTION
     },
@@ -299,7 +301,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_exchange",
-        command: |it| it.line("exchange delete {name} --vhost={ns}"),
+        command: |it| it.line("exchange delete {name} --namespace={ns}"),
         then: "routing",
         ..ACTION
     },
@@ -368,7 +370,7 @@ pub static ACTIONS: &[Action] = &[
                 Ok(PositionArg::BeforeEnd(_)) | Err(_) => return None,
             };
             it.line(&format!(
-                "group reset {{name}} --protocol={{protocol}} --topic={{topic}} --vhost={{ns}} {to} --execute"
+                "group reset {{name}} --protocol={{protocol}} --topic={{topic}} --namespace={{ns}} {to} --execute"
             ))
         },
         then: "group?name&protocol",
@@ -384,7 +386,7 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::DestroysData,
         operation: "delete_group",
         parameters: &["protocol"],
-        command: |it| it.line("group delete {name} --protocol={protocol} --vhost={ns}"),
+        command: |it| it.line("group delete {name} --protocol={protocol} --namespace={ns}"),
         then: "groups",
         ..ACTION
     },
@@ -394,7 +396,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("Discards the transaction's records, and fences its producer.", "丢弃该事务的消息，并隔离其生产者。"),
         risk: Risk::DestroysData,
         operation: "abort_transaction",
-        command: |it| it.line("transaction abort {name} --vhost={ns}"),
+        command: |it| it.line("transaction abort {name} --namespace={ns}"),
         then: "transactions",
         ..ACTION
     },
@@ -423,7 +425,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "end_mqtt_session",
-        command: |it| it.line("mqtt session end {name} --vhost={ns}"),
+        command: |it| it.line("mqtt session end {name} --namespace={ns}"),
         then: "clients?tab=sessions",
         ..ACTION
     },
@@ -435,7 +437,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "delete_mqtt_retained",
         names: &[],
         parameters: &["filter"],
-        command: |it| it.line("mqtt retained delete {filter} --vhost={ns}"),
+        command: |it| it.line("mqtt retained delete {filter} --namespace={ns}"),
         then: "clients?tab=retained",
         ..ACTION
     },
@@ -579,5 +581,5 @@ fn piped(input: &Input, template: &str) -> Option<String> {
 
 fn binding_line(input: &Input, verb: &str, options: &str) -> Option<String> {
     let kind = if input.get("kind") == "exchange" { "--to-exchange" } else { "" };
-    input.line(&format!("binding {verb} {{name}} {{destination}} {kind} {options} --vhost={{ns}}"))
+    input.line(&format!("binding {verb} {{name}} {{destination}} {kind} {options} --namespace={{ns}}"))
 }

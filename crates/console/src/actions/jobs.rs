@@ -60,7 +60,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "move_messages",
         names: &["name"],
         opens_with_preview: false,
-        command: |it| it.line("queue move {name} {to} --offset={offset} --rate={rate} --vhost={ns}"),
+        command: |it| it.line("queue move {name} {to} --offset={offset} --rate={rate} --namespace={ns}"),
         then: "queue?name",
         ..JOB
     },
@@ -70,7 +70,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The remaining messages stay in the source.", "剩余的消息将留在原处。"),
         risk: Risk::Disrupts,
         operation: "cancel_job",
-        command: |it| it.line("dead-letters cancel {name} --vhost={ns}"),
+        command: |it| it.line("dead-letters cancel {name} --namespace={ns}"),
         then: "job?name",
         ..ACTION
     },
@@ -95,7 +95,7 @@ fn body(input: &Input) -> std::result::Result<Value, Fault> {
 }
 
 fn command(input: &Input, verb: &str) -> Option<String> {
-    let options = "--reason={reason} --partition={partition} --offset={offset} --rate={rate} --vhost={ns}";
+    let options = "--reason={reason} --partition={partition} --offset={offset} --rate={rate} --namespace={ns}";
     input.line(&format!("dead-letters {verb} --{}={{name}} {options}", kind(input)))
 }
 

@@ -128,7 +128,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::Disrupts,
         operation: "pause_link",
-        command: |it| it.line("link pause {name} --vhost={ns}"),
+        command: |it| it.line("link pause {name} --namespace={ns}"),
         ..LINK
     },
     Action {
@@ -136,7 +136,7 @@ pub static ACTIONS: &[Action] = &[
         title: ("Resume", "恢复"),
         effect: ("The link continues at its position.", "链接将从原有进度继续。"),
         operation: "resume_link",
-        command: |it| it.line("link resume {name} --vhost={ns}"),
+        command: |it| it.line("link resume {name} --namespace={ns}"),
         ..LINK
     },
     Action {
@@ -146,7 +146,7 @@ pub static ACTIONS: &[Action] = &[
             "The other site closes its clients, and hands over everything. Clients must then connect here.",
             "对端站点将断开客户端并移交全部数据，之后客户端需连接本站点。",
         ),
-        command: |it| it.line("link switch {name} --vhost={ns}"),
+        command: |it| it.line("link switch {name} --namespace={ns}"),
         ..SWITCH
     },
     Action {
@@ -157,7 +157,7 @@ pub static ACTIONS: &[Action] = &[
             "本站点将断开客户端并移交全部数据，之后客户端需连接对端站点。",
         ),
         body: |_| Ok(json!({ "away": true })),
-        command: |it| it.line("link switch {name} --away --vhost={ns}"),
+        command: |it| it.line("link switch {name} --away --namespace={ns}"),
         ..SWITCH
     },
     Action {
@@ -167,20 +167,20 @@ pub static ACTIONS: &[Action] = &[
             "Stop the source's producers first. The link drains the source, and the topics then take writes here.",
             "请先停止源端的生产者。链接取完剩余消息后，这些主题将在本站点接受写入。",
         ),
-        command: |it| it.line("link switch {name} --vhost={ns}"),
+        command: |it| it.line("link switch {name} --namespace={ns}"),
         ..SWITCH
     },
     Action {
         id: "promote-link",
         operation: "promote_link",
-        command: |it| it.line("link promote {name} --force --vhost={ns}"),
+        command: |it| it.line("link promote {name} --force --namespace={ns}"),
         ..PROMOTE
     },
     Action {
         id: "promote-site",
         operation: "promote_site",
         names: &[],
-        command: |it| it.line("link promote --force --vhost={ns}"),
+        command: |it| it.line("link promote --force --namespace={ns}"),
         then: "links",
         ..PROMOTE
     },
@@ -193,7 +193,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_link",
-        command: |it| it.line("link delete {name} --vhost={ns}"),
+        command: |it| it.line("link delete {name} --namespace={ns}"),
         then: "links",
         ..ACTION
     },
@@ -207,7 +207,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[NAME],
         operation: "restore_topic",
         body: |it| Ok(json!({ "name": it.get("name") })),
-        command: |it| it.line("link kept restore {id} --as={name} --vhost={ns}"),
+        command: |it| it.line("link kept restore {id} --as={name} --namespace={ns}"),
         ..KEPT
     },
     Action {
@@ -216,7 +216,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("Deletes the kept topic with its records.", "删除暂存的主题及其全部消息。"),
         risk: Risk::DestroysData,
         operation: "discard_topic",
-        command: |it| it.line("link kept discard {id} --vhost={ns}"),
+        command: |it| it.line("link kept discard {id} --namespace={ns}"),
         ..KEPT
     },
 ];
@@ -263,6 +263,6 @@ fn command(input: &Input, contents: &str) -> Option<String> {
         (_, None) => "--remote-tls",
     };
     input.line(&format!(
-        "link create {{name}} {contents} --{way}={{addresses}} --remote-user={{user}} {tls} --vhost={{ns}}"
+        "link create {{name}} {contents} --{way}={{addresses}} --remote-user={{user}} {tls} --namespace={{ns}}"
     ))
 }

@@ -39,7 +39,7 @@ const OFFER: Action = Action {
     body: offer,
     has_preview: true,
     preview: outcome,
-    command: |it| it.line("schema add {name} FILE --format={format} --reference={uses} --vhost={ns}"),
+    command: |it| it.line("schema add {name} FILE --format={format} --reference={uses} --namespace={ns}"),
     then: "subject?name",
     ..ACTION
 };
@@ -54,7 +54,7 @@ const CONFIGURE: Action = Action {
     operation: "change_schema_config",
     names: &[],
     body: |it| Ok(json!({ "compatibility": it.get("compatibility"), "mode": it.get("mode") })),
-    command: |it| it.line("schema config {subject} --compatibility={compatibility} --mode={mode} --vhost={ns}"),
+    command: |it| it.line("schema config {subject} --compatibility={compatibility} --mode={mode} --namespace={ns}"),
     ..ACTION
 };
 const DELETE: Action = Action {
@@ -63,7 +63,7 @@ const DELETE: Action = Action {
         "序列化器将无法在此 Subject 中找到该 Schema，已有消息仍可解码。",
     ),
     risk: Risk::Disrupts,
-    command: |it| it.line("schema delete {name} {version} --vhost={ns}"),
+    command: |it| it.line("schema delete {name} {version} --namespace={ns}"),
     ..ACTION
 };
 const PURGE: Action = Action {
@@ -73,7 +73,7 @@ const PURGE: Action = Action {
     ),
     risk: Risk::DestroysData,
     fixed: &[("permanent", "true")],
-    command: |it| it.line("schema delete {name} {version} --permanent --vhost={ns}"),
+    command: |it| it.line("schema delete {name} {version} --permanent --namespace={ns}"),
     then: "schemas",
     ..ACTION
 };
@@ -88,7 +88,7 @@ pub static ACTIONS: &[Action] = &[
             "仅与此 Subject 比较，不做任何更改。",
         ),
         only_previews: true,
-        command: |it| it.line("schema check {name} FILE --format={format} --reference={uses} --vhost={ns}"),
+        command: |it| it.line("schema check {name} FILE --format={format} --reference={uses} --namespace={ns}"),
         ..OFFER
     },
     Action {

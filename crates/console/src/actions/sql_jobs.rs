@@ -13,7 +13,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The job stops and keeps its state. Its lag grows.", "作业将停止并保留状态，堆积会随之增长。"),
         risk: Risk::Disrupts,
         operation: "pause_sql_job",
-        command: |it| it.line("sql-job pause {name} --vhost={ns}"),
+        command: |it| it.line("sql-job pause {name} --namespace={ns}"),
         ..JOB
     },
     Action {
@@ -21,7 +21,7 @@ pub static ACTIONS: &[Action] = &[
         title: ("Resume", "恢复"),
         effect: ("The job continues after its last commit.", "作业将从上一次提交处继续。"),
         operation: "resume_sql_job",
-        command: |it| it.line("sql-job resume {name} --vhost={ns}"),
+        command: |it| it.line("sql-job resume {name} --namespace={ns}"),
         ..JOB
     },
     Action {
@@ -33,7 +33,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "replay_sql_job",
-        command: |it| it.line("sql-job replay {name} --vhost={ns}"),
+        command: |it| it.line("sql-job replay {name} --namespace={ns}"),
         ..JOB
     },
     Action {
@@ -45,7 +45,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "drop_sql_object",
-        command: |it| it.line("sql-job drop {name} --vhost={ns}"),
+        command: |it| it.line("sql-job drop {name} --namespace={ns}"),
         then: "sql-jobs",
         ..ACTION
     },
@@ -57,7 +57,7 @@ pub static ACTIONS: &[Action] = &[
             "一个作业将以你的权限，从起始位点起把该主题写入 Iceberg 表。",
         ),
         operation: "enable_table",
-        command: |it| it.line("topic table enable {name} --vhost={ns}"),
+        command: |it| it.line("topic table enable {name} --namespace={ns}"),
         ..TABLE
     },
     Action {
@@ -66,7 +66,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The table gets no new records until you resume the job.", "恢复作业之前，表不会写入新消息。"),
         risk: Risk::Disrupts,
         operation: "pause_table",
-        command: |it| it.line("topic table pause {name} --vhost={ns}"),
+        command: |it| it.line("topic table pause {name} --namespace={ns}"),
         ..TABLE
     },
     Action {
@@ -74,7 +74,7 @@ pub static ACTIONS: &[Action] = &[
         title: ("Resume", "恢复"),
         effect: ("The job continues after the table's last record.", "作业将从表中最后一条消息之后继续。"),
         operation: "resume_table",
-        command: |it| it.line("topic table resume {name} --vhost={ns}"),
+        command: |it| it.line("topic table resume {name} --namespace={ns}"),
         ..TABLE
     },
     Action {
@@ -83,7 +83,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The table gets no new records. Its files stay.", "表不再写入新消息，已有文件会保留。"),
         risk: Risk::Disrupts,
         operation: "disable_table",
-        command: |it| it.line("topic table disable {name} --vhost={ns}"),
+        command: |it| it.line("topic table disable {name} --namespace={ns}"),
         ..TABLE
     },
 ];

@@ -33,7 +33,7 @@ pub static ACTIONS: &[Action] = &[
     Action {
         id: "start-queue-trace",
         parameters: &["queue"],
-        command: |it| it.line("trace start --queue={queue} --for={duration} --vhost={ns}"),
+        command: |it| it.line("trace start --queue={queue} --for={duration} --namespace={ns}"),
         then: "trace?queue",
         ..START
     },
@@ -48,7 +48,7 @@ pub static ACTIONS: &[Action] = &[
     Action {
         id: "stop-queue-trace",
         parameters: &["queue"],
-        command: |it| it.line("trace stop --queue={queue} --vhost={ns}"),
+        command: |it| it.line("trace stop --queue={queue} --namespace={ns}"),
         then: "trace?queue",
         ..STOP
     },

@@ -29,7 +29,7 @@ const SAVE: Action = Action {
     body: definition,
     has_preview: true,
     preview,
-    command: |it| with_json(it, "trigger create {name} --topic={topic} --to={targets} --path={path} --vhost={ns}"),
+    command: |it| with_json(it, "trigger create {name} --topic={topic} --to={targets} --path={path} --namespace={ns}"),
     ..TRIGGER
 };
 
@@ -70,7 +70,7 @@ pub static ACTIONS: &[Action] = &[
         only_previews: true,
         opens_with_preview: true,
         preview,
-        command: |it| with_json(it, "trigger test {name} --vhost={ns}"),
+        command: |it| with_json(it, "trigger test {name} --namespace={ns}"),
         ..TRIGGER
     },
     Action {
@@ -84,7 +84,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[Field::text("reason", ("Reason", "原因"))],
         operation: "pause_trigger",
         body: |it| Ok(json!({ "reason": it.optional("reason") })),
-        command: |it| it.line("trigger pause {name} --reason={reason} --vhost={ns}"),
+        command: |it| it.line("trigger pause {name} --reason={reason} --namespace={ns}"),
         ..TRIGGER
     },
     Action {
@@ -92,7 +92,7 @@ pub static ACTIONS: &[Action] = &[
         title: ("Resume", "恢复"),
         effect: ("The trigger continues where it stopped.", "触发器将从停止的位置继续。"),
         operation: "resume_trigger",
-        command: |it| it.line("trigger resume {name} --vhost={ns}"),
+        command: |it| it.line("trigger resume {name} --namespace={ns}"),
         ..TRIGGER
     },
     Action {
@@ -109,7 +109,7 @@ pub static ACTIONS: &[Action] = &[
         ))],
         operation: "replay_trigger",
         body: replay,
-        command: |it| it.line("trigger replay {name} --from={from} --vhost={ns}"),
+        command: |it| it.line("trigger replay {name} --from={from} --namespace={ns}"),
         ..TRIGGER
     },
     Action {
@@ -118,7 +118,7 @@ pub static ACTIONS: &[Action] = &[
         effect: ("Removes the trigger and its dead letters. The topic stays.", "删除触发器及其死信，主题会保留。"),
         risk: Risk::DestroysData,
         operation: "delete_trigger",
-        command: |it| it.line("trigger delete {name} --vhost={ns}"),
+        command: |it| it.line("trigger delete {name} --namespace={ns}"),
         then: "triggers",
         ..ACTION
     },

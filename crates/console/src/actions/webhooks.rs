@@ -67,7 +67,7 @@ pub static ACTIONS: &[Action] = &[
             "端点将收到一个类型为 polylog.test 的签名事件，响应会显示在尝试记录中。",
         ),
         operation: "test_webhook",
-        command: |it| it.line("webhook test {name} --vhost={ns}"),
+        command: |it| it.line("webhook test {name} --namespace={ns}"),
         ..WEBHOOK
     },
     Action {
@@ -81,7 +81,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[Field::text("reason", ("Reason", "原因"))],
         operation: "pause_webhook",
         body: |it| Ok(json!({ "reason": it.optional("reason") })),
-        command: |it| it.line("webhook pause {name} --reason={reason} --vhost={ns}"),
+        command: |it| it.line("webhook pause {name} --reason={reason} --namespace={ns}"),
         ..WEBHOOK
     },
     Action {
@@ -89,7 +89,7 @@ pub static ACTIONS: &[Action] = &[
         title: ("Resume", "恢复"),
         effect: ("The endpoint gets the waiting events.", "端点将收到等待中的事件。"),
         operation: "resume_webhook",
-        command: |it| it.line("webhook resume {name} --vhost={ns}"),
+        command: |it| it.line("webhook resume {name} --namespace={ns}"),
         ..WEBHOOK
     },
     Action {
@@ -107,7 +107,7 @@ pub static ACTIONS: &[Action] = &[
             let advice = ("Enter a time such as 0s, 30m or 24h.", "请输入时长，例如 0s、30m 或 24h。");
             Ok(json!({ "overlap_ms": overlap_ms.map_err(|_| it.fault("overlap", advice))? }))
         },
-        command: |it| it.line("webhook rotate {name} --overlap={overlap} --vhost={ns}"),
+        command: |it| it.line("webhook rotate {name} --overlap={overlap} --namespace={ns}"),
         ..WEBHOOK
     },
     Action {
@@ -119,7 +119,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_webhook",
-        command: |it| it.line("webhook delete {name} --vhost={ns}"),
+        command: |it| it.line("webhook delete {name} --namespace={ns}"),
         then: "webhooks",
         ..ACTION
     },
@@ -141,6 +141,6 @@ fn command(input: &Input) -> Option<String> {
     let header = if input.optional("authorization").is_some() { "--header Authorization" } else { "" };
     input.line(&format!(
         "webhook create {{name}} --url={{url}} {header} --mode={{mode}} --ordered={ordered} --rate={{rate}} \
-         --reply-topic={{reply}} --vhost={{ns}}"
+         --reply-topic={{reply}} --namespace={{ns}}"
     ))
 }

@@ -231,7 +231,7 @@ async fn tail(view: &View<'_>, kind: &'static str) -> Result<Markup> {
 
 fn command_start(view: &View, verb: &str, kind: &str) -> String {
     let line = format!("polylog message {verb} --{kind}={}", quoted(view.name()));
-    if view.namespace == DEFAULT_NAMESPACE { line } else { format!("{line} --vhost={}", quoted(&view.namespace)) }
+    if view.namespace == DEFAULT_NAMESPACE { line } else { format!("{line} --namespace={}", quoted(&view.namespace)) }
 }
 
 /// The script follows `next` after `after_ms`, and then shows the stop button in place of the link.

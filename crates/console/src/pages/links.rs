@@ -236,17 +236,17 @@ fn settings(view: &View, it: &Link) -> Markup {
 
 async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
     let sets: Vec<OrphanSet> = view.ask("orphans").rows().await?;
-    let vhost = match view.namespace.as_str() {
+    let namespace = match view.namespace.as_str() {
         DEFAULT_NAMESPACE => String::new(),
-        name => format!(" --vhost {}", quoted(name)),
+        name => format!(" --namespace {}", quoted(name)),
     };
     let (advice, line) = match site.role {
         SiteRole::Primary => {
-            (("Publish them again here:", "可在本站点重新发布："), format!("polylog link orphans republish{vhost}"))
+            (("Publish them again here:", "可在本站点重新发布："), format!("polylog link orphans republish{namespace}"))
         }
         SiteRole::Stopped | SiteRole::Mirror => (
             ("Export them, and republish the file at the home site:", "请先导出，再到主站点重新发布该文件："),
-            format!("polylog link orphans export{vhost} > orphans.jsonl"),
+            format!("polylog link orphans export{namespace} > orphans.jsonl"),
         ),
     };
     let count = text::grouped(site.orphan_records);

@@ -66,8 +66,11 @@ fn habit(code: Code, (first, count, amount): Sharers<'_>) -> Finding {
         ..Object::within(ObjectKind::Client, &first.namespace, name)
     };
     let user = ("user", first.user.as_deref());
-    let list =
-        command::line("connection list", &[("protocol", Some(&first.protocol)), user, command::vhost(&object)], &[]);
+    let list = command::line(
+        "connection list",
+        &[("protocol", Some(&first.protocol)), user, command::namespace(&object)],
+        &[],
+    );
     let finding = |severity, stat, evidence| {
         Finding::new(code, severity, object, &[(stat, amount), ("connections", count)], evidence)
     };

@@ -32,7 +32,7 @@ pub(super) fn line(verb: &str, options: &[(&str, Option<&str>)], operands: &[&st
 
 /// A command on the named topic, queue, group or session, in the namespace of `object`.
 pub(super) fn on(object: &Object, verb: &str, name: &str, options: &[(&str, Option<&str>)]) -> String {
-    line(verb, &[options, &[vhost(object)]].concat(), &[name])
+    line(verb, &[options, &[namespace(object)]].concat(), &[name])
 }
 
 /// A command on a group.
@@ -40,6 +40,6 @@ pub(super) fn on_group(group: &Object, verb: &str) -> String {
     on(group, verb, &group.name, &[("protocol", group.protocol.as_deref())])
 }
 
-pub(super) fn vhost(object: &Object) -> (&'static str, Option<&str>) {
-    ("vhost", object.namespace.as_deref().filter(|name| *name != DEFAULT_NAMESPACE))
+pub(super) fn namespace(object: &Object) -> (&'static str, Option<&str>) {
+    ("namespace", object.namespace.as_deref().filter(|name| *name != DEFAULT_NAMESPACE))
 }

@@ -56,7 +56,7 @@ pub fn plaintext_link(link: &Link) -> Option<Finding> {
 
 pub fn orphans(namespace: &str, record_count: u64) -> Option<Finding> {
     let object = (record_count > 0).then(|| Object::within(ObjectKind::Site, namespace, namespace))?;
-    let line = command::line("link orphans list", &[command::vhost(&object)], &[]);
+    let line = command::line("link orphans list", &[command::namespace(&object)], &[]);
     let evidence =
         format!("Only this site has some records that it accepted as a former home (at most {record_count}).");
     let finding = Finding::new(Code::Orphans, Severity::Serious, object, &[("records", record_count)], evidence);

@@ -10,7 +10,7 @@ pub use trigger::TriggerCommand;
 pub use webhook::WebhookCommand;
 
 use super::dead_letters::Orders;
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
 use crate::terminal::output::{age, plain};
@@ -33,7 +33,7 @@ pub struct Named {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]

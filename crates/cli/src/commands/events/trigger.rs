@@ -2,7 +2,7 @@
 //! `polylog trigger`: creates, tests and steers triggers.
 
 use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
@@ -35,7 +35,7 @@ pub enum TriggerCommand {
     /// Create a trigger, or change the given parts of a trigger
     Create(Create),
     /// List the triggers with their backlogs
-    List(InVhost),
+    List(InNamespace),
     /// Show a trigger's pattern, targets and figures
     Show(Named),
     /// Show what a trigger would do with a sample or the newest records

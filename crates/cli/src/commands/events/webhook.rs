@@ -4,7 +4,7 @@
 //! Secrets and the values of headers come from standard input, because other users can read a command line.
 
 use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
 use crate::terminal::output::{Column, Output, age, details, plain};
@@ -48,7 +48,7 @@ pub enum WebhookCommand {
     /// Create a webhook and print its secret, or change the given parts
     Create(Create),
     /// List the webhooks with their backlogs
-    List(InVhost),
+    List(InNamespace),
     /// Show a webhook's settings and figures
     Show(Named),
     /// List the latest requests, the latest first

@@ -29,9 +29,9 @@ pub struct Create {
     /// The user there; the password is the first line of standard input
     #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE)]
     remote_user: Option<String>,
-    /// The vhost there
-    #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE)]
-    remote_vhost: Option<String>,
+    /// The namespace there
+    #[arg(long, alias = "remote-vhost", value_name = "NAME", help_heading = OTHER_SIDE)]
+    remote_namespace: Option<String>,
     /// Kafka's SASL mechanism [default: plain]
     #[arg(long, value_name = "NAME", value_parser = MECHANISMS, help_heading = OTHER_SIDE)]
     sasl: Option<String>,
@@ -114,7 +114,7 @@ impl Create {
             _ => None,
         };
         let body = json!({
-            "kind": self.kind, "direction": direction, "addresses": addresses, "remote_namespace": self.remote_vhost,
+            "kind": self.kind, "direction": direction, "addresses": addresses, "remote_namespace": self.remote_namespace,
             "remote_user": self.remote_user, "remote_password": password, "mechanism": self.sasl,
             "tls": (self.plaintext || self.remote_tls).then_some(self.remote_tls), "tls_ca": ca,
             "tls_server_name": self.remote_name, "tls_certificate": certificate, "tls_key": key,

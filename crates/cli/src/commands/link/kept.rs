@@ -2,7 +2,7 @@
 //! `polylog link kept`: the topics that a mirror has set aside, such as after a deletion at the home site.
 
 use super::site;
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::Shown;
 use crate::terminal::output::{Column, plain};
@@ -23,7 +23,7 @@ const COLUMNS: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum KeptCommand {
     /// List the kept topics
-    List(InVhost),
+    List(InNamespace),
     /// Bring a kept topic back; this site must be the home
     Restore(Restore),
     /// Delete a kept topic with its records
@@ -35,7 +35,7 @@ pub struct Chosen {
     /// The topic's former name, or its id
     topic: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]

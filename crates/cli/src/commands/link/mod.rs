@@ -8,7 +8,7 @@ mod kept;
 mod moves;
 mod orphans;
 
-use super::flags::{InVhost, InVhosts};
+use super::flags::{InNamespace, InNamespaces};
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
 use crate::remote::api::{Shown, parse, table};
@@ -22,7 +22,7 @@ use ops::text::bytes;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Shown] = &[
-    (Column::Text("VHOST"), "namespace"),
+    (Column::Text("NAMESPACE"), "namespace"),
     (Column::Text("NAME"), "name"),
     (Column::Text("KIND"), "kind"),
     (Column::Text("WAY"), "direction"),
@@ -38,8 +38,8 @@ pub enum LinkCommand {
     /// Create a mirror, a copy or an import, or change the given parts
     Create(Box<create::Create>),
     /// List the links with their states and lags
-    List(InVhosts),
-    /// Show a link's progress and errors; without a name, the vhost's role
+    List(InNamespaces),
+    /// Show a link's progress and errors; without a name, the namespace's role
     Status(Status),
     /// Wait until a link has caught up
     Wait(moves::Wait),
@@ -67,7 +67,7 @@ pub struct Named {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -76,7 +76,7 @@ pub struct Status {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -134,14 +134,19 @@ impl Delete {
             tell!("delete the link at the other site too, or that site reports a broken link");
         }
         if link.role.is_some_and(|role| role != SiteRole::Primary) {
-            tell!("the vhost stays read-only here until `polylog link promote --force`");
+            tell!("the namespace stays read-only here until `polylog link promote --force`");
         }
         Ok(())
     }
 }
 
 /// The error for a missing link suggests a similar name.
-fn call(place: &InVhost, name: &str, (method, rest): (&str, &str), body: Option<Value>) -> Result<Value, CommandError> {
+fn call(
+    place: &InNamespace,
+    name: &str,
+    (method, rest): (&str, &str),
+    body: Option<Value>,
+) -> Result<Value, CommandError> {
     match place.api.call(&format!("link {name:?}"), method, &place.path("link", name, rest), body.as_ref()) {
         Err(error) if error.exit == NOT_FOUND && method != "PUT" => {
             Err(place.fetch("link", name).err().unwrap_or(error))
@@ -150,12 +155,12 @@ fn call(place: &InVhost, name: &str, (method, rest): (&str, &str), body: Option<
     }
 }
 
-fn fetch(place: &InVhost, name: &str) -> Result<Link, CommandError> {
+fn fetch(place: &InNamespace, name: &str) -> Result<Link, CommandError> {
     parse(place.fetch("link", name)?)
 }
 
-fn site(place: &InVhost) -> Result<Site, CommandError> {
-    parse(place.api.call("the vhost", "GET", &format!("site?{}", place.parameter()), None)?)
+fn site(place: &InNamespace) -> Result<Site, CommandError> {
+    parse(place.api.call("the namespace", "GET", &format!("site?{}", place.parameter()), None)?)
 }
 
 fn row(link: &Link) -> Value {
@@ -182,7 +187,7 @@ fn role_text(role: Option<SiteRole>, term: Option<u64>) -> String {
     role.zip(term).map(|(role, term)| format!("{} in term {term}", word(&role))).unwrap_or_default()
 }
 
-fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
+fn show(place: &InNamespace, link: &Link) -> Result<(), CommandError> {
     let definition = &link.definition;
     let other = link.other_site.as_ref();
     let joined = |names: &Option<Vec<String>>| names.as_deref().unwrap_or_default().join(" ");
@@ -206,7 +211,7 @@ fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
         ("other site", other.map(|other| role_text(other.role, other.term)).unwrap_or_default()),
         ("other side", other_side(link) + if definition.tls == Some(false) { " (without TLS)" } else { "" }),
         ("other version", other.map(|other| other.version.clone()).unwrap_or_default()),
-        ("remote vhost", definition.remote_namespace.clone().unwrap_or_default()),
+        ("remote namespace", definition.remote_namespace.clone().unwrap_or_default()),
         ("remote user", definition.remote_user.clone().unwrap_or_default()),
         ("local user", definition.local_user.clone().unwrap_or_else(|| "the operator, with every right".to_owned())),
         ("topics", joined(&definition.topics)),
@@ -223,11 +228,11 @@ fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
     Output::new(place.api.json).document_or_texts(link, texts)
 }
 
-fn show_site(place: &InVhost, site: &Site) -> Result<(), CommandError> {
+fn show_site(place: &InNamespace, site: &Site) -> Result<(), CommandError> {
     let hint =
         |count: u64, verb: &str| if count == 0 { String::new() } else { format!("{count} (polylog link {verb} list)") };
     let lines = [
-        ("vhost", site.namespace.clone()),
+        ("namespace", site.namespace.clone()),
         ("role", word(&site.role)),
         ("term", site.term.to_string()),
         ("this site", site.site_id.clone()),

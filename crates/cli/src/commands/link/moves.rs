@@ -2,7 +2,7 @@
 //! The verbs that wait for a link: `wait`, `switch` and `promote`. Ending the command ends no order.
 
 use super::{Named, call, fetch, lag_text, role_text, site};
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::parse;
 use crate::terminal::output::{Progress, plain};
@@ -59,7 +59,7 @@ pub struct Promote {
     #[command(flatten)]
     timeout: TimeoutOption,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl Wait {
@@ -89,8 +89,8 @@ impl Switch {
         if !self.yes && before.role != Some(wanted) {
             confirm(match before.role {
                 None => "Drain the source, and let clients write to the imported topics here?",
-                Some(_) if self.away => "Close the vhost's clients here, and move its home to the other site?",
-                Some(_) => "Close the vhost's clients at the other site, and move its home here?",
+                Some(_) if self.away => "Close the namespace's clients here, and move its home to the other site?",
+                Some(_) => "Close the namespace's clients at the other site, and move its home here?",
             })?;
         }
         self.it.call("POST", "/switch", Some(json!({ "away": self.away })))?;
@@ -132,7 +132,7 @@ impl Promote {
         let promoted = |site: Site| format!("promoted: this site is {}", role_text(Some(site.role), Some(site.term)));
         let Some(name) = &self.name else {
             let answer =
-                place.api.call("the vhost", "POST", &format!("site/promote?{}", place.parameter()), Some(&body))?;
+                place.api.call("the namespace", "POST", &format!("site/promote?{}", place.parameter()), Some(&body))?;
             return place.api.report(&answer, std::iter::once(promoted(parse(answer.clone())?)));
         };
         call(place, name, ("POST", "/promote"), Some(body))?;
@@ -146,7 +146,7 @@ impl TimeoutOption {
     /// Polls the link, and tells each new error or warning. `complaint` completes "the link …" at the time limit.
     fn until(
         &self,
-        place: &InVhost,
+        place: &InNamespace,
         name: &str,
         complaint: &str,
         mut is_done: impl FnMut(&Link) -> Result<bool, CommandError>,

@@ -3,7 +3,7 @@
 //!
 //! An export has one JSON object on each line. Invariant: `republish` releases orphans only after storing all of them.
 
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, parse};
 use crate::terminal::output::{Column, Output, plain};
@@ -28,7 +28,7 @@ const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Subcommand, Debug)]
 pub enum OrphansCommand {
     /// List the partitions and queues that hold orphans
-    List(InVhost),
+    List(InNamespace),
     /// Print the orphans, one JSON object on each line
     Export(Chosen),
     /// Publish an export at the home site, or this site's own orphans
@@ -43,7 +43,7 @@ pub struct Chosen {
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -66,7 +66,7 @@ pub struct Discard {
 
 /// Publishes records, and prints those that the broker refuses, so that a second run can take them.
 struct Publisher<'a> {
-    place: &'a InVhost,
+    place: &'a InNamespace,
     published: u64,
     failed: u64,
     first_error: Option<String>,

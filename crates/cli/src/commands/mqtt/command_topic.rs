@@ -3,7 +3,7 @@
 //!
 //! JSON: `list` prints `{"command_topics": [...]}` with the rows of `/v1`.
 
-use crate::commands::flags::{InVhost, Names};
+use crate::commands::flags::{InNamespace, Names};
 use crate::outcome::CommandError;
 use crate::remote::api::Shown;
 use crate::terminal::output::Column;
@@ -19,7 +19,7 @@ pub enum CommandTopicCommand {
     /// Publish each new record of a topic to the MQTT name in its key
     Create(Create),
     /// List the topics of commands
-    List(InVhost),
+    List(InNamespace),
     /// Stop publishing a topic's records; the topic stays
     Delete(Delete),
 }
@@ -36,7 +36,7 @@ pub struct Create {
     #[arg(long, value_name = "COUNT")]
     partitions: Option<u32>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -44,7 +44,7 @@ pub struct Delete {
     #[command(flatten)]
     names: Names,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl CommandTopicCommand {

@@ -7,7 +7,7 @@ mod retained;
 mod session;
 mod subscription;
 
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use clap::Subcommand;
 use ops::text::query::encoded;
@@ -35,7 +35,7 @@ pub enum MqttCommand {
     #[command(subcommand)]
     Retained(retained::RetainedCommand),
     /// Count sessions, subscriptions, retained messages and drops
-    Status(InVhost),
+    Status(InNamespace),
 }
 
 impl MqttCommand {
@@ -53,8 +53,8 @@ impl MqttCommand {
     }
 }
 
-/// Returns the query string of the vhost and of the given parameters.
-fn parameters(place: &InVhost, optional: &[(&str, Option<&str>)]) -> String {
+/// Returns the query string of the namespace and of the given parameters.
+fn parameters(place: &InNamespace, optional: &[(&str, Option<&str>)]) -> String {
     let given = optional.iter().filter_map(|(name, value)| Some(format!("&{name}={}", encoded((*value)?))));
     given.fold(place.parameter(), |query, parameter| query + &parameter)
 }

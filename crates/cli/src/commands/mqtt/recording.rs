@@ -3,7 +3,7 @@
 //!
 //! JSON: `list` prints `{"recordings": [...]}` with the rows of `/v1`; the other commands print `{"done": [text]}`.
 
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::Shown;
 use crate::terminal::output::Column;
@@ -16,7 +16,7 @@ const COLUMNS: &[Shown] =
 #[derive(Subcommand, Debug)]
 pub enum RecordingCommand {
     /// List recordings
-    List(InVhost),
+    List(InNamespace),
     /// End a recording; the topic keeps its records
     Delete(Name),
 }
@@ -29,7 +29,7 @@ pub struct Name {
     #[arg(long, value_name = "TOPIC")]
     to: String,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]

@@ -2,7 +2,7 @@
 //! `polylog mqtt retained`: lists and deletes retained messages by topic filter.
 
 use super::parameters;
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell};
 use crate::terminal::output::Column;
@@ -34,7 +34,7 @@ pub struct List {
     #[arg(value_name = "FILTER")]
     filter: Option<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -46,7 +46,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl RetainedCommand {

@@ -3,7 +3,7 @@
 
 use super::parameters;
 use super::subscription::{self, dropped};
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, table};
@@ -51,7 +51,7 @@ pub struct List {
     #[arg(long, value_name = "TEXT")]
     contains: Option<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -60,7 +60,7 @@ pub struct Clients {
     #[arg(value_name = "CLIENT_ID", required = true, value_parser = NonEmptyStringValueParser::new())]
     client_ids: Vec<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 #[derive(Args, Debug)]
@@ -133,7 +133,7 @@ impl End {
     }
 }
 
-pub fn status(place: &InVhost) -> Result<(), CommandError> {
+pub fn status(place: &InNamespace) -> Result<(), CommandError> {
     let totals = place.api.call("totals", "GET", &format!("mqtt/totals?{}", place.parameter()), None)?;
     let count = |name: &str| totals[name].as_u64().unwrap_or(0);
     let online = count("connected");

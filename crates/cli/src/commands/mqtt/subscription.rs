@@ -2,7 +2,7 @@
 //! `polylog mqtt subscription` and `polylog mqtt share`: filters as the clients wrote them.
 
 use super::parameters;
-use crate::commands::flags::InVhost;
+use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::Shown;
 use crate::terminal::output::{Column, reasons};
@@ -33,7 +33,7 @@ pub enum SubscriptionCommand {
 #[derive(Subcommand, Debug)]
 pub enum ShareCommand {
     /// List shared subscriptions with their members and backlogs
-    List(InVhost),
+    List(InNamespace),
 }
 
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub struct List {
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl SubscriptionCommand {

@@ -34,9 +34,9 @@ pub struct ExchangeFlags {
     /// Routing key of every message [default: the line's key]
     #[arg(long, short = 'k', value_name = "KEY", conflicts_with_all = ["topic", "queue"], help_heading = HEADING)]
     routing_key: Option<String>,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/", conflicts_with = "topic", help_heading = HEADING)]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/", conflicts_with = "topic", help_heading = HEADING)]
+    namespace: String,
     /// AMQP address [default: the host of --server with port 5672, or 5671 for TLS]
     #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_AMQP_SERVER", hide_env_values = true, help_heading = HEADING)]
     amqp: Option<String>,
@@ -78,7 +78,13 @@ impl ExchangeFlags {
         let server = self.server(broker, if tls.is_some() { TLS_PORT } else { PLAIN_PORT })?;
         let guest = || broker.security.identity_files().is_none().then(Credentials::guest);
         let credentials = broker.security.credentials()?.or_else(guest);
-        Publisher::connect(&Login { server: &server, tls, credentials, vhost: &self.vhost, timeout: broker.timeout })
+        Publisher::connect(&Login {
+            server: &server,
+            tls,
+            credentials,
+            namespace: &self.namespace,
+            timeout: broker.timeout,
+        })
     }
 
     fn server(&self, broker: &Broker, default_port: u16) -> Result<String, CommandError> {
@@ -152,7 +158,7 @@ impl Sink for ExchangeSink<'_> {
         let _ = self.publisher.close();
         let (noun, name) = self.flags.target();
         let count = self.publisher.written();
-        let document = json!({ "vhost": self.flags.vhost, noun: name, "messages": count });
+        let document = json!({ "vhost": self.flags.namespace, noun: name, "messages": count });
         (document, format!("{} written to {noun} {name}", counted(count, "message")))
     }
 }

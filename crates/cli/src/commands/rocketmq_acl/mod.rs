@@ -9,7 +9,7 @@ mod addresses;
 mod translate;
 
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost};
+use crate::remote::api::{Api, in_namespace};
 use clap::Args;
 use ops::admin::rules::Rule;
 use ops::admin::users::User;
@@ -26,12 +26,12 @@ pub struct Import {
     /// plain_acl.yml, and the other files of conf/acl
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Take over existing users, and remove their other rules in the vhost
+    /// Take over existing users, and remove their other rules in the namespace
     #[arg(long)]
     replace: bool,
-    /// The vhost
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The namespace
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    namespace: String,
     #[command(flatten)]
     api: Api,
 }
@@ -59,14 +59,14 @@ impl Import {
     fn stale_rules(&self, Account { name, secret, rules }: &Account) -> Result<Vec<Wanted>, CommandError> {
         let rows: Vec<Rule> = self.api.rows("rules", &format!("user={}", encoded(name)))?;
         if secret.is_none() {
-            let has_permission = rows.iter().any(|row| !row.stored && row.namespace == self.vhost);
+            let has_permission = rows.iter().any(|row| !row.stored && row.namespace == self.namespace);
             let why = format!("the permission of {name} admits every address; run polylog permission clear {name}");
             return if has_permission { Err(CommandError::failed(why)) } else { Ok(Vec::new()) };
         }
         let user = self.api.find::<User>(name, &format!("users/{}", encoded(name)))?;
-        let is_foreign = |row: &Rule| !row.stored || row.namespace != self.vhost;
+        let is_foreign = |row: &Rule| !row.stored || row.namespace != self.namespace;
         if rows.iter().any(is_foreign) || user.as_ref().is_some_and(|user| !user.tags.is_empty()) {
-            let why = format!("user {name:?} has tags, permissions or another vhost's rules; remove those first");
+            let why = format!("user {name:?} has tags, permissions or another namespace's rules; remove those first");
             return Err(CommandError::failed(why));
         }
         let stale: Vec<Wanted> = rows.into_iter().map(Wanted::from).filter(|rule| !rules.contains(rule)).collect();
@@ -81,7 +81,7 @@ impl Import {
     /// Narrows the user's rights before widening them, and sets the key last.
     fn put(&self, Account { name, secret, rules }: &Account, stale: &[Wanted]) -> Result<(), CommandError> {
         let user = format!("users/{}", encoded(name));
-        let vhost = in_vhost(Some(&self.vhost));
+        let namespace = in_namespace(Some(&self.namespace));
         let wanted = Vec::from_iter(rules);
         let stale = Vec::from_iter(stale);
         let steps = [
@@ -94,10 +94,10 @@ impl Import {
             for rule in rules.iter().filter(|rule| (rule.effect == "allow") == allows) {
                 let mut body = json!(rule);
                 body["user"] = name.as_str().into();
-                self.api.call(name, "POST", &format!("{path}?{vhost}"), Some(&body))?;
+                self.api.call(name, "POST", &format!("{path}?{namespace}"), Some(&body))?;
             }
         }
-        self.api.call(name, "PUT", &user, Some(&json!({ "namespace": secret.as_ref().map(|_| &self.vhost) })))?;
+        self.api.call(name, "PUT", &user, Some(&json!({ "namespace": secret.as_ref().map(|_| &self.namespace) })))?;
         if let Some(secret) = secret {
             self.api.call(name, "PUT", &format!("{user}/keys/{KEY_NAME}"), Some(&json!({ "secret": secret })))?;
         }

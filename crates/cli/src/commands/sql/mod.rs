@@ -6,7 +6,7 @@
 mod printer;
 mod script;
 
-use super::flags::InVhost;
+use super::flags::InNamespace;
 use crate::outcome::{CommandError, FAILED, NOT_FOUND};
 use crate::remote::api::parse;
 use crate::terminal::output::{Progress, plain};
@@ -53,7 +53,7 @@ pub struct Sql {
     #[arg(long = "as", value_name = "USER")]
     user: Option<String>,
     #[command(flatten)]
-    place: InVhost,
+    place: InNamespace,
 }
 
 impl Sql {
@@ -71,7 +71,7 @@ impl Sql {
         if is_prompt {
             // A missing worker or a wrong login shows before the user has typed anything.
             self.query("SELECT 1", None)?;
-            tell!("Polylog SQL in the vhost {}. Type \\? for help, and \\q to quit.", plain(&self.place.vhost));
+            tell!("Polylog SQL in the namespace {}. Type \\? for help, and \\q to quit.", plain(&self.place.namespace));
         }
         self.read(input, is_prompt)
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog user`, `vhost` and `permission`.
+//! `polylog user`, `namespace` and `permission`.
 
 use super::{Cli, finish};
 use crate::support::amqp_client::{AmqpClient, Received};
@@ -26,10 +26,10 @@ fn users_are_created_authorized_and_disconnected() {
 
     cli.run("vhost create shop").ok();
     cli.run("permission set ann --vhost shop --configure ^ann- --write .* --read ^ann-").ok();
-    let listed = "VHOST  USER   CONFIGURE  WRITE  READ\n\
-                  /      guest  .*         .*     .*\n\
-                  shop   ann    ^ann-      .*     ^ann-\n\
-                  shop   guest  .*         .*     .*\n";
+    let listed = "NAMESPACE  USER   CONFIGURE  WRITE  READ\n\
+                  /          guest  .*         .*     .*\n\
+                  shop       ann    ^ann-      .*     ^ann-\n\
+                  shop       guest  .*         .*     .*\n";
     assert_eq!(cli.run("permission list").ok(), listed);
     let wrong = cli.run("permission set ann --vhost shop --write (");
     assert!(wrong.code == 1 && wrong.err.starts_with("polylog: ann in shop: "), "{}", wrong.err);
@@ -38,8 +38,8 @@ fn users_are_created_authorized_and_disconnected() {
     let mut client = AmqpClient::connect(cli.node.amqp());
     client.declare("orders");
     client.publish("orders", b"one");
-    let queues = "VHOST  NAME    READY  UNACKED  CONSUMERS  ARGUMENTS\n\
-                  /      orders      1        0          0  x-queue-type=classic\n";
+    let queues = "NAMESPACE  NAME    READY  UNACKED  CONSUMERS  ARGUMENTS\n\
+                  /          orders      1        0          0  x-queue-type=classic\n";
     assert_eq!(cli.run("queue list").ok(), queues);
     assert_eq!(cli.run("queue list --vhost shop --json").json(), json!({"queues": []}));
     assert!(cli.run("exchange list --vhost /").ok().contains("amq.topic"));
@@ -63,4 +63,22 @@ fn users_are_created_authorized_and_disconnected() {
     unauthenticated.env("POLYLOG_LOGIN", "guest:wrong");
     let refused = finish(unauthenticated, "");
     assert!(refused.code == 1 && refused.err.contains("POLYLOG_LOGIN"), "{}", refused.err);
+}
+
+#[test]
+fn a_rule_on_the_namespace_itself_takes_the_new_spelling_and_the_former_one() {
+    let cli = Cli::new();
+    cli.run("namespace create shop").ok();
+    cli.run_with("user create ann", "secret\n").ok();
+    let spellings = ["--cluster --namespace shop", "--namespace --vhost shop"];
+    for (adding, removing) in spellings.into_iter().zip(spellings.into_iter().rev()) {
+        cli.run(&format!("rule add ann --allow alter {adding}")).ok();
+        cli.run(&format!("rule check ann alter {removing}")).ok();
+        assert_eq!(cli.run("rule check ann alter --cluster").code, 1, "the default namespace has no rule");
+        cli.run(&format!("rule remove ann --allow alter {removing}")).ok();
+        assert_eq!(cli.run(&format!("rule check ann alter {adding}")).code, 1);
+    }
+    cli.run("rule add ann --allow alter --namespace shop").fails(2, "exactly one");
+    cli.run("rule add ann --allow alter --topic t --namespace").fails(2, "exactly one");
+    cli.run("rule add ann --allow alter --topic t --namespace shop --vhost /").fails(2, "both");
 }

@@ -90,7 +90,7 @@ fn a_partition_is_hot_at_three_times_the_others_and_oversize_at_100_gib() {
 fn an_object_is_unused_after_seven_days() {
     for (object, expected) in [
         (Object::within(ObjectKind::Topic, "/", "a"), "polylog topic delete a"),
-        (Object::within(ObjectKind::Queue, "shop", "a"), "polylog queue delete --if-unused a --vhost shop"),
+        (Object::within(ObjectKind::Queue, "shop", "a"), "polylog queue delete --if-unused a --namespace shop"),
         (Object::group("/", "kafka", "a"), "polylog group delete a --protocol kafka"),
     ] {
         let after = |unused_ms| command(unused(Usage { object: object.clone(), unused_ms, contents: 3 }, UNUSED_MS));
@@ -218,10 +218,10 @@ fn a_shell_and_the_command_line_read_every_command_and_every_hostile_name_back()
                 verb = inner;
             }
             assert!(!verb.try_get_one::<bool>("yes").is_ok_and(|yes| yes == Some(&true)), "{words:?}");
-            for id in ["names", "client_ids", "vhost", "user", "client_id"].into_iter().filter(|_| words[1] != "user") {
+            for id in ["names", "client_ids", "namespace", "user", "client_id"].into_iter().filter(|_| words[1] != "user") {
                 let values = verb.try_get_many::<String>(id).ok().flatten().into_iter().flatten();
                 assert!(
-                    values.into_iter().all(|value| value == name || (id, value.as_str()) == ("vhost", "/")),
+                    values.into_iter().all(|value| value == name || (id, value.as_str()) == ("namespace", "/")),
                     "{words:?}"
                 );
             }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog vhost`: creates, lists and deletes vhosts.
+//! `polylog namespace`: creates, lists and deletes namespaces.
 
 use crate::outcome::CommandError;
 use crate::remote::api::Api;
@@ -10,18 +10,18 @@ use ops::text::query::encoded;
 use serde_json::json;
 
 #[derive(Subcommand, Debug)]
-pub enum VhostCommand {
-    /// Create vhosts
+pub enum NamespaceCommand {
+    /// Create namespaces
     Create(Create),
-    /// List vhosts
+    /// List namespaces
     List(All),
-    /// Delete vhosts with all their queues, exchanges and messages
+    /// Delete namespaces with all their queues, exchanges and messages
     Delete(Delete),
 }
 
 #[derive(Args, Debug)]
 pub struct Create {
-    /// One or more vhosts
+    /// One or more namespaces
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Keep the queues on this shard [default: the emptiest]
@@ -42,7 +42,7 @@ pub struct All {
 
 #[derive(Args, Debug)]
 pub struct Delete {
-    /// One or more vhosts
+    /// One or more namespaces
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation
@@ -52,11 +52,11 @@ pub struct Delete {
     api: Api,
 }
 
-impl VhostCommand {
+impl NamespaceCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         let path = |name: &str| format!("namespaces/{}", encoded(name));
         match self {
-            VhostCommand::Create(Create { names, shard, pool, api }) => {
+            NamespaceCommand::Create(Create { names, shard, pool, api }) => {
                 // A broker of the previous version refuses these fields even with null.
                 let change = match (shard, pool) {
                     (Some(shard), _) => json!({ "shard": shard }),
@@ -68,11 +68,11 @@ impl VhostCommand {
                 }
                 api.say("created", names)
             }
-            VhostCommand::List(All { api }) => {
+            NamespaceCommand::List(All { api }) => {
                 let columns = [(Column::Text("NAME"), "name"), (Column::Text("DESCRIPTION"), "description")];
                 api.list("vhosts", "", &columns)
             }
-            VhostCommand::Delete(Delete { names, yes, api }) => {
+            NamespaceCommand::Delete(Delete { names, yes, api }) => {
                 if !yes {
                     confirm(&format!("Delete {} with all queues and messages in it?", names.join(", ")))?;
                 }
