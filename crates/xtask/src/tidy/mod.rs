@@ -4,9 +4,11 @@
 //! A check is a pure function from cargo metadata and file contents to a list of findings. Its tests feed it input that
 //! violates the rule. There are no exception lists: a rule that needs one is wrong.
 
+mod bindings;
 mod circles;
 mod edges;
 mod fence;
+mod kernel_size;
 mod licences;
 mod links;
 mod names;
@@ -20,6 +22,7 @@ mod spdx;
 mod text;
 mod unchecked;
 mod unused;
+mod vocabulary;
 
 pub use text::{Findings, Text};
 
@@ -40,6 +43,10 @@ const CHECKS: &[(&str, Check)] = &[
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("a reason for each lifted right", |_, texts| Ok(unchecked::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
+    ("retired words", |_, texts| Ok(vocabulary::retired_words(texts))),
+    ("terms in the glossary", |_, texts| Ok(vocabulary::glossary(texts))),
+    ("one binding for each let", |_, texts| Ok(bindings::check(texts))),
+    ("the kernel's modules, and the methods of Coordinator", |_, texts| Ok(kernel_size::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
     ("plain English", |_, texts| Ok(prose::check(texts))),
     ("unused dependencies", |workspace, texts| {

@@ -3,6 +3,19 @@
 //!
 //! This is not a parser. It recognizes only comments, strings, raw strings, characters and braces.
 
+/// The crates that only test the product.
+const RIGS: [&str; 5] = ["checker", "rig", "sim", "testkit", "xtask"];
+
+/// True for a Rust file that becomes part of the broker or of the SQL worker.
+pub fn is_product(path: &str) -> bool {
+    let Some(stem) = path.strip_suffix(".rs") else { return false };
+    let is_test = |name: &&str| *name == "tests" || name.starts_with("test_") || name.ends_with("_tests");
+    match &Vec::from_iter(stem.split('/'))[..] {
+        ["crates" | "sql", package, "src", inside @ ..] => !RIGS.contains(package) && !inside.iter().any(is_test),
+        _ => false,
+    }
+}
+
 /// Strips comments and literal contents, preserving line numbers.
 pub fn code_only(text: &str) -> String {
     strip(text, false)
