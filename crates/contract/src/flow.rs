@@ -14,7 +14,7 @@ use kernel::{Command, Ctx};
 use model::{Now, ShardId};
 use std::sync::Arc;
 
-/// One session's standing with the shards.
+/// One session's status with the shards.
 #[derive(Debug, Default)]
 pub struct Flow {
     /// One bit for each shard that has got [`Command::Pipeline`]. A cluster has at most 64 shards.

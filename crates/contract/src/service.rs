@@ -127,7 +127,7 @@ pub struct Slot {
     part: usize,
 }
 
-/// The standing of the endpoint that wants a slot. Each standing has a part of the slots to itself.
+/// The status of the endpoint that wants a slot. Each status has a part of the slots to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndpointStatus {
     /// The endpoint works, as far as the session knows, and has this many open requests.

@@ -48,8 +48,8 @@ number!(
     PartitionId(u64)
 );
 number!(
-    /// A namespace: vhost (AMQP), mountpoint (MQTT), tenant (Kafka, RocketMQ). Its cell is the shard that owns its
-    /// catalog.
+    /// A namespace: vhost (AMQP), mountpoint (MQTT), tenant (Kafka, RocketMQ). Its home shard is the shard that owns
+    /// its catalog.
     NamespaceId(u64)
 );
 number!(

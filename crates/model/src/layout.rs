@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The shards of a cluster, with the operator's wishes for each: its pool and its pin.
+//! The shards of a cluster, with the operator's placement constraints for each: its pool and its pin.
 //!
 //! Must not know: how a layout is stored, or who obeys it.
 //! Invariant: a layout with a higher number has at least as many shards.

@@ -283,7 +283,7 @@ pub(super) fn fold<'a>(
     for (key, value) in &loaded.objects {
         // `check_checkpoints` has reported undecodable objects.
         let Ok(object) = Object::decode(key, value) else { continue };
-        // Coordinator notes are opaque here.
+        // Coordinator pairs are opaque here.
         if matches!(object, Object::KvPair { .. }) {
             continue;
         }

@@ -10,7 +10,7 @@
 //!   2 version    version u32 | subject         JSON of `Entry`
 //!   3 settings   subject, or nothing           JSON of `Settings`
 //! ```
-//! Invariant: pairs may arrive in any order, so no index looks at another note.
+//! Invariant: pairs may arrive in any order, so no index looks at another pair.
 
 use crate::shapes::{Applied, Config, Definition, Digest, Format, Guid, Mode, Reference, Schema, Settings, Version};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 //! Answers the requests about one home shard's objects.
 //!
 //! Owns: the bound on all objects, the rule that a state topic has one writer, and the state that a job shows.
-//! Must not know: who may see or steer an object. Only administration sends requests.
+//! Must not know: who may see or control an object. Only administration sends requests.
 
 use crate::message::{Answer, Fixed, HEARTBEAT, Name, REQUEST, Refusal, Request, SeenWorker, Shown, Verb};
 use crate::message::{errors_topic, json, state_topic};

@@ -30,7 +30,7 @@ pub(crate) struct AssignmentRound<'a> {
     pub log_capacity: LogCapacity,
 }
 
-/// A job with its steering after the heartbeat.
+/// A job with its control state after the heartbeat.
 struct Draft<'a> {
     key: &'a Key,
     entry: &'a mut Entry,

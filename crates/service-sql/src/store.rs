@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const FIXED: u8 = 0;
 const CONTROL: u8 = 1;
-/// An object's entry, its steering with a reason of 1 KiB, and its status with a remark of 1 KiB.
+/// An object's entry, its control state with a reason of 1 KiB, and its status with a remark of 1 KiB.
 const OBJECT_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

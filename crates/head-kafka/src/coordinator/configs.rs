@@ -73,7 +73,7 @@ crate::wire::field::messages! {
         found: Vec<Stored>,
     }
 
-    /// Also the on-disk layout of a note's value.
+    /// Also the on-disk layout of a pair's value.
     Stored {
         settings: Vec<Setting>,
     }

@@ -4,7 +4,7 @@
 //! Owns: which kind a group has, and when a group may change its kind.
 //! Must not know: the members of any kind.
 //!
-//! A group without a kind note is classic. The key-value pair of another kind replaces the classic group's pair.
+//! A group without a kind pair is classic. The key-value pair of another kind replaces the classic group's pair.
 
 use super::pairs::{self, GroupName, Key, KindValue};
 use crate::wire::Malformed;

@@ -16,7 +16,7 @@
 //! share     the members of share groups          staged        the offsets of open transactions
 //! suspended   the groups of a mirror
 //! ```
-//! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
+//! A group has two halves. The persistent half is the latest pair of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
 //! therefore survive a restart; their sessions restart at the first call that supplies the time.
 //!
@@ -684,7 +684,7 @@ impl StateStore for Groups {
 
     fn apply(&mut self, pair: &KvPair) {
         if staged::is_staged(&pair.key) && self.staged.apply(pair) {
-            // An unreadable note of this key ends here.
+            // An unreadable pair of this key ends here.
             self.stored.apply(&KvPair { key: pair.key.clone(), value: None });
             return;
         }

@@ -40,7 +40,7 @@ impl Committed {
     }
 }
 
-/// A group's latest note.
+/// A group's latest pair.
 #[derive(Clone, Debug)]
 pub struct StoredGroup {
     value: Bytes,

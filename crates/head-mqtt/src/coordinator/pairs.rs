@@ -67,7 +67,7 @@ impl Key {
         Key::new(SESSION, namespace, &name)
     }
 
-    /// Derives the key of another note of the same session from the key of a session or a will.
+    /// Derives the key of another pair of the same session from the key of a session or a will.
     pub fn sibling(&self, kind: u8, suffix: &[u8]) -> Key {
         Key([&[kind], self.0.get(1..).unwrap_or_default(), suffix].concat().into())
     }

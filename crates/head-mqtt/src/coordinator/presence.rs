@@ -4,10 +4,10 @@
 //! Owns: the order of events, and the events that wait for room. Must not know: who reads the events.
 //!
 //! ```text
-//! event -> backlog -> has `mqtt.$` a binding? -> route -> write or remove the client's presence note     (one frame)
+//! event -> backlog -> has `mqtt.$` a binding? -> route -> write or remove the client's presence pair     (one frame)
 //! ```
 //! Invariants:
-//! - A client has a presence note exactly while its last stored event is `connected`. A key-value pair without a
+//! - A client has a presence pair exactly while its last stored event is `connected`. A key-value pair without a
 //!   connection therefore yields the `disconnected` that a crash has swallowed.
 //! - A namespace routes one round of events at a time, with one event at most for each client. A refused event keeps
 //!   its place, so a client's events never overtake each other.
@@ -55,7 +55,7 @@ struct Backlog {
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Event {
-    /// The key of the client's presence note.
+    /// The key of the client's presence pair.
     key: Key,
     /// `None` stands for the `disconnected` that the client's key-value pair lacks when this event has its turn.
     change: Option<Change>,
@@ -195,7 +195,7 @@ impl Sessions {
         self.events.push_back(Event { key: session.sibling(PRESENCE, &[]), change: Some(change) });
     }
 
-    /// Handles the timer of a presence note. The key-value pairs bound the events that arise here.
+    /// Handles the timer of a presence pair. The key-value pairs bound the events that arise here.
     pub(super) fn check_presence(&mut self, key: Key) {
         if !self.online.contains_key(&key.sibling(SESSION, &[])) {
             self.events.push_back(Event { key, change: None });

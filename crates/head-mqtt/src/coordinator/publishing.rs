@@ -34,7 +34,7 @@ pub(super) fn retained_pair(namespace: NamespaceId, message: &Message<'_>) -> Kv
     KvPair { key: Key::new(RETAINED, namespace, message.topic.as_bytes()).0, value }
 }
 
-/// The publish that has left this retained note, for a former home's orphans.
+/// The publish that has left this retained pair, for a former home's orphans.
 pub(super) fn route_of_retained(value: &Bytes, now_ms: u64) -> Option<Route> {
     let stored = MessageValue::decode(value).filter(|stored| now_ms < stored.due_ms)?;
     Some(record::route(stored.message.since_ms, &stored.message, 0))

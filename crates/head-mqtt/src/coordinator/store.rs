@@ -144,7 +144,7 @@ impl Store {
 
     /// Sets a timer that is due already.
     pub fn wake(&mut self, key: Key) {
-        // A changed note cancels the timer of its old due time, which is 0 for a key-value pair in use.
+        // A changed pair cancels the timer of its old due time, which is 0 for a key-value pair in use.
         self.wake_at(1, key);
     }
 

@@ -21,7 +21,7 @@ use kernel::{Command, Ctx};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A subscription whose acts are under way.
+/// A subscription whose inline commands are under way.
 #[derive(Debug)]
 pub(super) struct Binding {
     subscription: Subscription,

@@ -2,7 +2,7 @@
 //! Half messages: stored, but invisible until their producer commits.
 //!
 //! ```text
-//! Prepare -> note -+- commit ----------> publish to the topic        -+-> remove the key-value pair
+//! Prepare -> pair -+- commit ----------> publish to the topic        -+-> remove the key-value pair
 //!                  +- too many checks -> publish to UNDECIDED        -+
 //!                  +- rollback ---------------------------------------+
 //! ```

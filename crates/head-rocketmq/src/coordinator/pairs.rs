@@ -89,7 +89,7 @@ impl Pairs {
         }
         if let Some(value) = value {
             self.held_bytes += held_bytes(key, value);
-            // A replayed note is a slice, which would keep its whole frame in memory.
+            // A replayed pair is a slice, which would keep its whole frame in memory.
             self.values.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         }
     }

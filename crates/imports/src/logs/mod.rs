@@ -53,7 +53,7 @@ const INVENTORY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const INVENTORY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A pause lasts this many times as long as the inventory before it, which spares a large source.
 const INVENTORY_PAUSE_RATIO: u32 = 10;
-/// The longest wait for records, and so for a look at orders and queries.
+/// The longest wait for records, and so for a look at orders and inventories.
 const ROUND_WAIT: Duration = Duration::from_millis(200);
 const THREAD_FAILED: &str = "the link has met a bug; the node's log has the details";
 
@@ -96,12 +96,12 @@ struct Import<D> {
     dialect: D,
     runner: Runner,
     local: Local,
-    /// By the source's name. Each topic has a note.
+    /// By the source's name. Each topic has a progress entry.
     topics: BTreeMap<String, Followed>,
-    /// The topics of the last inventory that have no note, each with the reason.
+    /// The topics of the last inventory that have no progress entry, each with the reason.
     refused: BTreeMap<String, String>,
     groups: positions::Groups,
-    /// Every note has its cuts.
+    /// Every progress entry has its cuts.
     is_cut_over: bool,
     /// Every topic with cuts is writable.
     is_promoted: bool,
@@ -114,7 +114,7 @@ struct Import<D> {
     counts: Counts,
 }
 
-/// Runs queries beside the reads, so that a thousand groups do not delay any record.
+/// Runs inventories beside the reads, so that a thousand groups do not delay any record.
 struct InventoryThread<S> {
     remote: Remote<S>,
     open: Option<oneshot::Receiver<(Result<Inventory, String>, Duration)>>,
@@ -258,7 +258,7 @@ fn selects(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| glob::matches(pattern, name)) && !left_out.any(|pattern| glob::matches(pattern, name))
 }
 
-/// The notes under `prefix`, by the rest of their keys.
+/// The progress entries under `prefix`, by the rest of their keys.
 fn progress_under<T: serde::de::DeserializeOwned>(
     progress: &BTreeMap<String, String>,
     prefix: &str,

@@ -4,7 +4,7 @@
 //! Only a change at the source moves a local position. The position then moves forward in any case, and backward only
 //! if nobody here has moved it. A consumer may therefore come over at any time, and an operator may reset a group.
 //!
-//! Owns: the note of each group. Must not know: how a protocol stores a position.
+//! Owns: the progress entry of each group. Must not know: how a protocol stores a position.
 
 use super::source::{SourceGroup, SourcePartition};
 use super::{Dialect, Import, progress_entry, progress_under};
@@ -28,7 +28,7 @@ pub struct Commit<'a> {
     pub metadata: &'a str,
 }
 
-/// The groups of the last inventory, and the notes of all groups.
+/// The groups of the last inventory, and the progress entries of all groups.
 pub struct Groups {
     report: BTreeMap<String, SourceGroup>,
     seen: BTreeMap<String, Seen>,

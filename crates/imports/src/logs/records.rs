@@ -25,7 +25,7 @@ pub const WAVE_COMMANDS_MAX: usize = 256;
 const COPIED_BATCHES_MAX: usize = 256;
 /// The pause of a lane after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause of a round without a due lane, after which orders and queries get another look.
+/// The pause of a round without a due lane, after which orders and inventories get another look.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const GONE: &str = "the local topic is gone";
 
@@ -167,7 +167,7 @@ impl<D: Dialect> Import<D> {
         replies.into_iter().map(end).collect()
     }
 
-    /// The lanes to read, each with its place in its topic's note.
+    /// The lanes to read, each with its place in its topic's progress entry.
     fn due_lanes(&self) -> (Vec<usize>, Vec<Wanted>) {
         let now = Instant::now();
         let mut lanes = Vec::new();

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gives each topic of the source its local topic, and makes the local topics writable at the cut-over.
 //!
-//! Owns: the note of each topic. Must not know: records, or the source's protocol.
+//! Owns: the progress entry of each topic. Must not know: records, or the source's protocol.
 //!
-//! Invariant: a note is durable before its effect. A repeat after a crash therefore finds the topic that it has
-//! created, and promotes the topics that have a cut.
+//! Invariant: a progress entry is durable before its effect. A repeat after a crash therefore finds the topic that it
+//! has created, and promotes the topics that have a cut.
 
 use super::records::Cursor;
 use super::source::{SourcePartition, SourceTopic};
@@ -38,7 +38,7 @@ pub struct TopicProgress {
     pub gap_offsets: Option<u32>,
 }
 
-/// A topic with a note.
+/// A topic with a progress entry.
 pub struct Followed {
     pub progress: TopicProgress,
     /// `None` if the last inventory lacks the topic, or found a problem.
@@ -157,13 +157,13 @@ impl<D: Dialect> Import<D> {
         Ok(())
     }
 
-    /// The local topic that a note names.
+    /// The local topic that a progress entry names.
     pub(super) fn local_topic(&self, progress: &TopicProgress) -> Option<Arc<Topic>> {
         // Unchecked: the kernel checks each command. A topic that a lost right hides must not pass for deleted.
         self.local.catalog().by_id(&self.local.ctx().as_system(), TopicId(progress.id)).cloned()
     }
 
-    /// The note that a source topic needs now. `None` if the link leaves the topic alone.
+    /// The progress entry that a source topic needs now. `None` if the link leaves the topic alone.
     fn planned(&self, source: &SourceTopic) -> Result<Option<TopicProgress>, String> {
         let catalog = self.local.catalog();
         let ctx = self.local.ctx();
@@ -231,7 +231,7 @@ impl<D: Dialect> Import<D> {
         Ok(())
     }
 
-    /// Makes the local topic fit its note and its source, and finds the position of each new lane.
+    /// Makes the local topic fit its progress entry and its source, and finds the position of each new lane.
     async fn prepare(&mut self, source: &Arc<SourceTopic>) -> Result<(), String> {
         let progress = self.topics[&source.name].progress.clone();
         if progress.cuts.is_none() {

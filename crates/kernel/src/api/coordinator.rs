@@ -416,7 +416,7 @@ pub struct Converted {
     pub drops: Vec<DropReason>,
 }
 
-/// The room for key-value pairs and acts.
+/// The room for key-value pairs and inline commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogCapacity {
     #[default]
@@ -427,8 +427,8 @@ pub enum LogCapacity {
     ForConsumers,
 }
 
-/// Maximum encoded size of one decision's key-value pairs, together with the earlier decisions and acts of the same
-/// frame. The shard neither logs nor applies a larger decision, and replies with
+/// Maximum encoded size of one decision's key-value pairs, together with the earlier decisions and inline commands of
+/// the same frame. The shard neither logs nor applies a larger decision, and replies with
 /// [`crate::api::error::CoordinatorError::TooLarge`].
 ///
 /// This is a safety net: a coordinator must bound its state so that it never reaches the limit. The only other
@@ -472,7 +472,8 @@ pub struct InlineResult {
     pub is_logged: bool,
 }
 
-/// A coordinator's decision. Notes and acts go into one frame, and the replies leave once that frame is durable.
+/// A coordinator's decision. Pairs and inline commands go into one frame, and the replies leave once
+/// that frame is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub pairs: Vec<KvPair>,
@@ -482,7 +483,7 @@ pub struct Decision {
     pub replies: Vec<(ConnectionId, RequestId, Bytes)>,
     /// The new size of each changed piece of volatile state, under a key of the coordinator's choice. 0 ends the chunk.
     pub volatile_bytes: BTreeMap<Bytes, u64>,
-    /// The exceptions, by key, to the rule that the caller pays for a written note and for grown volatile state.
+    /// The exceptions, by key, to the rule that the caller pays for a written pair and for grown volatile state.
     /// Without a caller, a key keeps its account.
     pub accounts: BTreeMap<Bytes, PaidBy>,
     /// The inline commands copy or release messages that the coordinator holds, and so pass a quota of stored bytes.

@@ -4,8 +4,8 @@
 //! Owns: the commands, replies and deliveries for exchanges, bindings, queues and consumers.
 //! Must not know: how commands are decided (`shard/queues/`), or any protocol.
 //!
-//! All commands go to the namespace's home shard ([`crate::Catalog::cell`]) in the connection's order, and the home
-//! shard resolves the names. A client can therefore use an object right after declaring it, without
+//! All commands go to the namespace's home shard ([`crate::Catalog::home_shard`]) in the connection's order, and the
+//! home shard resolves the names. A client can therefore use an object right after declaring it, without
 //! waiting for the reply.
 //!
 //! Names are scoped to a namespace and have at most 255 bytes. Topics and queues have separate name tables. The default

@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub const NAME_BYTES_MAX: usize = 1_024;
 /// The markers and the removals of this many partitions take 1.6 MB, so an `End` fits one frame.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// A coordinator stages at most this size of key-value pairs for one transaction, including every further note that the
+/// A coordinator stages at most this size of key-value pairs for one transaction, including every further pair that the
 /// transaction's end can remove. An `End` therefore fits one frame.
 pub const STAGED_BYTES_MAX: usize = 4 * 1024 * 1024;
 

@@ -257,7 +257,7 @@ impl Registry {
         self.home_shard_counts.get(&shard).copied().unwrap_or(0)
     }
 
-    /// Returns the id and the home shard of a row, and removes the wishes for a shard and a pool
+    /// Returns the id and the home shard of a row, and removes the placement constraints for a shard and a pool
     /// from the row's settings.
     fn settle(
         &self,

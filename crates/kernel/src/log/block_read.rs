@@ -105,7 +105,7 @@ pub struct VerifiedBlocks {
     pub chunks: Vec<BlockChunk>,
     /// The error that ended the read early.
     pub stopped: Option<StorageError>,
-    /// The verified blocks that came from storage, for the cache. Each stored has the whole result of one operation.
+    /// The verified blocks that came from storage, for the cache. Each range has the whole result of one operation.
     pub fresh: Vec<StoredBlocks>,
 }
 

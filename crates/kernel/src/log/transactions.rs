@@ -7,7 +7,8 @@
 //! Invariants:
 //!   1. The stable offset never falls, and no batch of an open transaction ends at or below that offset.
 //!   2. An aborted entry stays while a reader can still get one of its batches, or its marker.
-//!   3. A transactional batch is owed from its append on. While anything is owed, later client batches are owed too.
+//!   3. A transactional batch is pending from its append on.
+//!      While anything is pending, later client batches are pending too.
 
 use model::batch::{Header, Marker};
 use model::{Offset, ProducerEpoch, ProducerId};
@@ -29,7 +30,7 @@ pub enum Change {
     Open { producer: ProducerId, epoch: ProducerEpoch, name: Arc<str> },
     /// The bound queues lack the records from this offset to the partition's end.
     PendingFeed { from: Offset },
-    /// The bound queues have received all owed records before this offset.
+    /// The bound queues have received all pending records before this offset.
     Fed { before: Offset },
     /// A compaction has removed the batches of all aborted transactions that ended before this offset.
     Compacted { before: Offset },

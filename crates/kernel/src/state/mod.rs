@@ -337,7 +337,7 @@ impl State {
         self.coordinators().filter_map(Coordinator::as_converter)
     }
 
-    /// The standings and the gaps that this shard knows, durable or not.
+    /// The site statuses and the gaps that this shard knows, durable or not.
     #[inline]
     pub fn sites(&self) -> &SiteTable {
         self.topics.catalog.sites()

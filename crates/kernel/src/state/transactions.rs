@@ -21,7 +21,7 @@ pub struct TransactionIndex {
     pub bytes: u64,
     /// The part of `bytes` that outlasts its transactions, by account. After a start, only the namespaces are known.
     pub tally: Tally,
-    /// The partitions whose owed records may be ready for their queues.
+    /// The partitions whose pending records may be ready for their queues.
     pub due: BTreeSet<PartitionId>,
     /// Grows whenever a compaction's entries are forgotten. Batches that were read earlier are stale from then on.
     pub forget_count: u64,

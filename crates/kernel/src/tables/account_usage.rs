@@ -10,8 +10,8 @@
 //! ```
 //! Invariants:
 //! - [`crate::state::State::apply`] enters every pair here, so no coordinator can store a pair that nobody counts.
-//! - An account follows its pair, in the log and in a checkpoint, and ends with that note.
-//! - A pair of an older version has no account until a client writes that note again.
+//! - An account follows its pair, in the log and in a checkpoint, and ends with that pair.
+//! - A pair of an older version has no account until a client writes that pair again.
 
 use crate::api::account::Account;
 use crate::api::coordinator::{KvPair, Mirroring, StateStore};
@@ -97,7 +97,7 @@ impl AccountUsage {
         })
     }
 
-    /// The key-value pair that gives an existing note this account. `None` if nothing would change.
+    /// The key-value pair that gives an existing pair this account. `None` if nothing would change.
     pub(crate) fn assignment(&self, which: u8, key: &[u8], account: &Account) -> Option<KvPair> {
         let is_other = self.get(which, Life::Durable, key)?.account.as_ref() != Some(account);
         is_other.then(|| KvPair { key: AccountUsage::key(which, key), value: Some(account.encode()) })
@@ -180,7 +180,7 @@ impl StateStore for AccountUsage {
     }
 }
 
-/// False for the node's own key-value pairs: users and grants, transfers, fan-outs, standings,
+/// False for the node's own key-value pairs: users and grants, transfers, fan-outs, site statuses,
 /// lineages, and the accounts.
 pub(crate) fn has_accounts(which: u8) -> bool {
     !matches!(

@@ -225,7 +225,7 @@ impl StateStore for Jobs {
         }
         if let Some(value) = &pair.value {
             self.bytes += self.pair_bytes(&pair.key, value);
-            // A replayed note is a slice that would keep its whole frame in memory.
+            // A replayed pair is a slice that would keep its whole frame in memory.
             self.pairs.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value));
         }
     }

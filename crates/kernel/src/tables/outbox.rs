@@ -9,7 +9,7 @@
 //! sender:   one frame { the cause, the transfer }    -> durable -> ShardMessage::Transfer
 //! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the transfer ends
 //!
-//! note key (little-endian)                 value
+//! pair key (little-endian)                 value
 //! 0 | sibling u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
 //! 1 | sibling u32 | stage u8                  number u64 of the last transfer taken
 //! 2 | topic id 16 B                        1 u8: the topic's owners feed the home shard

@@ -86,7 +86,7 @@ impl StateStore for Recalls {
     }
 
     fn apply(&mut self, pair: &KvPair) {
-        // A replayed note is a slice that would keep its whole frame in memory.
+        // A replayed pair is a slice that would keep its whole frame in memory.
         let key = Bytes::copy_from_slice(&pair.key);
         if let Some(before) = self.by_key.remove(&key) {
             self.by_expiry.remove(&(before.until_ms, key.clone()));

@@ -6,7 +6,7 @@
 //! (`shard/transactions/`).
 //!
 //! ```text
-//! note key (big-endian)                 value (little-endian)
+//! pair key (big-endian)                 value (little-endian)
 //! 0 | namespace u64 | name, to the end  producer u64 | epoch i16 | timeout ms u32 | since ms u64
 //!                                       | status u8: 0 aborted, 1 committed, 2 open, 3 fresh
 //!                                       | [cause u8: 0 begin, 1 end | previous producer u64 | previous epoch i16]

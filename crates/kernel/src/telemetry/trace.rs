@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Notes which client published, got and settled which offsets, until the driver takes the notes.
+//! Records which client published, got and settled which offsets, until the driver takes the spans.
 //!
-//! Owns: the joining of notes, their bounds, and the stored form of an operator's traces.
-//! Must not know: any protocol, or where the driver keeps the notes.
+//! Owns: the joining of spans, their bounds, and the stored form of an operator's traces.
+//! Must not know: any protocol, or where the driver keeps the spans.
 //!
 //! Every topic is traced. A queue is traced only while a [`Target`] names the queue or the client.
 //!
 //! Invariants:
-//! - A trace changes no decision, and replay notes nothing.
-//! - A note that continues a span needs no allocation and no hash. Direct-mapped tables find the span and the client.
-//! - Beyond `SPANS_MAX` or `RUNS_MAX`, notes are dropped until the next harvest, which says so.
+//! - A trace changes no decision, and replay traces nothing.
+//! - A span that continues a span needs no allocation and no hash. Direct-mapped tables find the span and the client.
+//! - Beyond `SPANS_MAX` or `RUNS_MAX`, spans are dropped until the next harvest, which says so.
 
 use crate::auth::{Access, Principal};
 use crate::ledger::queue::SettleReason;
@@ -103,7 +103,7 @@ pub struct Run {
     pub message_id: Option<String>,
 }
 
-/// The notes of one shard since the previous harvest.
+/// The spans of one shard since the previous harvest.
 #[derive(Debug, Default)]
 pub struct Harvest {
     pub spans: Vec<Span>,
@@ -112,7 +112,7 @@ pub struct Harvest {
     pub is_under_pressure: bool,
 }
 
-/// The partition or queue of a note.
+/// The partition or queue of a span.
 #[derive(Clone, Copy)]
 pub(crate) struct Object<'a> {
     pub namespace: NamespaceId,
@@ -205,7 +205,7 @@ impl Tracer {
         self.kept.remove(&connection);
     }
 
-    /// True if notes about this object and this connection are wanted.
+    /// True if spans about this object and this connection are wanted.
     #[inline]
     pub(crate) fn is_tracing(&self, object: Object<'_>, connection: ConnectionId) -> bool {
         let is_wanted = |target: &Target| match target {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Harvests the trace of this node's shards every second, and stores the spans.
 //!
-//! Owns: the budget, the gaps, and the names that clients gave themselves. Must not know: how a shard takes notes.
+//! Owns: the budget, the gaps, and the names that clients gave themselves. Must not know: how a shard collects spans.
 //!
 //! Invariant: each dropped step lies within a gap, which the next successful write stores.
 

@@ -390,7 +390,7 @@ impl ShardMailbox {
         result
     }
 
-    /// Takes the shard's notes for the trace. Returns `None` for a vacant mailbox.
+    /// Takes the shard's spans for the trace. Returns `None` for a vacant mailbox.
     pub fn harvest_trace(&self, node: &Arc<Node>) -> Option<kernel::telemetry::trace::Harvest> {
         let harvest = self.token.lock().as_mut().map(|occupant| occupant.shard.harvest_trace(node.clock.now()));
         // Senders that found the token taken rely on this check.

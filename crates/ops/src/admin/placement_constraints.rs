@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! An operator's wishes for one shard: its pin and its pool. The layout stores both.
+//! An operator's placement constraints for one shard: its pin and its pool. The layout stores both.
 //!
 //! Owns: the shapes, the rights and the refusals. Must not know: how the nodes obey a layout.
 

@@ -2,7 +2,7 @@
 //! The trace: who published, got and settled a message, and the traces that operators start.
 //!
 //! Owns: the stored form of a span and of a gap, their keys, and what a caller may learn from a span.
-//! Must not know: how shards take notes (`kernel::telemetry::trace`), or how the node stores them.
+//! Must not know: how shards collect spans (`kernel::telemetry::trace`), or how the node stores them.
 //!
 //! A running trace is a setting of its namespace, so the trace reaches every node and survives a restart.
 

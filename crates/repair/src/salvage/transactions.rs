@@ -172,7 +172,7 @@ impl ShardSalvage {
     }
 }
 
-/// The lists that follow from these batches and markers. The earlier lists give the names and the owed records.
+/// The lists that follow from these batches and markers. The earlier lists give the names and the pending records.
 fn rebuilt(before: &Transactions, batches: impl Iterator<Item = (Header, Option<Marker>)>) -> Transactions {
     let mut lists = Transactions::default();
     for (header, marker) in batches {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Triggers and webhooks as a shard sees them: requests in; key-value pairs, acts and replies out.
+//! Triggers and webhooks as a shard sees them: requests in; key-value pairs, inline commands and replies out.
 //!
 //! | file | owns |
 //! |---|---|

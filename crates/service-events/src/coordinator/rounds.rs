@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 /// An atomic inline command has the index of its step.
 const UNHEARD: RequestId = RequestId(u64::MAX);
 
-/// A round whose acts are under way.
+/// A round whose inline commands are under way.
 pub(super) struct OpenRound {
     call: Call,
     topic: TopicId,

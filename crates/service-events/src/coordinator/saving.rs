@@ -2,7 +2,7 @@
 //! Stores a new or changed definition in one frame with its queues.
 //!
 //! ```text
-//! look the queues and targets up -> declare or alter the queues -> note the definition, or delete the new queues
+//! look the queues and targets up -> declare or alter the queues -> store the definition, or delete the new queues
 //! ```
 //! Owns: that chain of decisions. Must not know: whether the definition is valid (`changes.rs`).
 

@@ -71,7 +71,7 @@ pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) 
     }
 }
 
-/// Tells the other end this site's site status, and returns that standing with the other site's stance.
+/// Tells the other end this site's site status, and returns that site status with the other site's stance.
 async fn exchange_stances(link: &LinkTask, has_met: bool) -> Result<(SiteStatus, Stance), Halt> {
     let (site_status, producer_prefix) = asking::site_status(link).await?;
     let own = Stance { site_status, producer_prefix, has_met, ..stance(link) };

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Decides a site's next step from the standings of both sites.
+//! Decides a site's next step from the site statuses of both sites.
 //!
 //! Owns: the first contact, the second half of a switch, the failback, and the verdict on two primary sites.
 //! Must not know: records, or how a site status changes.
 //!
 //! Each site changes only its own site status. The other site's site status may be old: terms never fall, so an old
-//! standing delays a step or causes one that the next pulse overrules. `specs/src/sites.rs` explores these rules.
+//! site status delays a step or causes one that the next pulse overrules. `specs/src/sites.rs` explores these rules.
 //!
 //! ```text
 //! first contact   mirror: Mirror 0      primary: Primary 1       mirror: Mirror 1

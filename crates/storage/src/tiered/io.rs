@@ -41,7 +41,7 @@ pub struct Io {
     disk_outcomes: RefCell<BTreeMap<u64, Result<DiskDone, DiskError>>>,
     attempts: RefCell<Retrier<u64>>,
     store_outcomes: RefCell<BTreeMap<u64, Outcome>>,
-    /// The last error of each request that is being retried, by the time of its first error and its ticket.
+    /// The last error of each request that is being retried, by the time of its first error and its sequence number.
     failing: RefCell<BTreeMap<(u64, u64), StoreError>>,
 }
 

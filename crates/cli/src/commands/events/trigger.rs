@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog trigger`: creates, tests and steers triggers.
+//! `polylog trigger`: creates, tests and controls triggers.
 
 use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
 use crate::commands::flags::InNamespace;

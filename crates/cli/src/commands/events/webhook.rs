@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog webhook`: creates, tests and steers webhooks.
+//! `polylog webhook`: creates, tests and controls webhooks.
 //!
 //! Secrets and the values of headers come from standard input, because other users can read a command line.
 

@@ -57,7 +57,7 @@ impl Consumer {
         let key_bytes = group.group.as_str().len() + id.as_str().len();
         Consumer {
             bytes: MEMBER_BYTES + key_bytes + encoded.len() + item_count * ITEM_BYTES,
-            // The decoded copy shares one small buffer, and pins no request or note.
+            // The decoded copy shares one small buffer, and pins no request or pair.
             profile: pairs::decode(encoded).unwrap_or_else(|_| profile.clone()),
             epoch: 0,
             previous_epoch: 0,

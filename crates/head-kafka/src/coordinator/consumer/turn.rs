@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One request or timer of a consumer group: admission, removal, timers, and the key-value pairs at the end.
 //!
-//! Owns: the limits on members, and which notes a turn writes. Must not know: the wire, or how partitions move.
+//! Owns: the limits on members, and which pairs a turn writes. Must not know: the wire, or how partitions move.
 
 use super::state::{Consumer, ConsumerGroup};
 use crate::coordinator::kind::{Head, Kind};

@@ -57,7 +57,7 @@ pub struct Members {
     pub bytes: usize,
 }
 
-/// The memory of a member whose note has this value.
+/// The memory of a member whose pair has this value.
 pub fn member_bytes(value: &[u8]) -> usize {
     MEMBER_BYTES + value.len()
 }

@@ -208,7 +208,7 @@ impl Groups {
         checked.map_err(|full| Refusal::new(ErrorCode::CoordinatorNotAvailable, full.to_string()))
     }
 
-    /// Restarts a member's session, and key-value pairs that its assignment is up to date. A new member's session
+    /// Restarts a member's session, and remembers that its assignment is up to date. A new member's session
     /// starts when its pair is applied.
     fn renew_share_member(
         &mut self,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Model clients of one group, in both protocols. A test decides when each client sends, hears and acts.
+//! Model clients of one group, in both protocols. A test decides when each client sends, hears and inline commands.
 
 use super::harness::{Answered, Harness, topic_id};
 use crate::coordinator::GroupSettings;

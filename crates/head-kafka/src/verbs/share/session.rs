@@ -181,7 +181,7 @@ impl Acknowledging {
         Acknowledging { results, asked, lock_ms: rules.lock_ms() }
     }
 
-    /// Waits until the acknowledgements are durable, and key-value pairs them in the session.
+    /// Waits until the acknowledgements are durable, and remembers them in the session.
     pub async fn finish(mut self, task: &Task, session: &mut ShareSession) -> Results {
         for (key, found, asked) in self.asked {
             let result = match asked.await {

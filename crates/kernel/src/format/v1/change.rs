@@ -18,12 +18,12 @@
 //! 10 skip           name | uid | first offset | end offset
 //! 11 queue state    name | uid | end offset | expires u8 | delayed count | ledger bytes | [group, as in `ledger.rs`]
 //! 12 group ledger   topic id 16 B | index u32 | as in `ledger.rs`          13 its deletion   id | index | group text
-//! 14 note           coordinator u8 | key bytes | [account text | value]
+//! 14 pair           coordinator u8 | key bytes | [account text | value]
 //! 15 fork           fork
 //! 16 has            digest u64 | the object's deletion, as a chunk
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
 //! 18 stamp          is own u8 | salt | count
-//! 19 unseen note    coordinator u8 | key bytes | fork
+//! 19 unseen pair    coordinator u8 | key bytes | fork
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and an exchange's name text, or 2 and a topic's id 16 B

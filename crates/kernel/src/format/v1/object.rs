@@ -20,7 +20,7 @@
 //!                                      (1 = some record may have its own TTL, 2 = groups follow), [groups],
 //!                                      its own ledger (queue_ledger/stored.rs)
 //!                                    | for a topic: [groups, [transactions (transactions.rs)]]
-//! kind 5, note       key: coordinator u8, then the key-value pair's key
+//! kind 5, pair       key: coordinator u8, then the key-value pair's key
 //!                                    value: the pair's value
 //! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
 //! kind 7, compacted  key: partition id u64 big-endian

@@ -4,7 +4,7 @@
 //! Layout (little-endian; `text` = varint length, UTF-8; `opt` = u8 0 or 1, then u64):
 //! ```text
 //! in the partition's object:  open varint, each { producer u64, epoch i16, name text, first offset opt }
-//!                             | owed varint, each { from u64, to u64 } | first aborted marker opt
+//!                             | pending varint, each { from u64, to u64 } | first aborted marker opt
 //! a page of aborted entries:  each { producer u64, marker u64, marker - first varint, marker + 1 - stable varint }
 //! ```
 //! A page holds the entries whose markers lie in one range of offsets, so a delta rewrites only the last page.

@@ -113,7 +113,7 @@ impl Refusal {
             Refusal::Stalled => {
                 ("memory.tail_bytes_max", "the records are refused: they must reach a shard that does not answer")
             }
-            // A quota and the failure of the log have their own wait queues.
+            // A quota and the failure of the log have their own log lines.
             Refusal::Full(_) | Refusal::LogFailed => return,
         };
         ctx.refused(format_args!("shard {shard}"), setting, outcome);

@@ -151,7 +151,7 @@ impl Senders {
     }
 }
 
-/// The standing of the senders on its way to the shard's next owner.
+/// The status of the senders on its way to the shard's next owner.
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) struct MovedSenders {
     paced: BTreeSet<ConnectionId>,

@@ -3,8 +3,8 @@
 //!
 //! Owns: the operations on these objects, and the bounds of a definition. Must not know: SQL, or how a job runs.
 //!
-//! `rights.rs` decides who may create, see and steer an object. `workers.rs` takes heartbeats. `home_shard.rs` asks the
-//! coordinator of `service-sql`.
+//! `rights.rs` decides who may create, see and control an object. `workers.rs` takes heartbeats. `home_shard.rs` asks
+//! the coordinator of `service-sql`.
 
 mod home_shard;
 mod rights;

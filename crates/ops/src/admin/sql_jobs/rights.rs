@@ -5,7 +5,7 @@
 //! |---|---|
 //! | create | the rights that the job will use, and the right to configure a topic of the object's name |
 //! | see | ownership, or the right to read every input and to describe the output |
-//! | steer | ownership |
+//! | control | ownership |
 //!
 //! An administrator sees and controls every object. Must not know: how an object is stored.
 
