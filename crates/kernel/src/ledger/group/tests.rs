@@ -219,7 +219,8 @@ proptest! {
         leased_max in prop::option::weighted(0.3, 1..6usize),
         ops in prop::collection::vec(op(), 0..200),
     ) {
-        let mut pair = Pair { leased_max, ..Pair::default() };
+        // A deadline of 0 means "no lease" in an entry, and no wall clock reads 0.
+        let mut pair = Pair { leased_max, now_ms: 1, ..Pair::default() };
         for op in ops.into_iter().chain([Op::Wait(100), Op::Lease { count: 200, ms: 1 }]) {
             pair.run(order, op);
         }
