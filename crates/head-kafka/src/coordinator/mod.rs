@@ -7,14 +7,14 @@
 //!
 //! ```text
 //! messages  requests and answers                 settings      limits and timeouts
-//! stored    persistent state, folded from key-value pairs  pairs         the encoding of pairs
+//! stored    persistent state, folded from pairs  pairs         the encoding of pairs
 //! group     the state of an active group         rebalance     join, sync, heartbeat, leave
 //! offsets   commit, fetch, expiry                administer    describe, list, delete
 //! timers    the deadline queue                   subscription  a member's topics
 //! kind      classic, consumer or share           topics        the home shard's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
 //! share     the members of share groups          staged        the offsets of open transactions
-//! suspended   the groups of a mirror
+//! suspension  the groups of a mirror
 //! ```
 //! A group has two halves. The persistent half is the latest pair of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members

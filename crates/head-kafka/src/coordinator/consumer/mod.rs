@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! values     the stored form of a member           state      members, and the indexes over them
-//! turn       one request or timer, and its key-value pairs   heartbeat  ConsumerGroupHeartbeat
+//! turn       one request or timer, and its pairs   heartbeat  ConsumerGroupHeartbeat
 //! target     when and what the assignor assigns    reconcile  a member's steps towards its target
 //! patterns   subscriptions by regular expression   mixed      the classic members of such a group
 //! convert    to and from a classic group           present    descriptions, and the checks of offsets
