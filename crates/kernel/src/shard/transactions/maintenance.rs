@@ -2,9 +2,9 @@
 //! Aborts overdue transactions, forgets idle and purged transactional ids, and describes the
 //! transactional ids to operators.
 //!
-//! Owns: the timers. Must not know: the frame of an end (`mod.rs`).
+//! Owns: the timers.
 //!
-//! Invariant: a restart never prolongs a transaction, because the transactional id's key-value pair has the start.
+//! Invariant: a restart never prolongs a transaction, because its start time is stored with the transactional id.
 //! Bounds: one drain aborts or forgets `SLICE_MAX` transactional ids, and the next drain follows at once.
 
 use super::{Live, TransactionOps, Transactions, transaction_table};
@@ -23,9 +23,9 @@ use model::{NamespaceId, Now, ProducerId};
 
 const SLICE_MAX: usize = 256;
 const SWEEP_MS: u64 = 60_000;
-/// A timer that found no room in the log tries again after this time.
+/// A timer that fires while the log is full tries again after this time.
 const REST_MS: u64 = 100;
-/// A new transactional id looks this far through the idle transactional ids for one of its own account.
+/// To free memory for a new transactional id, at most this many idle ids are searched for one of the same account.
 const EVICTION_CANDIDATES_MAX: usize = 4_096;
 /// A larger list is refused.
 const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -178,13 +178,13 @@ impl TransactionOps<'_> {
         Ok(Answer::Listed(rows))
     }
 
-    /// Checks the caller's capacity for a new transactional id.
-    /// Without that room, the caller's own longest idle transactional ids give way.
+    /// Checks that the caller's account has memory for a new transactional id. If memory is short, the account's own
+    /// longest idle ids are evicted first.
     pub(super) fn free_capacity_for_id(&mut self, ctx: &Ctx, name: &TransactionalId) -> Result<(), TransactionError> {
         let bytes = self.memory_bytes(&Key::Metadata(name.clone()).pair(None).key);
         let account = Account::of(ctx);
-        // The longest name costs as much as four transactional ids with short names.
-        // The rest is for the transactional id's partitions.
+        // Aim for twice the size of the id, so that its transaction can also join partitions. The longest name costs as
+        // much as four ids with short names, so eight evictions are enough.
         for _ in 0..8 {
             let capacity = self.journal().coordinator_capacity(ctx, TRANSACTIONS);
             if capacity.bytes() >= 2 * bytes {

@@ -11,9 +11,9 @@
 //! `maintenance.rs` has the timeouts and the lists, and `joins.rs` the side of a partition's owner.
 //!
 //! Invariants:
-//!   1. Every open entry of a partition has an open transaction here, or an end in the outbox.
-//!   2. All markers and staged pairs of a transaction have one outcome, because they share one frame.
-//!   3. An end needs no room on a link and no declared memory.
+//! 1. Every open entry of a partition has an open transaction here, or an end in the outbox.
+//! 2. All markers and staged pairs of a transaction have one outcome, because they share one frame.
+//! 3. A commit or an abort is never refused for lack of outbox capacity or declared memory.
 
 mod joins;
 mod maintenance;
@@ -65,7 +65,7 @@ pub(super) struct Transactions {
     held: Vec<Held>,
     /// A sibling has confirmed transfers since the last look at `held`.
     pub(super) has_confirmation: bool,
-    /// No timer fires before this time, because the log had no room.
+    /// No timer fires before this time, because the log was full.
     rests_until_us: u64,
     sweep_us: u64,
     committed_count: u64,
@@ -75,18 +75,19 @@ pub(super) struct Transactions {
 
 /// The volatile part of a transactional id.
 ///
-/// Without `bumps`, consecutive transactions share an epoch, so a delayed request fits the next transaction too.
-/// Such a request comes from a connection that its client has abandoned. The home shard therefore challenges each
-/// request of an unexpected connection once: a live client repeats the request, and a delayed copy cannot.
+/// Unless each end bumps the producer epoch (`bumps`), consecutive transactions share an epoch, so a delayed request
+/// fits the next transaction too. Such a request comes from a connection that its client has abandoned. The home shard
+/// therefore challenges each request of an unexpected connection once: a live client repeats the request, and a delayed
+/// copy cannot.
 #[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct Live {
     deadline_us: u64,
     /// The connection that may end the open transaction.
     ender: Option<ConnectionId>,
-    /// The connection that may stage key-value pairs.
-    /// A commit keeps the connection, because a client commits only answered requests.
+    /// The connection that may stage key-value pairs, such as consumer offsets. It stays trusted after a commit: a
+    /// client commits only once all its requests are answered, so none of them can still be in flight.
     stager: Option<ConnectionId>,
-    /// No request of this epoch can be delayed from an earlier transaction.
+    /// This is the first transaction of its epoch, so no request can be a late one from an earlier transaction.
     is_first_transaction: bool,
 }
 
@@ -243,7 +244,8 @@ impl TransactionOps<'_> {
             self.journal().end_group();
             return Ok(self.begun(producer, Vec::new()));
         };
-        // After a restart, nobody knows which shards the last transaction has reached.
+        // After a restart, we no longer know which shards the previous transaction touched. The reply therefore waits
+        // for every shard that has not yet confirmed its transaction transfers.
         let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
         let previous = seen.map(|seen| (seen, Cause::Begin));
         let is_repeated = seen.is_some() && seen == metadata.previous.map(|(previous, _)| previous);
@@ -275,7 +277,8 @@ impl TransactionOps<'_> {
         Identity { id: self.producers.issue_id(self.coordinators.journal), epoch: ProducerEpoch(0) }
     }
 
-    /// The identity for the markers, and the identity that follows. Only markers use the highest epoch.
+    /// Bumps the epoch. Returns the identity to write into the markers, and the identity for the next transaction. They
+    /// differ only at `i16::MAX`: that epoch is reserved for markers, so the producer gets a new id.
     fn raise(&mut self, producer: Identity) -> (Identity, Identity) {
         let raised = Identity { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer };
         (raised, if raised.epoch.0 == i16::MAX { self.new_identity() } else { raised })
@@ -289,7 +292,7 @@ impl TransactionOps<'_> {
         }
     }
 
-    /// Returns the key-value pair's key.
+    /// Logs the metadata of a transactional id, and returns the key under which it is stored.
     fn log_metadata(&mut self, name: &TransactionalId, metadata: TransactionMetadata) -> Bytes {
         let pair = Key::Metadata(name.clone()).pair(Some(metadata.encode()));
         let key = pair.key.clone();
@@ -322,13 +325,15 @@ impl TransactionOps<'_> {
             return Err(TransactionError::NoPartition);
         }
         let capacity = self.journal().coordinator_capacity(ctx, TRANSACTIONS);
-        // Even a repeated join waits. Otherwise the next batch could overtake the previous transaction's end.
+        // The reply waits for the partitions' shards to confirm, even if the partitions have joined already. Otherwise
+        // the next batch could overtake the previous transaction's end.
         let awaits = self.join(&name, producer, partitions, (&Account::of(ctx), &capacity))?;
         self.live(producer).ender = Some(ctx.connection);
         Ok(Done { producer, awaits })
     }
 
-    /// Joins the partition of a batch, for the partition's owner. That shard has checked the rights.
+    /// Adds a partition to the transaction because a batch has arrived there without an explicit join. The partition's
+    /// shard sends this request, and has checked the producer's permissions.
     pub(super) fn join_for_batch(
         &mut self,
         name: &Arc<str>,
@@ -360,7 +365,8 @@ impl TransactionOps<'_> {
         let mut new = BTreeMap::new();
         let mut others = BTreeSet::new();
         for (topic, index) in partitions.iter().copied() {
-            // A marker would take an offset of the import. The client retries until the import ends.
+            // The topic is being imported with its source's offsets, and a transaction marker would use up one of them.
+            // Return a retriable error until the import ends.
             if journal.state().topics.get(topic).is_some_and(|found| found.is_mirror()) {
                 return Err(TransactionError::Overloaded);
             }
@@ -459,7 +465,7 @@ impl TransactionOps<'_> {
             Some(Err(TransactionError::TransactionalId(error))) => CoordinatorError::TransactionalId(error),
             Some(Err(TransactionError::LogFailed)) => CoordinatorError::LogFailed,
             Some(Err(TransactionError::StorageFull)) => CoordinatorError::StorageFull,
-            // A join without partitions can only lack room.
+            // This join adds no partitions, so the remaining errors are temporary, and the client should retry.
             Some(Err(_)) => {
                 CoordinatorError::Overloaded { retry_after_ms: crate::limits::backpressure::DELAY_MS_MAX as u32 }
             }
@@ -570,8 +576,8 @@ impl TransactionOps<'_> {
         producer
     }
 
-    /// Replaces a transactional id by `next`.
-    /// The same frame ends the transactional id's open transaction, with markers under `marked`.
+    /// Replaces the metadata of a transactional id with `next`. If a transaction is open, the same frame ends it, and
+    /// its markers carry the identity `marked`.
     fn decide(
         &mut self,
         name: &TransactionalId,
