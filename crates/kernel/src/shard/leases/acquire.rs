@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A poll's turn: leases records from the poll's sources, in order of priority.
+//! One attempt (a *turn*) to serve a poll: leases records from the poll's sources, in order of priority.
 //!
 //! Owns: stamps, repeated attempts, and when a poll waits.
 //! Must not know: which record of a ledger is next, or how a waiting poll is woken.
@@ -27,7 +27,8 @@ use model::{ConnectionId, PartitionId, RequestId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Sixteen skipped keys hold a quarter of the entries. A full ledger takes 60 MiB of memory.
+/// Sixteen skipped keys with full chains (16 * 4,096) hold a quarter of the entries. A full ledger takes 60 MiB of
+/// memory.
 const LIMITS: Limits =
     Limits { entries_max: 256 * 1024, chain_max: 4_096, skipped_keys_max: 16, leased_max: usize::MAX };
 
@@ -137,7 +138,8 @@ impl LeaseOps<'_> {
         };
         let mut reply = Filling::new(acquire, stamp, attempt, memory_bytes_max);
         self.fill(&mut reply, &targets).map_err(Wait::Stalled)?;
-        // Only a repeated attempt can exceed the memory charge, and such an attempt has changed nothing.
+        // New leases stop at the memory limit, so only a retried poll, which gets all its earlier leases again, can
+        // exceed it. Such a retry has changed nothing, so it can safely wait for memory and run again.
         if reply.memory_bytes > memory_bytes_max {
             return Err(Wait::Memory { bytes: reply.memory_bytes });
         }
@@ -199,7 +201,7 @@ impl LeaseOps<'_> {
         Wait::Idle { until_us: waits_ms.map(|wait_ms| self.now.mono_us_after_ms(wait_ms)).fold(until_us, u64::min) }
     }
 
-    /// Fills the reply. Stalls only before the first new lease.
+    /// Fills the reply. Once a new lease is in the reply, a stall ends the reply early and is not returned as an error.
     fn fill(&mut self, reply: &mut Filling<'_>, targets: &[Target<'_>]) -> Result<(), Stall> {
         if reply.attempt != 0 && !reply.acquire.ends_with_connection && reply.acquire.records_max > 0 {
             targets.iter().try_for_each(|target| self.repeat_attempt(reply, *target))?;
@@ -224,7 +226,8 @@ impl LeaseOps<'_> {
     fn repeat_attempt(&mut self, reply: &mut Filling<'_>, target: Target<'_>) -> Result<(), Stall> {
         let Some((ledger, mut reader)) = self.borrow(target.id, &reply.acquire.group) else { return Ok(()) };
         for (offset, entry) in ledger.of_attempt(reply.attempt) {
-            // A client may have used the id for several polls with different sources.
+            // A client may have reused the attempt id for several polls with different sources. Return the leases of
+            // one poll only, which all have the same stamp.
             if reply.records.first().is_none_or(|first| first.receipt.stamp == entry.stamp)
                 && let Slot::Record(stored) = reader.find(offset)?
             {
@@ -261,7 +264,8 @@ impl LeaseOps<'_> {
                 Unleased::Exhausted(offset) => {
                     let to = acquire.dead_letters.as_ref();
                     if !self.discard(target.id, &acquire.group, (offset, SettleReason::Failed), to)? {
-                        // Another delivery is better than a lost record.
+                        // The dead letter could not be sent. Ignore the delivery limit for the rest of this pass:
+                        // another delivery is better than a lost record.
                         deliveries_max = None;
                     }
                 }
@@ -270,7 +274,8 @@ impl LeaseOps<'_> {
         Ok(())
     }
 
-    /// Delays a record for the group alone. The queue must not follow, because the queue removes only ready records.
+    /// Hides a record from the group for `ASIDE_MS`, because its queue is about to remove it. The delay is not passed
+    /// on to the queue's own ledger: the queue removes only ready records, and would keep a delayed one.
     fn put_aside(&mut self, id: PartitionId, group: &Arc<str>, offset: u64) {
         self.log_changes(id, group);
         let until_ms = self.now.wall_ms + ASIDE_MS;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Moves a group's rejected and exhausted records to a dead-letter partition or queue.
 //!
-//! Owns: the dead letter's form and its frame. Must not know: why the group gave the record up.
+//! Owns: the dead letter's form and its frame.
 //!
 //! Invariants:
 //! 1. One frame settles the record and holds the dead letter, in its destination or in the outbox to another shard.
@@ -26,7 +26,7 @@ use model::planted::{Bug, planted};
 use model::{NamespaceId, PartitionId, ShardId};
 use std::sync::Arc;
 
-/// Room for the delta that settles one record, and for a queue's outcome.
+/// Frame bytes reserved for the delta that settles one record, and for a queue's outcome.
 const SETTLE_BYTES: usize = 2_048;
 
 /// A topic's partition that receives dead letters.
@@ -37,7 +37,8 @@ struct DeadLetterPartition {
 }
 
 impl LeaseOps<'_> {
-    /// Replaces the name of a dead-letter queue that may not be written with a name that no queue has.
+    /// If the caller may not write to the dead-letter queue, clears the queue's name. No queue has the empty name, so
+    /// the dead letters are then refused as if the queue were missing.
     pub(super) fn close_if_forbidden(&mut self, ctx: &Ctx, letters: &mut DeadLetters) {
         if let DeadLetterTarget::Queue { name, user } = &mut letters.to
             && !self.queues.with(self.journal).may_fill(ctx, name, user.as_deref())
@@ -64,7 +65,7 @@ impl LeaseOps<'_> {
         if !self.journal.has_capacity_for_consumers() {
             return Err(Stall::Yield);
         }
-        // The letter's frame has room for this record alone.
+        // Log earlier changes first: the dead letter's frame reserves only enough bytes to settle this one record.
         self.log_changes(id, group);
         let Some((ledger, mut reader)) = self.borrow(id, group).filter(|(_, reader)| offset < reader.end()) else {
             return Ok(false);
@@ -159,7 +160,7 @@ impl LeaseOps<'_> {
             })
     }
 
-    /// Logs an accepted dead letter and keeps its frame open, with `SETTLE_BYTES` of room, until `end_group`.
+    /// Logs an accepted dead letter and keeps its frame open, with `SETTLE_BYTES` reserved, until `end_group`.
     fn send_and_begin_group(&mut self, namespace: NamespaceId, to: DeadLetterPartition, batch: Batch) {
         let Some(partition) = self.partition(to.partition).filter(|_| to.shard == self.journal.config().shard) else {
             self.journal.begin_group(batch.bytes().len() + PAIR_BYTES + SETTLE_BYTES);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The reply that a poll's turn is filling, as single records or as stored batches.
 //!
-//! Owns: the limits and the memory charge of a reply. Must not know: which record of a ledger is next.
+//! Owns: the limits and the memory charge of a reply.
 
 use super::reader::Reader;
 use crate::api::demand::record_memory_bytes;
@@ -13,7 +13,8 @@ use model::{Offset, PartitionId};
 use std::collections::BTreeMap;
 
 const RECORDS_MAX: usize = 1_024;
-/// A record inside a batch costs the reply nothing, so only the work of a turn limits the count.
+/// The limit for a reply of whole batches. Another lease inside a batch adds no record bytes to the reply, so this
+/// limit only bounds the work of one turn.
 const BATCHED_RECORDS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -37,9 +38,10 @@ pub(super) struct Filling<'a> {
     /// The fetch memory of the reply, and the most that the reply may take.
     pub memory_bytes: u64,
     memory_bytes_max: u64,
-    /// The reply takes no more records. For a probe, a record is ready.
+    /// The reply takes no more records. For a probe (a poll with `records_max == 0`), this means that a record is
+    /// ready.
     pub is_full: bool,
-    /// The memory charge of a ready record that found no memory, or 0.
+    /// The fetch memory that the next ready record needs, if that record did not fit. Otherwise 0.
     pub lacking_bytes: u64,
 }
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Releases the leases that end with their connection.
 //!
-//! Owns: the partitions on which each connection may have such leases. Must not know: polls or receipts.
+//! Owns: the partitions on which each connection may have such leases.
 //!
 //! Such a lease carries its connection's mark in place of an attempt id, so the ledger's index of attempts finds the
 //! lease. A restart forgets the connections, and their leases run out.
 //!
-//! Bound: a connection's set loses its deleted partitions whenever the set has doubled.
+//! Bound: deleted partitions are pruned from a connection's set whenever its size reaches a power of two.
 
 use super::LeaseOps;
 use crate::api::lease::Acquired;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub(super) type LeaseHolders = BTreeMap<ConnectionId, BTreeSet<PartitionId>>;
 
-/// Never 0, which means no attempt.
+/// The value that a connection's leases store in place of an attempt id. Never 0, which means no attempt.
 pub(super) fn mark(connection: ConnectionId) -> u64 {
     stable_hash(&connection.0.to_be_bytes()).max(1)
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Creates, resets, deletes and describes groups' ledgers.
 //!
-//! Owns: the start of a new ledger, and the stats for operators. Must not know: polls or receipts.
+//! Owns: the start of a new ledger, and the stats for operators.
 
 use super::{LeaseOps, may_use, owner};
 use crate::api::account::Account;
@@ -62,7 +62,8 @@ impl LeaseOps<'_> {
         let has_group = |id| manage.group.as_ref().is_none_or(|group| self.ledger(id, group).is_some());
         let all = self.journal.state().ledgers.partitions.iter().copied();
         let checked = all.filter(|id| has_group(*id) && find(*id).is_some()).map(check);
-        // A list hides the forbidden topics, but a change must not succeed in part.
+        // When describing, leave out the topics that the caller may not see. When changing, one forbidden topic fails
+        // the whole command, so that the change is not applied in part.
         checked.filter(|checked| checked.is_ok() || on_group != Action::Describe).collect()
     }
 
@@ -169,7 +170,8 @@ fn stats(partition: &Partition, group: &Arc<str>, ledger: &GroupLedger, now_ms: 
             leases.push(LeaseStats { offset: Offset(*offset), deliveries: entry.deliveries, until_ms: entry.until_ms });
         }
     }
-    // The ledger learns late of the records that have left a queue in another way.
+    // A record can leave a queue without being settled by the group, for example by expiry, and the group's ledger
+    // notices that only later. Cap the backlog at the queue's depth, so that such records are not reported.
     let depth = partition.queue.as_ref().map(|live| live.ledger.depth());
     let stored_count = depth.map_or(u64::MAX, |depth| depth.ready + depth.held);
     LedgerStats {

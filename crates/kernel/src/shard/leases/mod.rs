@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! command -> turn -> reply, once the ledger's frame is durable                       `acquire`, `resolve`
-//!             ^  +-> wait for a record, a deadline, a read, memory or room in the log `waiting`
+//!             ^  +-> wait for a record, a deadline, a read, memory or log capacity   `waiting`
 //!             +------+
 //! ```
 //! Invariant: a turn logs every change that the turn made to a ledger.
@@ -113,7 +113,7 @@ impl LeaseOps<'_> {
         while let Some((_, number)) = self.leases.waiting.first_deadline().filter(|(at_us, _)| *at_us <= due_us) {
             self.resume(number, None);
         }
-        // Each kind of turn has its own budget, so that neither kind starves the other.
+        // Woken polls and commands that yielded get separate work budgets, so that neither starves the other.
         self.resume_each(Waiting::pop_woken);
         self.resume_each(|waiting| waiting.first_yielded());
     }
@@ -142,7 +142,7 @@ impl LeaseOps<'_> {
         }
     }
 
-    /// Answers the waiting commands of a namespace that is no longer at home here.
+    /// Answers the waiting commands of a namespace for which this site is no longer the primary.
     pub(super) fn turn_away(&mut self, namespace: NamespaceId) {
         let is_inside = |id| self.partition(id).is_some_and(|partition| owner(partition).0 == namespace);
         let numbers = self.leases.waiting.numbers_where(|job| match &job.task {
@@ -156,12 +156,13 @@ impl LeaseOps<'_> {
         }
     }
 
-    /// Resumes the readers at once, before another read can evict their records.
+    /// Caches a finished disk read and resumes its commands at once, before another read can evict the records.
     fn handle_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) {
         let id = range.partition;
         self.leases.cache.renew(self.journal.state().transactions.forget_count);
         let is_read = self.leases.cache.put_read(range, offset, checked);
-        // A trim may delete the file under a read.
+        // Retention may delete the file during the read. A failed read is an error only if the partition still has that
+        // offset.
         let is_needed = self.partition(id).is_some_and(|partition| partition.start.0 <= offset);
         self.steps_left = TURN_STEPS_MAX;
         for number in self.leases.waiting.end_read(id, offset) {
@@ -297,7 +298,7 @@ impl LeaseOps<'_> {
         Some((ledger, Reader::new(source, &mut self.leases.cache, &mut self.steps_left)))
     }
 
-    /// Logs a ledger's changes. A queue under the ledger follows in the same frame.
+    /// Logs a ledger's changes. If the partition is a queue, the same frame applies them to the queue's own ledger.
     fn log_changes(&mut self, id: PartitionId, group: &Arc<str>) {
         let Some((ledger, source)) = self.journal.ledger_for_change(id, group) else { return };
         let Some((mut delta, settled)) = ledger.take_changes() else { return };
@@ -314,7 +315,8 @@ impl LeaseOps<'_> {
         self.journal.end_group();
     }
 
-    /// The entries that a ledger may hold now. Without room, a ledger examines a new record only while it has no entry.
+    /// The number of entries that a ledger may hold within its memory limit. At least 1, so that a group without free
+    /// memory still advances, one record at a time.
     fn ledger_entries_max(&self, id: PartitionId, group: &str) -> usize {
         let Some(hosted) = self.ledger(id, group) else { return 1 };
         let known = hosted.ledger.entries().len();

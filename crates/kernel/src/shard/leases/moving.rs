@@ -25,7 +25,8 @@ impl Leases {
 }
 
 impl LeaseOps<'_> {
-    /// Each command gets a turn, in which the command finds its place again.
+    /// Takes over the waiting commands of the shard's previous owner. The reason for each wait does not move with them,
+    /// so each command runs again and finds out what it must wait for here.
     pub(in crate::shard) fn take_over(&mut self, arrival: Arrival, MovedLeases { jobs, lease_holders }: MovedLeases) {
         self.leases.lease_holders = lease_holders;
         for mut job in jobs {

@@ -31,9 +31,9 @@ const BYTES_A_STEP: usize = 2_048;
 pub(super) enum Stall {
     /// The record at this offset needs a disk read.
     Cold(PartitionId, u64),
-    /// The turn's budget is used up, or the log has no room.
+    /// The turn's budget is used up, or the log is full.
     Yield,
-    /// A dead letter waits for the validation result of its topic's check.
+    /// A dead letter waits for schema validation at its destination.
     Verdict,
 }
 
@@ -102,7 +102,8 @@ impl BatchCache {
         from > offset
     }
 
-    /// Drops all spans once a partition has forgotten aborted transactions, whose batches would pass for committed.
+    /// Clears the cache if a partition has forgotten aborted transactions since the last call. The cached batches of
+    /// those transactions would otherwise be taken for committed ones.
     pub(super) fn renew(&mut self, forget_count: u64) {
         if self.forget_count != forget_count {
             *self = BatchCache { forget_count, ..BatchCache::new(self.bytes_max) };
@@ -155,7 +156,8 @@ pub(super) struct Reader<'a> {
     open: Option<OpenBatch>,
     /// The metadata of the last record found. Only a queue's record has any.
     pub meta: Option<RecordMeta>,
-    /// A batch without gaps yields [`Slot::Unread`]. Set this before the first lookup.
+    /// The caller needs only offsets, so a batch without gaps is not decoded and yields [`Slot::Unread`]. Set this
+    /// before the first lookup.
     pub skips_content: bool,
     /// The records of open and aborted transactions count too.
     pub reads_uncommitted: bool,
@@ -178,7 +180,8 @@ impl<'a> Reader<'a> {
         if batch.starts_with(&header.base_offset.0.to_be_bytes()) {
             return Some(batch.clone());
         }
-        // A batch that several logs share carries another log's offset.
+        // A batch that several logs share is stored once, with the base offset of one of them. Copy it, and patch in
+        // this partition's offset.
         let mut own = batch.to_vec();
         batch::patch(&mut own, header.base_offset, header.leader_epoch);
         Some(own.into())

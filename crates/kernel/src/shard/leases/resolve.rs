@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Acknowledges, extends, releases and rejects leases by their receipts.
 //!
-//! Owns: the result of each receipt. Must not know: polls, or how a dead letter travels.
+//! Owns: the result of each receipt.
 //!
-//! An acknowledgement or release needs no room in the log: each ends one lease, and leases are bounded.
+//! An acknowledgement or release is accepted even when the log is full: each ends one lease, and leases are bounded.
 
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
@@ -80,7 +80,7 @@ impl LeaseOps<'_> {
         Ok(Reply::Resolved(Ok(std::mem::take(results))))
     }
 
-    /// Notes the receipts that had an effect. Neighbouring offsets share one key-value pair.
+    /// Traces the receipts that had an effect. Consecutive offsets are traced as one range.
     fn trace_resolved(&mut self, resolve: &Resolve, mut results: &[Result<(), ReceiptError>]) {
         if !self.journal.tracer.is_on {
             return;
@@ -135,7 +135,8 @@ impl LeaseOps<'_> {
         let now_ms = self.now.wall_ms;
         let start = self.partition(id).filter(|_| resolve.is_whole).map_or(Offset(0), |partition| partition.start);
         let mut receipts = receipts.iter();
-        // A reject needs the journal, so each reject ends the borrow.
+        // The ledger is borrowed from the journal, which a reject needs for its dead letter. So the inner loop stops at
+        // each reject, and the outer loop borrows the ledger again.
         while let Some((ledger, reader)) = self.borrow(id, &resolve.group) {
             let (offset, to) = loop {
                 let Some(&Receipt { offset: Offset(offset), stamp, .. }) = receipts.next() else { return Ok(()) };
@@ -154,7 +155,8 @@ impl LeaseOps<'_> {
                         ledger.extend(offset, entry, now_ms.saturating_add(*lease_ms));
                     }
                     (Ok(entry), Resolution::Release { delay_ms, counts }) => {
-                        // Without a deadline, the record is ready even if the clock goes back across a restart.
+                        // Store 0 rather than the current time for a release without delay, so that the record stays
+                        // ready even if the clock goes back across a restart.
                         let until_ms = if *delay_ms == 0 { 0 } else { now_ms.saturating_add(*delay_ms) };
                         ledger.release(offset, entry, until_ms, *counts);
                     }

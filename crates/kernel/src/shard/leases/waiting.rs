@@ -3,8 +3,8 @@
 //!
 //! Owns: the waiting commands, their deadlines, and the order of their turns. Must not know: what a turn does.
 //!
-//! An idle poll stands in the wait queue of each of its ledgers. A woken ledger gives its oldest poll a turn. Unless
-//! that poll finds nothing, the ledger wakes again, so one record never stirs a thousand polls.
+//! An idle poll waits in the wait queue of each of its ledgers. A woken ledger gives its oldest poll a turn. The next
+//! poll runs only if that one did not go idle again, so one record never wakes a thousand polls.
 //!
 //! Bounds: `bytes_max` for all commands, and an eighth of that for one connection's commands. More are refused.
 
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// Estimated memory of a command, and of each of its sources or receipts.
 const JOB_BYTES: usize = 768;
 const ITEM_BYTES: usize = 128;
-/// A command may wait this long beyond its own deadline for disk reads, turns and room in the log.
+/// A command may wait this long beyond its own deadline for disk reads, turns and log capacity.
 const GRACE_US: u64 = 5_000_000;
 
 type LedgerKey = (PartitionId, Arc<str>);
@@ -99,7 +99,7 @@ pub(super) struct Waiting {
     deadlines: BTreeSet<(u64, u64)>,
     wait_queues: BTreeMap<LedgerKey, BTreeSet<u64>>,
     woken: BTreeSet<LedgerKey>,
-    /// Woken ledgers take turns in a circle, which continues after this ledger.
+    /// Woken ledgers are served round-robin. This is the one that was served last.
     served: Option<LedgerKey>,
     /// The commands that wait for each disk read in flight.
     reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
@@ -210,8 +210,8 @@ impl Waiting {
         }
     }
 
-    /// Wakes the wait queues that a poll has left.
-    /// The next poll in each wait queue takes over the records, timer and watch.
+    /// Wakes the wait queues that a poll has left. The next poll in each then leases any remaining records, or renews
+    /// the timer and the watch on the partition. Otherwise it could sleep while records are ready.
     pub(super) fn hand_over(&mut self, job: &Job) {
         job.ledgers().into_iter().for_each(|key| self.wake(key));
     }
