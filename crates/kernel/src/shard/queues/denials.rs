@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Stops the records that a shard moves for an absent user, once a rule denies that user the path.
+//! Applies deny rules to the records that the broker routes on behalf of a user who need not be connected.
 //!
-//! Owns: the effect of a denial on bindings, alternates, dead-letter targets, and publishes that wait for their time.
+//! Owns: the effect of a denial on bindings, alternates, dead-letter targets, and delayed publishes.
 //! Must not know: the precedence of rules.
 //!
 //! A withdrawn grant or a deleted user changes nothing, because deployment tools and rotating credentials declare
@@ -50,12 +50,13 @@ impl QueueOps<'_> {
         }
     }
 
-    /// True from a start until the access tables arrive. Nothing may move for a user meanwhile.
+    /// True from startup until the access tables arrive. Deny rules are unknown until then, so records that are routed
+    /// on a user's behalf must wait.
     pub(super) fn awaits_access(&self) -> bool {
         self.journal.state().published_access.is_empty()
     }
 
-    /// Asks the sender's present denials about a publish that the sender asked for earlier.
+    /// Checks a deferred publish, such as a delayed message, against the deny rules that apply to its sender now.
     ///
     /// # Errors
     /// `Denied` means that the caller must drop the record. `Overloaded` asks for another attempt.
@@ -96,14 +97,18 @@ impl QueueOps<'_> {
         if owner.is_some_and(is_denied) {
             destinations.clear();
         } else if target.topic.is_empty() && target.key.is_none() {
-            // The publisher chose these names, and nobody checked the publisher's right to write their logs.
+            // With the default exchange and no dead-letter key, the message's own routing keys name the destinations.
+            // The publisher chose them, and its right to write a topic of such a name was never checked. Keep only
+            // queues.
             destinations.retain(|id| self.queue(*id).is_some());
         } else if target.topic.is_empty() {
             destinations.retain(|id| !self.is_forbidden_log(queue, *id));
         }
     }
 
-    /// The queue's declaration could ask only about the logs that existed then. Ids grow with time.
+    /// True if `id` is a log that the queue's owner may not write. Logs that existed when the queue was declared were
+    /// checked then, so only newer ones are checked here. Ids grow with time, but a volatile queue's id cannot be
+    /// compared, so for such a queue every log counts as newer.
     fn is_forbidden_log(&self, queue: &Queue, id: PartitionId) -> bool {
         let state = self.journal.state();
         let may_be_younger = id > queue.id || queue.id.0 >= VOLATILE_FROM;
@@ -123,14 +128,16 @@ impl QueueOps<'_> {
                 None => Resource::Route { namespace, name: &topic.name },
             }),
             Destination::Queue(id) => match self.queue(id).map(|live| &live.queue.name) {
-                // The queue's head asks about each delivery, and permits wider bindings for that reason.
+                // The head that owns this queue checks permissions on each delivery, so the binding may be wider than
+                // the user's rights, and stays.
                 Some(name) if state.published_access.is_unfiltered(name) => return false,
                 Some(name) => Some(Resource::Queue { namespace, name }),
                 None => state.topics.of_log(id).map(|log| Resource::Topic { namespace, name: &log.name }),
             },
         };
         if binding.arguments.converter.is_some() {
-            // The caller's audit line names the topic. A denial's line would name the other protocol's exchange.
+            // Use `allows`, which logs nothing. The caller writes an audit line that names the topic, whereas a logged
+            // denial would name the other protocol's exchange.
             let source = Resource::EveryKey { namespace, topic: source, filter: &binding.key };
             return !maker.allows(source, Action::Read)
                 || destination.is_some_and(|destination| !maker.allows(destination, Action::Write));
@@ -139,7 +146,7 @@ impl QueueOps<'_> {
             || destination.is_some_and(|destination| !maker.may(destination, Action::Write))
     }
 
-    /// Asks the requests of the topic's declaration again.
+    /// Repeats the permission checks of declaring an exchange with an alternate, against its owner's deny rules.
     fn is_alternate_denied(&self, namespace: NamespaceId, source: &Exchange) -> bool {
         let Some(alternate) = &source.settings.alternate else { return false };
         self.under_denials(namespace, source.owner.as_ref()).is_some_and(|maker| {
@@ -153,7 +160,7 @@ impl QueueOps<'_> {
     }
 }
 
-/// The context of a user without a connection, for requests only.
+/// The context of a user without a connection, for permission checks only.
 pub(super) fn absent(principal: Principal, namespace: NamespaceId) -> Ctx {
     Ctx { principal, namespace, connection: ConnectionId(0) }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The changes that a mirror makes to its queues, and their waking at a promotion.
+//! The changes that a mirror makes to its queues, and their activation at a promotion.
 //!
 //! Owns: the volatile bookkeeping around those changes. Must not know: why the primary has made a change.
 //!
@@ -83,7 +83,8 @@ impl QueueOps<'_> {
         self.count(id);
     }
 
-    /// Ends the bookkeeping of a queue under its name. Returns the entries that delete its key-value pairs.
+    /// Drops a queue's volatile state and counters before the queue is deleted or hidden. Returns the entries that
+    /// delete its key-value pairs.
     fn leave_name(&mut self, id: PartitionId) -> Vec<Entry> {
         self.clear_volatile_state(id);
         self.unregister_interval(id);
@@ -96,7 +97,8 @@ impl QueueOps<'_> {
         self.journal.state().lineages().has(Key::Received(id)).then(|| Key::Received(id).removal())
     }
 
-    /// A former primary may still have consumers, pending dead letters and cached records.
+    /// Cancels a queue's consumers, and drops its pending dead letters and cached records. A mirror can have these if
+    /// it was the primary before.
     fn clear_volatile_state(&mut self, id: PartitionId) {
         self.log_decided(id);
         self.queues.chunks.remove(id);

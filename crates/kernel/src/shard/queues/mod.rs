@@ -7,13 +7,13 @@
 //! ```text
 //! publish, settle, consume -> the ledger decides, and the queue is scheduled       `intake`, `consume`
 //! end of the drain         -> each scheduled queue dispatches and logs outcomes    `dispatch`
-//! the frame is durable     -> replies and deliveries leave                         journal/deliveries.rs
+//! the frame is durable     -> replies and deliveries leave                         `journal/write/deliveries.rs`
 //! ```
 //! A durable queue is a partition (`state/queues.rs`). A volatile queue exists only here: its records are in memory,
 //! and neither they nor its id are logged.
 //!
 //! Bounds: `QUEUES_MAX` queues. Volatile records overflow to disk (`scratch`) from half of
-//! `ShardConfig::volatile_bytes_max`, and are rejected at that limit or at their owner's share (`volatile_room`).
+//! `ShardConfig::volatile_bytes_max`, and are rejected at that limit or at their owner's share (`volatile_capacity`).
 
 mod clock;
 mod deliver;
@@ -90,7 +90,7 @@ pub(super) struct Queues {
     volatile: HashMap<PartitionId, Box<VolatileQueue>, FixedState>,
     volatile_names: HashMap<NamespaceId, HashMap<Arc<str>, PartitionId, FixedState>, FixedState>,
     volatile_next: u64,
-    /// Holds only volatile queues. The state has the durable queues.
+    /// The volatile queues that reject publishes when full. `State::refusing` lists the durable ones.
     refusing: RefusingQueues,
     /// The memory of volatile queues beside `payloads`: their rows, and scratch files that are being written.
     volatile_bytes: u64,
@@ -127,7 +127,7 @@ pub(super) struct Queues {
     refused: VecDeque<(PartitionId, Batch, Origin)>,
     /// Such publishes that wait for a validation result.
     unvalidated: VecDeque<(PartitionId, Batch, Origin)>,
-    /// The queues whose next dead letter, and the partitions whose owed records, wait for a validation result.
+    /// The queues whose next dead letter, and the partitions whose pending feeds, wait for a validation result.
     awaiting_verdicts: BTreeSet<PartitionId>,
     clock: Clock,
     /// The route cache.
@@ -159,7 +159,7 @@ impl Queues {
         self.consumer_table.of(connection, consumer).is_some()
     }
 
-    /// A queue has a turn that it can take now, a fan-out has another slice, or owed records are ready.
+    /// A queue has a turn that it can take now, a fan-out has another slice, or a pending feed is ready.
     pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
         let has_volatile = || self.turns.iter().any(|id| id.0 >= VOLATILE_FROM);
         (self.turns.len() + self.postponed.len() > 0 && (can_deliver(journal) || has_volatile()))
@@ -183,7 +183,7 @@ impl Queues {
             })
     }
 
-    /// Shows this shard's volatile records to the other shards.
+    /// Publishes the memory use of this shard's volatile queues, because all shards of the node share one limit.
     pub(super) fn report_volatile_bytes(&mut self) {
         self.volatile_part.report(self.volatile_bytes + self.payloads.bytes());
     }
@@ -286,7 +286,8 @@ impl QueueOps<'_> {
     fn reply_to<T>(&self, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) -> (Reply, Lsn) {
         let (outcome, after) = match outcome {
             Ok((value, after)) => (Ok(value), after),
-            // A missing object is an observation too: reply once its deletion is durable.
+            // The object may be missing because of a deletion that is not durable yet. Hold the error until it is, or a
+            // crash could bring back an object that the client was told is gone.
             Err(QueueError::NoQueue) => (Err(QueueError::NoQueue), self.journal.state().queue_names.last_lsn),
             Err(error @ (QueueError::NoTopic | QueueError::Bind(BindError::NoDestination))) => {
                 (Err(error), self.journal.state().routes.last_lsn)
@@ -379,7 +380,7 @@ impl QueueOps<'_> {
         self.unlocked_queue(ctx, name)
     }
 
-    /// Like `find_queue` for a caller who needs no grant.
+    /// Like `find_queue`, for a passive declare: the caller needs no grant, but a deny rule still applies.
     fn look_up_queue(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
         self.decides()?;
         let action = Action::Describe;
@@ -404,8 +405,8 @@ impl QueueOps<'_> {
 
     /// Checks that there is space for a small metadata record.
     fn has_capacity_for_queues(&self) -> Result<(), QueueError> {
-        // An inline command cannot wait for a spill, so the inline command shares the extra room of its
-        // coordinator's key-value pairs.
+        // An inline command runs inside an open frame and cannot wait for a spill. It may therefore use the extra log
+        // capacity that is reserved for coordinators' key-value pairs.
         match self.journal.has_capacity() || (self.journal.is_in_group() && self.journal.has_capacity_for_pairs()) {
             true => Ok(()),
             false if self.journal.track_no_capacity() => Err(QueueError::StorageFull),
@@ -465,7 +466,8 @@ impl QueueOps<'_> {
         if settings.ledger.order_by_key && settings.priority_max > 0 {
             return Err(QueueError::Ordered);
         }
-        // The sender has explained the format to its client. This check only guards the stored data.
+        // Never store a setting that the configured storage format lacks. The command's sender checks this first and
+        // gives its client a helpful error, so a plain `Unsupported` is enough here.
         let is_too_new = settings.ledger.newer_feature().is_some() && !self.journal.config().format.allows(Format::V4);
         if is_too_new { Err(QueueError::Unsupported) } else { Ok(()) }
     }
@@ -572,7 +574,8 @@ impl QueueOps<'_> {
         if if_empty && depth.ready + waiting > 0 {
             return Err(QueueError::NotEmpty);
         }
-        // An exclusive queue is its connection's private state, and some clients make one for each call.
+        // Do not audit the deletion of an exclusive queue. It is private to its connection, and some clients create one
+        // for each call, which would flood the audit log.
         let is_private = matches!(live.queue.settings.life, Lifetime::Connection(_));
         let (ready, lsn) = self.remove_queue(id);
         if !is_private {
@@ -643,7 +646,8 @@ impl QueueOps<'_> {
     fn purge(&mut self, now: Now, ctx: &Ctx, name: &Arc<str>) -> Outcome<u64> {
         let id = self.find_queue(ctx, name, Action::Read)?;
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
-        // Only timed leases and their delays make a client's queue hold records back, and a purge takes those too.
+        // A purge also removes the records that timed leases and their delays hold back, so make them ready first.
+        // Nothing else holds records back in a client's queue.
         live.ledger.come_due(u64::MAX);
         let stored = live.ledger.purge(now, &mut live.decided);
         self.log_decided(id);
@@ -663,7 +667,7 @@ fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), Queue
     }
 }
 
-/// The deliveries of durable queues are logged, so their consumers get records only while the log has room.
+/// The deliveries of durable queues are logged, so their consumers get records only while the log has capacity.
 fn can_deliver(journal: &Journal) -> bool {
     !journal.has_failed() && journal.has_capacity_for_consumers()
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The requests that a publish, a binding and a dead-letter target put to the decision function.
+//! The permission checks for a publish, a binding and a dead-letter target.
 //!
 //! Owns: the choice of the resource for each path. Must not know: rules or their precedence.
 
@@ -42,7 +42,8 @@ impl QueueOps<'_> {
 
     /// Authorizes the source of a binding.
     pub(super) fn may_bind_from(&self, ctx: &Ctx, source: &Arc<str>, filter: &[u8]) -> Result<(), QueueError> {
-        // Only a pattern topic confines a binding to its filter.
+        // Only a pattern exchange guarantees that a binding receives just the keys that match its filter. Any other
+        // kind needs read permission on the whole exchange.
         if !self.matches_patterns(ctx, source) {
             return self.may_use_topic(ctx, source, Action::Read);
         }
@@ -66,7 +67,8 @@ impl QueueOps<'_> {
         self.may_publish(ctx, &target.topic, target.key.as_slice())
     }
 
-    /// The right to write the default topic reaches every queue, but only a log that was declared as a queue.
+    /// Authorizes a publish through the default exchange. Write permission on that exchange covers every queue, and
+    /// every log that was declared as a queue. Any other topic of this name needs its own write permission.
     fn may_address_queue(&self, ctx: &Ctx, default_topic: &Arc<str>, name: &str) -> Result<(), QueueError> {
         let namespace = ctx.namespace;
         let action = Action::Write;
@@ -93,7 +95,8 @@ impl QueueOps<'_> {
             return require(is_allowed, || Denied::Key { topic: topic.clone(), key: key.into(), action });
         }
         self.may_use_topic(ctx, topic, action)?;
-        // A key expression has refused, and key expressions apply to pattern topics only.
+        // The user may use the exchange, so it was a rule on routing keys that refused. Such rules apply only to
+        // pattern exchanges.
         let is_allowed = !self.matches_patterns(ctx, topic) || ctx.may(resource, action);
         require(is_allowed, || Denied::Key { topic: topic.clone(), key: key.into(), action })
     }

@@ -97,7 +97,8 @@ impl QueueOps<'_> {
             ctx.refused(format_args!("exchange {name}"), "exchanges of a shard", "refused: too many exchanges");
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
-        // A namespace has few given topics, and its first consumer may need them.
+        // A predefined exchange (`is_given`) may use the log capacity that is reserved for consumers. A namespace has
+        // few of them, and its first consumer may need one while the log is full.
         if settings.life == Lifetime::Durable && !(is_given && self.journal.has_capacity_for_consumers()) {
             self.has_capacity_for_queues()?;
         }
@@ -193,7 +194,7 @@ impl QueueOps<'_> {
             None => write!(out, "binding of {}", source.name),
         });
         self.has_memory_for(ctx, object, Footprint::of_binding(&binding))?;
-        // A head logs its conversions in its own words.
+        // Converting bindings are not audited here: their head logs them in its protocol's terms.
         if is_durable && binding.arguments.converter.is_none() {
             audit_binding(ctx, (&source.name, &target), &binding.key, "created");
         }
@@ -227,7 +228,8 @@ impl QueueOps<'_> {
             BindTo::Queue(name) if bind.arguments.converter.is_some() => Destination::Queue(self.find_log(ctx, name)?),
             BindTo::Queue(name) => Destination::Queue(match self.find_queue(ctx, name, Action::Write) {
                 Err(QueueError::NoQueue) => self.find_log(ctx, name)?,
-                // The topic of the same name gets the queue's records too, whatever their keys.
+                // A topic with the queue's name gets the queue's records too, whatever their keys, so the user must
+                // also be allowed to write that topic.
                 Ok(queue) if self.log_id(ctx.namespace, name).is_some() => self.find_log(ctx, name).map(|_| queue)?,
                 found => found?,
             }),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Pays for a queue's deliveries and disk reads with fetch memory (`api/demand.rs`).
+//! Charges a queue's deliveries and disk reads to fetch memory (`api/demand.rs`).
 //!
 //! Owns: the reservations of consumers, and the size of their demands. Must not know: which consumer is next.
 //!
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(in crate::shard::queues) struct Reservations {
     by_queue: BTreeMap<PartitionId, BTreeMap<ConsumerId, ReservedMemory>>,
-    /// These reservations get their replies behind the deliveries of the current drain.
+    /// Finished reservations. Their replies are sent after the deliveries of the current drain.
     ended: Vec<Reservation>,
 }
 
@@ -32,17 +32,17 @@ struct ReservedMemory {
     spent_bytes: u64,
 }
 
-/// The memory of one turn or take.
+/// The fetch memory that one dispatch turn or one take may use.
 #[derive(Debug)]
 pub(in crate::shard::queues) struct FetchBudget {
     spare_bytes: u64,
     spent_bytes: Cell<u64>,
     reserved: Option<RefCell<BTreeMap<ConsumerId, ReservedMemory>>>,
-    /// The memory charge of the last record that found no memory.
+    /// The fetch memory needed by the last record that did not fit.
     lacking_bytes: Cell<u64>,
 }
 
-/// A queue's records together with the budget that pays for them.
+/// A queue's records together with the budget that their deliveries are charged to.
 pub(in crate::shard::queues) struct PaidRecords<'a, 'r> {
     pub records: &'a QueueRecords<'r>,
     pub budget: &'a FetchBudget,
@@ -117,7 +117,8 @@ impl QueueOps<'_> {
         FetchBudget { reserved, ..FetchBudget::new(self.journal.spare_bytes()) }
     }
 
-    /// Ends the turn's reservations. If the first record `is_cold`, the unused reservations wait for that record.
+    /// Ends the turn's reservations. If the queue's next record is on disk (`is_cold`), unused reservations are kept
+    /// until it has been read.
     pub(super) fn close_budget(&mut self, queue: PartitionId, budget: FetchBudget, is_cold: bool) {
         self.journal.spend_spare(budget.spent_bytes());
         let Some(mut reserved) = budget.reserved.map(RefCell::into_inner) else { return };
@@ -128,7 +129,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Asks the consumer's driver for at least `bytes_min`, and for a portion of the records behind.
+    /// Asks the consumer's driver for fetch memory: at least `bytes_min`, and up to `PORTION_BYTES_MAX` if the consumer
+    /// could take further records.
     pub(super) fn demand_for(&mut self, queue: PartitionId, starving: Starving, bytes_min: u64) {
         let Starving { consumer, connection, wanted_bytes } = starving;
         let bytes = bytes_min.max(wanted_bytes.min(PORTION_BYTES_MAX));
@@ -151,7 +153,8 @@ impl QueueOps<'_> {
         }
         let Some(live) = self.queue_uncaptured(id) else { return };
         let starving = live.ledger.starve_next();
-        // Dropping and expiring free storage, so both go on. The lanes of `read/cold.rs` bound those reads.
+        // Length limits and TTLs free storage, so their reads go ahead even without fetch memory. The lanes of
+        // `read/cold.rs` bound those reads.
         let expires = live.expires || live.ledger.settings().ttl_ms.is_some();
         if live.ledger.exceeds_limit() || (expires && !live.ledger.has_starving()) {
             self.read_wanted(id, key);

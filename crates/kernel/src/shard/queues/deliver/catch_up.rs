@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Hides the batching of turns from clients.
+//! Keeps clients from noticing that queues dispatch only at the end of a drain (one batch of commands).
 //!
-//! A record belongs to an idle consumer from its arrival, and a record that nobody takes meets the queue's TTL and
-//! length limits at once. A queue does this work at the end of a drain, so a later command of the same drain could find
-//! the record still there. Each such command therefore lets its queues catch up first.
+//! A client expects a new record to go to an idle consumer at once, or else to meet the queue's TTL and length limits
+//! at once. A queue does this work at the end of a drain, so a later command of the same drain could find the record
+//! still there. Each such command therefore lets its queues catch up first.
 //!
-//! Owns: the table of commands and the queues that each could find behind. Must not know: what a turn does.
+//! Owns: which queues must catch up before each kind of command.
 
 use crate::api::command::{Command, Ctx};
 use crate::api::queue::{Alter, Consume, Credit, DeclareQueue, Peek, Settle, SettleAction};
@@ -47,7 +47,7 @@ impl QueueOps<'_> {
             }
             Command::Settle(settle) => requeued_to(settle).collect(),
             Command::Atomic(atomic) => atomic.settles.iter().flat_map(requeued_to).collect(),
-            // Routing has already decided about the earlier records.
+            // Other commands, such as a bind, cannot affect the earlier records, which are routed already.
             _ => return,
         };
         queues.sort_unstable();
@@ -55,7 +55,8 @@ impl QueueOps<'_> {
         queues.into_iter().for_each(|id| self.catch_up(now, id));
     }
 
-    /// A record with a priority would overtake the earlier records of its drain.
+    /// Lets priority queues dispatch before a record with a priority is appended. That record would otherwise overtake
+    /// earlier records of the same drain, which an idle consumer should already have received.
     pub(in crate::shard::queues) fn catch_up_for_priority(&mut self, now: Now, queues: &[PartitionId]) {
         for id in queues {
             if self.queue(*id).is_some_and(|live| live.queue.settings.priority_max > 0) {
@@ -65,7 +66,8 @@ impl QueueOps<'_> {
     }
 }
 
-/// A requeued record would overtake the earlier records of its drain.
+/// The queues to which a settle requeues records. They must dispatch first, or a requeued record would overtake earlier
+/// records of the same drain.
 fn requeued_to(settle: &Settle) -> impl Iterator<Item = PartitionId> {
     let is_requeued = matches!(settle.how, SettleAction::Release);
     settle.leases.iter().filter(move |_| is_requeued).map(|lease| lease.queue)

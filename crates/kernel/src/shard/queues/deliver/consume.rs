@@ -82,7 +82,8 @@ impl QueueOps<'_> {
         Ok((0, after))
     }
 
-    /// Without an acknowledgement, nobody knows when the next record of a key may leave.
+    /// Refuses `no_ack` on a queue that is ordered by key. Such a queue delivers a key's next record only after the
+    /// previous one is settled, so it needs acknowledgements.
     fn check_acknowledgement(&self, id: PartitionId, no_ack: bool) -> Result<(), QueueError> {
         let is_ordered = || self.queue(id).is_some_and(|live| live.ledger.settings().order_by_key);
         if no_ack && is_ordered() { Err(QueueError::Ordered) } else { Ok(()) }
@@ -221,7 +222,8 @@ impl QueueOps<'_> {
                 self.count_flow(lease.queue, Flow { acked: ended, ..Flow::default() });
             }
         }
-        // A delivery without acknowledgement has no lease left, so every named record counts.
+        // Count every record that the command names, not only the leases that ended: a `no_ack` delivery has no lease,
+        // but can be dropped too.
         if let SettleAction::Drop(reason) = settle.how {
             for leases in settle.leases.chunk_by(|one, next| one.queue == next.queue) {
                 self.count_drop(leases[0].queue, reason, leases.len() as u64);

@@ -51,10 +51,11 @@ const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 /// Retry delay when the destination has no space.
 const CAPACITY_AGAIN_MS: u64 = 10;
 const DISK_AGAIN_MS: u64 = 1_000;
-/// The refused publishes that may wait for a validation result.
-/// Further ones are dropped, as their publishers were told.
+/// The limit on publishes that a full queue rejected and whose dead letters wait for schema validation. Further ones
+/// are dropped; their publishers have been told of the rejection.
 const UNVALIDATED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Every validation result routes all waiting publishes again, so this weight keeps their number at 256.
+/// Added to the size of each such publish, so that at most 256 wait (4 MiB / 16 KiB). The count matters because every
+/// validation result routes all of them again.
 const UNVALIDATED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
@@ -111,7 +112,7 @@ enum Disposition {
     Dropped(DropReason),
     /// A delayed record is dropped. The drop belongs to the record's topic, because nobody sees the internal queue.
     Undeliverable(Dropped),
-    /// A purge or a deletion of its queue has counted the delayed record's drop.
+    /// The delayed record's queue was purged or deleted, and the drop was counted then.
     Forgotten,
 }
 
@@ -142,7 +143,8 @@ impl QueueOps<'_> {
             if *records_left == 0 {
                 return true;
             }
-            // A copy must not take the room that a full disk keeps for consumers.
+            // A dead letter is new data, so it must not use the log capacity that is reserved for consumers' progress.
+            // Keep the record and retry later.
             if !self.journal.has_capacity_for_pairs() {
                 let again_ms = if self.journal.is_storage_full() { DISK_AGAIN_MS } else { CAPACITY_AGAIN_MS };
                 self.set_queue_timer(id, now.mono_us_after_ms(again_ms));
@@ -219,7 +221,8 @@ impl QueueOps<'_> {
                     ops.settle_dead_letter(id, handle);
                 });
             }
-            // Routing the next wide letter at once would keep other clients waiting.
+            // This dead letter fanned out to many queues. Pause before the next one, so that other clients are served
+            // in between.
             if is_wide {
                 self.set_queue_timer(id, now.mono_us_after_ms(1));
                 return false;
@@ -228,8 +231,8 @@ impl QueueOps<'_> {
         is_any
     }
 
-    /// Sends a record of the timed leases to the queue named `to`, or else along its queue's own dead-letter route.
-    /// The frame keeps `settle_bytes` of room.
+    /// Sends a record of the timed leases to the queue named `to`, or else along its queue's own dead-letter route. The
+    /// frame reserves `settle_bytes`, so that the caller can settle the record atomically with the dead letter.
     pub(in crate::shard) fn hand_over(
         &mut self,
         now: Now,
@@ -262,7 +265,7 @@ impl QueueOps<'_> {
         Handover::Begun
     }
 
-    /// `None` unless another durable queue of this name has room.
+    /// Builds a dead letter for the queue `name`. `None` if that queue is missing, volatile, full or the source itself.
     fn letter_for_queue(&mut self, now: Now, given_up: GivenUp, name: &Arc<str>) -> Option<Letter> {
         let GivenUp { queue: id, why, batch, meta } = given_up;
         let source = self.queue(id)?;
@@ -478,7 +481,8 @@ impl QueueOps<'_> {
         Ok(Letter { batch, queues, priority, chosen: None, due_ms: None, conversions })
     }
 
-    /// Gives a letter's history to the converted copies that can die again, and keeps those copies out of cycles.
+    /// Adds a dead letter's history to the converted copies whose queues have a dead-letter route of their own, and
+    /// drops the copies that would form a cycle.
     fn pass_history_on(
         &self,
         (namespace, topic): (NamespaceId, &Arc<str>),
@@ -536,13 +540,13 @@ impl QueueOps<'_> {
         }
     }
 
-    /// True if the records may reach a head that cannot find their topic in the writer's reserved header.
+    /// True if the records may reach a head that cannot find their topic in the publishing head's reserved header.
     pub(in crate::shard::queues) fn names_topic(&self, namespace: NamespaceId, route: &Route) -> bool {
         let router = self.journal.state().routes.router();
         route.partition.is_some() || router.has_other_reader(namespace, &route.topic, route.origin)
     }
 
-    /// Attaches metadata to the records if these queues need facts that the records do not carry.
+    /// Attaches metadata to the records if these queues need values that the records do not carry.
     pub(in crate::shard::queues) fn with_record_meta<'a>(
         &self,
         now: Now,

@@ -58,7 +58,8 @@ impl QueueOps<'_> {
         crate::shard::queues::can_deliver(self.journal)
     }
 
-    /// True if the queue's namespace is not at home here. Such a queue delivers, expires and deletes nothing.
+    /// True if this site is not the primary of the queue's namespace. Such a queue delivers, expires and deletes
+    /// nothing.
     #[inline]
     pub(super) fn is_suspended(&self, id: PartitionId) -> bool {
         let sites = self.journal.state().sites();
@@ -125,7 +126,7 @@ impl QueueOps<'_> {
         self.queues.turns.rotate_left(scheduled);
     }
 
-    /// Runs a queue's pending turn now, for at most a drain's records (`catch_up.rs`).
+    /// Runs a queue's pending turn now, for at most `DRAIN_RECORDS_MAX` records (`catch_up.rs`).
     pub(super) fn catch_up(&mut self, now: Now, id: PartitionId) {
         if self.queues.fanouts.has_copies() {
             self.catch_up_with_copies(now, &[id]);
@@ -244,7 +245,7 @@ impl QueueOps<'_> {
         has_more
     }
 
-    /// The deliveries of a batch wait for one frame, so they reach their consumer together.
+    /// Sends a batch of deliveries to one consumer. All of them wait for the same frame, so that they arrive together.
     fn pack_batch(&mut self, id: PartitionId, batch: Vec<(Grant, FoundRecord)>) {
         let Some(live) = self.queue_uncaptured(id) else { return };
         // The next batch must not overtake this batch, because its consumer acknowledges all deliveries up to a tag.
@@ -474,7 +475,7 @@ impl QueueOps<'_> {
             // The queue retries later, unless it has moved past the key by then.
             [] => return self.handle_failed_read(id, checked.stopped.as_ref()),
             [chunk] => chunk.bytes.clone(),
-            // The cache has held a part of the blocks.
+            // Some of the blocks came from the cache, so the result has several chunks. Join them.
             chunks => chunks.iter().map(|chunk| &chunk.bytes[..]).collect::<Vec<_>>().concat().into(),
         };
         // Any missing or damaged remainder is read again when the queue reaches it.
@@ -600,7 +601,8 @@ fn needs_head(live: &LiveQueue) -> bool {
     live.ledger.consumer_count() > 0 || settings.ttl_ms.is_some() || live.expires || live.ledger.exceeds_limit()
 }
 
-/// Counts a delivery in the queue's stats and in its consumer's pool. `pauses` gets the pauses of other queues.
+/// Counts a delivery in the queue's stats and in its consumer's pool. If that fills the pool, the pool's consumers on
+/// this queue pause at once, and the others are added to `pauses`.
 #[inline]
 fn count_grant(
     id: PartitionId,

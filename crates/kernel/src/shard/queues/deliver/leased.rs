@@ -31,7 +31,7 @@ impl Queues {
     }
 }
 
-/// A change of the group's ledger, as the queue follows the change.
+/// The changes to the group's ledger that must be applied to the queue's own ledger too.
 pub(in crate::shard) struct LeaseChanges {
     /// Offset, value size and deadline of each changed entry.
     waits: Vec<(u64, u32, u64)>,
@@ -45,7 +45,7 @@ impl LeaseChanges {
         LeaseChanges { waits: waits.collect(), settled }
     }
 
-    /// An upper bound on the queue's outcomes. A lease may also raise the delivery watermark.
+    /// An upper bound on the frame bytes of the queue's outcomes. A lease may also raise the delivery watermark.
     pub(in crate::shard) fn frame_bytes(&self) -> usize {
         (2 * self.waits.len() + self.settled.len()) * OUTCOME_BYTES
     }
@@ -60,7 +60,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Applies and logs the group's changes. The group's side counts its own drops.
+    /// Applies the group's changes to the queue's ledger, and logs them. Counts no drops: `shard/leases/` does that.
     pub(in crate::shard) fn follow_leases(&mut self, now: Now, id: PartitionId, changes: &LeaseChanges) {
         let Some(live) = self.queue_with_turn(id) else { return };
         let mut acked = 0;
@@ -102,7 +102,7 @@ impl QueueOps<'_> {
         Some(&self.journal.state().partitions.get(id)?.ledgers.as_ref()?.get(QUEUE_GROUP)?.ledger)
     }
 
-    /// Passes a queue without a running timed lease.
+    /// Returns `id`, or `Leased` if any record of the queue is under a timed lease that has not expired.
     pub(in crate::shard::queues) fn without_leases(
         &mut self,
         now: Now,
@@ -120,7 +120,8 @@ impl QueueOps<'_> {
         self.group_ledger(id).is_some_and(|ledger| ledger.is_leased(key, now.wall_ms))
     }
 
-    /// Moves the running timed leases from the waiting records to the leased records.
+    /// Corrects a depth for reporting. The queue's ledger counts a record under a timed lease as held back, but
+    /// operators should see it as leased.
     pub(in crate::shard::queues) fn with_timed_leases(&self, now: Now, id: PartitionId, depth: Depth) -> Depth {
         let count = self.group_ledger(id).map_or(0, |ledger| ledger.leased_count(now.wall_ms)).min(depth.held);
         Depth { leased: depth.leased + count, held: depth.held - count, ..depth }
@@ -150,8 +151,9 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Ends the group's leases after a purge. Usually the queue's new start has done that, but a record that a
-    /// connection or a pending dead letter holds keeps the start behind.
+    /// Ends the group's leases after a purge. A purge normally ends them by advancing the queue's start offset. But the
+    /// start cannot pass a record that is unacknowledged or waits to be dead-lettered, so the group's ledger is
+    /// replaced with an empty one.
     pub(in crate::shard::queues) fn forget_purged_leases(&mut self, id: PartitionId) {
         let Some(ledger) = self.group_ledger(id).filter(|ledger| !ledger.entries().is_empty()) else { return };
         let frontier = self.journal.state().partitions.get(id).map_or(0, |partition| partition.start.0);

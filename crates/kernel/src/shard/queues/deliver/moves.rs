@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Moves chosen ready records to another queue, or discards them.
 //!
-//! Owns: the rights of a move, and the metadata of a moved record. Must not know: how the caller chose the records.
+//! Owns: the rights of a move, and the metadata of a moved record.
 //!
 //! Invariants:
 //! - One frame holds a record's append and its settlement, so a crash neither loses nor repeats the record.
@@ -100,8 +100,8 @@ impl QueueOps<'_> {
         Ok((Moved { queue: source, end, outcomes }, after))
     }
 
-    /// Reads a queue's first record from the disk, unless only limits need that record and a move needs the cache.
-    /// A queue caches one read, so the two would otherwise evict each other's records for ever.
+    /// Reads a queue's first record from disk. If the queue has no consumers and a move is using its cache, the read is
+    /// postponed: a queue caches only one read, so the two would evict each other's records for ever.
     pub(super) fn read_head(&mut self, now: Now, id: PartitionId, key: u64) {
         let is_idle = || self.queue(id).is_some_and(|live| live.ledger.consumer_count() == 0);
         match self.queues.moving.get(&id).copied().filter(|until_us| now.mono_us < *until_us && is_idle()) {
@@ -110,7 +110,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// The caller could bind the queue, or could publish to the queue by its name.
+    /// Checks that the caller may move records into a queue. It needs either write permission on the queue, as for a
+    /// binding, or the permission to publish to the queue through the default exchange.
     pub(super) fn may_move_into(&self, ctx: &Ctx, name: &Arc<str>) -> Result<(), QueueError> {
         if ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Write) {
             return Ok(());

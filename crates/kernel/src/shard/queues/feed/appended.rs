@@ -18,8 +18,8 @@
 //! A partition outside the home shard logs a transfer in place of the copies, and the home shard routes the
 //! transfer (`spread.rs`).
 //!
-//! A transactional batch, and each batch behind it, is only marked as owed here.
-//! `pending.rs` feeds those batches later.
+//! A transactional batch, and each batch behind it, is only marked as a pending feed here. `pending.rs` feeds those
+//! batches later.
 
 use crate::api::command::{Ack, Origin, Publish};
 use crate::api::provenance;
@@ -46,7 +46,8 @@ const SUBJECT: &[u8] = b"subject";
 
 /// A copy ends at this size, so that no copy outgrows a frame through its metadata.
 const COPY_BYTES_MAX: usize = 256 * 1024;
-/// A compressed batch can hold millions of records that each need a copy of their own. Further records are dropped.
+/// The most copies that one batch may cause; further records are dropped. Without a limit, one compressed batch could
+/// hold millions of records that each need a copy of their own.
 const COPIES_MAX: usize = 128 * 1024;
 /// The framing and metadata of one copied record, without the topic's name.
 const RECORD_OVERHEAD_BYTES: usize = 48;
@@ -60,7 +61,7 @@ struct OpenCopy {
     bytes: usize,
 }
 
-/// The topic that feeds.
+/// The topic whose records are copied to bound queues.
 struct Source {
     namespace: NamespaceId,
     name: Arc<str>,
@@ -205,7 +206,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// True if the outbox has room for the transfers that this publish causes.
+    /// True if the outbox has capacity for the transfers that this publish causes.
     pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
         if self.journal.has_stage_capacity(Stage::Feed) && self.journal.has_stage_capacity(Stage::Append) {
             return true;
@@ -218,9 +219,10 @@ impl QueueOps<'_> {
         })
     }
 
-    /// Logs a feed and then its cause of `cause_bytes`, in one frame if they fit.
+    /// Logs a feed, and then lets `cause` log up to `cause_bytes`, usually the append itself. Both share one frame if
+    /// they fit.
     fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
-        // One drain can feed thousands of batches.
+        // One drain can feed thousands of batches, so enforce the memory bound on unfinished fan-outs before each one.
         if self.queues.fanouts.has_copies() {
             self.shorten_copies(now, self.journal.config().tail_bytes_max);
         }
@@ -253,7 +255,7 @@ impl QueueOps<'_> {
     /// Returns `None` if the topic has no bindings.
     fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
         let has_bindings = self.journal.state().routes.router().binding_count() > 0;
-        // This test spares the commonest case a lookup.
+        // Fast path: the partition's home is this shard, and the shard has no bindings. Skip the partition lookup.
         let is_primary = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
         if !publish.feeds_queues || (is_primary && !has_bindings) {
             return None;
@@ -301,7 +303,7 @@ impl QueueOps<'_> {
         self.source(namespace, name, origin).map_or_else(Vec::new, |source| self.copies(now, &source, batch, None))
     }
 
-    /// The exchange of this name, if that topic has a binding or an alternate.
+    /// The exchange of this name, if it has a binding or an alternate.
     pub(in crate::shard::queues) fn leads_on(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<TopicId> {
         let routes = &self.journal.state().routes;
         let topic = routes.named(namespace, name)?;
@@ -310,7 +312,8 @@ impl QueueOps<'_> {
 
     fn source(&self, namespace: NamespaceId, name: &Arc<str>, writer: Origin) -> Option<Source> {
         let exchange = self.leads_on(namespace, name)?;
-        // A transfer can outlive its topic. A stream does not join the exchange of its name.
+        // The topic may have been deleted while a transfer was on its way; its records are still routed. A stream is
+        // unrelated to the exchange of the same name, so it feeds nothing.
         let log = match self.journal.state().topics.catalog.named(namespace, name) {
             Some(topic) => Some(topic.routed_log()?),
             None => None,
@@ -384,7 +387,7 @@ impl QueueOps<'_> {
         copies
     }
 
-    /// Every copy gets metadata, so a client's header of the same name is never trusted.
+    /// Finishes a copy. It always gets the broker's metadata header, so that a client cannot forge that header.
     fn copy(&self, now: Now, source: &Source, gathered: OpenCopy, numbering: Numbering) -> QueueCopy {
         let OpenCopy { set, records, subject, .. } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Feeds the records of committed transactions, and the records behind them, into a topic's bound queues.
 //!
-//! Owns: which owed records are ready, and how they are read. Must not know: how a record is routed (`appended.rs`).
+//! Owns: which pending records are ready, and how they are read. Must not know: how a record is routed (`appended.rs`).
 //!
 //! ```text
-//! append -> the records are owed -> their transaction is stable -> one frame { copies, Change::Fed }
+//! append -> the records are pending -> their transaction is stable -> one frame { copies, Change::Fed }
 //! ```
 //! The bindings at that last moment apply. A cursor would not do: routed publishes share the log, and have reached
 //! their queues already.
@@ -42,7 +42,7 @@ pub(in crate::shard::queues) struct PendingFeeds {
     reading: BTreeSet<PartitionId>,
     /// The partitions that wait for one of those reads to end.
     waiting: BTreeSet<PartitionId>,
-    /// The partitions take turns from this id on.
+    /// Partitions are served round-robin, and the next round starts at this id.
     turn: PartitionId,
 }
 
@@ -80,7 +80,7 @@ impl QueueOps<'_> {
         state.transactions.bytes > 0 && publish.feeds_queues && is_held()
     }
 
-    /// Gives the partitions that owe records their turns, at the end of a drain.
+    /// Gives the partitions with a pending feed their turns, at the end of a drain.
     pub(in crate::shard) fn feed_pending(&mut self, now: Now) {
         let mut bytes = 0;
         while bytes < TURN_BYTES_MAX
@@ -92,14 +92,15 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Feeds the partition's first owed batch, which makes the partition due again. Returns the work in bytes.
+    /// Feeds the partition's first pending batch, which makes the partition due again. Returns the work in bytes.
     fn feed_next(&mut self, now: Now, id: PartitionId) -> usize {
         let Some(partition) = self.journal.state().partitions.get(id) else { return 0 };
         let Some(from) = partition.pending_feed_from().filter(|from| *from < partition.decided_stable()) else {
             return 0;
         };
         if !self.has_bindings(&partition.hosted, partition.id) {
-            // Nothing leaves the shard, so the entry can share the frame of the marker, and costs no further sync.
+            // The topic has no bindings, so just mark the records as fed. No consumer sees anything, so this need not
+            // wait until the transaction's marker is durable: it can share the marker's frame and save a sync.
             self.log_fed(id, partition.decided_stable());
             return 0;
         }
@@ -133,7 +134,7 @@ impl QueueOps<'_> {
             QueueRead::Started => {
                 pending_feed.reading.insert(id);
             }
-            // A salvage has left a gap before the tail.
+            // No segment has these records, because a salvage has removed them. Skip ahead to the tail.
             QueueRead::NothingStored => {
                 let tail_start = self.journal.state().partitions.get(id).map(|partition| partition.tail_start());
                 self.log_fed(id, tail_start.unwrap_or(from));
@@ -142,7 +143,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Feeds the owed batches of a finished read. The next check of retention repeats a failed read.
+    /// Feeds the pending batches of a finished read. The next check of retention repeats a failed read.
     pub(in crate::shard::queues) fn handle_pending_feed_read(
         &mut self,
         now: Now,
@@ -176,15 +177,17 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Feeds the owed records of one stored batch. No earlier batch may hold an owed record.
+    /// Feeds the pending records of one stored batch. All earlier batches must have been fed.
     fn feed_batch(&mut self, now: Now, id: PartitionId, header: &Header, stored: &Bytes) -> Fed {
         let end = header.next_offset();
         let Some(partition) = self.journal.state().partitions.get(id) else { return Fed::Undecided };
-        // A salvage can leave a gap where an owed range was, so the batch itself must be owed.
+        // A salvage may have removed a pending range, and the read then returns a later batch. Feed the batch only if
+        // it overlaps a pending range itself.
         let mut ranges = partition.transactions.iter().flat_map(|transactions| &transactions.pending_feed);
         let pending_feed = ranges.find(|range| range.end > header.base_offset).filter(|range| range.start < end);
         let Some((from, first_end)) = pending_feed.map(|range| (range.start, range.end)) else { return Fed::Bytes(0) };
-        // A volatile queue would deliver a record whose commit a crash can still undo.
+        // Wait until the transaction's outcome is durable. A volatile queue would otherwise deliver a record whose
+        // commit a crash can still undo.
         if header.transactional() && !header.control() && end > partition.stable() {
             return Fed::Undecided;
         }
@@ -198,13 +201,15 @@ impl QueueOps<'_> {
         let mut slice = Builder::default();
         let mut previous = None;
         for record in Records::of(&inner, header).map_while(Result::ok) {
-            // Nobody has checked the offsets inside a compressed batch, and a slice must end inside the batch.
+            // Count the offsets instead of using the records' offset deltas. The deltas in a compressed batch were
+            // never validated, and a wrong one could mark offsets outside this batch as fed.
             let offset = previous.map_or(header.base_offset, |previous: Offset| previous.plus(1));
             previous = Some(offset);
             if !(from..end).contains(&offset) {
                 continue;
             }
-            // A spill can pack owed records with routed ones, which have reached their queues already.
+            // A spill can pack pending records into one batch with routed publishes. Skip the latter: they have reached
+            // their queues already, and would be duplicated.
             if offset >= first_end && !self.owes_record(id, offset) {
                 continue;
             }
@@ -232,8 +237,8 @@ impl QueueOps<'_> {
         transactions.pending_feed.get(at).is_some_and(|range| range.start <= offset)
     }
 
-    /// Logs the copies of the records before `before` together with the entry that says so.
-    /// Returns false if the records must wait for a validation result.
+    /// Logs the copies of the records before `before` together with the entry that marks them as fed. Returns false if
+    /// the records must wait for a validation result.
     fn feed_slice(&mut self, now: Now, id: PartitionId, (source, records): (&Header, Builder), before: Offset) -> bool {
         if records.count() == 0 {
             self.log_fed(id, before);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Bindings of *spread* topics, whose partitions lie on other shards than the home shard.
 //!
-//! Owns: when the owners of those partitions feed the home shard, and whether the outbox has room for a publish.
+//! Owns: when the owners of those partitions feed the home shard, and whether the outbox has capacity for a publish.
 //! Must not know: how transfers travel (`tables/outbox.rs`).
 //!
 //! The first binding subscribes the home shard to the topic. The reply waits until every owner has stored the
@@ -17,7 +17,7 @@ use model::{Lsn, Now, PartitionId};
 use std::sync::Arc;
 
 impl QueueOps<'_> {
-    /// The spread topic whose records this command may lead to further destinations.
+    /// The spread topic to which this command would add a binding or an alternate, if any.
     pub(in crate::shard) fn spread_source(&self, ctx: &Ctx, command: &Command) -> Option<Arc<Topic>> {
         let name = match command {
             Command::Bind(bind) => &bind.source,
@@ -46,7 +46,7 @@ impl QueueOps<'_> {
         })
     }
 
-    /// True if the outbox has room for every shard that has a partition of these destinations.
+    /// True if the outbox has capacity for every shard that has a partition of these destinations.
     pub(in crate::shard::queues) fn can_reach(&self, destinations: &[PartitionId]) -> bool {
         let logs = destinations.iter().filter_map(|id| self.journal.state().topics.of_log(*id));
         let mut owners = logs.flat_map(|topic| topic.partitions.iter().map(|placement| placement.shard));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Collects the records of one [`Browse`].
 //!
-//! Owns: the bounds of a reply. Must not know: why the caller looks.
+//! Owns: the bounds of a reply.
 //! Invariant: as for a peek (`peek.rs`), no ledger changes, and the queue counts no use and no traffic.
 
 use crate::api::browse::{BYTES_MAX, Browse, Browsed, BrowsedRecord, RECORDS_MAX};
@@ -48,7 +48,8 @@ impl QueueOps<'_> {
             match queue_records.find(next) {
                 Ok(found) => {
                     after = after.max(found.lsn);
-                    // The bytes of the open frame are not shareable yet. The next command finds that frame closed.
+                    // Stop at a record in the open frame, whose buffer cannot be shared yet. The reply waits for that
+                    // frame, so the caller's next browse can read the record.
                     let is_open = matches!(found.fields, RecordBytes::Open(_));
                     let new_memory_bytes = memory_bytes + record_memory_bytes(found.fields.bytes());
                     if is_open || (new_memory_bytes > memory_bytes_max && !collected.is_empty()) {
@@ -59,7 +60,7 @@ impl QueueOps<'_> {
                 }
                 Err(RecordLookup::Cold) if collected.is_empty() => return self.read_for_take(taker, next),
                 Err(RecordLookup::Cold) => break,
-                // Only damage leaves a key without its record.
+                // The ledger knows the offset, but the record is missing, which only damage can cause. Skip it.
                 Err(_) => {}
             }
             next += 1;

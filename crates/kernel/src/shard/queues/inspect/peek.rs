@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Shows a queue's records one by one, without a lease.
 //!
-//! Owns: the right to peek, and the search for the next record. Must not know: why the caller looks.
+//! Owns: the right to peek, and the search for the next record.
 //! Invariant: a peek changes no ledger, logs nothing, and does not count as use or traffic of the queue.
 //!
 //! A peek waits for fetch memory and for disk reads as a take does (`deliver/budget.rs`).
@@ -18,7 +18,7 @@ use crate::shard::queues::{QueueOps, QueueWithRecords};
 use model::{Now, PartitionId, RequestId};
 use std::sync::Arc;
 
-/// Only damage leaves a key without its record. A peek that passes this many such keys fails as unreadable.
+/// After damage, a ledger can list offsets whose records are missing. A peek that skips this many fails as unreadable.
 const ABSENT_KEYS_MAX: usize = 4_096;
 
 impl QueueOps<'_> {
@@ -30,7 +30,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// An exclusive queue is closed to other clients, but not to the broker.
+    /// Finds a queue for a peek or a browse. Unlike a client, the broker may look into any exclusive queue.
     pub(super) fn queue_to_look_at(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
         match self.find_queue(ctx, name, Action::Read) {
             Err(QueueError::Locked) if !ctx.principal.is_client() => {

@@ -2,7 +2,6 @@
 //! Answers operators' queries about queues (`api/query.rs`).
 //!
 //! Owns: the work limit of one reply.
-//! Must not know: how results are presented.
 
 use crate::api::command::{Command, Ctx};
 use crate::api::query::{
@@ -86,7 +85,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// The queue's row in the open window of traffic, with the counted backlog.
+    /// Returns the queue's row in the current window of traffic stats, after updating the row's backlog.
     pub(in crate::shard::queues) fn traffic_of(&mut self, id: PartitionId) -> Option<&mut Row> {
         let (state, traffic) = self.journal.state_and_traffic();
         let live = match id.0 >= VOLATILE_FROM {
@@ -123,7 +122,8 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn count_publish(&mut self, namespace: NamespaceId, route: &Route, routed: Routed) {
         let by_topic = &mut self.queues.totals.by_topic;
         let routes = &self.journal.state().routes;
-        // Many paths delete an exchange, so one sweep here bounds the map.
+        // Remove the counters of deleted exchanges once the map has outgrown the exchanges. Many code paths delete an
+        // exchange, so the cleanup is done here instead of in each of them.
         if by_topic.len() > 2 * routes.len() + TOPICS_MAX {
             by_topic.retain(|(namespace, name), _| name.is_empty() || routes.named(*namespace, name).is_some());
         }

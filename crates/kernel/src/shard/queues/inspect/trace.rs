@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Notes the steps of a queue's records for the trace, with the records' message ids.
+//! Traces the events of a queue's records (publish, delivery, settlement), with the records' message ids.
 //!
-//! Must not know: which queues are traced. Invariant: without an operator's trace, each call tests only one flag.
+//! Invariant: without an operator's trace, each call tests only one flag.
 
 use crate::api::find::message_id;
 use crate::api::queue::{Settle, SettleAction};
@@ -40,7 +40,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Call this before the leases end.
+    /// Traces a settle. Call this before the leases end, because only leases that the connection still holds are
+    /// traced.
     #[inline]
     pub(in crate::shard::queues) fn trace_settle(&mut self, connection: ConnectionId, settle: &Settle) {
         if !self.journal.tracer.has_targets() {
@@ -59,7 +60,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Notes the records that left without a consumer's word.
+    /// Traces the records that the broker removed itself, without an acknowledgement or a reject.
     #[inline]
     pub(in crate::shard::queues) fn trace_removals(&mut self, id: PartitionId, decided: &[Outcome]) {
         if !self.is_traced(id, BROKER) {

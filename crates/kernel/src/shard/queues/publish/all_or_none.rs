@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Plans the routes of a coordinator's atomic inline command, and finds every route that would lose a record.
 //!
-//! Owns: the refusals that an append would only count. Must not know: frames, or what the coordinator does instead.
+//! Owns: finding in advance the records that a plain append would drop and count. Must not know: frames, or what the
+//! coordinator does instead.
 //!
 //! Invariant: executing the returned plans in order refuses no record. A converted copy is outside this promise.
 //! So is a volatile queue that has no memory left when its slice of a wide copy arrives.
@@ -25,7 +26,7 @@ pub(in crate::shard::queues) enum Planned<'a> {
     Failed(Vec<FailedRoute>),
 }
 
-/// The room that the sound routes so far will take.
+/// The capacity that the routes accepted so far will use.
 #[derive(Default)]
 struct Taken {
     /// The number and the size of the records for each queue that may refuse records.
@@ -35,10 +36,10 @@ struct Taken {
 
 impl QueueOps<'_> {
     /// # Errors
-    /// `Overloaded`: the same act may succeed later.
+    /// `Overloaded`: the same inline command may succeed later.
     pub(super) fn plan_all<'a>(&mut self, now: Now, ctx: &Ctx, routes: &'a [Route]) -> Result<Planned<'a>, QueueError> {
-        // The validation results of a connection would end with this command, before the coordinator can
-        // repeat its inline command.
+        // Request validation on behalf of no connection. A connection's results are dropped when its command ends, so
+        // they would be gone by the time the coordinator retries.
         self.journal.ask_for(None);
         let mut plans = Vec::new();
         let mut failed = Vec::new();
@@ -48,7 +49,7 @@ impl QueueOps<'_> {
             let planned = self.plan_checked(now, ctx, route).map_err(RouteFailure::Error);
             match planned.and_then(|plan| self.take_capacity(now, &plan, &mut taken).map(|()| plan)) {
                 Ok(plan) => plans.push(plan),
-                // The other routes go on, so that one attempt asks for all validation results.
+                // Keep planning the other routes, so that this one attempt starts all the validations that are needed.
                 Err(RouteFailure::Error(error @ QueueError::Overloaded { .. })) => busy = Some(error),
                 Err(why) => failed.push(FailedRoute { index, why }),
             }

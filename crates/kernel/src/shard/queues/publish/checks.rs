@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds the checks that records meet on their way, and keeps invalid records out of checked topics.
+//! Finds the schema checks that apply to a record's destinations, and keeps invalid records out of checked topics.
 //!
-//! Owns: the requests of each command, and the outcome of an invalid record. Must not know:
-//! how a validation result is reached.
+//! Owns: the validation requests of each command, and the outcome of an invalid record. Must not know: how a validation
+//! result is reached.
 //!
 //! - A publisher's invalid record goes nowhere, and the publisher learns the reason (`validate`).
-//! - A record without a publisher misses only the checked topic, which counts a drop (`without_invalid`).
+//! - If no publisher can be told, as for a dead letter, the record is left out of the checked topic alone, which counts
+//!   a drop (`without_invalid`).
 
 use super::copies::{Conversions, Passing, QueueCopy, Validation};
 use crate::api::check::{self, Rejection, VALIDATION, VIOLATIONS_MAX, ValidationRequest, ValidationResult, Violation};
@@ -47,7 +48,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// A repeated batch is in the log already, and an unauthenticated client must learn nothing about a schema.
+    /// True if the batch is worth validating. Skip validation for a batch that is refused anyway, for a duplicate,
+    /// which was validated before, and for a client without permission: the error text would reveal the schema.
     fn would_append(&self, ctx: &Ctx, publish: &Publish) -> bool {
         self.journal.state().partitions.get(publish.partition).is_some_and(|partition| {
             let hosted = &partition.hosted;
@@ -56,7 +58,8 @@ impl QueueOps<'_> {
                 && batch.bytes().len() <= hosted.batch_bytes_max as usize
                 && match producers::decide(&partition.producers, batch.header()) {
                     producers::SequenceCheck::Append => true,
-                    // The preceding batch may wait for its transaction's join, and this batch then follows.
+                    // In a transaction, the gap may only mean that the preceding batch still waits for its partition to
+                    // join. This batch is then appended after it, so it must be validated.
                     producers::SequenceCheck::Refuse(PublishError::OutOfSequence { .. }) => {
                         publish.transaction.is_some()
                     }
@@ -92,7 +95,8 @@ impl QueueOps<'_> {
         for route in routes {
             let before = requests.len();
             self.add_requests(now, ctx, route, &mut requests);
-            // The command fails by itself then.
+            // The client may not publish here, so the command will be denied when it runs. Skip validation, whose error
+            // text would reveal the schema.
             if requests.len() > before && self.may_publish(ctx, &route.topic, &route.keys).is_err() {
                 return Validation::Passes;
             }
@@ -100,7 +104,8 @@ impl QueueOps<'_> {
         self.sum_up(now, &requests, routes.first().map_or(0, |route| route.batch.header().record_count), asked)
     }
 
-    /// A delayed publish meets the checks of today's route, while its publisher still listens.
+    /// Collects the validation requests of one publish. A delayed publish is checked against the destinations that it
+    /// would reach now, because its publisher can no longer be told when the delay ends.
     fn add_requests(&mut self, now: Now, ctx: &Ctx, route: &Route, requests: &mut Vec<ValidationRequest>) {
         let namespace = ctx.namespace;
         let state = self.journal.state();
@@ -134,7 +139,7 @@ impl QueueOps<'_> {
         Some(ValidationRequest { namespace, topic, check, batch: batch.clone(), is_in_home_shard: true })
     }
 
-    /// Joins the validation results on several forms of `count` records.
+    /// Validates `count` records in all their forms (original and converted), and merges the results into one.
     fn sum_up(&mut self, now: Now, requests: &[ValidationRequest], count: i32, asked: Asked) -> Validation {
         let Some(results) = self.journal.validate(now, requests, asked) else { return Validation::Waits };
         let mut refuser = None;
@@ -149,7 +154,8 @@ impl QueueOps<'_> {
             if request.batch.header().record_count == count {
                 reasons.extend(violations.iter().map(|violation| (violation.index, violation.reason.clone())));
             } else if let Some(first) = violations.first() {
-                // A conversion has split the batch, so the indexes mean nothing to the publisher.
+                // A conversion has changed the number of records, so the indexes do not match the publisher's batch.
+                // Report the first reason for every record.
                 reasons
                     .extend((0..count.max(1) as u32).take(VIOLATIONS_MAX).map(|index| (index, first.reason.clone())));
             }
@@ -158,7 +164,8 @@ impl QueueOps<'_> {
         refuser.map_or(Validation::Passes, |topic| Validation::Invalid(topic, violations.collect()))
     }
 
-    /// Stores the valid records of a route, because a head joins unrelated messages into one batch.
+    /// Stores the valid records of a partly invalid publish, and replies with the rejection. A head batches unrelated
+    /// messages together, so one invalid message must not fail the others.
     pub(in crate::shard) fn route_rest(
         &mut self,
         now: Now,
@@ -181,7 +188,7 @@ impl QueueOps<'_> {
         self.journal.reply_after(after, ctx.connection, request_id, Reply::Routed(Err(QueueError::Invalid(rejection))));
     }
 
-    /// Takes invalid records out of the copies for checked topics, and key-value pairs those drops in `conversions`.
+    /// Takes invalid records out of the copies for checked topics, and records those drops in `conversions`.
     ///
     /// Without a validation result, no record stays in such a copy, and [`Conversions::awaits_verdict`]
     /// asks the caller to wait.
@@ -231,7 +238,8 @@ impl QueueOps<'_> {
         conversions.copies = converted;
     }
 
-    /// Sifts one record and its converted forms. Returns false if the record must wait for a validation result.
+    /// Validates one record and its converted forms, and removes the destinations that refuse them. Returns false if
+    /// the record must wait for a validation result.
     #[inline]
     pub(in crate::shard::queues) fn validate_record(
         &mut self,
@@ -247,13 +255,14 @@ impl QueueOps<'_> {
         let mut copies = vec![copy];
         let conversions = conversions.get_or_insert_default();
         self.without_invalid(now, namespace, &mut copies, conversions);
-        // The original copy comes last, behind any valid rest of a batch.
+        // `without_invalid` leaves the original copy last. Any copies before it hold the valid part of the batch for a
+        // checked topic.
         *queues = copies.pop().map(|copy| copy.queues).unwrap_or_default();
         conversions.copies.append(&mut copies);
         !conversions.awaits_verdict
     }
 
-    /// Counts and logs a record that was on its way to a checked partition, and that nobody can be told about.
+    /// Counts and logs invalid records that are dropped on their way to a checked partition, with no publisher to tell.
     pub(in crate::shard) fn drop_invalid(&mut self, partition: PartitionId, topic: &str, violations: &[Violation]) {
         report_unheard(topic, violations);
         self.journal.count_partition_drop(partition, DropReason::Invalid, violations.len() as u64);
@@ -273,7 +282,7 @@ impl QueueOps<'_> {
     }
 }
 
-/// The line of a drop has no room for the reason.
+/// Logs why a record was invalid. No publisher gets the reason, and the usual log line for a drop omits it.
 pub(super) fn report_unheard(topic: &str, violations: &[Violation]) {
     if let Some(Violation { reason, .. }) = violations.first() {
         Requester::default().refused(format_args!("topic {topic}"), VALIDATION, format_args!("dropped: {reason}"));

@@ -65,7 +65,7 @@ impl QueueOps<'_> {
             let router = self.journal.state().routes.router();
             let start = self.journal.state().routes.named(passing.namespace, &passing.route.topic);
             if start.is_some_and(|start| start.id == topic) {
-                // The record has the converted form already.
+                // The record was published to the exchange that this binding leads to, so it needs no conversion.
                 continue;
             }
             queues.retain(|id| !(router.has_binding(binding.source, *id) && self.is_own_queue(&binding, *id)));
@@ -87,7 +87,8 @@ impl QueueOps<'_> {
         Some((which, self.journal.state().coordinator(which)?.as_converter()?))
     }
 
-    /// A coordinator has a rule for shedding for exactly the queues that the coordinator has made.
+    /// True if the binding's converter created this queue. A converter has a shedding rule for exactly its own queues,
+    /// so that rule serves as the test.
     fn is_own_queue(&self, binding: &Binding, id: PartitionId) -> bool {
         let both = self.converter(binding).zip(self.queue(id));
         both.is_some_and(|((_, machine), live)| machine.shedding(&live.queue.name).is_some())
@@ -112,7 +113,8 @@ impl QueueOps<'_> {
             return Vec::new();
         }
         let capacity = || {
-            // Unchecked: the principal only names the account, whose rights the binding has passed.
+            // Unchecked: the principal only selects the account to charge. Its rights were checked when it made the
+            // binding.
             let maker = binding.user.as_deref().map_or(Principal::System, Principal::trusted);
             self.journal.coordinator_capacity(&absent(maker, namespace), which)
         };
@@ -198,7 +200,7 @@ impl QueueOps<'_> {
     /// An upper bound on the frame bytes of `log_conversions`.
     pub(in crate::shard::queues) fn frame_bytes_of_conversions(&self, conversions: &Conversions) -> usize {
         let copies = conversions.copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
-        // The account's own key-value pair repeats the key.
+        // Each pair is logged with a second pair that names its account and repeats the key, hence the factor of 2.
         let pairs = conversions.pairs.iter().map(|(_, pair, account)| {
             let value_bytes = pair.value.as_ref().map_or(0, |value| value.len());
             let user_bytes = account.user.as_ref().map_or(0, |user| user.len());
@@ -207,7 +209,7 @@ impl QueueOps<'_> {
         copies.chain(pairs).sum()
     }
 
-    /// True if the outbox has room for every copy.
+    /// True if the outbox has capacity for every copy.
     pub(in crate::shard::queues) fn can_reach_conversions(&self, conversions: &Conversions) -> bool {
         conversions.copies.iter().all(|copy| self.can_reach(&copy.queues))
     }

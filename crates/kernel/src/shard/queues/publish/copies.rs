@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The further records that a publish or an append causes, between their planning and their frame.
 //!
-//! Owns: the types that feeds, conversions, dead letters and publishes share. Must not know: how a copy is chosen.
+//! Owns: the types that feeds, conversions, dead letters and publishes share.
 
 use crate::api::account::Account;
 use crate::api::check::Violation;
@@ -31,7 +31,7 @@ pub(in crate::shard::queues) struct QueueCopy {
     pub is_best_effort: bool,
 }
 
-/// Two copies of the largest batch fit.
+/// The limit on the converted bytes of one publish or fed batch: enough for two copies of the largest batch.
 pub(super) const CONVERTED_BYTES_MAX: usize = 2 * FRAME_BODY_BYTES_MAX;
 
 /// The memory of a planned copy beside its batch.
@@ -48,7 +48,7 @@ pub(in crate::shard::queues) struct Conversions {
     pub uncounted_bytes: u64,
     /// A checked topic has no validation result on its copy yet, so the caller must plan again later.
     pub awaits_verdict: bool,
-    /// The deferral has failed, so only a new command can bring that validation result.
+    /// The deferred validation has failed, so waiting will bring no result. Only a new command tries again.
     pub is_unavailable: bool,
     /// The first topic that has refused a copy, with the reasons for the log.
     pub violation: Option<(Arc<str>, Arc<[Violation]>)>,
@@ -73,7 +73,7 @@ impl Conversions {
         self.drops.iter().any(|(dropped, _)| dropped.reason == DropReason::TooLarge)
     }
 
-    /// Equal drops share one entry, so a batch of bad records takes no memory.
+    /// Equal drops share one entry, so a batch of bad records needs no memory per record.
     pub(in crate::shard::queues) fn count_drop(&mut self, dropped: Dropped, count: u64) {
         match self.drops.iter_mut().find(|(known, _)| (known.reason, &known.topic) == (dropped.reason, &dropped.topic))
         {
@@ -95,7 +95,7 @@ impl Conversions {
 #[derive(Debug)]
 pub(in crate::shard) enum Validation {
     Passes,
-    /// A deferral is open. The caller asks again after the next validation results.
+    /// A deferred validation is still running. The caller asks again after the next validation results.
     Waits,
     Unavailable,
     /// The first topic that refuses, and all invalid records.

@@ -183,7 +183,8 @@ impl QueueOps<'_> {
         let is_log = || self.journal.state().topics.catalog.routed_log(namespace, &route.topic).is_some();
         let mut queue = None;
         if route.topic.is_empty() {
-            // A name without a queue fails now, while the publisher still listens.
+            // If no queue has this name, skip the delay, so that the publisher learns at once that the message is
+            // unroutable.
             if self.destinations_of(namespace, Publisher::Client(ctx), &route.topic, &route.keys, None)?.is_empty() {
                 return Ok(None);
             }
@@ -382,7 +383,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// A passing fault of the storage keeps the order of the intervals. Damage must not block the later intervals.
+    /// Counts a failed read of an interval queue. After a transient error, later intervals keep waiting, which
+    /// preserves the order. After damage or `FAILED_READS_MAX` failures they go ahead, or they could wait for ever.
     pub(in crate::shard::queues) fn track_failed_interval_read(&mut self, id: PartitionId, is_damage: bool) {
         if self.place_of(id).is_none() {
             return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Appends records with very many destinations in slices, one slice a timeout, so that other clients hardly wait.
+//! Appends records with very many destinations in slices, one slice per timer tick, so that other clients hardly wait.
 //!
 //! Owns: the unfinished fan-outs, and the later commands of their connections. Must not know: what those commands do.
 //!
@@ -10,8 +10,9 @@
 //! That frame stores the copy with its queues (`tables/fanouts.rs`), and a start resumes the slices. Logs and queues
 //! that may refuse records get the copy in that frame, because the cause needs their answer.
 //!
-//! Invariant: no record overtakes a copy, and no command on a queue misses a copy. Such a queue gets its copies out of
-//! turn. A frame's group has no room for those, so the group's record waits as a *follower* until the end of the drain.
+//! Invariant: no record overtakes a copy, and no command on a queue misses a copy. Before either could happen, the
+//! queue gets its pending copies ahead of their slices. That is impossible inside an atomic group, which has reserved
+//! no frame bytes for them. The group's record then waits as a *follower* until the end of the drain.
 //!
 //! Bound: an eighth of the tail limit. Connections pause, and dead letters wait.
 //! At the bound, the shard stops yielding.
@@ -35,7 +36,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// A slice has this fraction of [`ShardConfig::whole_queues_max`]. Appending to 128 queues and delivering from them
 /// holds the shard for about a millisecond.
 const SLICE_DIVISOR: usize = 16;
-/// Each slice logs the batch again, so a slice grows with each such part of the batch: 64 bytes for each of 128 queues.
+/// Each slice logs the batch again, so larger batches get larger slices: another 128 queues for each 8 KiB. That keeps
+/// the cost at 64 bytes of log per queue.
 const SLICE_BATCH_BYTES: usize = 8 * 1024;
 /// The memory of a fan-out beside its batch and its queues.
 const FANOUT_BYTES: usize = 256;
@@ -107,7 +109,7 @@ impl Fanout {
         self.slices.keys().next().copied()
     }
 
-    /// The name of the slice in which this queue waits.
+    /// The key in `slices` of the slice that contains this queue.
     fn slice_of(&self, id: PartitionId) -> Option<PartitionId> {
         let (name, slice) = self.slices.range(..=id).next_back()?;
         slice.binary_search(&id).is_ok().then_some(*name)
@@ -134,9 +136,10 @@ fn has_durable(queues: &[PartitionId]) -> bool {
 pub(in crate::shard) struct Fanouts {
     /// Oldest first. Only [`QueueOps::continue_fanout`] removes an element, so all other code may keep a position.
     running: VecDeque<Fanout>,
-    /// Narrow copies. An element of `running` has each of their queues too.
+    /// Copies to a few queues that must not overtake a fan-out in `running`, which has yet to reach those queues.
     followers: Vec<Fanout>,
-    /// An append to more queues must pass [`QueueOps::append_in_order`]. The value is 0 while copies run.
+    /// An append to more queues than this must go through [`QueueOps::append_in_order`]. It is 0 while a copy is
+    /// unfinished, so that no append can overtake the copy.
     pub(super) direct_queues_max: usize,
     copy_count: usize,
     number_next: u64,
@@ -169,7 +172,8 @@ impl Fanouts {
         !self.is_empty() && self.bytes as u64 + self.deferred.bytes() > tail_bytes_max / 8
     }
 
-    /// True if parked commands must stay parked. A publish was admitted first, and its slices still need the room.
+    /// True if parked commands must stay parked. Either an unfinished publish, which was admitted before them, still
+    /// needs log capacity for its slices, or the fan-outs exceed their memory bound.
     #[inline]
     pub(in crate::shard) fn keeps_capacity(&self, tail_bytes_max: u64) -> bool {
         !self.is_empty() && (self.running.len() > self.copy_count || self.is_over_bound(tail_bytes_max))
@@ -233,7 +237,7 @@ impl Fanouts {
 }
 
 impl QueueOps<'_> {
-    /// Lines up the copies that the last owner has left unfinished.
+    /// Resumes the copies that were unfinished when the shard last stopped or moved.
     pub(in crate::shard::queues) fn load_fanouts(&mut self) {
         let Some(pairs) = self.journal.state().machine::<FanoutTable>(FANOUTS) else { return };
         self.queues.fanouts.number_next = pairs.number_next();
@@ -286,14 +290,15 @@ impl QueueOps<'_> {
         self.is_wide_copy(&plan.queues, plan.batch()) && (plan.conversions.is_some() || plan.queues.iter().any(is_log))
     }
 
-    /// True if a copy that can wait should leave the line to others.
+    /// True if the unfinished fan-outs use more than half of their memory bound. Wide dead letters then wait.
     pub(in crate::shard::queues) fn has_crowded_fanouts(&self) -> bool {
         self.queues.fanouts.is_over_bound(self.journal.config().tail_bytes_max / 2)
     }
 
     /// Splits destinations into the queues that get the records later, and the rest.
     fn split(&self, queues: &[PartitionId], is_wide: bool) -> (Vec<PartitionId>, Vec<PartitionId>) {
-        // A look at each of 100,000 queues would miss the processor's cache, and hold the shard for 15 ms.
+        // Use the sets of refusing queues instead of each queue's settings. Looking up 100,000 queues would miss the
+        // processor's cache, and block the shard for 15 ms.
         let state = self.journal.state();
         let may_refuse = |id| {
             let refusing = if id < PartitionId(VOLATILE_FROM) { &state.refusing } else { &self.queues.refusing };
@@ -349,7 +354,8 @@ impl QueueOps<'_> {
         (routed, lsn)
     }
 
-    /// Gives these sorted queues all their copies out of turn. Does nothing inside a frame's group.
+    /// Gives these sorted queues all their pending copies now, ahead of their slices. Does nothing inside a frame's
+    /// group.
     #[cold]
     pub(in crate::shard::queues) fn catch_up_with_copies(&mut self, now: Now, queues: &[PartitionId]) {
         if !self.journal.is_in_group() && !self.journal.has_failed() {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Carries out a coordinator's inline commands inside the frame of the coordinator's key-value pairs.
 //!
-//! Owns: the checks that an inline command fits the open frame and the tail. Must not know: why a coordinator acts.
+//! Owns: the checks that an inline command fits the open frame and the tail.
 //!
 //! An inline command takes the same path and passes the same permission checks as a client's command. An inline command
-//! never waits, because its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
+//! never waits, because its frame is open: the coordinator gets `Overloaded` and decides whether to retry.
 
 use super::all_or_none::Planned;
 use super::intake::{OUTCOME_BYTES, Plan};
@@ -19,8 +19,8 @@ use crate::shard::queues::{Outcome, QueueOps};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{Lsn, Now};
 
-/// Acts leave this much of the frame unused, for the key-value pairs that follow.
-/// Any declare or binding is far smaller.
+/// Inline commands leave this much of the frame unused, for the key-value pairs that follow. Any declare or binding is
+/// far smaller.
 const SPARE_BYTES: usize = FRAME_BODY_BYTES_MAX - DECISION_BYTES_MAX;
 /// A purge logs at most one range of two varints for each ready record.
 const RANGE_BYTES: usize = 20;
@@ -87,7 +87,8 @@ impl QueueOps<'_> {
         let plans = match planned {
             Ok(Planned::All(plans)) => plans,
             Ok(Planned::Failed(failed)) => {
-                // A missing destination is an observation too.
+                // A route may have failed because its destination was just deleted. Reply only once that deletion is
+                // durable, or a crash could undo what the reply reports.
                 let state = self.journal.state();
                 let after = state.queue_names.last_lsn.max(state.routes.last_lsn).max(state.topics.last_lsn);
                 return (Reply::Uncommitted(failed), after);
@@ -117,7 +118,7 @@ impl QueueOps<'_> {
         bytes: usize,
         quota: Result<(), Full>,
     ) -> Result<(), QueueError> {
-        // Volatile queues need no room in the log.
+        // A publish that reaches only volatile queues logs nothing, so no storage limit applies.
         if bytes == 0 {
             return Ok(());
         }

@@ -36,8 +36,8 @@ pub(in crate::shard::queues) const OUTCOME_BYTES: usize = 64;
 /// Maximum queues per `Share` entry. A wider fan-out uses several entries.
 const SHARES_AN_ENTRY_MAX: usize = 16 * 1024;
 
-/// Inflation, conversions and metadata can make a batch larger than any client may send. The rest of a frame holds the
-/// places of a share.
+/// The largest batch that a queue stores. Decompression, conversions and metadata can make a batch larger than any
+/// client may send. The limit leaves enough of a frame for the list of queues in a `Share` entry.
 pub(in crate::shard::queues) const QUEUED_BYTES_MAX: usize = BATCH_BYTES_MAX + 512 * 1024;
 const _: () = assert!(QUEUED_BYTES_MAX + SHARES_AN_ENTRY_MAX * SHARE_PLACE_BYTES + 4096 < FRAME_BODY_BYTES_MAX);
 
@@ -131,7 +131,8 @@ impl QueueOps<'_> {
                     let bytes = route.batch.bytes().len();
                     return self.journal.reply_when_written(lsn, to, Receipt::Routed(routed), bytes);
                 }
-                // A missing queue is an observation too: reply once its deletion is durable.
+                // A key may have missed its queue because the queue was just deleted. Reply only once that deletion is
+                // durable, or a crash could bring the queue back without this message.
                 let is_missing = plan.queues.len() < route.keys.len();
                 let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };
                 self.journal.routed_after(after, ctx.connection, request_id, routed);
@@ -159,7 +160,8 @@ impl QueueOps<'_> {
         }
     }
 
-    /// False for most publishes, which thus save the look at each destination that a frame's group needs.
+    /// A cheap test of whether the publish could be split across frames. It is false for most publishes, which then
+    /// skip the exact size calculation that looks up every destination.
     #[inline]
     fn may_span_frames(&self, plan: &Plan<'_>) -> bool {
         let bytes = || plan.queues.len().saturating_mul(entry_bytes(plan.batch.bytes().len()) + OUTCOME_BYTES);
@@ -233,7 +235,8 @@ impl QueueOps<'_> {
         (route.is_best_effort() && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
     }
 
-    /// A consumer's group only settles, or moves the settled records into named queues.
+    /// True if an atomic group may commit although the disk is full. That holds if it stores nothing, or only moves the
+    /// records that it settles into named queues, so that consumers can still make progress.
     pub(in crate::shard) fn commit_passes_full_disk(&mut self, ctx: &Ctx, atomic: &Atomic) -> bool {
         let settled: usize = atomic.settles.iter().map(|settle| settle.leases.len()).sum();
         let routed: usize = atomic.routes.iter().map(|route| route.batch.header().record_count as usize).sum();
@@ -269,7 +272,7 @@ impl QueueOps<'_> {
     /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one
     /// frame. Returns the counts and the frame that the publisher's reply must wait for.
     ///
-    /// Very many queues get the records in later frames, and the returned frame stores that promise (`fanout.rs`).
+    /// Very many queues get the records in later frames, and the returned frame stores the pending copy (`fanout.rs`).
     #[inline]
     pub(in crate::shard::queues) fn append_to_each(
         &mut self,
@@ -367,7 +370,7 @@ impl QueueOps<'_> {
         Some((id, incoming.priority.min(live.queue.settings.priority_max), partition.next))
     }
 
-    /// A refusal counts as a drop, because only some publishers learn of it: dead letters and feeds have none.
+    /// Counts refused records as dropped, because there may be no publisher to tell: dead letters and feeds have none.
     #[cold]
     fn count_refusal(&mut self, id: PartitionId, intake: Intake, count: u32) {
         let reason = match self.queue(id) {

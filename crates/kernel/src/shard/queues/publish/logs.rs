@@ -27,7 +27,7 @@ use model::{Lsn, NamespaceId, Now, PartitionId};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// A record time this near to the arrival counts as the arrival, which spares the usual batch a copy.
+/// Timestamps this close to the arrival time are left as they are, so that the usual batch need not be rebuilt.
 const ARRIVAL_SLACK_MS: u64 = 1_000;
 
 impl QueueOps<'_> {
@@ -120,7 +120,8 @@ impl QueueOps<'_> {
     }
 }
 
-/// A log that was declared as a queue seeks and ages by arrival. A publisher's clock must not skip or delete a record.
+/// Sets the records' timestamps to their arrival time, for a log that was declared as a queue. Seeks and retention use
+/// the timestamps, so a publisher's wrong clock could otherwise get a record skipped or deleted early.
 fn stamped_at_arrival(now: Now, batch: Cow<'_, Batch>) -> Cow<'_, Batch> {
     let header = batch.header();
     let now_ms = now.wall_ms as i64;

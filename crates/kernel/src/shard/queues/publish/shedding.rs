@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps best-effort records from displacing promised records, and from waiting for the disk.
+//! Keeps best-effort records from displacing records with a delivery guarantee, and from waiting for the disk.
 //!
-//! Owns: the way in which one queue takes one arriving batch. Must not know:
-//! which records a protocol calls best-effort.
+//! Owns: the way in which one queue takes one arriving batch. Must not know: which records a protocol calls
+//! best-effort.
 //!
 //! Invariant: best-effort records join only while all ready records fit into a fraction of the length limits. They
 //! therefore never hold more than that fraction, apart from one batch that finds the queue empty. The rule needs no
@@ -28,7 +28,8 @@ pub(in crate::shard::queues) enum Intake {
     Offer,
     /// Straight to the consumers. The best-effort batch is never stored, so the batch costs no sync.
     Pass,
-    /// The queue leaves the best-effort batch out. A queue that asks for nothing while idle counts no drop.
+    /// The best-effort batch is discarded. `None` counts no drop: the queue wants no such records while it has no
+    /// consumer.
     Shed(Option<DropReason>),
 }
 
@@ -57,13 +58,14 @@ impl QueueOps<'_> {
         }
     }
 
-    /// The way into a destination on the disk.
+    /// How a durable destination takes a batch: it appends, but discards a best-effort batch while storage is full.
     pub(super) fn storing(&self, incoming: QueueBatch<'_>) -> Intake {
         let is_shed = incoming.is_best_effort && self.journal.is_storage_full();
         if is_shed { Intake::Shed(Some(DropReason::StorageFull)) } else { Intake::Append }
     }
 
-    /// Hands a batch to the consumers of a queue without ready records. Without credit or memory, returns another way.
+    /// Hands a batch to the consumers of a queue without ready records. If they lack credit or fetch memory, falls back
+    /// to the result of `storing`.
     pub(in crate::shard::queues) fn pass(&mut self, id: PartitionId, incoming: QueueBatch<'_>) -> Intake {
         let QueueBatch { batch, origin, .. } = incoming;
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return self.storing(incoming) };
@@ -71,7 +73,7 @@ impl QueueOps<'_> {
         if charged_bytes > self.journal.spare_bytes() {
             return self.storing(incoming);
         }
-        // The queue's earlier deliveries wait for this frame at most.
+        // Earlier deliveries may still wait for the queue's last frame. Wait for it too, so as not to overtake them.
         let after = self.queue_lsn(id);
         let mut last = None;
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds how long a routed publish may wait under overload (`limits/overload.rs`).
 //!
-//! Owns: the wait of each kind of destination. Must not know: the line in which a publish waits.
+//! Owns: the wait of each kind of destination.
 
 use crate::api::command::{Command, Ctx};
 use crate::api::queue::Route;
@@ -48,7 +48,7 @@ impl QueueOps<'_> {
             for id in ids {
                 longest_ms = longest_ms.max(Some(self.wait_of_destination(id)?));
             }
-            // A forbidden publish must learn nothing about its destinations.
+            // Without permission, report no limit: the configured wait would reveal something about the destinations.
             if longest_ms.is_some() {
                 self.may_publish(ctx, &route.topic, &route.keys).ok()?;
             }
@@ -56,7 +56,8 @@ impl QueueOps<'_> {
         longest_ms
     }
 
-    /// The default topic reaches no topic with several partitions. The sender then appends to that topic by itself.
+    /// The topic that a publish to the default exchange names. Routing does not reach a topic with several partitions,
+    /// but the sender then appends to it directly, so that topic's wait applies.
     fn log_after(&self, ctx: &Ctx, route: &Route) -> Option<PartitionId> {
         let name = route.keys.first().filter(|_| route.topic.is_empty())?;
         self.log_id(ctx.namespace, str::from_utf8(name).ok()?)

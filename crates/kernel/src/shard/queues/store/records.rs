@@ -60,7 +60,8 @@ impl FoundRecord {
     }
 
     pub(in crate::shard::queues) fn place(mut self) -> RecordPlace {
-        // A slice would keep the whole read alive, while the consumer pays only for the record.
+        // Copy the record out. A slice would keep the whole read buffer alive, while the consumer's fetch memory is
+        // charged only for the record.
         if self.is_cached
             && let RecordBytes::Here(bytes) = &mut self.fields
         {

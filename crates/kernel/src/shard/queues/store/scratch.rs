@@ -207,7 +207,8 @@ impl QueueOps<'_> {
         let is_good =
             |bytes: &Bytes| Walk::of(bytes).all(|batch| batch.is_ok_and(|(at, header)| is_whole(bytes, at, header)));
         match got.ok().filter(is_good) {
-            // A ledger may read the same file. Both reads give the same bytes, so the export takes the first.
+            // The export and a ledger may both be reading this file. The reads return the same bytes, so the export
+            // takes whichever finishes first, and the ledger gets the other.
             bytes if self.queues.scratch.exporting.remove(&away.number) => self.export(away, bytes),
             Some(bytes) => {
                 self.resume_with_records(now, away.queue, ColdRecords::new(away.from, Some(away.end), bytes))
@@ -241,7 +242,7 @@ impl QueueOps<'_> {
         let mut files: Vec<ScratchFile> = files.filter(|file| is_local_number(file.number)).collect();
         files.sort_by_key(|file| file.number);
         self.queues.scratch.unexported = files.into();
-        // The count 0 names the live state.
+        // Start at 1: blob 0 of an epoch is reserved for the shard's live state (`Journal::live_state_number`).
         self.queues.scratch.number_next = blob_number(self.journal.epoch(), 1);
     }
 

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps the last eighth of the memory for volatile queues from the owners who have filled the rest.
+//! Rations the last eighth of the memory for volatile queues, so that the users who filled the rest cannot take it.
 //!
-//! Owns: the bytes of each owner, which exist only while that memory is nearly full. Must not know: scratch files.
+//! Owns: the bytes of each owner, which are counted only while that memory is nearly full. Must not know: scratch
+//! files.
 //!
-//! The owner of a queue is the user who declared the queue. The broker's own queues may use all that is free.
-//! An ordinary append pays nothing for this rule.
+//! The owner of a queue is the user who declared the queue. The broker's own queues may use all that is free. While
+//! more than an eighth is free, the rule adds no work to an append.
 
 use crate::ledger::live_queue::LiveQueue;
 use model::{NamespaceId, Now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A count visits every volatile queue, and serves for this long.
+/// Counting the owners' bytes visits every volatile queue, so a count is reused for this long.
 const RECOUNT_MS: u64 = 1_000;
 
 type Owner = (NamespaceId, Option<Arc<str>>);
@@ -39,7 +40,8 @@ impl OwnerBytes {
             return true;
         }
         let (counted_bytes, added_bytes) = self.by_owner.get(&owner(queue)).copied().unwrap_or_default();
-        // Consumers may have taken the added bytes already.
+        // The estimate only grows between counts, although consumers may have drained the added bytes already. If those
+        // bytes are most of an estimate that would refuse the append, count again first.
         let is_doubtful = added_bytes > counted_bytes && counted_bytes + added_bytes > free_bytes;
         if is_doubtful || self.recount_us <= now.mono_us {
             *self = OwnerBytes { by_owner: BTreeMap::new(), recount_us: now.mono_us_after_ms(RECOUNT_MS) };
