@@ -51,12 +51,12 @@ impl Journal {
         self.state.partitions.get_mut(id)?.queue.as_deref_mut()
     }
 
-    /// Notes that frame `lsn` holds the last of the outcomes that the queue's ledger has folded.
+    /// Records that frame `lsn` holds the last of the outcomes that the queue's ledger has applied.
     pub(crate) fn outcomes_logged(&mut self, lsn: Lsn, id: PartitionId) {
         self.state.decided(lsn, id);
     }
 
-    /// The marks of the links that follow this shard, which no checkpoint holds.
+    /// The change tracking for the links that replicate this shard. No checkpoint holds it.
     pub(crate) fn followed(&mut self) -> &mut crate::state::replicated::Followed {
         &mut self.state.followed
     }
@@ -76,7 +76,7 @@ impl Journal {
         self.state.coordinators_mut().for_each(|coordinator| coordinator.observe(change));
     }
 
-    /// Notes that a coordinator has seen the results of frame `lsn`. Returns the frame that its replies wait for.
+    /// Records that a coordinator has seen the results of frame `lsn`. Returns the frame that its replies wait for.
     pub(crate) fn coordinator_depends_on(&mut self, which: u8, lsn: Lsn) -> Lsn {
         let Some(hosted) = self.state.stores.get_mut(&which) else { return lsn };
         hosted.last_lsn = hosted.last_lsn.max(lsn);
@@ -93,7 +93,7 @@ impl Journal {
         }
     }
 
-    /// Also raises the number of shards to the number of epochs.
+    /// Stores the epoch of each shard, and raises the shard count to the number of epochs if that is larger.
     pub(crate) fn set_shard_epochs(&mut self, epochs: Arc<[ShardEpoch]>) {
         self.config.shard_count = self.config.shard_count.max(epochs.len() as u32);
         self.state.topics.catalog.set_shard_epochs(epochs);

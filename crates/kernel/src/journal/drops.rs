@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Counts every dropped record for its object and for the shard, and writes the log line.
 //!
-//! Owns: the line, and the count of unread records that retention removes. Must not know: why a record is dropped.
+//! Owns: the log line, and the count of unread records that retention removes. Must not know: why a record is dropped.
 //!
 //! The counters are volatile, and replay never comes here.
 
@@ -83,7 +83,8 @@ impl Journal {
         self.drops.forget(id);
     }
 
-    /// Counts the unfinished offsets of the slowest reader that retention removes. Call this before the trims.
+    /// For each range that retention is about to remove, counts as dropped the records that the slowest reader has not
+    /// consumed. Call this before the trims.
     pub(super) fn count_unread(&mut self, removals: &[(PartitionId, Range<Offset>)]) {
         let place = |id: PartitionId| self.state.partitions.get(id).map(|found| (found.hosted.topic, found.index));
         let topics: BTreeSet<TopicId> = removals.iter().filter_map(|(id, _)| Some(place(*id)?.0)).collect();

@@ -99,13 +99,14 @@ impl Journal {
         for id in &ids {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
-            // Retention waits for the bound queues, unless only retention can free the disk.
+            // Keep the records that have not been fed to the bound queues yet. On a full disk they may expire anyway,
+            // because retention must be able to free space.
             let pending_feed_from =
                 partition.pending_feed_from().filter(|_| !self.is_storage_full() && !planted(Bug::PendingFeedExpired));
             let kept_from =
                 pending_feed_from.into_iter().chain(self.spared_from(partition)).fold(partition.high, Offset::min);
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut chunks);
-            // This check repeats a failed read of owed records.
+            // Schedule any pending feed again. This is how a failed read of its records gets retried.
             self.state.transactions.due.extend(partition.pending_feed_from().map(|_| *id));
             if let Some(Removal { before, bytes }) = removal {
                 removals.push((*id, partition.start..before));
@@ -138,7 +139,8 @@ impl Journal {
         self.timers.set(now.mono_us_after_ms(wait_ms), Timer::Retention);
     }
 
-    /// The first offset that retention spares for a mirror's sake. A mirror follows the trims of its source instead.
+    /// The offset from which retention must keep records because of mirroring. A primary keeps its orphans. A set-aside
+    /// topic keeps everything, and so does a mirror, which applies the trims of its source instead.
     ///
     /// On a full disk, retention spares only the topics that are set aside, because nothing else could free the disk.
     fn spared_from(&self, partition: &Partition) -> Option<Offset> {
@@ -191,7 +193,8 @@ impl Journal {
         let Some(known) = producers.get_mut(producer) else { return };
         let last_ms = known.last_ms;
         if transactions.as_ref().is_some_and(|transactions| transactions.open().contains_key(&producer)) {
-            // A producer with an open transaction goes to the end of the index.
+            // Never evict a producer with an open transaction. Move it to the end of the index, so that others go
+            // first.
             let newest_ms = self.state.producers_idle.last().map_or(entered_ms, |(newest_ms, ..)| *newest_ms);
             known.indexed_ms = newest_ms.saturating_add(1).max(if before_ms < u64::MAX { before_ms } else { 0 });
             self.state.producers_idle.insert((known.indexed_ms, id, producer));

@@ -10,7 +10,7 @@
 //!   `write/transfers.rs`);
 //! - read the state and the stored records (`read/partitions.rs`, `read/cold.rs`).
 //!
-//! `borrowed.rs` and `read/ledgers.rs` list the few pieces of state that a borrower may change in place.
+//! `borrowed.rs` and `read/ledgers.rs` list the few parts of state that a borrower may change in place.
 //!
 //! Invariants, asserted in every build:
 //!   1. No record is sent from beyond the durable mark.
@@ -92,7 +92,7 @@ pub(crate) struct Journal {
     /// Partitions that closed frames have dropped since the last `take_dropped`.
     dropped: Vec<PartitionId>,
     failed: bool,
-    /// The log's storage is full. The little room left in the log is kept for entries that free space.
+    /// The log's storage is full. The little space left in the log is kept for entries that free space.
     is_log_short: bool,
     /// While the log is short, consumers may fill the tail up to this size.
     short_tail_bytes_max: u64,
@@ -100,7 +100,7 @@ pub(crate) struct Journal {
     open_checks: open_checks::OpenChecks,
     pub(crate) traffic: crate::telemetry::traffic::Traffic,
     pub(crate) tracer: crate::telemetry::trace::Tracer,
-    /// The first passing cause for which a part has refused the current command.
+    /// The first retriable cause for which the current command was refused.
     refusal: Cell<Option<Refusal>>,
     stats: ShardStats,
 }
@@ -162,14 +162,14 @@ impl Journal {
         self.spill.no_space() || self.takes_no_publishes()
     }
 
-    /// True if coordinators' key-value pairs and ledgers' outcomes have room. These small entries get an extra eighth
-    /// of the tail, so that publishers cannot keep consumers from committing.
+    /// True if coordinators' key-value pairs and ledgers' outcomes fit into the log. These small entries get an extra
+    /// eighth of the tail, so that publishers cannot keep consumers from committing.
     pub(crate) fn has_capacity_for_pairs(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
         !self.is_log_short && self.tail_fill_bytes() < bytes_max + bytes_max / 8
     }
 
-    /// Notes that the current command has met a refusal that its sender may repeat. The shard logs the refusal.
+    /// Records that the current command was refused for a retriable cause. The shard logs the refusal.
     pub(crate) fn track_refusal(&self, refusal: Refusal) {
         self.refusal.set(self.refusal.get().or(Some(refusal)));
     }
@@ -178,7 +178,7 @@ impl Journal {
         self.refusal.take()
     }
 
-    /// Notes a refusal for lack of room in the tail. Returns true if the cause is a full disk.
+    /// Records a refusal for lack of log capacity. Returns true if the cause is a full disk.
     pub(crate) fn track_no_capacity(&self) -> bool {
         let is_full = self.is_storage_full();
         self.track_refusal(if is_full { Refusal::StorageFull } else { Refusal::BUSY });
@@ -198,13 +198,13 @@ impl Journal {
     }
 
     /// Ends a drain: closes the open frame unless the log is busy, and starts a spill or merge that is due.
-    /// `is_capacity_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
+    /// `is_capacity_wanted`: a command waits for capacity in the tail, so a spill is due however full the tail is.
     pub(crate) fn finish(&mut self, now: Now, is_capacity_wanted: bool) {
         self.begin_waiting_searches();
         self.begin_waiting_finds();
         // A spill also trims the log, which frees log space on a full disk.
         let is_wanted = self.is_log_short || is_capacity_wanted;
-        // A spill cuts at the last closed frame.
+        // A spill covers only closed frames and needs the open frame to be empty, so close it whenever a spill is due.
         if !(self.may_hold_frame() || self.gathers_frame(now)) || self.spill_is_due(is_wanted) {
             self.close_frame();
         }

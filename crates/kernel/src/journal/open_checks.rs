@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The open deferrals and the fresh validation results of a shard.
+//! The schema validations of a shard that are still running (*deferrals*), and the results that wait to be used.
 //!
-//! Owns: the end of the validation results without a connection. Must not know:
-//! the journal, which asks in `validation.rs`.
+//! Owns: the expiry of the results that belong to no connection. `validation.rs` starts the validations.
 
 use crate::api::check::ValidationResult;
 use model::{ConnectionId, Now};
@@ -13,21 +12,21 @@ pub(super) type Key = (Option<ConnectionId>, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct OpenChecks {
-    /// `None` while the deferral lasts.
+    /// The results by connection and request fingerprint. `None` while the validation is still running.
     pub verdicts: BTreeMap<Key, Option<ValidationResult>>,
     /// The sender of the current command, and its user.
     pub requester: (Option<ConnectionId>, Option<Arc<str>>),
-    /// The fingerprints without a connection that this drain has used.
+    /// The fingerprints of results without a connection that this drain has used. They are dropped when it ends.
     pub used: Vec<u64>,
-    /// The ends of the validation results without a connection, in order.
+    /// The expiry time (monotonic microseconds) and fingerprint of each result without a connection, earliest first.
     pub ends: VecDeque<(u64, u64)>,
 }
 
-/// The future of records that pass at once.
+/// Whether the same records will be validated again, which decides if an immediate pass must be remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
     Once,
-    /// The append asks again, and cannot wait then.
+    /// The append validates the records again and cannot wait at that point, so the result is kept for it.
     Again,
 }
 

@@ -14,7 +14,8 @@ use crate::journal::Journal;
 use crate::journal::open_checks::{Asked, Key};
 use model::{ConnectionId, Now};
 
-/// A coordinator repeats an inline command after about a second.
+/// How long an unused result without a connection is kept. It must outlast a coordinator's retry of an inline command,
+/// which comes after about a second.
 const KEPT_US: u64 = 5_000_000;
 
 impl Journal {
@@ -65,12 +66,12 @@ impl Journal {
         Some(results)
     }
 
-    /// The following requests belong to a command of this sender. `None` ends that time.
+    /// Attributes the following validation requests to this sender's command, or with `None` to no connection.
     pub(crate) fn ask_for(&mut self, sender: Option<&Ctx>) {
         self.open_checks.requester = (sender.map(|ctx| ctx.connection), sender.and_then(Ctx::user).cloned());
     }
 
-    /// The connection's command has ended.
+    /// Drops a connection's validation results once its command has ended.
     pub(crate) fn forget_validation(&mut self, connection: ConnectionId) {
         loop {
             let Some(key) = self.open_checks.of(Some(connection)).next().copied() else { return };
@@ -85,7 +86,8 @@ impl Journal {
     ) {
         for (fingerprint, result) in results {
             let Some(slot @ None) = self.open_checks.verdicts.get_mut(&(connection, fingerprint)) else { continue };
-            // No publisher could repeat such records, so they open a new deferral.
+            // Records without a connection, such as dead letters, have no publisher who could retry after
+            // `Unavailable`. Forget that result, so that their next attempt starts a new validation.
             if connection.is_none() && result == ValidationResult::Unavailable {
                 self.open_checks.verdicts.remove(&(connection, fingerprint));
                 continue;

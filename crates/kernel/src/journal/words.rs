@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Names a routing key in a log line as the clients of its head know the key.
+//! Formats a routing key for a log line in the terms of the client's own protocol.
 //!
-//! Owns: the request to the coordinators. Must not know: any head's words.
+//! Must not know: any protocol's terms. The heads' coordinators supply them.
 
 use crate::api::command::Ctx;
 use crate::api::queue::Route;

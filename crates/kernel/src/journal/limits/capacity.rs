@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decides whether the node has memory for another declared object or for more state of a coordinator.
 //!
-//! Owns: the division of the budget, and the quotas on memory. Must not know: the prices (`limits/footprint.rs`,
-//! `tables/account_usage.rs`), or the shares of each bound (`limits/capacity.rs`).
+//! Owns: the division of the budget, and the quotas on memory. Must not know: the size of each object
+//! (`limits/footprint.rs`, `tables/account_usage.rs`), or the shares of each bound (`limits/capacity.rs`).
 //!
 //! | kind | stops when the node uses | and when its coordinator uses |
 //! |---|---|---|
@@ -13,8 +13,8 @@
 //!
 //! Invariants:
 //! - Only growth is refused. Recovery, deletion and the use of existing objects work at any level of the budget.
-//! - Stored messages leave room for logins and commits, in the budget and in a quota.
-//! - A full share in one row leaves other owners room in the last two rows.
+//! - Stored messages leave memory for logins and commits, in the budget and in a quota.
+//! - An owner that uses its full share of one row still leaves memory for other owners in the last two rows.
 
 use crate::api::account::Account;
 use crate::api::command::Ctx;
@@ -78,7 +78,8 @@ impl Journal {
 
     /// The capacity of a caller in a coordinator.
     pub(crate) fn coordinator_capacity(&self, ctx: &Ctx, which: u8) -> Capacity {
-        // No share or quota may keep an operator from changing users and quotas.
+        // A coordinator without accounts is exempt from shares and quotas. Otherwise a full quota could keep an
+        // operator from changing users and quotas.
         let capacity = self.account_capacity(has_accounts(which).then(|| Account::of(ctx)).as_ref(), which);
         Capacity { principal: ctx.principal.clone(), stored: self.check_stored(ctx.namespace).err(), ..capacity }
     }
@@ -93,7 +94,8 @@ impl Journal {
         )
     }
 
-    /// Charges a partition's lists to the user who begins to write a transaction there.
+    /// Charges a partition's lists of open and aborted transactions to the user who begins to write a transaction
+    /// there.
     pub(crate) fn charge_transactions(&mut self, ctx: &Ctx, id: PartitionId) {
         ctx.user().into_iter().for_each(|user| self.state.charge_transactions(id, user));
     }
@@ -124,7 +126,7 @@ impl Journal {
         self.state.charge_ledger(id, group, Account::of(ctx));
     }
 
-    /// Gives a key-value pair that the open frame holds its account.
+    /// Charges a key-value pair to an account. The pair must be in the open frame.
     pub(crate) fn charge_pair(&mut self, which: u8, key: &[u8], account: &Account) {
         if let Some(pair) =
             self.state.account_usage().and_then(|account_usage| account_usage.assignment(which, key, account))
@@ -133,7 +135,7 @@ impl Journal {
         }
     }
 
-    /// Enters, resizes or ends a chunk of a coordinator's volatile state.
+    /// Charges `bytes` for one item of a coordinator's volatile state, replacing any earlier charge. 0 removes it.
     pub(crate) fn charge_volatile(&mut self, which: u8, key: &[u8], bytes: u64, account: Option<Account>) {
         let Some(account_usage) = self.state.account_usage_mut() else { return };
         if bytes == 0 {
@@ -154,7 +156,7 @@ impl Journal {
         self.all_tallies().map(|tally| tally.of(namespace, owner)).fold(elsewhere, Footprint::plus)
     }
 
-    /// Volatile queues have no record, so their owner keeps their part of the tally.
+    /// The memory tally of queues. Volatile queues are never logged, so `shard/queues/` updates it for them directly.
     pub(crate) fn queue_tally(&mut self) -> &mut Tally {
         &mut self.state.queue_tally
     }
@@ -168,7 +170,7 @@ impl Journal {
         before
     }
 
-    /// The room in one coordinator, or among the ledgers, which hold `held_bytes` with the sums in `tally`.
+    /// The capacity left in one coordinator, or among the ledgers, which hold `held_bytes` with the sums in `tally`.
     fn capacity(&self, account: Option<&Account>, held_bytes: u64, tally: Option<&Tally>) -> Capacity {
         let in_node = account.map_or_else(Owned::default, |account| owned(account, self.all_tallies()));
         let owned = account.map_or_else(Owned::default, |account| owned(account, tally.into_iter()));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Adds up the use of each quota of declared bytes over all shards.
 //!
-//! Owns: the reports between shards. Must not know: the prices, or what a full quota refuses.
+//! Owns: the reports between shards. Must not know: the size of each object, or what a full quota refuses.
 //!
 //! After each retention pass, a shard tells its siblings its own sums. Each report replaces the previous report.
 //! Invariant: a node without such a quota sends nothing.
@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A report holds the largest sums. A smaller sum counts only on its own shard.
+/// A report holds only this many sums, the largest ones. A sum that is left out counts only on its own shard.
 const SUMS_MAX: usize = 1_024;
 
 impl Journal {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Pays for answers with spare or reserved fetch memory, and keeps the work that waits for a
-//! reservation (`api/demand.rs`).
+//! Charges replies to spare or reserved fetch memory, and keeps the work that waits for a reservation
+//! (`api/demand.rs`).
 //!
 //! Owns: the spare bytes of the current drain, the open demands, and the reservations of running commands.
 //! Must not know: how waiting work resumes.
 //!
-//! Invariant: each `Command::Reserved` gets one reply, which follows everything that the reservation paid for.
+//! Invariant: each `Command::Reserved` gets one reply, which follows everything that was charged to the reservation.
 
 use super::starved::{Reservation, Starved};
 use crate::api::command::{Command, Ctx};
@@ -17,7 +17,8 @@ use crate::journal::Journal;
 use model::{ConnectionId, Lsn, RequestId};
 
 impl Journal {
-    /// The driver counts an answer only once the answer leaves, so the answers that are still inside count here.
+    /// Sets the fetch memory that this drain may use. The driver counts a reply only once it leaves the shard, so the
+    /// replies that wait for durability and the unfinished reads are subtracted here.
     pub(crate) fn set_spare_bytes(&mut self, bytes: u64) {
         self.demands.spare_bytes = bytes.saturating_sub(self.release.waiting_bytes() + self.cold.reading_bytes());
     }
@@ -35,7 +36,8 @@ impl Journal {
         self.reserved_bytes(connection, request_id).max(self.demands.spare_bytes)
     }
 
-    /// Pays for the reply to a command. After `false`, the caller must [`Journal::demand`] the bytes.
+    /// Charges a command's reply to spare or reserved fetch memory. After `false`, the caller must [`Journal::demand`]
+    /// the bytes.
     pub(crate) fn pay(&mut self, connection: ConnectionId, request_id: RequestId, bytes: u64) -> bool {
         let is_spare = bytes <= self.demands.spare_bytes;
         if is_spare {
@@ -72,7 +74,7 @@ impl Journal {
         if self.pay(ctx.connection, request_id, bytes) {
             self.reply_after(after, ctx.connection, request_id, reply);
         } else {
-            // The report may grow while the command waits.
+            // Ask for an eighth more, because the reply may have grown by the time the command runs again.
             self.demand(
                 ctx.connection,
                 bytes + bytes / 8,
@@ -88,7 +90,8 @@ impl Journal {
             return None;
         };
         if let Some(request_id) = work.request_id() {
-            // A client may use one request id for several commands.
+            // A client may reuse a request id. End any earlier reservation under it, or the insert would overwrite that
+            // reservation, and it would never be released.
             self.end_reservation_for(reservation.connection, request_id);
             self.demands.running.insert((reservation.connection, request_id), reservation);
         }
@@ -131,7 +134,7 @@ impl Journal {
         running.collect::<Vec<_>>().into_iter().for_each(|(_, reservation)| self.end_reservation(Lsn(0), reservation));
     }
 
-    /// Sends the waiting commands on to the shard's next owner.
+    /// Answers the commands that wait for fetch memory with `NotOwner`, so that they are retried at the next owner.
     pub(crate) fn turn_demands_away(&mut self) {
         for ((connection, _), work) in std::mem::take(&mut self.demands.open) {
             if let Some((request_id, reply)) = not_owner(&work) {

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The room that a full disk leaves to consumers, whose progress is the only way to free the disk.
+//! The log capacity that is reserved for consumers on a full disk, because their progress is what frees the disk.
 //!
-//! Owns: the size of that room, and its frugal use. Must not know: which requests come from consumers.
+//! Owns: the size of that reserve, and the batching that makes it last. Must not know: which requests come from
+//! consumers.
 //!
 //! ```text
 //! tail:  0 ------------ limit ---- + 1/8 -------------- + 3/8
-//!        records        key-value pairs      deliveries, acknowledgements and commits, on a full disk only
+//!        records        key-value    deliveries, acknowledgements and commits, on a full disk only
+//!                       pairs
 //! ```
 //! The WAL has slots for twice the limit. If the disk filled before those slots existed, consumers get a third of the
-//! last slot instead: each frame may need a page of proof, and deletions must still fit.
+//! last slot instead: each frame may need another page to prove it durable, and deletions must still fit.
 //!
 //! Every frame takes a page at least. A frame for which nobody waits therefore gathers acknowledgements for a while.
 
@@ -28,7 +30,7 @@ impl Journal {
         self.short_tail_bytes_max = if left_bytes == 0 { 0 } else { self.tail_bytes() + left_bytes / 3 };
     }
 
-    /// True if the entries of deliveries, acknowledgements and commits have room.
+    /// True if the entries of deliveries, acknowledgements and commits fit into the log.
     pub(crate) fn has_capacity_for_consumers(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
         self.has_capacity_for_pairs()
@@ -37,7 +39,7 @@ impl Journal {
                 && (!self.is_log_short || self.tail_bytes() < self.short_tail_bytes_max))
     }
 
-    /// True if the disk is full, and the tail cannot stand in for the disk any more.
+    /// True if new records must be refused because the disk is full, and the memory tail can buffer no more of them.
     pub(crate) fn refuses_records(&self) -> bool {
         self.takes_no_publishes() || (self.is_storage_full() && !self.has_capacity())
     }

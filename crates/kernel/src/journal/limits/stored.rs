@@ -3,9 +3,9 @@
 //!
 //! Owns: when to count and when to report. Must not know: which commands add records.
 //!
-//! A closed frame recounts the partitions that the frame has changed. The retention pass recounts all partitions, for
-//! the sake of compaction. A shard reports a sum to its siblings once the sum has moved by a `STEPS`th of the quota,
-//! and after each retention pass, which repairs a lost report.
+//! A closed frame recounts the partitions that the frame has changed. The retention pass recounts all partitions,
+//! because compaction changes their sizes without a frame. A shard reports a sum to its siblings once the sum has moved
+//! by a `STEPS`th of the quota, and after each retention pass, which repairs a lost report.
 //! Invariant: a node without such a quota counts nothing and sends nothing.
 
 use crate::api::effect::{Effect, ShardMessage};
@@ -93,7 +93,8 @@ impl Journal {
         self.report_stored(moved.into_iter().collect());
     }
 
-    /// Sends all sums again. A sum still counts its moves from the last report that every sibling got.
+    /// Sends all sums again to these siblings, in case a report was lost. `reported_bytes` stays as it is, because it
+    /// tracks the last report that went to every sibling.
     pub(in crate::journal) fn repeat_stored(&mut self, siblings: &[ShardId]) {
         let sums = self.stored_here();
         for &shard in siblings.iter().filter(|_| !sums.is_empty()) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The shard's one cache of verified blocks, for every kind of reader.
 //!
-//! Owns: which blocks stay in memory, and the memory charge of that memory. Must not know:
-//! who reads, or how blocks are read.
+//! Owns: which blocks stay in memory, and how much memory they count for. Must not know: who reads, or how blocks are
+//! read.
 //!
 //! The cache keeps whole *buffers*: a WAL frame from a spill, or the result of one read. A block is a slice of its
 //! buffer, so the cache counts and evicts only buffers. The policy is 2Q (Johnson and Shasha, VLDB 1994), with one more
@@ -38,9 +38,10 @@ const KEPT_US: u64 = 1_000_000;
 const UNUSED_US_MAX: u64 = 300_000_000;
 /// The cache keeps this part of its budget while the node is short of memory, so that read-ahead goes on.
 const PRESSED_PART: u64 = 4;
-/// By default, this part of the budget equals the tail, which is the most that one spill evicts.
+/// Recycled frame buffers may exceed the budget by a quarter. By default that is the size of the tail, which is the
+/// most that one spill evicts.
 const SPARE_PART: u64 = 4;
-/// A block's entry in `blocks`, in half-filled nodes, and its key in its buffer.
+/// The memory overhead of a block: its entry in `blocks`, assuming half-filled B-tree nodes, and its key in its buffer.
 const BLOCK_ENTRY_BYTES: u64 = 160;
 
 /// A block's partition, first offset, segment and place. The order serves [`BlockCache::forget`].
@@ -188,7 +189,7 @@ impl BlockCache {
         found.into_iter().map(span).collect()
     }
 
-    /// Notes that a reader gets these blocks.
+    /// Records that a reader gets these blocks.
     pub(super) fn track_use(&mut self, range: &BlockRange) {
         for key in range.blocks.iter().map(|block| key(range, block)) {
             let Some(&(number, _)) = self.blocks.get(&key) else { continue };
@@ -198,7 +199,8 @@ impl BlockCache {
                 Class::Main if buffer.turn != self.turn_last || buffer.used_us != self.now_us => {
                     self.requeue(number, Class::Main);
                 }
-                // One reader often needs a block several times, so a hit in `Once` proves nothing.
+                // A hit in `Once` does not promote the buffer. One reader often needs a block several times, so the hit
+                // does not show that the block is popular.
                 Class::Ahead | Class::Once | Class::Main => {}
             }
         }
@@ -210,10 +212,12 @@ impl BlockCache {
         self.now_us = now.mono_us;
         let blocks = &range.blocks[span.blocks.clone()];
         let Some((first, last)) = blocks.first().zip(blocks.last()) else { return };
-        // A slow scan reads its first block twice, so only the last block tells of another reader.
+        // Promote blocks that were evicted recently and are now read again. Test only the last block: a slow scan
+        // re-reads the block where its previous read stopped, and must not be taken for a second reader.
         let class = if self.remembered.remove(&key(range, last)) { Class::Main } else { class };
         let places = blocks.iter().map(|block| (key(range, block), (block.pos() - first.pos()) as usize));
-        // A read of encrypted data keeps whole pages at both ends, and room for the tags of all pages.
+        // The allocation can be larger than the slice: a read of encrypted data includes whole pages at both ends, and
+        // space for each page's authentication tag.
         let allocated_bytes = span.bytes.len() + span.bytes.len() / 64 + 2 * PAGE_BYTES;
         self.put(class, Source::Read(span.bytes.clone()), allocated_bytes, places.collect());
     }
@@ -378,7 +382,7 @@ impl BlockCache {
         }
     }
 
-    /// Notes that a buffer has lost a block.
+    /// Counts one block less for a buffer, and evicts the buffer once none is left.
     fn release(&mut self, number: u64) {
         let Some(buffer) = self.buffers.get_mut(&number) else { return };
         buffer.live_count -= 1;

@@ -61,7 +61,7 @@ pub(in crate::journal) enum FetchPurpose {
     Ledger {
         offset: u64,
     },
-    /// The bound queues wait for owed records.
+    /// The bound queues wait for the records of a pending feed.
     PendingFeed,
     Find(FindRead),
     /// A link between sites waits for a queue's record at `key`.
@@ -91,7 +91,7 @@ pub(crate) enum QueueIo {
         key: u64,
         checked: VerifiedBlocks,
     },
-    /// Blocks of a partition that owes records to its bound queues.
+    /// Blocks of a partition whose records must still be fed to its bound queues.
     PendingFeed {
         range: BlockRange,
         checked: VerifiedBlocks,
@@ -240,7 +240,8 @@ pub(crate) struct Cold {
     /// The offsets at which reads have stopped.
     readers: Recent<(PartitionId, Offset)>,
     pub(in crate::journal) cache: BlockCache,
-    /// Fetches in flight that the cache has served. The end of a drain completes them, so no part is entered twice.
+    /// Fetches in flight that the cache has served. They complete at the end of the drain instead of at once, so that
+    /// the code that asked for them is not re-entered.
     hits: Vec<(BlobTag, VerifiedBlocks)>,
 }
 
@@ -285,7 +286,8 @@ impl Cold {
 
     /// Drops a disconnected connection's queued reads, and keeps its in-flight reads from setting watches.
     pub(in crate::journal) fn forget(&mut self, connection: ConnectionId) {
-        // A search holds a slot that only the end of the search frees.
+        // Keep the connection's searches. Each holds a slot that is freed only when the search ends, so dropping its
+        // fetch would leak the slot.
         for lane in &mut self.lanes {
             lane.waiting
                 .retain(|fetch| fetch.connection != connection || matches!(fetch.ask, FetchPurpose::Search { .. }));
@@ -405,7 +407,7 @@ impl Journal {
         self.fetch_for(range, FetchPurpose::Ledger { offset })
     }
 
-    /// Reads a partition's owed records from segments; [`QueueIo::PendingFeed`] follows.
+    /// Reads the records of a partition's pending feed from segments; [`QueueIo::PendingFeed`] follows.
     pub(crate) fn read_pending_feed(&mut self, id: PartitionId, from: Offset, bytes_max: u64) -> QueueRead {
         let Some(range) = self.queue_blocks(id, from.0, bytes_max) else { return QueueRead::NothingStored };
         self.fetch_for(range, FetchPurpose::PendingFeed)
@@ -468,7 +470,7 @@ impl Journal {
         }
     }
 
-    /// Returns the fetch if storage must serve the fetch.
+    /// Serves a fetch from the cache if possible. Otherwise hands it back, to be read from storage.
     fn fetch_from_cache(&mut self, fetch: Fetch) -> Option<Fetch> {
         let Some(checked) = self.read_from_cache(&fetch.range) else { return Some(fetch) };
         let tag = self.cold.begin(BlobUse::Fetch(fetch));
@@ -630,7 +632,8 @@ impl Journal {
             };
         }
         let trim = |read: &Read| {
-            // No limit at `high`, because a stored batch beyond that offset is damage.
+            // Cut the reply at the reader's end offset only if that is below the high watermark. A stored batch beyond
+            // the high watermark is damage, which must be reported below instead of being cut off silently.
             let end = Some(read::end_of(found, read.isolation))
                 .filter(|end| *end < high && !planted(Bug::ColdReadPassesStable));
             read::trim_to(&checked.chunks, read.from, end.unwrap_or(Offset(u64::MAX)), read.bytes_max as usize)
@@ -639,7 +642,8 @@ impl Journal {
         match fetch.ask {
             FetchPurpose::Read(ref read) => match trim(read) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
-                // A trim during the read has taken the outcomes of these batches with it.
+                // The partition was trimmed during the read, and has forgotten which of these transactions were
+                // aborted. Report the trim, or the reader could take aborted records for committed ones.
                 Ok((chunks, _))
                     if read.from < start && read.isolation != Isolation::High && read::has_transactions(&chunks) =>
                 {

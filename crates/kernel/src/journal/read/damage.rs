@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A missing or damaged segment closes its own records, and nothing else.
+//! A missing or damaged segment makes its own records unreadable (*closed*), while all other records stay available.
 //!
 //! Owns: which offsets are closed, and the list of damage that the driver reports.
 //! Must not know: how the driver finds a missing blob, or how an operator accepts a loss.
@@ -29,7 +29,8 @@ impl Journal {
         for partition in self.state.partitions.ids_from(PartitionId(0)).filter_map(|id| self.state.partitions.get(id)) {
             let replaced = compacted.get(&partition.id).copied().unwrap_or(Offset(0));
             for (offsets, timestamp_ms) in self.gaps(partition, replaced) {
-                // Retention takes the closed records together with the records that follow them.
+                // The timestamps of closed records are unknown. Use that of the following records, so that retention
+                // removes both together.
                 stand_in.push_unreadable(partition.id, offsets, timestamp_ms.unwrap_or(now.wall_ms as i64));
             }
         }
@@ -44,7 +45,8 @@ impl Journal {
             let Some(partition) = self.state.partitions.get_mut(id) else { continue };
             partition.runs.insert(partition.run_index(run.first), run);
             partition.run_bytes += self.segments.retain(&run);
-            // A compaction without the closed records would hide those records for ever.
+            // Do not compact this partition. The output would lack the closed records but replace their segment, so
+            // they would stay lost even if that segment came back.
             self.compaction.exclude(id);
         }
     }
@@ -74,7 +76,7 @@ impl Journal {
         match &checked.stopped {
             Some(StorageError::Corrupt(corrupt)) => self.segments.track_damage(range.segment, corrupt.clone()),
             Some(_) => {}
-            // Cached blocks prove nothing about storage.
+            // Every block came from the cache, so this read does not show that the stored segment is repaired.
             None if checked.fresh.is_empty() => {}
             None => self.segments.clear_damage(range.segment, |corrupt| {
                 let is_read = |at| range.blocks.iter().any(|block| (block.pos()..block.end()).contains(&at));
@@ -96,7 +98,8 @@ impl Journal {
         for name in self.inventory() {
             match (name.kind, missing.contains(&name)) {
                 (BlobKind::Segment, true) => self.segments.track_damage(name.number, Corrupt::missing(name)),
-                // A stub proves nothing about the bucket's copy.
+                // An evicted segment has only a stub on the disk. Finding the stub does not show that the bucket has
+                // the segment, so any known damage stays.
                 (BlobKind::Segment, false) if self.segments.is_evicted(name.number) => {}
                 (BlobKind::Segment, false) => self.segments.clear_damage(name.number, Corrupt::is_missing),
                 (_, true) => self.spill.request_base(),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The searches by key or message id that run or wait.
 //!
-//! Owns: their order and bounds. Must not know: the steps of a search (`finds.rs`).
+//! Owns: their order and bounds.
 //!
 //! Bounds: `RUNNING_MAX` searches run, and searches of `WAITING_BYTES_MAX` wait. Further searches are refused.
 

@@ -77,7 +77,8 @@ impl Journal {
             search.take_pages(table, &checked);
             return self.continue_find(number, search);
         }
-        // A trim may delete the file under a read.
+        // Retention may delete the file during the read. A failed read is an error only if the partition still has some
+        // of these offsets.
         let is_needed = self.state.partitions.get(range.partition).is_some_and(|found| found.visible_start < range.end);
         if checked.stopped.is_some() && is_needed {
             return self.end_find(number, Err(FindError::Storage));
@@ -98,7 +99,8 @@ impl Journal {
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }
 
-    /// Only a finished search knows its size. Without memory the search drops its matches, and runs again later.
+    /// Replies with the matches. Their size is known only now, so fetch memory could not be reserved earlier. If it is
+    /// short, the matches are dropped, and the search runs again once the memory is reserved.
     fn end_with_matches(&mut self, number: u64, find: Find, found: Found) {
         let Some(FindRequester { connection, request_id, .. }) = self.finds.end(number) else { return };
         // The second run starts at the newest match, so newer records cannot change its size.

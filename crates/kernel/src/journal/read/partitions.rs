@@ -26,7 +26,8 @@ impl Journal {
         };
         let bytes = source.bytes();
         if !self.pay(ctx.connection, request_id, bytes) {
-            // Records may arrive while the read waits. The read leaves them out, or it could demand forever.
+            // Limit the retry to the bytes that are demanded now. Records may arrive during the wait, and a read that
+            // included them would outgrow its reservation each time and never finish.
             let read = Read { bytes_max: read.bytes_max.min(bytes as u32), ..read };
             let again = Box::new((ctx.clone(), Command::Read(read)));
             return self.demand(ctx.connection, bytes, Starved::Command(request_id, again));

@@ -48,7 +48,8 @@ impl Journal {
             self.effects.push_back(Effect::Wake { connection, watch });
             return;
         }
-        // The read could not show the newest acknowledged records, so the connection must not count as caught up.
+        // Some records were acknowledged before their sync and are not readable yet. Wake the connection at once, so
+        // that it reads again instead of assuming that it has caught up.
         if self.frame_of_unsynced_acks(partition).is_some()
             && self.state.partitions.get(partition).is_some_and(|found| next >= found.high)
         {

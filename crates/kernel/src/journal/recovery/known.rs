@@ -17,7 +17,8 @@ use bytes::Bytes;
 use model::storage::{BlobKind, BlobName};
 use model::{Lsn, ShardId};
 
-/// Checks that this version knows every object, entry and note of a shard. `heads` are the heads' coordinators.
+/// Checks that this version knows every object, entry and key-value pair of a shard. `heads` are the heads'
+/// coordinators.
 ///
 /// # Errors
 /// [`OpenError::Newer`] names the file and the first unknown kind.

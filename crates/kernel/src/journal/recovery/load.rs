@@ -180,7 +180,8 @@ impl Loader {
     }
 
     fn begin_segments(&self, checkpoints: LoadedCheckpoints, listed: Listing) -> Result<Stage, OpenError> {
-        // A put is never torn, so a bucket's unreadable checkpoint is real damage.
+        // A bucket stores an object whole or not at all, so an unreadable checkpoint there cannot be a torn write.
+        // Report it as damage instead of falling back to the previous checkpoint.
         if let Some(passed_over) = checkpoints.passed_over.as_ref().filter(|_| self.is_in_bucket) {
             return Err(OpenError::Corrupt(passed_over.corrupt.clone()));
         }

@@ -15,13 +15,14 @@ use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, blob_number}
 use model::{ConnectionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The network may damage a read.
+/// The live state is read up to this many times if it fails verification, because the network may corrupt a read.
 const READS_MAX: u32 = 4;
 
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) struct MovedJournal {
     coordinators: Vec<(u8, Vec<u8>, Vec<Charge>)>,
-    /// A driver may still answer a demand of the former owner, so the numbers go on.
+    /// The new owner continues this numbering. A driver may still answer a demand of the former owner, and that answer
+    /// must not match a new demand.
     demand_number_last: u64,
 }
 
@@ -48,7 +49,7 @@ impl Journal {
         (MovedJournal { coordinators, demand_number_last: self.demands.number_last }, starved.collect())
     }
 
-    /// After a failure, some coordinators may have their state.
+    /// Restores the state from the previous owner. Not atomic: after an error, some coordinators may be restored.
     pub(crate) fn take_over(&mut self, arrival: Arrival, moved: MovedJournal) -> Result<(), Fallback> {
         self.demands.number_last = moved.demand_number_last;
         for (which, state, charges) in moved.coordinators {

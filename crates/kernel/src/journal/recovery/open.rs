@@ -126,9 +126,10 @@ pub(crate) fn open(
         stats: ShardStats::default(),
     };
     journal.notify_coordinators(ShardChange::StorageBytes(journal.config.storage_bytes));
-    // An earlier owner of the shard may have changed the schemas.
+    // Clear the validator's cache, because another node may have changed the schemas while it owned this shard.
     journal.config.validator.iter().for_each(|validator| validator.forget(None));
-    // An earlier owner of the shard may have known a newer layout.
+    // The recovered state may name shards that this node's configuration does not know yet, because the previous owner
+    // had a newer layout. Raise the shard count to include them.
     let linked = journal.outbox().backlogs.keys().map(|link| link.sibling);
     let last = linked.chain(journal.state.topics.shard_last()).fold(journal.config.shard, ShardId::max);
     journal.config.shard_count = journal.config.shard_count.max(last.0 + 1);
@@ -148,7 +149,7 @@ fn attach_runs(
     for index in indexes {
         let runs = run_refs(&index);
         segments.insert(index);
-        // Counting segment by segment finds each index in the processor's cache.
+        // Attach a segment's runs right after inserting it, while its index is still in the processor's cache.
         for (id, run) in runs {
             if let Some(partition) = state.partitions.get_mut(id)
                 && run.end > partition.start

@@ -20,7 +20,7 @@ impl Journal {
         while let Some(job) = &mut self.spill.job
             && let Some(frame) = job.larges.last().map(|large| large.frame)
         {
-            // Each frame that the cache takes makes the cache free another.
+            // Limit the work of one slice: each frame that a full cache accepts evicts another, and freeing takes time.
             if offered_bytes >= BYTES_FREED_A_SLICE {
                 return Lsn(frame.0 - 1);
             }

@@ -29,7 +29,7 @@
 //! - a tombstone, for `tombstone_ms` after it was first found to be its key's last record (the batch header stores that
 //!   horizon);
 //! - the last record before R, so that a reader following offsets always reaches R;
-//! - all batches from the first open transaction, or the first owed record, on;
+//! - all batches from the first open transaction, or the first record of a pending feed, on;
 //! - a marker, until its transaction has neither batches nor an aborted entry, and `tombstone_ms` have passed.
 //!
 //! Aborted batches and records without a key are dropped, as in Kafka. A failed job changes nothing. A failed read is

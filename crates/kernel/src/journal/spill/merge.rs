@@ -101,7 +101,7 @@ pub(crate) struct Merge {
     share_bytes: i64,
     /// Segments excluded from merging after a read error.
     excluded: BTreeSet<u64>,
-    /// By live source: the jobs that its bad reads have ended since the last job that read the source to its end.
+    /// For each source segment: how many jobs have failed on reading it since the last successful job that read it.
     failures: BTreeMap<u64, u8>,
 }
 
@@ -532,7 +532,8 @@ impl Journal {
         let Some(job) = &mut self.merge.job else { return };
         let next = job.round.read;
         let Some(chunk) = job.round.chunks.get_mut(next).filter(|chunk| chunk.segment == segment) else { return };
-        // An outage of the bucket ends, so a later merge may try again.
+        // An I/O error from the bucket is probably temporary. Abandon this merge, but do not count it as damage, so
+        // that a later merge can try the segment again.
         let is_outage = self.segments.is_evicted(segment) && matches!(got, Err(StorageError::Io { .. }));
         let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == chunk.end - chunk.at) else {
             return self.merge_abort((!is_outage).then_some(segment));

@@ -502,7 +502,8 @@ impl Journal {
         if job.stage == Stage::PuttingSegment {
             self.delete_blob(job.name);
         } else if self.spill.leftovers.len() < LEFTOVERS_MAX {
-            // The next epoch may build on this checkpoint. A delete is safe only once a later checkpoint is durable.
+            // The put may have succeeded despite the error, and the shard's next epoch may then build on this
+            // checkpoint. Delete it only once a later checkpoint is durable.
             self.spill.leftovers.push(job.name);
         }
     }

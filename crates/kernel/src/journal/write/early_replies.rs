@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The replies that wait only for the write of their frame, and the marks that release those replies.
 //!
-//! Must not know: the rules of the release, and its bound (`written.rs`).
+//! `written.rs` decides when these replies leave.
 
 use crate::api::queue::Routed;
 use crate::api::reply::{Published, Reply};
@@ -27,7 +27,8 @@ impl Receipt {
 #[derive(Debug)]
 pub(in crate::journal) struct EarlyReply {
     pub frame: Lsn,
-    /// The last change of a topic, a queue or a binding. The choice of an early reply rests on that change.
+    /// The last frame that changed a topic, a queue or a binding. It must be durable before the reply leaves, because
+    /// the decision to reply early depends on those settings.
     pub after_durable: Lsn,
     pub bytes: u64,
     pub connection: ConnectionId,

@@ -94,7 +94,8 @@ impl Journal {
 
     /// Closes the open frame if `bytes` more would exceed the size target, or if a large batch would move the body.
     fn free_capacity(&mut self, bytes: usize) {
-        // A group cannot foresee every copy that a feed makes. Such a group splits rather than overflows.
+        // Inside an atomic group, keep the frame open as long as the entry fits at all. A group's size estimate can
+        // miss copies that a feed makes; such a group is split across frames rather than overflowing one.
         if self.is_in_group() && bytes <= self.frame_capacity_bytes() {
             return;
         }

@@ -39,7 +39,7 @@ impl Journal {
         };
         for id in partitions {
             let Some(partition) = self.state.partitions.get(*id) else { continue };
-            // A salvage may have ended the transaction already.
+            // Write a marker only where the transaction is still open. A salvage may have ended it already.
             if partition.transactions.as_ref().is_some_and(|lists| lists.open().contains_key(&producer.id)) {
                 let place = (partition.next, partition.leader_epoch(self.epoch));
                 self.log_append(now, *id, (Origin::VERBATIM, 0), &marker, place);
@@ -47,7 +47,7 @@ impl Journal {
         }
     }
 
-    /// Takes a partition whose owed records may be ready for its queues: the first from `from` on, or else the first.
+    /// Removes and returns the next partition whose pending feed may be ready, starting at `from` and wrapping around.
     pub(crate) fn take_due_feed(&mut self, from: PartitionId) -> Option<PartitionId> {
         let due = &mut self.state.transactions.due;
         let id = *due.range(from..).next().or(due.first())?;

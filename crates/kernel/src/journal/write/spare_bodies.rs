@@ -40,7 +40,8 @@ impl SpareBodies {
     pub(in crate::journal) fn take(&mut self, bytes: usize) -> Vec<u8> {
         self.is_wanted = true;
         let fitting = self.buffers.iter().position(|buffer| (bytes..=bytes + bytes / 4).contains(&buffer.capacity()));
-        // Batches of one producer differ a little, and the slack lets them share their buffers.
+        // Allocate a 64th extra. A producer's batches vary a little in size, and the slack lets a slightly larger one
+        // reuse this buffer later.
         let Some(buffer) = fitting.and_then(|at| self.buffers.remove(at)) else {
             return Vec::with_capacity(bytes + bytes / 64);
         };

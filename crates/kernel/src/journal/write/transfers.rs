@@ -22,9 +22,9 @@ use model::planted::{Bug, planted};
 use model::{ConnectionId, Lsn, Now, RequestId, ShardId, TopicId};
 
 const PROBE_MS: u64 = 5_000;
-/// In a large cluster, only the links with a backlog divide a stage's capacity, but never fewer than this many. A
-/// 1,024th would be less than one batch. Links that fill one after another then hold at most 1 +
-/// ln(1024 / 16) = 5.2 rooms.
+/// In a large cluster, only the links with a backlog divide a stage's capacity, but never fewer than this many. An
+/// equal share among 1,024 shards would be less than one batch. Links that fill one after another then hold at most 1 +
+/// ln(1024 / 16) = 5.2 times that capacity.
 const SHARES_MIN: u64 = 16;
 /// The number of siblings that get the sums for quotas after one retention pass. The other siblings follow in turn.
 const REPORTS_A_PASS: u64 = 64;
@@ -81,7 +81,7 @@ impl Journal {
         !self.any_full_link(|full, _| full == link)
     }
 
-    /// True if every link of this stage has room.
+    /// True if every link of this stage has capacity.
     pub(crate) fn has_stage_capacity(&self, stage: Stage) -> bool {
         !self.any_full_link(|full, _| full.stage == stage)
     }
@@ -202,7 +202,8 @@ impl Journal {
 
     /// The siblings that must know whether a topic feeds this home shard.
     ///
-    /// The previous version tells no shard that gets a partition later. Its format therefore needs every sibling.
+    /// Before format V4, a shard that gets a partition of the topic later is not subscribed at that point, so every
+    /// sibling must be subscribed in advance.
     pub(crate) fn subscribers(&self, topic: &Topic) -> Vec<ShardId> {
         match self.config.format.allows(Format::V4) {
             true => topic.owners_beside(self.config.shard),
@@ -220,8 +221,9 @@ impl Journal {
         }
     }
 
-    /// Stops a feed that no binding needs. The sender may feed because of a subscription to every sibling, which an
-    /// earlier format began and which ended only for the owners of that time.
+    /// Stops a feed that no binding needs, and unsubscribes `sender` explicitly. Before format V4 a subscription went
+    /// to every sibling, but later unsubscribes reach only the shards that own a partition at the time. The sender may
+    /// therefore still have a subscription that this shard considers ended.
     pub(crate) fn stop_feed(&mut self, topic: &Topic, sender: ShardId) {
         self.subscribe(topic, false);
         if self.is_confirmed(Link { sibling: sender, stage: Stage::Subscribe }, u64::MAX) {

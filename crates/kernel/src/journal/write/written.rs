@@ -49,7 +49,8 @@ impl Journal {
         self.written.waiting.push_back(EarlyReply { frame, after_durable, bytes, connection, request_id, receipt });
     }
 
-    /// True if the open frame must go to the WAL although a sync runs. During a write, the frame gathers more records.
+    /// True if an early reply waits for the open frame, which must then go to the WAL even during a sync. While an
+    /// earlier frame is still being written, the open frame keeps collecting records instead.
     #[inline]
     pub(super) fn is_write_due(&self) -> bool {
         self.written.waits_for(self.tail.next()) && self.written.asked <= self.written.written.max(self.durable_lsn())
@@ -100,7 +101,8 @@ impl Journal {
         self.effects.push_back(Effect::Reply { connection, request_id, reply: receipt.reply() });
     }
 
-    /// A session trusts a pending watch, and would miss an acknowledged record. After a wake, the session reads again.
+    /// Wakes the readers of partitions whose records are about to be acknowledged early. A session with a pending watch
+    /// assumes that nothing new exists, and would miss an acknowledged record unless it reads again.
     fn wake_readers_through(&mut self, frame: Lsn) {
         let before = self.written.acknowledged.replace(frame).unwrap_or(self.durable_lsn());
         if before == frame {
@@ -130,13 +132,14 @@ impl Journal {
         Some(partition.last_lsn.min(acknowledged)).filter(|frame| *frame > self.durable_lsn())
     }
 
-    /// A topic that has just returned to [`Ack::Synced`] can still be ahead, until that change is durable.
+    /// True if the partition may have acknowledged records that readers cannot see yet. That includes a topic that has
+    /// just switched back to [`Ack::Synced`], until that change is durable.
     fn may_be_ahead(&self, partition: &Partition) -> bool {
         let may_ack_early = partition.hosted.ack == Ack::Written || self.state.placement_lsn > self.durable_lsn();
         may_ack_early && partition.next > partition.high
     }
 
-    /// The outcome of a publish without a reply is unknown after a failure of the WAL.
+    /// Fails the waiting early replies after a WAL failure. Their records may or may not have been stored.
     pub(super) fn fail_early(&mut self) {
         for EarlyReply { connection, request_id, receipt, .. } in std::mem::take(&mut self.written.waiting) {
             self.reply_now(connection, request_id, log_failed(&receipt.reply()));
