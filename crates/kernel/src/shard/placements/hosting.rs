@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The side of a shard that hosts partitions of other home shards: creates and drops them as their homes order.
+//! Hosts the partitions of topics whose home is another shard: creates and drops them on that home shard's orders.
 //!
 //! Owns: how far each home's orders have arrived. Must not know: why a home has chosen this shard.
 //!
-//! Invariant: a partition has one home, and only the newest epoch of that home can drop the partition by omission.
+//! Invariant: a partition has one home, and only the newest epoch of that home can drop the partition by leaving it out
+//! of a `Reconcile`.
 
 use super::{PlacementOps, Placements, rows_of};
 use crate::catalog::Topic;
@@ -37,7 +38,7 @@ impl Placements {
 }
 
 impl PlacementOps<'_> {
-    /// Notes the epoch of an order. Returns false if a successor of the sender has spoken already.
+    /// Records the epoch of an order. Returns false for a stale order: a newer epoch of its sender has been seen.
     pub(super) fn admits_order(&mut self, from: ShardId, epoch: ShardEpoch) -> bool {
         let home = self.placements.homes.entry(from).or_default();
         home.epoch = home.epoch.max(epoch);
@@ -72,7 +73,8 @@ impl PlacementOps<'_> {
         {
             *below = (*below).max(last.0 + 1);
         }
-        // A link chooses the id of its topic, and must not get the partitions of another namespace's topic.
+        // A mirrored topic's id is chosen by its link. Refuse an id that another namespace's topic has, or the link
+        // would take over that topic's partitions.
         let state = self.journal.state();
         let is_linked = topic.is_mirror() || state.sites().order(Scope::of(visible(topic.namespace))).is_some();
         let here = state.hosted.get(&topic.id).filter(|_| is_linked);

@@ -27,8 +27,8 @@ impl PlacementOps<'_> {
     /// Makes a topic of the caller's namespace equal to its source, or brings the kept topic with that id back.
     ///
     /// Another topic with the same name is set aside for the reason `displaced`, or else causes `Exists`. Surplus
-    /// partitions are set aside as orphans, and only with `displaced`. The caller has checked the rights and the room
-    /// in the log, and answers through [`Self::reply_when_shown`].
+    /// partitions are set aside as orphans, and only with `displaced`. The caller has checked the rights and the log
+    /// capacity, and answers through [`Self::reply_when_shown`].
     pub(in crate::shard) fn put_mirrored_topic(
         &mut self,
         now: Now,
@@ -80,7 +80,7 @@ impl PlacementOps<'_> {
         Ok(())
     }
 
-    /// Sets a topic aside, which frees its name. The caller has checked the rights and the room in the log.
+    /// Sets a topic aside, which frees its name. The caller has checked the rights and the log capacity.
     pub(in crate::shard) fn hide_topic(&mut self, now: Now, id: TopicId, why: KeptFor) {
         let Some(topic) = self.journal.state().topics.get(id).filter(|it| !it.namespace.is_hidden()).cloned() else {
             return;
@@ -121,7 +121,8 @@ impl PlacementOps<'_> {
         self.journal.begin_group(0);
         self.put_changed(Some(before.clone()), topic.clone());
         self.set_aside(now, &topic, (index as u32, &[old]), why);
-        // Bindings identify a topic by its first partition.
+        // Bindings identify a topic by its first partition's id. If that partition was replaced, point them at the new
+        // one.
         let bindings = self.journal.state().routes.router().leading_to(Destination::Queue(old.partition));
         for binding in bindings {
             let moved = Arc::new(Binding { destination: Destination::Queue(new), ..Binding::clone(&binding) });
@@ -133,7 +134,8 @@ impl PlacementOps<'_> {
     /// Makes a kept topic of the partitions that `topic` has just lost, which began at `first_index`.
     fn set_aside(&mut self, now: Now, topic: &Topic, (first_index, partitions): (u32, &[Placement]), why: KeptFor) {
         let Some(first) = partitions.first() else { return };
-        // No random id has these first bytes, and no partition id is used twice.
+        // Derive a unique topic id from the partition id, which is never reused. The prefix of 64 one-bits keeps it
+        // apart from random topic ids.
         let id = TopicId((u128::from(u64::MAX) << 64 | u128::from(first.partition.0)).to_be_bytes());
         let name = Label { why, since_ms: now.wall_ms, first_index, name: &topic.name }.hidden_name(id);
         let namespace = NamespaceId(!topic.namespace.0);

@@ -133,8 +133,9 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// A new owner of a home shows a topic at once, and may not reach this shard yet. `NotFound` would tell the
-    /// client that the topic was deleted.
+    /// True if the command names a partition whose placement may not have arrived yet. After a take-over, a home shard
+    /// publishes its topics at once, possibly before it reaches this shard. Answering `NotFound` would tell the client
+    /// that the topic was deleted.
     fn awaits_placement(&self, command: &Command) -> bool {
         let awaits = |partition| self.placements.may_be_placed_later(self.journal, partition);
         match command {
@@ -185,7 +186,8 @@ impl PlacementOps<'_> {
         }
         let topics = &self.journal.state().topics;
         let next = self.journal.state().partition_next;
-        // An own topic skips a whole round of ids, so its moment does not change the shards of later partitions.
+        // One of the broker's own topics uses up a whole round of ids, one for each shard. That way, the time of its
+        // creation does not change which shards later partitions get.
         let is_own = system::owns(ctx.namespace, &declare.name);
         let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
         let choice = self.choice(
@@ -221,7 +223,8 @@ impl PlacementOps<'_> {
         Ok(())
     }
 
-    /// A topic that has come into a bucket with [`Ack::Written`] keeps the setting, which has no effect there.
+    /// Checks that a topic may switch to [`Ack::Written`]. A topic that has the setting already keeps it, even after a
+    /// migration to a bucket, where it has no effect.
     fn check_ack(&self, before: Option<&Topic>, after: &Topic) -> Result<(), &'static str> {
         let config = self.journal.config();
         if after.settings.ack() == Ack::Synced || before.is_some_and(|before| before.settings.ack() == Ack::Written) {
@@ -247,8 +250,8 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// True if a topic is known to exchange records with queues.
-    /// In the home shard, such a topic saves the outbox's write.
+    /// True if a topic is known to exchange records with queues. Placing such a topic on the home shard saves the extra
+    /// write through the outbox.
     fn belongs_beside_queues(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> bool {
         let state = self.journal.state();
         settings.is_queue
@@ -356,7 +359,8 @@ impl PlacementOps<'_> {
         if self.journal.outbox().feeds(topic.id) {
             self.journal.send_subscription(topic.id, true, &new);
         } else if old.is_empty() && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings) {
-            // A pool takes the topic out of the home shard, where its bindings needed no subscription.
+            // This topic would normally stay on the home shard, where its bindings need no subscription. A shard pool
+            // has placed partitions elsewhere, so those shards must now feed the home shard.
             self.journal.subscribe(topic, true);
         } else {
             return;

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Carries a home shard's orders about roles to the other shards, and collects their confirmations.
 //!
-//! Owns: the open requests. Must not know: what a shard does before it confirms (`shard/mirror/roles.rs`).
+//! Owns: the open requests for confirmation. Must not know: what a shard does before it confirms
+//! (`shard/mirror/roles.rs`).
 //!
-//! Invariant: an order reaches a shard before every partition that is placed later. A request follows every partition
-//! that was placed earlier.
+//! Invariant: an order reaches a shard before every partition that is placed later. A request for confirmation arrives
+//! after every partition that was placed earlier.
 
 use super::PlacementOps;
 use crate::api::effect::{Effect, ShardMessage};
@@ -12,7 +13,7 @@ use crate::mirror::table::Scope;
 use model::{ShardEpoch, ShardId};
 use std::collections::BTreeSet;
 
-/// A request whether the shards obey an order.
+/// An open request that asks the shards to confirm that they have applied an order.
 #[derive(Debug)]
 pub(super) struct OrderCheck {
     number: u64,
@@ -20,7 +21,7 @@ pub(super) struct OrderCheck {
 }
 
 impl PlacementOps<'_> {
-    /// Tells every sibling of the scope's present order. Any sibling may get a partition later.
+    /// Sends the scope's current order to every sibling, even one without a partition, because it may get one later.
     pub(in crate::shard) fn announce_order(&mut self, scope: Scope) {
         self.placements.requests.remove(&scope);
         for shard in self.journal.other_shards() {
@@ -84,7 +85,8 @@ impl PlacementOps<'_> {
         let state = self.journal.state();
         let Some(order) = state.sites().order(scope) else { return };
         let message = ShardMessage::Obey { epoch: self.journal.epoch(), scope, order, request };
-        // A request must not overtake a `Reconcile`, which also waits for the queues.
+        // A request for confirmation must not overtake a `Reconcile`, or the sibling would confirm before it has all
+        // its partitions. So wait for the same frames as `send_placements` does.
         let after = request.map_or(state.topics.last_lsn, |_| state.topics.last_lsn.max(state.queue_names.last_lsn));
         self.journal.emit_after(after, Effect::Send { shard, message });
     }

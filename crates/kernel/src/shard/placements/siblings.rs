@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Follows the other shards: their number, their pools and their epochs, and which of them must catch up.
+//! Tracks the other shards: their number, their pools and their epochs, and which of them must catch up.
 //!
 //! Owns: when a home sends `Reconcile`. Must not know: what a sibling does with the list.
 //!
@@ -58,7 +58,8 @@ impl PlacementOps<'_> {
         self.show_shards();
         self.placements.catalog_changed = true;
         self.announce_home_shards();
-        // After a start, nobody knows which of the unconfirmed subscriptions belong to a new partition.
+        // After a restart, we no longer know which unconfirmed subscriptions must precede a new partition. Hold each
+        // sibling's placements back until it has confirmed all of them.
         for shard in self.journal.unconfirmed_siblings(Stage::Subscribe) {
             self.placements.catch_up.await_subscription(shard, self.journal.last_transfer());
         }
@@ -78,7 +79,8 @@ impl PlacementOps<'_> {
     /// Returns true if the sibling's epoch has grown.
     pub(super) fn learn_epoch(&mut self, from: ShardId, epoch: ShardEpoch) -> bool {
         let has_grown = self.placements.has_greeted && self.placements.shards.learn_epoch(from, epoch);
-        // The heads read only the meta shard's epochs. A catalog from every shard for every start would be quadratic.
+        // Heads read shard epochs only from the meta shard's catalog, so other shards need an update only for a shard
+        // that is new to them. If every shard published a catalog at each sibling's start, the work would be quadratic.
         if has_grown && (self.is_meta() || from.0 >= self.journal.config().shard_count) {
             self.show_shards();
         }
@@ -111,8 +113,8 @@ impl PlacementOps<'_> {
         self.placements.catch_up.is_due = true;
     }
 
-    /// True if this home shard may place partitions on other shards. The previous format knows only the meta shard as a
-    /// home, and its readers would drop the meta shard's partitions on any other `Reconcile`.
+    /// True if this home shard may place partitions on other shards. Before format V4 only the meta shard may: an older
+    /// node takes every `Reconcile` for the meta shard's, and would drop the partitions that it omits.
     pub(super) fn may_spread(&self) -> bool {
         self.is_meta() || self.journal.config().format.allows(Format::V4)
     }
@@ -122,7 +124,8 @@ impl PlacementOps<'_> {
     pub(super) fn catch_up(&mut self) {
         let journal = &*self.journal;
         let own = self.journal.config().shard;
-        // Most shards are no home. No sibling can wait for an id that was never issued.
+        // Most shards are not the home of any topic. A shard that has never issued a partition id has nothing to
+        // reconcile, because no sibling can have or await a partition from it.
         let has_issued = journal.state().partition_next > PartitionId::first_of(own).0;
         if !self.may_spread() || !(self.is_meta() || (has_issued && !planted(Bug::OnlyMetaReconciles))) {
             return;
@@ -161,7 +164,8 @@ impl PlacementOps<'_> {
             let topic = state.topics.get(*id)?.clone();
             Some(ShardMessage::Place { epoch, number, topic })
         }));
-        // Queues draw from the same ids as partitions.
+        // `Reconcile` carries `partition_next`, which creating a queue also advances. Wait until the queues are durable
+        // too, so that a crash cannot take back the value that the sibling has seen.
         let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
         messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
         self.repeat_requests(shard);
