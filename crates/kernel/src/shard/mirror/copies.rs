@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Appends the batches of copies, and moves their positions in the same frame.
+//! Appends the batches that a copy link brings, and advances the link's position in the same frame.
 //!
 //! Owns: the order of the checks. Must not know: admission and schemas, which a batch has passed before it comes here.
 //!
@@ -58,7 +58,8 @@ pub(in crate::shard) fn rejected(why: Box<Rejection>) -> Reply {
     reply(Err(Error::Refused(PublishError::Invalid(why))))
 }
 
-/// A copy's batch as a publish for the topic's check. `None` for a batch that is out of line, and for other commands.
+/// A copy's batch as a publish for the topic's check. `None` for a batch that does not start at the stored position,
+/// and for other commands.
 pub(in crate::shard) fn to_validate(journal: &Journal, command: &Command) -> Option<Command> {
     let Command::Mirror(request) = command else { return None };
     let mirror::Request::Copy(Request::Append(request)) = &**request else { return None };
@@ -71,7 +72,7 @@ fn target<'a>(journal: &'a Journal, ctx: &Ctx, id: PartitionId) -> Result<&'a Pa
     if !append::allowed(ctx, &partition.hosted, Action::Write) {
         return Err(Error::Refused(PublishError::Denied));
     }
-    // A mirror's positions lag behind, so a mirror does not tell them either.
+    // A mirror refuses appends, and also requests for positions, because its positions lag behind the primary's.
     if journal.state().site_role(partition.hosted.namespace) != SiteRole::Primary || partition.hosted.is_mirror {
         return Err(Error::Refused(PublishError::NotOwner));
     }
@@ -121,7 +122,7 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
     Ok(())
 }
 
-/// Returns the place of a batch that the partition takes.
+/// Checks a copied batch like a client's, and returns the offset and leader epoch that it gets.
 fn decide(
     journal: &Journal,
     partition: &Partition,
@@ -129,7 +130,8 @@ fn decide(
     publish: &Publish,
 ) -> Result<(Offset, LeaderEpoch), PublishError> {
     let header = publish.batch.header();
-    // A foreign producer id would enter the window of this site's producer with the same id.
+    // A copied batch must carry no producer id. An id from another site could equal a local producer's id, and would
+    // corrupt that producer's duplicate detection.
     if header.idempotent() || header.transactional() {
         return Err(PublishError::Malformed);
     }
@@ -141,7 +143,7 @@ fn decide(
     if partition.hosted.compaction.is_none() {
         return Ok(place);
     }
-    // The scan's own bound on decompression applies, as for a batch that feeds queues.
+    // A compacted topic needs a key on every record. Pass no extra budget: the scan limits decompression itself.
     let mut unbounded = usize::MAX;
     match batch::look_for_keys(publish.batch.bytes(), header, &mut unbounded) {
         Some(Keys::All) => Ok(place),

@@ -51,8 +51,8 @@ impl Shard {
             Command::Transaction(request) => matches!(**request, transaction::Request::List(_)),
             Command::Coordinator { which, input } => {
                 let machine = state.coordinator(*which);
-                // The broker's services follow a whole home shard in the name of any one of the
-                // home shard's namespaces.
+                // The broker's own services may still read. They watch a whole home shard through any one of its
+                // namespaces, and that one may happen to be a mirror.
                 let is_broker = matches!(ctx.principal, Principal::System);
                 *which == ACCESS
                     || machine.is_none_or(|machine| {
@@ -62,7 +62,8 @@ impl Shard {
                             || (is_broker && class.only_reads())
                     })
             }
-            // An acknowledgement that crosses the stop spares its record a second delivery.
+            // While the namespace is stopping, still accept acknowledgements that were in flight. Otherwise their
+            // records would be delivered a second time.
             Command::Settle(settle) => {
                 let order = state.sites().order(Scope::of(ctx.namespace));
                 settle.how == SettleAction::Ack && order.is_some_and(|it| !it.is_settled && it.promotion.is_none())
@@ -97,7 +98,8 @@ impl Shard {
         }
     }
 
-    /// The refusal follows the frame of the role, and so every answer to a record that the shard has accepted.
+    /// Refuses a command with `NotOwner`. The refusal waits until the role change is durable, so it cannot overtake the
+    /// reply to any publish that the shard accepted before the change.
     #[cold]
     pub(in crate::shard) fn turn_away(&mut self, ctx: &Ctx, request_id: RequestId, command: &Command) {
         let Some(reply) = Reply::not_owner(command) else { return };

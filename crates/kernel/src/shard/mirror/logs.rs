@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Checks and answers the requests of `mirror/logs.rs`.
 //!
-//! Owns: the right, the role and the room that each request needs, and the frame that its answer waits for.
+//! Owns: the permission, the site role and the log capacity that each request needs, and the frame that its answer
+//! waits for.
 //! Must not know: the entries of a change.
 
 use super::{Failure, Shard};
@@ -18,15 +19,15 @@ use crate::mirror::{MirrorError, SiteRole};
 use model::{Lsn, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
-/// The way in which a request that has passed gets its answer.
+/// When and how an accepted request is answered.
 enum Outcome {
     /// The request has changed nothing. The answer needs fetch memory, and follows this frame.
     Report(Answer, Lsn),
-    /// The answer follows every frame so far.
+    /// The request has logged changes. The answer waits until every frame so far is durable.
     Logged(Answer),
-    /// `Done` follows the catalog.
+    /// The request has changed topics. `Done` is sent once the catalog shows the change.
     Placed,
-    /// A change of the role answers later.
+    /// The request waits for a role change, and `roles.rs` answers it later.
     Waits,
 }
 
@@ -78,7 +79,8 @@ impl Shard {
             Request::Recopy { topic, partition, has_orphans } => {
                 self.check_mirror(namespace, None)?;
                 let topic = self.topic_in(namespace, *topic)?;
-                // A repeat finds the partition replaced.
+                // If the partition is no longer in the topic, an earlier attempt has replaced it, and this retry
+                // succeeds.
                 if let Some(index) = topic.partitions.iter().position(|at| at.partition == *partition) {
                     self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
                     ctx.audit(format_args!("topic {}, partition {index}", topic.name), "set aside for a fresh copy");
@@ -144,7 +146,8 @@ impl Shard {
 
     fn ends(&self, namespace: NamespaceId, since: Option<Cursor>, after: Option<PartitionId>) -> Outcome {
         let state = self.journal.state();
-        // A frame that is not durable may still grow, so the next request lists that frame's partitions again.
+        // Point the cursor at the last durable frame, because a later frame may still get more entries. The next
+        // request then lists that frame's partitions again and misses no change.
         let cursor = Cursor { epoch: self.journal.epoch(), lsn: self.journal.durable_lsn() };
         let seen_lsn = since.filter(|since| since.epoch == cursor.epoch).map(|since| since.lsn);
         let mut changed = Vec::new();
@@ -258,7 +261,7 @@ impl Shard {
 fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
     let is_allowed = match request {
         _ if ctx.namespace == crate::api::system::NAMESPACE => false,
-        // These requests may concern a single topic, and ask about that topic.
+        // These requests may concern a single mirror topic, so their handlers check the permission on that topic.
         Request::Append { .. } | Request::PutTopic { .. } | Request::PromoteTopic { .. } => true,
         Request::Align { .. } | Request::Recopy { .. } => ctx.principal.has_every_right(),
         Request::SiteStatus

@@ -37,7 +37,7 @@ impl Shard {
         let history = self.journal.state().sites().history(partition.id);
         let mut ranges = history.map_or_else(Vec::new, |history| history.orphans.clone());
         if ranges.is_empty() && label.is_some_and(|label| label.why == KeptFor::Orphans) {
-            // The new primary has never had this partition.
+            // The whole partition was set aside because the new primary never had it, so all its records are orphans.
             ranges.push(OrphanRange { from: partition.start, to: partition.next, aborted: Vec::new() });
         }
         let id = partition.id;
@@ -71,7 +71,8 @@ impl Shard {
                 return;
             }
             let state = self.journal.state();
-            // The tables may be older than the namespace.
+            // A namespace may be missing from the access tables just because it is newer than they are. It counts as
+            // deleted only if the tables have already issued its id.
             let access = &state.published_access;
             let is_deleted =
                 scope.namespace.0 < access.namespace_next() && access.home_shards().get(scope.namespace).is_none();
@@ -107,7 +108,8 @@ impl Shard {
             }
             return;
         };
-        // Only a full disk or a client's trim passes orphans.
+        // Retention normally spares orphans, but a full disk or a client's trim can remove them. Count those as
+        // dropped, and forget their ranges.
         let (lost, orphans): (Vec<_>, Vec<_>) = history.orphans.iter().cloned().partition(|it| it.to <= start);
         if !lost.is_empty() {
             self.journal.count_partition_drop(

@@ -97,7 +97,8 @@ impl Shard {
         let Ok(partition) = self.partition(id) else { return };
         let mut history = self.history_of(partition);
         let from = partition.next;
-        // The gaps that the mirror has not reached belong to a history that ends here.
+        // A mirror also knows the source's gaps beyond its own end. Forget them: from now on, this site assigns those
+        // offsets itself.
         history.gaps.retain(|gap| gap.to <= from);
         history.last_seen_ms = 0;
         let is_own = |gap: &Gap| (gap.term, gap.site) == (site_status.term, site_status.primary);
@@ -116,11 +117,12 @@ impl Shard {
         self.fill(now, id, history.gaps.last().map_or(from, |gap| gap.to), None);
         self.log_history(id, &history);
         self.journal.end_group();
-        // The markers follow the gap, because the old primary may have used every offset of the gap.
+        // Write the abort markers after the gap, because the old primary may have given any offset in it to a record.
         self.abort_open(now, id);
     }
 
-    /// Compares a partition with its source, notes its orphans, and shortens the source's gap.
+    /// Compares a partition with its source, records its orphans, and fills the rest of the source's gap with empty
+    /// batches.
     pub(super) fn align(&mut self, now: Now, id: PartitionId, source: &Lineage) -> Result<Aligned, Error> {
         let partition = self.partition(id)?;
         let own = self.lineage(partition);
@@ -137,7 +139,8 @@ impl Shard {
         };
 
         self.journal.begin_group(0);
-        // The source has never heard of these transactions, or has aborted them too.
+        // The logs have diverged. Abort the transactions that are open here: the source either never saw them, or has
+        // aborted them too.
         self.abort_open(now, id);
         let end = self.end_of(id);
         history.orphans.retain(|range| range.from != from);
@@ -175,7 +178,9 @@ impl Shard {
 
         let skipped_count = append.start.min(append.next).0.saturating_sub(before.0);
         if skipped_count > 0 {
-            // The markers may be lost with the records. A transaction that is still open opens again.
+            // The source's retention has removed records before they were mirrored, possibly with transaction markers.
+            // Close all open transactions, or they could stay open for ever. One that is still running reopens with its
+            // next batch.
             for (producer, ..) in open_transactions(partition) {
                 self.journal.log(Entry::Transactions { partition: id, change: Change::Closed { producer } });
             }
@@ -200,7 +205,7 @@ impl Shard {
     fn open_transaction(&mut self, id: PartitionId, producer: ProducerId, epoch: ProducerEpoch) {
         let lists = self.partition(id).ok().and_then(|partition| partition.transactions.as_ref());
         if lists.and_then(|lists| lists.open().get(&producer)).is_none_or(|open| open.epoch != epoch) {
-            // No writer has the empty name, so no client can add to this transaction.
+            // The empty string is not a valid transactional id, so no client can add to this mirrored transaction.
             let change = Change::Open { producer, epoch, name: "".into() };
             self.journal.log(Entry::Transactions { partition: id, change });
         }
@@ -215,7 +220,8 @@ impl Shard {
         }
     }
 
-    /// Notes now and then that a compacted partition still follows its source.
+    /// Periodically records when a compacted partition last got an append from its source. `align` uses that time to
+    /// tell whether the link was down long enough to miss tombstones.
     fn mark_seen(&mut self, now: Now, id: PartitionId) {
         let Ok(partition) = self.partition(id) else { return };
         let Some(compaction) = &partition.hosted.compaction else { return };
@@ -236,7 +242,8 @@ fn check_append(append: &Append, end: Offset) -> Result<(), Error> {
         let is_plain = !header.idempotent() && !header.transactional();
         header.next_offset() <= append.next && (is_plain || (header.idempotent() && append.foreign.is_none()))
     };
-    // The rest of the offsets is for a gap, and for the records behind the gap.
+    // Accept only the lower half of the offset range. The upper half stays free for the gap of a forced promotion, and
+    // for the records after it.
     let next_max = end.0.saturating_add(APPEND_OFFSETS_MAX).min(OFFSET_MAX / 2);
     if append.next.0 <= next_max && append.batches.iter().all(fits) { Ok(()) } else { Err(Error::Malformed) }
 }

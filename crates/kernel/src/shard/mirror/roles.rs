@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! home shard   log the unsettled order -> work -> ask -> work -> ask -> work -> log the settled order -> ask -> reply
-//! other  log the order; on a request: work -> confirm, once everything is durable
-//! work   abort open transactions, append gaps, feed owed records, and wait until the outbox has delivered
+//! other shard  log the order; on a request: work -> confirm, once everything is durable
+//! work         abort open transactions, append gaps, finish pending feeds, and wait until the outbox has delivered
 //! ```
 //! A shard treats an unsettled order as [`SiteRole::Stopped`]. Two requests empty all outboxes, because the longest
 //! chain of transfers is: a dead letter to another shard, its feed to the home shard, and a copy for another shard.
@@ -39,7 +39,7 @@ const WAITERS_MAX: usize = 64;
 pub(in crate::shard) struct Roles {
     changes: BTreeMap<Scope, Change>,
     pending_orders: BTreeMap<Scope, PendingOrder>,
-    /// Some work has another slice.
+    /// Some work stopped at the limit of one slice, and can continue at once.
     wants_turn: bool,
 }
 
@@ -78,7 +78,7 @@ struct PendingOrder {
 struct Work {
     /// The partitions that a promotion has yet to visit. `None` before the first slice.
     unvisited: Option<Vec<PartitionId>>,
-    /// The last transfer that the work waits for, once nothing is owed.
+    /// The last transfer that must be confirmed. Set once no pending feed is left.
     transfer_last: Option<u64>,
 }
 
@@ -144,7 +144,9 @@ impl Shard {
             let is_settled = !is_promotion && (to.role == SiteRole::Primary || !has_served);
             let how = if matches!(promotion, Some(Promotion::Forced { .. })) { ", by force" } else { "" };
             ctx.audit("the vhost", format_args!("got the role {} in term {}{how}", to.role.as_str(), to.term));
-            // A primary that wins against another primary must also win over that primary's clients.
+            // This site stays primary in a higher term, as after winning against another primary. Raise its leader
+            // epochs above those of earlier terms, or the other primary's clients would take this site for a stale
+            // leader.
             if is_settled && to.role == SiteRole::Primary && (1..to.term).contains(&site_status.term) {
                 self.placements().raise_epochs(ctx.namespace, to.term);
             }
@@ -177,7 +179,7 @@ impl Shard {
         self.await_order(now, scope, (ctx.connection, request_id))
     }
 
-    /// Replaces the scope's order. The senders of the earlier order learn of the new site status.
+    /// Replaces the scope's order. Requests that wait for the earlier order fail with the new site status.
     fn give_order(&mut self, now: Now, scope: Scope, order: Order) {
         self.publish_order(now, scope, order);
         if let Some(before) = self.mirrors.roles.changes.insert(scope, Change::of(&order)) {
@@ -228,7 +230,7 @@ impl Shard {
         self.answer_waiters(waiters, &Reply::Mirror(Err(MirrorError::LogFailed)));
     }
 
-    /// Advances every change and every duty, at the end of a drain.
+    /// Advances this shard's own role changes, and the orders of other home shards, at the end of a drain.
     #[cold]
     pub(in crate::shard) fn tend_roles(&mut self, now: Now) {
         self.mirrors.roles.wants_turn = false;
@@ -279,7 +281,8 @@ impl Shard {
         }
         let is_forced = scope.topic == TopicId::NONE && matches!(order.promotion, Some(Promotion::Forced { .. }));
         let fork = is_forced.then(|| self.replication(now).fork(scope.namespace));
-        // A second fork after a crash would know nothing of the old primary's queues.
+        // Log the fork and the settled order in one frame. After a crash between the two, the promotion would run
+        // again, and its second fork would no longer know which records the queues share with the old primary.
         self.journal.begin_group(0);
         if let Some(fork) = fork {
             self.journal.log(fork);
@@ -342,7 +345,8 @@ impl Shard {
         if before == SiteRole::Primary {
             // A wide publish that has begun must reach all its queues.
             self.end_fanouts(now);
-            // The coordinators go first, because their last inline commands need a primary.
+            // Suspend the coordinators before the role changes: their last inline commands are accepted only while the
+            // namespace is still primary.
             if scope.topic == TopicId::NONE && !(order.is_settled && order.site_status.role == SiteRole::Primary) {
                 self.coordinators().set_suspended(now, scope.namespace, true);
                 self.queues().shorten_copies(now, 0);
@@ -354,7 +358,8 @@ impl Shard {
         }
     }
 
-    /// Follows each change of the role that this shard obeys. `order.cell` tells whether this shard is the home shard.
+    /// Reacts to a namespace's new role. A new primary resumes its queues and coordinators, and a former primary
+    /// refuses the lease commands and transactional publishes that still wait.
     fn role_changed(&mut self, now: Now, namespace: NamespaceId, before: SiteRole, _order: &Order) {
         if self.journal.state().site_role(namespace) == SiteRole::Primary {
             self.replication(now).wake_queues(namespace);
@@ -419,7 +424,8 @@ impl Shard {
     }
 }
 
-/// The clock keeps a number above those of the orders that the home shard has lost, to a sweep or to a salvage.
+/// The number of the next order. It is at least the wall-clock time, because the home shard may have lost its previous
+/// order to a sweep or a salvage, and other shards ignore an order whose number is not higher.
 fn next_number(now: Now, before: Option<Order>) -> u64 {
     before.map_or(0, |before| before.number + 1).max(now.wall_ms)
 }

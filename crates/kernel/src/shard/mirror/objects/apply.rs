@@ -88,7 +88,8 @@ impl ReplicationOps<'_> {
                 }
             }
             Change::KvPair { which, pair, account } => return self.put_pair(ctx, which, pair, account),
-            // A mirror on the primary's fork is only behind.
+            // The mirror has a message that the primary lacks. On the same fork, the mirror is merely behind. On
+            // another fork, the primary may never have seen the message, so it is kept as an orphan.
             Change::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
             Change::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
             Change::Fork(fork) => {
@@ -106,7 +107,7 @@ impl ReplicationOps<'_> {
         Ok(())
     }
 
-    /// The owner's own quota has passed the object at the primary.
+    /// Checks the node's memory and the namespace's quotas. The owner's quota is skipped: the primary has checked it.
     fn check_capacity(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), Error> {
         self.journal.check_capacity(ctx, object, None, more).map_err(Error::Full)
     }
@@ -227,7 +228,8 @@ impl ReplicationOps<'_> {
         let objects = self.objects(ctx);
         let Some(id) = objects.queue_named(name) else { return };
         let own = objects.lineage(id);
-        // This site knows the shared end if it has made the promotion, and has then lost against the old primary.
+        // Records below the end that both forks share are not orphans. This site knows that end if it made a forced
+        // promotion itself, and then lost against the old primary.
         let shared_end = objects.state.lineages().shared_end(ctx.namespace, Lineage { fork, ..own });
         let orphans_from = orphans_from.or((own.fork != fork).then_some(0)).map(|from| from.max(shared_end));
         let mut queues = self.queues.with(self.journal);
@@ -270,7 +272,8 @@ impl ReplicationOps<'_> {
         Ok(())
     }
 
-    /// Offsets stay dense, so empty batches stand for the settled records.
+    /// Advances a queue over offsets whose records are settled at the primary and were not sent. A queue's offsets must
+    /// have no holes, so empty batches fill them and are settled at once.
     fn skip(&mut self, ctx: &Ctx, queue: &QueueRef, mut first: u64, end: u64) -> Result<(), Error> {
         let (id, start) = self.queue_ending_at(ctx, queue, first)?;
         if end.saturating_sub(start) > if start == first { SKIP_MAX } else { SPAN_MAX } {
@@ -295,7 +298,8 @@ impl ReplicationOps<'_> {
         batch: &Batch,
         first: u64,
     ) {
-        // An append's time sets the queue clock of the next start, which another site's clock must not move.
+        // Cap the arrival time at the local queue clock. After a restart, that clock resumes from the latest logged
+        // time, so a fast clock at the other site would make records expire early here.
         let now = self.queues.with(self.journal).queue_time(self.now);
         let leader_epoch = LeaderEpoch(i32::try_from(self.journal.epoch().0).unwrap_or(i32::MAX));
         let arrival = Now { wall_ms: arrival_ms.min(now.wall_ms), ..now };
@@ -340,8 +344,8 @@ impl ReplicationOps<'_> {
         let mut wanted = GroupLedger::default();
         wanted.apply(&snapshot);
         wanted.trim(partition.start.0);
-        // A former primary may have delivered more than the new primary.
-        // No delta can name an offset beyond its frontier.
+        // If this site was the primary before, its group may have read further than the new primary's. A delta cannot
+        // remove entries beyond its own frontier, so such a ledger is deleted and written afresh.
         let is_ahead = known.is_some_and(|known| known.summary().frontier > snapshot.summary.frontier);
         let delta = wanted.changes_from(known.filter(|_| !is_ahead));
         if known.is_some_and(|known| delta.entries.is_empty() && delta.summary == *known.summary()) {

@@ -4,7 +4,7 @@
 //! Owns: the rule for a queue that continues, starts afresh or leaves orphans. Must not know: rounds.
 //!
 //! ```text
-//! each row of the mirror    the primary lacks the object -> mark its deletion;  else remember the row's digest
+//! each row of the mirror       the primary lacks the object -> mark its deletion;  else remember the row's digest
 //! each object of the primary   its digest is not remembered -> mark the object
 //! ```
 //! Changes during the comparison set their own marks. Nothing leaves before the walk is over.
@@ -20,15 +20,15 @@ use crate::state::replicated::{DELETED_BYTES_MAX, MARK_BYTES, Marks};
 use model::PartitionId;
 use std::collections::BTreeSet;
 
-/// A mirror with more rows than this is not remembered further, and gets its remaining objects again.
+/// The most digests that one comparison remembers. Objects beyond that count as different, and are sent again.
 const DIGESTS_MAX: usize = 16_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     digests: BTreeSet<u64>,
-    /// The queues that have had a row.
+    /// The queues that the mirror's inventory has listed.
     queues: BTreeSet<PartitionId>,
-    /// The marks had no room for some deletions, so another comparison must follow.
+    /// Some deletions were left out because of `DELETED_BYTES_MAX`, so another comparison must follow.
     pub is_partial: bool,
 }
 
@@ -67,7 +67,7 @@ impl Comparison {
                 }
                 *deletion
             }
-            // `stamps.rs` has judged this row.
+            // `compare_stamps` has handled this row already.
             Change::Stamp { .. } => return Ok(()),
             _ => return Err(Error::Malformed),
         };
@@ -88,12 +88,15 @@ impl Comparison {
         let orphans_from = if row.lineage.fork != own.lineage.fork {
             Some(objects.state.lineages().shared_end(objects.namespace, row.lineage))
         } else {
-            // A primary that was restored from a backup is behind its mirror.
+            // On the same fork, the mirror can be ahead if the primary was restored from a backup. It then keeps all
+            // its unsettled records as orphans.
             (is_same_queue && row.end > own.end).then_some(0)
         };
-        // Delayed records name their queues by local ids, which change when those queues start afresh.
+        // After a fork, a queue is copied afresh if the mirror has records beyond the shared end. A delay queue always
+        // is: its records name their target queues by local ids, which change when those are copied afresh.
         let has_diverged = orphans_from.is_some_and(|from| row.end > from || row.name.is_delay);
-        // A former primary may have freed records that are still unsettled here.
+        // Also copy afresh if the mirror's queue starts later than ours. As a former primary, it may have freed records
+        // that are still unsettled here.
         if !is_same_queue || has_diverged || row.start > own.start {
             return marks.mark_new_queue(id, orphans_from);
         }
@@ -120,7 +123,8 @@ impl Comparison {
             Object::Queue(id) if !self.queues.contains(&id) => marks.mark_new_queue(id, None),
             Object::Ledger(id, group) if differs() => marks.ledgers.mark((id, group.clone())),
             Object::Topic(topic) if differs() => drop(marks.topics.insert(topic.id)),
-            // The topic starts afresh, because its kind or the order of its buckets may differ.
+            // Delete and recreate the exchange at the mirror, because its kind may differ, or the order of its
+            // bindings, which determines the buckets of a hash exchange.
             Object::Routed(topic)
                 if differs() || objects.buckets(topic).iter().any(|binding| is_new(marks, binding.destination)) =>
             {
@@ -149,7 +153,8 @@ fn exists(objects: Objects<'_>, deletion: &Change) -> Result<bool, Error> {
         Change::Ledger { topic, index, group, .. } => objects
             .log_at(*topic, *index)
             .is_none_or(|partition| partition.ledgers.as_ref().is_some_and(|ledgers| ledgers.contains_key(group))),
-        // A mirror may name any topic, and must learn nothing about the topics of other namespaces.
+        // The mirror chooses the key, and could name another namespace's topic. Treat such a key as existing without
+        // looking it up, so that the answer reveals nothing about that namespace.
         Change::KvPair { which, pair, .. } => objects
             .key_in(objects.namespace, *which, &pair.key)
             .filter(|key| objects.owns_pair(*which, key))
@@ -158,7 +163,8 @@ fn exists(objects: Objects<'_>, deletion: &Change) -> Result<bool, Error> {
     })
 }
 
-/// Marks a row that stands for a message, unless the primary has that message or had it at the forced promotion.
+/// Marks a mirror's key-value pair that holds a message as unseen, so that the mirror can keep it as an orphan. Skips a
+/// message that the primary has now, or had at its forced promotion.
 fn mark_unseen(objects: Objects<'_>, marks: &mut Marks, digest: u64, deletion: &Change) {
     if let Change::KvPair { which, pair, .. } = deletion
         && let Mirroring::Message(_) = objects.mirroring(*which, &pair.key)

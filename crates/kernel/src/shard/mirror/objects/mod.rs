@@ -136,7 +136,7 @@ impl ReplicationOps<'_> {
         }
     }
 
-    /// An answer shows only durable state.
+    /// Answers once everything logged so far is durable, so that the other site never sees state that a crash undoes.
     fn answer(&mut self, (connection, request_id): (ConnectionId, RequestId), answer: Result<Answer, Error>) {
         self.journal.reply_after(self.journal.state().applied, connection, request_id, reply(answer));
     }
@@ -149,13 +149,14 @@ impl ReplicationOps<'_> {
     fn random(&self, namespace: NamespaceId, seed: u64) -> u64 {
         let epoch = self.journal.epoch().0.into();
         let frame = self.journal.state().applied.0;
-        // Two mirrors of one primary can be alike in everything but their prefixes.
+        // Include the site's producer prefix: two mirrors of one primary can agree in all the other inputs.
         let site = self.journal.config().producer_prefix.into();
         let numbers = [self.now.wall_ms, self.now.mono_us, site, namespace.0, epoch, frame, seed];
         stable_hash(numbers.map(u64::to_le_bytes).as_flattened()).max(1)
     }
 
-    /// Entries without records share the capacity of consumers, because a settlement frees space.
+    /// Checks the log capacity for entries without records. They may use the reserve for consumers, because mirrored
+    /// settlements are what frees space on a mirror.
     fn check_log_capacity(&self) -> Result<(), Error> {
         match self.journal.has_capacity_for_consumers() {
             true => Ok(()),
@@ -192,7 +193,8 @@ impl ReplicationOps<'_> {
         }
     }
 
-    /// Lends a follower its marks. An error ends the follower.
+    /// Runs `work` with a follower and its marks of changed objects. An error removes the follower and fails its
+    /// request.
     fn with_follower<T>(
         &mut self,
         key: (NamespaceId, ConnectionId),
@@ -217,7 +219,8 @@ impl ReplicationOps<'_> {
         self.compare_stamps(ctx, rows)?;
         self.with_follower((ctx.namespace, ctx.connection), |follower, journal, marks| {
             rows.iter().try_for_each(|row| match decode(row) {
-                // A newer mirror keeps the objects that this version does not know.
+                // The mirror runs a newer version and lists an object that this one does not know. Ignore the row, so
+                // that the mirror keeps the object.
                 Err(Error::Newer(_)) => Ok(()),
                 change => follower.compare(journal, marks, change?, row.len()),
             })
@@ -314,13 +317,15 @@ impl ReplicationOps<'_> {
         if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror {
             return Err(Error::NotMirror);
         }
-        // A shard that has got its first partition since the inventory has no feeder.
+        // Only the connection that took the inventory may apply changes. The exception is a shard that got its first
+        // partition after the inventory, and so has no such connection.
         match self.replication.feeders.get(&ctx.namespace) {
             Some((connection, _)) if *connection == ctx.connection => {}
             None if !self.is_home_shard(ctx.namespace) => {}
             _ => return Err(forgotten()),
         }
-        // Admission has judged a request with records.
+        // A request with records has passed admission control, which checks the log capacity. Check it here for the
+        // rest.
         if !chunks.iter().any(|chunk| has_records(chunk)) {
             self.check_log_capacity()?;
         }
@@ -354,7 +359,7 @@ impl ReplicationOps<'_> {
 
     // The end of a drain.
 
-    /// Makes the pages that are due, and releases answers. Follows the catalog's publication.
+    /// Makes the pages that are due, and releases answers. Call this after `publish_catalog`.
     #[inline(never)]
     pub(in crate::shard) fn serve(&mut self) {
         while let Some(read) = self.journal.poll_mirror_read() {
@@ -377,7 +382,7 @@ impl ReplicationOps<'_> {
         for Held { to: (connection, request_id), answer, after, .. } in
             self.replication.held.extract_if(.., is_ready).collect::<Vec<_>>()
         {
-            // The catalog leaves after the last frame that changed a topic.
+            // The answer must not overtake the catalog, which waits for the last frame that changed a topic.
             let after = after.max(self.journal.state().topics.last_lsn);
             self.journal.reply_after(after, connection, request_id, reply(Ok(answer)));
         }

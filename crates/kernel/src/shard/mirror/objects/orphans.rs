@@ -40,7 +40,7 @@ pub(super) struct OrphanRead {
 }
 
 impl ReplicationOps<'_> {
-    /// Moves the message of a key-value pair among the orphans. The pair ends, so a repeat changes nothing.
+    /// Turns the message in a key-value pair into an orphan. The pair is deleted, so a retry changes nothing.
     pub(super) fn keep_message(&mut self, ctx: &Ctx, which: u8, key: &[u8]) -> Result<(), Error> {
         let objects = self.objects(ctx);
         let Mirroring::Message(route_of) = objects.mirroring(which, key) else { return Ok(()) };
@@ -48,8 +48,8 @@ impl ReplicationOps<'_> {
         let Some(route) = objects.pair_value(which, &key).and_then(|value| route_of(&value, self.now.wall_ms)) else {
             return Ok(());
         };
-        // A small chunk can stand for a large message.
-        // After a refusal, the next comparison finds the other key-value pairs.
+        // Check the capacity for each message: the chunk holds only a key, but the message that gets logged may be
+        // large. After a refusal, the next comparison finds the remaining pairs again.
         self.check_log_capacity()?;
         let Route { topic, keys, batch, origin, priority, ttl_ms, partition, id, sender, client, .. } = route;
         let later = DelayedRoute { due_ms: 0, topic, ttl_ms, partition, id, sender, client, queue: None };
@@ -166,7 +166,7 @@ impl ReplicationOps<'_> {
     }
 }
 
-/// The publish that brings a record back. A record's own TTL and its history of dead letters end here.
+/// Builds the publish that restores an orphan. A queued record loses its own TTL and its dead-letter history.
 fn route(queue: Option<&str>, run: &QueueRecords, record: &Record<'_>, now_ms: u64) -> Route {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));

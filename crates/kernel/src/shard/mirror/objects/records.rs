@@ -107,7 +107,7 @@ impl Span {
                     self.pass(end);
                 }
                 Stored::Batch { bytes: stored, header, base, origin, arrival_ms } => {
-                    // The queue's own ledger also takes an undecodable record for absent.
+                    // Skip a batch that cannot be decompressed. The queue itself also treats such records as absent.
                     let inner = batch::inflate(&stored, &header).unwrap_or_default();
                     for (key, record) in (base..).zip(Records::of(&inner, &header).map_while(Result::ok)) {
                         self.pass(key);
@@ -142,7 +142,8 @@ impl Span {
         }
         let last = batches.last().map_or(0, |(header, _)| header.next_offset().0);
         self.cold = Cold { keys: key..if checked.stopped.is_none() { range.end.0 } else { last }, batches };
-        // The queue may have freed the segment during the read.
+        // The read has failed only if the record is still cold. If the queue freed it during the read, there is nothing
+        // left to copy.
         !matches!(self.stored(journal, key), Stored::Cold)
     }
 
@@ -178,7 +179,8 @@ impl Span {
         }
         match partition.runs.get(partition.run_index(Offset(key))) {
             Some(run) if run.first.0 <= key => Stored::Cold,
-            // Only a salvage leaves such a gap.
+            // The offset is in neither a run nor the tail, which only a salvage can cause. Skip to the next stored
+            // record.
             next => {
                 let end = next.map_or(partition.tail_start(), |run| run.first).0.max(key + 1);
                 Stored::Nothing { end, is_freed: false }

@@ -9,8 +9,9 @@
 //! The **cut** encodes settlements, key-value pairs and deletions, and lists each changed queue's unsettled records.
 //!
 //! Invariant: the closing chunks leave only if every record that was unsettled at the cut has left. A record may move
-//! on before the round reads it, from a delay to its queue or from a queue to its dead letters. Its copy then lies
-//! behind the cut, so the round drops its closing chunks, and the next round makes them again.
+//! on before the round reads it, from a delay to its queue or from a queue to its dead letters. Its new copy is then
+//! newer than the cut and is not sent, so the mirror would lack the record. The round therefore drops its closing
+//! chunks, and the next round makes them again.
 //!
 //! Bound: a cut lists `RANGES_MAX` queues and ranges. A larger backlog takes rounds without closing chunks.
 
@@ -65,14 +66,14 @@ struct ReplicationRound {
     closing: Vec<(Closing, ChangeChunk)>,
     /// A record that was unsettled at the cut does not leave in this round.
     is_torn: bool,
-    /// Marks were left at the cut.
+    /// Some closing changes did not fit into this round.
     has_more: bool,
     obstacle: Option<String>,
     /// The number of the shard's last transfer at the cut.
     transfer: u64,
 }
 
-/// The mark behind a closing chunk.
+/// The changed object that a closing chunk describes. It is marked again if the round drops the chunk.
 #[derive(Debug)]
 enum Closing {
     KvPair((u8, Bytes)),
@@ -157,7 +158,8 @@ impl Follower {
     /// Adds the marked definitions to the page. Returns false if the page is full first.
     fn define(&mut self, objects: Objects<'_>, marks: &mut Marks) -> bool {
         while self.page.bytes < PAGE_BYTES {
-            // The messages go first, because a displaced topic takes its key-value pairs along.
+            // Send unseen messages first. Replacing a topic removes its key-value pairs, and the mirror must save their
+            // messages as orphans before that.
             let change = if let Some((which, key)) = marks.unseen.pop_first() {
                 objects.key_in(NamespaceId(0), which, &key).map(|key| Change::Unseen {
                     which,
@@ -300,7 +302,8 @@ impl Closing {
         }
     }
 
-    /// `None` if the mark is obsolete. A definition has already replaced a deleted object whose name is taken again.
+    /// The change to send, or `None` if the mark is obsolete. A deletion is obsolete once the object exists again: its
+    /// new definition has already replaced the old object at the mirror.
     fn change(&self, objects: Objects<'_>) -> Option<Change> {
         match self {
             Closing::KvPair((which, key)) => objects.pair(*which, key),

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Notices that a site has gone back to a backup, so that two sites' queues have other records at the same offsets.
+//! Detects that a site was restored from a backup, after which two sites' queues can have different records at the same
+//! offsets.
 //!
 //! Owns: the stamps on pages and in inventories. Must not know: what a new fork means for a queue (`compare.rs`).
 //!
-//! A site's count grows only while a link works, so new publishes cannot hide a restore, as they do with a queue's end.
+//! A *stamp* counts the pages that a site has sent. Comparing the ends of queues would not be enough, because new
+//! publishes after a restore advance them again. The count grows only while a link works.
 
 use super::{ReplicationOps, decode};
 use crate::api::command::Ctx;
@@ -18,7 +20,8 @@ fn chunk(stamp: Stamp, is_own: bool) -> ChangeChunk {
 }
 
 impl ReplicationOps<'_> {
-    /// Stamps a home shard's page of definitions and records. A log without room must not hold the page back.
+    /// Stamps a home shard's page of definitions and records. If the log is full, the page goes without a stamp, so
+    /// that replication continues.
     pub(super) fn stamp(&mut self, namespace: NamespaceId, page: &mut Page) {
         if page.chunks.is_empty() || self.journal.has_failed() || !self.journal.has_capacity_for_consumers() {
             return;
@@ -48,13 +51,15 @@ impl ReplicationOps<'_> {
             let Ok(Change::Stamp { stamp: theirs, is_own }) = decode(row) else { continue };
             let lineages = self.journal.state().lineages();
             let branch = lineages.branch(namespace);
-            // Each of these entries keeps the next comparison from finding the same loss.
+            // Besides the new fork, log an entry that corrects the stamps. Otherwise every later comparison would
+            // detect the same loss and fork again.
             let (entry, change) = if branch.salt == 0 {
                 continue;
             } else if theirs.continues(lineages.sent(namespace)) {
                 (theirs.sent(namespace), "has lost data that its mirror has, and copies its queues afresh")
             } else if is_own && lineages.peer_stamp(namespace).is_some_and(|peer_stamp| peer_stamp.continues(theirs)) {
-                // A stamp that the other site has only got proves nothing, because two mirrors get different stamps.
+                // The other site once sent us more pages than it now remembers. Only its own stamp (`is_own`) shows
+                // that: a stamp that it merely received can be lower, because each mirror receives different stamps.
                 (Key::PeerStamp(namespace).removal(), "copies its queues afresh, because its former home has lost data")
             } else {
                 continue;

@@ -25,7 +25,8 @@ impl ReplicationOps<'_> {
     /// Returns the entry of the fork itself, for the frame that ends the promotion. Nothing reads the other key-value
     /// pairs before that frame.
     pub(in crate::shard) fn fork(&mut self, namespace: NamespaceId) -> Entry {
-        // A client may be further than its writer here, and a lost transaction would then pass for a committed one.
+        // Forget all transactional ids. A producer may have got further at the old primary than the mirrored metadata
+        // shows, and a transaction that was lost in the failover could then be reported as committed.
         let transaction_table = self
             .journal
             .state()
@@ -44,7 +45,7 @@ impl ReplicationOps<'_> {
         for id in self.queue_ids(namespace) {
             let objects = Objects { state: self.journal.state(), namespace };
             let Some((partition, live, _)) = objects.queue(id).filter(|(found, ..)| found.next.0 > 0) else { continue };
-            // The former primary may have delivered any record that the mirror has.
+            // The former primary may have delivered any of these records, so flag them all as possible redeliveries.
             let granted = live.ledger.granting_all().into_iter().map(|outcome| Entry::Outcome { queue: id, outcome });
             let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
             self.journal.log_group(entries);
@@ -82,7 +83,7 @@ impl ReplicationOps<'_> {
         self.queues.with(self.journal).wake_mirrored(self.now, &ids);
     }
 
-    /// Deletes the lineages and the orphans of the namespaces that new access tables have lost.
+    /// Deletes the lineages and the orphans of the namespaces that were in `before` and have since been deleted.
     pub(in crate::shard) fn forget_deleted(&mut self, before: &Access) {
         let state = self.journal.state();
         let is_deleted = |id: &NamespaceId| {
@@ -93,7 +94,8 @@ impl ReplicationOps<'_> {
         }
         for namespace in state.lineages().namespaces().filter(is_deleted).collect::<Vec<_>>() {
             let orphans = self.journal.state().lineages().orphans(namespace, PartitionId(0));
-            // Only the delay queues are left, which nothing else would delete on a mirror.
+            // Delete the orphans and the remaining queues. By now those are only the internal delay queues, which
+            // nothing else would delete on a mirror.
             for id in orphans.map(|(id, _)| id).chain(self.queue_ids(namespace)).collect::<Vec<_>>() {
                 self.queues.with(self.journal).delete_mirrored(namespace, id);
             }

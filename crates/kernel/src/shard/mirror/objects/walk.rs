@@ -55,7 +55,7 @@ pub(super) enum Walk {
 impl Walk {
     pub const START: Walk = Walk::Partitions { from: PartitionId(0) };
 
-    /// Passes one object, or a few bindings or ledgers, of whichever namespace. Visits those of the namespace.
+    /// Advances over one object, or a few bindings or ledgers, and calls `visit` for the ones in this namespace.
     pub fn step(&mut self, objects: Objects<'_>, visit: &mut dyn FnMut(Object<'_>)) {
         let Objects { state, namespace } = objects;
         *self = match self {
@@ -191,7 +191,7 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// A key-value pair's key with `namespace` in the place of its own. `None` for a pair that stays.
+    /// A key-value pair's key with `namespace` in the place of its own. `None` for a pair that is not mirrored.
     pub fn key_in(self, namespace: NamespaceId, which: u8, key: &[u8]) -> Option<Bytes> {
         let (at, id) = match self.mirroring(which, key) {
             Mirroring::Stays => return None,
