@@ -30,7 +30,7 @@ impl state::Request {
 }
 
 impl copies::Append {
-    /// The batch as the shard judges and stores it.
+    /// The batch as the shard checks and stores it.
     pub(crate) fn publish(&self) -> Option<Publish> {
         let partition = self.partition;
         let batch = self.batch.clone()?;

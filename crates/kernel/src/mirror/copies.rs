@@ -35,7 +35,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// An append without a batch waits in line too, so that the append overtakes nothing.
+    /// The size for admission control. An append without a batch returns `Some(0)`, so that it queues behind earlier
+    /// appends instead of overtaking them.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         let Request::Append(Append { batch, .. }) = self else { return None };
         Some(batch.as_ref().map_or(0, |batch| batch.bytes().len()))
@@ -111,9 +112,9 @@ impl fmt::Display for Error {
 
 /// Turns one batch that the site `sender` has stored into the batch of an [`Append`] at the position `from`.
 ///
-/// The batch loses its producer and its transaction, keeps its origin, and gets its provenance. A spill can pack
-/// records that have crossed together with later records, so the records before `from` are left out.
-/// Returns `None` if no record is left.
+/// The batch loses its producer and its transaction, keeps its origin, and gets its provenance. A spill at the source
+/// can pack records that were copied already into one batch with later records, so the records before `from` are left
+/// out. Returns `None` if no record is left.
 ///
 /// # Errors
 /// `stored` is not exactly one sound batch.

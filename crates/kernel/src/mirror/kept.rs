@@ -20,7 +20,7 @@ const WORDS: [(KeptFor, &str); 3] =
     [(KeptFor::Deletion, "deleted"), (KeptFor::Recopy, "replaced"), (KeptFor::Orphans, "orphans")];
 
 impl Label<'_> {
-    /// The id makes the name unique.
+    /// The topic's name in the hidden namespace. It includes the id, because two kept topics can share a former name.
     pub(crate) fn hidden_name(&self, id: TopicId) -> Arc<str> {
         let Label { why, since_ms, first_index, name } = self;
         let word = WORDS.iter().find(|(known, _)| known == why).map_or("", |(_, word)| word);

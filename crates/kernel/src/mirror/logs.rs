@@ -37,7 +37,8 @@ pub const GAP_OFFSETS: Range<u32> = 1_024..1 << 30;
 /// An answer lists at most this many partitions.
 pub const ROWS_MAX: usize = 16_384;
 
-/// The size of a gap that exceeds ten times the records that the old primary may have added to one partition.
+/// The size of a gap: eleven times the most records that the old primary may have added to one partition, as a safety
+/// margin, within [`GAP_OFFSETS`].
 pub fn gap_offsets(unseen_records_max: u64) -> u32 {
     unseen_records_max.saturating_mul(11).clamp(GAP_OFFSETS.start.into(), GAP_OFFSETS.end.into()) as u32
 }
@@ -128,7 +129,7 @@ pub struct End {
     pub lineage: Lineage,
 }
 
-/// The facts from which a mirror tells how far its partition agrees with the source.
+/// The offsets and epochs from which a mirror tells how far its partition agrees with the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Lineage {
     pub start: Offset,
@@ -156,7 +157,8 @@ pub struct Gap {
 }
 
 impl Gap {
-    /// Two sites that are promoted into one term can skip the same offsets, and still differ behind them.
+    /// True if both gaps come from the same promotion. The site counts too: two sites that are promoted in the same
+    /// term can skip the same offsets, and still write different records after them.
     pub(crate) fn is_same(&self, other: &Gap) -> bool {
         (self.term, self.site, self.from) == (other.term, other.site, other.from)
     }
@@ -396,7 +398,7 @@ impl std::error::Error for Error {}
 
 impl Request {
     pub(super) fn batch_bytes(&self) -> Option<usize> {
-        // An empty batch, or a partition's key-value pair, with its entry.
+        // The frame bytes that an append may need beside its batches: an empty batch or the partition's key-value pair.
         const ROW_BYTES: usize = 96;
         match self {
             Request::Append { appends, .. } => Some(appends.iter().map(|one| ROW_BYTES + one.batches.bytes()).sum()),

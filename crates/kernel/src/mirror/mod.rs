@@ -53,7 +53,7 @@ impl Request {
         !matches!(self, Request::Copy(_))
     }
 
-    /// The size of the records that the request stores. Such a request waits for room like a publish.
+    /// The size of the records that the request stores. Such a request waits for log capacity like a publish.
     pub fn batch_bytes(&self) -> Option<usize> {
         match self {
             Request::Copy(request) => request.batch_bytes(),

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A namespace's site status at this site: its role, its term, and the primary site of that term.
 //!
-//! Owns: the words, and which change of a site status is allowed. Must not know: how shards learn of a change.
+//! Owns: the names of the roles, and which change of a site status is allowed. Must not know: how shards learn of a
+//! change.
 //!
 //! ```text
 //! Primary <-> Stopped -> Mirror -> Primary      a planned switch: the old primary stops, drains and becomes a mirror
-//! Primary -------------> Mirror              a primary learns of a higher term
+//! Primary -------------> Mirror                 a primary learns of a higher term
 //! ```
 //! Invariant: a term never falls.
 
@@ -22,7 +23,7 @@ impl fmt::Display for SiteId {
     }
 }
 
-/// The numbers are stored.
+/// The role of this site for one namespace. The discriminants are stored, so they must not change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 #[borsh(use_discriminant = true)]
 #[repr(u8)]

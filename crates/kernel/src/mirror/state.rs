@@ -4,24 +4,24 @@
 //! Owns: the requests, their answers, and the order in which a link sends them. Must not know: the wire between sites.
 //!
 //! Topics, routes, durable queues with their records, group ledgers and key-value pairs travel as [`ChangeChunk`]s. A
-//! link reads only a chunk's [`TargetShard`], and gives the chunk to that place's shard at the other site. "Each shard"
-//! below means the namespace's home shard and each shard with a partition of the namespace.
-//! One connection sends all requests of one end.
+//! link reads only a chunk's [`TargetShard`], and gives the chunk to that shard at the other site. "Each shard" below
+//! means the namespace's home shard and each shard with a partition of the namespace. One connection sends all requests
+//! of one end.
 //!
 //! A connection begins with a comparison, so that the primary sends nothing that the mirror has:
 //! ```text
 //! primary    each shard: Begin
-//! mirror  each shard: Inventory, until `is_last`   -- chunks -->   primary: Compare, in any order
+//! mirror     each shard: Inventory, until `is_last`   -- chunks -->   primary: Compare, in any order
 //! ```
 //! The primary drops a chunk whose partition it lacks. A shard that gets its first partition later needs only `Begin`.
 //!
 //! Rounds follow, one at a time. An idle round costs each shard one cheap command, and writes nothing.
 //! ```text
 //! 1 primary    each shard, the home shard last: Follow, until a page has an `end`
-//! 2 mirror  Apply each page's `chunks` at once, in order
+//! 2 mirror     Apply each page's `chunks` at once, in order
 //! 3 primary    after the last page: note the end of every partition of the namespace
-//! 4 mirror  append the topics' records up to those ends
-//! 5 mirror  Apply the `closing` chunks of every `end`, in order, the home shard first
+//! 4 mirror     append the topics' records up to those ends
+//! 5 mirror     Apply the `closing` chunks of every `end`, in order, the home shard first
 //! ```
 //! The primary may begin the next round at once, but the mirror finishes step 5 before the next step 2. The closing
 //! chunks hold every settlement, position and deletion. **Removals therefore follow records.** A mirror that has
@@ -143,7 +143,7 @@ pub struct Orphan {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Error {
-    /// The shard has no room in its log for the moment, and has done nothing.
+    /// The shard's log is full for the moment. The request had no effect.
     Busy,
     StorageFull,
     /// The mirror has no memory or no quota for an object.
@@ -167,7 +167,8 @@ pub enum Error {
 }
 
 impl Request {
-    /// Chunks without records pass a full disk and a quota, because they may free space.
+    /// The size for admission control. `None` without records: such a request may free space, so a full disk or a quota
+    /// must not hold it up.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         let Request::Apply(chunks) = self else { return None };
         chunks.iter().any(|chunk| has_records(chunk)).then(|| chunks.iter().map(Bytes::len).sum())

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The durable facts of mirrors on one shard: the orders about roles, and each partition's gaps and orphans.
+//! The durable state of mirrors on one shard: the orders about roles, and each partition's gaps and orphans.
 //!
-//! Owns: the key-value pairs, and the table that the catalog carries to every node. Must not know:
-//! who writes the pairs.
+//! Owns: the key-value pairs, and the table that the catalog carries to every node.
 //!
 //! ```text
 //! key (big-endian)                      value (little-endian)
 //! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | primary site 16 B | home shard u32 | number u64
 //!                                       | is settled u8 | promotion u8: 0 none, 1 planned, 2 forced | gap offsets u32
-//! 0x81 | partition u64                  topic id 16 B | index u32 | heard ms u64 | list of gaps | list of ranges
+//! 0x81 | partition u64                  topic id 16 B | index u32 | last seen ms u64 | list of gaps | list of ranges
 //! ```
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
 
@@ -70,7 +69,7 @@ pub struct History {
     pub orphans: Vec<OrphanRange>,
 }
 
-/// Persistent maps, so a clone takes constant time.
+/// The orders and partition histories of one shard. The maps are persistent, so a clone takes constant time.
 #[derive(Clone, Debug, Default)]
 pub struct SiteTable {
     pub(super) orders: RedBlackTreeMapSync<Scope, Order>,
@@ -184,7 +183,7 @@ impl Key {
 }
 
 impl SiteTable {
-    /// True on a shard that no mirror has ever concerned.
+    /// True if the shard has no order about roles, so that every namespace is primary here.
     #[inline]
     pub fn has_no_orders(&self) -> bool {
         self.orders.is_empty()

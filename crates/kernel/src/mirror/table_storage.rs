@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Lets a shard store the [`SiteTable`] as key-value pairs.
 //!
-//! A coordinator may read the catalog, and the catalog holds the table. `table.rs` therefore knows no coordinator.
+//! This is separate from `table.rs` to avoid a dependency cycle: coordinators read the catalog, which holds the table.
 
 use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::mirror::table::{History, Key, Order, SITES, SiteTable};
@@ -15,7 +15,7 @@ impl StateStore for SiteTable {
         SITES
     }
 
-    /// Each site has its own site status.
+    /// The table is never mirrored, because each site has its own role.
     fn mirroring(&self, _key: &[u8]) -> Mirroring {
         Mirroring::Stays
     }
