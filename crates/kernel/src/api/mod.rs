@@ -20,6 +20,7 @@ pub(crate) mod kv_pair;
 pub mod lease;
 pub mod live_state;
 pub mod origin;
+pub(crate) mod pending;
 pub mod provenance;
 pub mod query;
 pub mod queue;

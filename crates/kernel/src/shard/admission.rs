@@ -1,32 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The gate in front of dispatch: every command passes, is parked until the tail has room, or is refused.
+//! The rules of the stage `Admit`: a command passes, is parked until the memory tail has capacity, or is refused.
 //!
-//! Owns: which commands need room, and the wait queue of parked commands. Must not know: how a command is carried out.
+//! Owns: which commands need capacity, and the parked commands. Must not know: how a command is executed.
 //! `limits/backpressure/` has the arithmetic of pacing.
 //!
-//! Records wait for room, and so do changes of queues and routes. A connection's later queue commands wait behind its
-//! parked change, because they may refer to that change. Commands wait for a spill, never for an operator:
-//! on a full disk they are refused. A long wait queue or a refusal makes the sender pause
-//! (`limits/backpressure/senders.rs`).
+//! The tail holds all that the shard has logged since its last spill to segments. Records need capacity there, and so
+//! do changes of topics, queues and bindings. A connection's later queue commands wait behind its parked change,
+//! because a `Consume` may name the queue that a parked command declares. A command waits only if a spill will free
+//! capacity. A full disk may need an operator, so there the command is refused.
+//!
+//! When many bytes are parked, the shard *pauses* their senders, whose drivers then stop reading the sockets. A refusal
+//! also raises a *fence*: the connection's later records, which are already in flight, get the same refusal, so that
+//! none is stored ahead of the refused one. The driver answers a pause with a *barrier* behind its last command.
+//! When that barrier is executed, the pause and the fences end (`limits/backpressure/senders.rs`).
 
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::RequestClass;
 use crate::api::effect::Effect;
 use crate::api::error::Full;
+use crate::api::pending::Pending;
 use crate::api::queue::{Lifetime, Notice, VOLATILE_FROM};
-use crate::api::reply::Reply;
 use crate::auth::quotas::Measure;
 use crate::journal::{Alarm, Journal};
 use crate::limits::backpressure::{Admission, Admit, Parked, Refusal, Senders, Stream, batch_bytes};
+use crate::limits::overload::publish_within;
 use crate::shard::producers;
 use crate::shard::queues::Queues;
-use model::{ConnectionId, Lsn, Now, RequestId};
+use model::{ConnectionId, Lsn, Now};
 
 /// The gate's answer to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AdmitDecision {
     Pass,
-    /// Wait for room, and at least until this monotonic time.
+    /// Wait for capacity, and at least until this monotonic time.
     Park {
         due_us: Option<u64>,
     },
@@ -40,7 +46,8 @@ pub(super) struct Gate {
     alarm_us: Option<u64>,
     parked_count: u64,
     pause_count: u64,
-    /// Pauses and their ends leave after this frame, which keeps them in order and behind the refusals.
+    /// `Pause` and `Resume` notices wait until this frame is durable. The reply to a refused command may wait for the
+    /// same frame, and the session must see that refusal before it resumes.
     notices_lsn: Lsn,
 }
 
@@ -86,7 +93,7 @@ impl Gate {
                     Admit::Refuse { .. } if self.parked.has_asked(ctx.connection) => {
                         AdmitDecision::Park { due_us: None }
                     }
-                    // The queues refuse the change themselves if it is valid and finds no room.
+                    // The queues refuse the change themselves if it is valid and finds no capacity.
                     Admit::Now | Admit::Refuse { .. } => AdmitDecision::Pass,
                 }
             }
@@ -172,7 +179,7 @@ impl Gate {
         !journal.has_failed() && (waits_for_spill || self.parked.has_asked(ctx.connection))
     }
 
-    /// Whether a barrier must follow its connection's parked commands, or a coordinator must wait for room for
+    /// Whether a barrier must follow its connection's parked commands, or a coordinator must wait for capacity for
     /// its key-value pairs.
     fn must_follow(&self, journal: &Journal, ctx: &Ctx, command: &Command) -> bool {
         match command {
@@ -191,16 +198,15 @@ impl Gate {
     pub(super) fn park(
         &mut self,
         journal: &mut Journal,
-        ctx: &Ctx,
-        request_id: RequestId,
-        command: Command,
+        pending: Pending,
         due_us: Option<u64>,
         deadline_us: Option<u64>,
     ) {
-        self.parked_count += u64::from(batch_bytes(&command).is_some());
-        self.parked.park(ctx.clone(), request_id, command, due_us, deadline_us);
+        let connection = pending.ctx.connection;
+        self.parked_count += u64::from(batch_bytes(&pending.command).is_some());
+        self.parked.park(pending, due_us, deadline_us);
         if self.parked.is_long() && (deadline_us.is_none() || !self.parked.has_deadline_capacity()) {
-            self.pause(journal, ctx.connection, 0);
+            self.pause(journal, connection, 0);
         }
     }
 
@@ -220,7 +226,8 @@ impl Gate {
         }
     }
 
-    /// `more_bytes` of the connection's commands wait outside the gate.
+    /// Tells the connection's driver to stop reading. `more_bytes` is the size of the connection's commands that wait
+    /// at another stage; the driver charges them to the connection together with the parked bytes.
     pub(super) fn pause(&mut self, journal: &mut Journal, connection: ConnectionId, more_bytes: u64) {
         let was_paused = self.parked.senders.is_paused(connection);
         if self.parked.senders.pause(connection) {
@@ -232,7 +239,7 @@ impl Gate {
         }
     }
 
-    /// Handles [`Command::Pipeline`].
+    /// Handles [`Command::Pipeline`], with which a driver promises to obey pauses for this connection.
     pub(super) fn pace(&mut self, connection: ConnectionId) {
         self.parked.senders.pace(connection);
     }
@@ -246,22 +253,22 @@ impl Gate {
     }
 
     /// Takes the first parked command if its wait is over, with the reason to refuse the command, if any.
-    pub(super) fn unpark(&mut self, now: Now, journal: &mut Journal) -> Option<(Parked, Option<Refusal>)> {
-        let Parked { ctx, command, .. } = self.parked.front()?;
+    pub(super) fn unpark(&mut self, now: Now, journal: &mut Journal) -> Option<(Pending, Option<Refusal>)> {
+        let Pending { ctx, command, .. } = &self.parked.front()?.pending;
         let has_records = batch_bytes(command).is_some();
         if let Command::Barrier = command {
-            return Some((self.parked.take()?, None));
+            return Some((self.parked.take()?.pending, None));
         }
         if journal.has_failed() {
-            return Some((self.parked.take()?, Some(Refusal::LogFailed)));
+            return Some((self.parked.take()?.pending, Some(Refusal::LogFailed)));
         }
         if let Some(refusal) =
             self.parked.senders.fence(ctx.connection, command).filter(|_| obeys_fence(journal, command))
         {
-            return Some((self.parked.take()?, Some(refusal)));
+            return Some((self.parked.take()?.pending, Some(refusal)));
         }
         if self.parked.has_pairs() {
-            return if waits_for_pairs(journal) { None } else { Some((self.parked.take()?, None)) };
+            return if waits_for_pairs(journal) { None } else { Some((self.parked.take()?.pending, None)) };
         }
         if journal.takes_no_publishes()
             || self.wants_capacity(journal)
@@ -270,14 +277,14 @@ impl Gate {
             if !journal.is_storage_full() {
                 return None;
             }
-            // A command without records may turn out to need no room.
-            return Some((self.parked.take()?, has_records.then_some(Refusal::StorageFull)));
+            // A command without records may turn out to need no capacity.
+            return Some((self.parked.take()?.pending, has_records.then_some(Refusal::StorageFull)));
         }
         let parked = self.parked.take_due(now);
         if parked.is_none() {
             self.set_alarm(now, journal);
         }
-        Some((parked?, None))
+        Some((parked?.pending, None))
     }
 
     /// The next deadline of a parked publish.
@@ -286,34 +293,34 @@ impl Gate {
     }
 
     /// Takes a publish that has reached its deadline, with its sender's barrier if that barrier may now leave.
-    pub(super) fn take_overdue(&mut self, now: Now) -> Option<(Parked, Option<Parked>)> {
-        let overdue = self.parked.take_overdue(now)?;
+    pub(super) fn take_overdue(&mut self, now: Now) -> Option<(Pending, Option<Pending>)> {
+        let overdue = self.parked.take_overdue(now)?.pending;
         let barrier = self.parked.take_lone_barrier(overdue.ctx.connection);
-        Some((overdue, barrier))
+        Some((overdue, barrier.map(|barrier| barrier.pending)))
     }
 
-    /// Answers every parked command with `NotOwner`, in order. A parked command has had no effect.
-    pub(super) fn turn_away(&mut self, journal: &mut Journal) {
-        while let Some(Parked { ctx, request_id, command, .. }) = self.parked.take() {
-            if let Some(reply) = Reply::not_owner(&command) {
-                journal.reply_now(ctx.connection, request_id, reply);
+    /// Takes all parked commands in order, because the shard changes its owner. A publish with a deadline gets the
+    /// rest of its wait as a condition, so that the wait does not start again at the next owner.
+    pub(super) fn take_all(&mut self, now: Now) -> Vec<Pending> {
+        let mut commands = Vec::new();
+        while let Some(Parked { mut pending, deadline_us, .. }) = self.parked.take() {
+            if let Command::Publish(publish) = pending.command {
+                let left_ms = deadline_us.map(|deadline_us| (deadline_us.saturating_sub(now.mono_us) / 1000) as u32);
+                pending.command = publish_within(publish, left_ms);
             }
+            commands.push(pending);
         }
-    }
-
-    /// Takes the first parked command, whatever the command waits for.
-    pub(super) fn take(&mut self) -> Option<Parked> {
-        self.parked.take()
+        commands
     }
 
     pub(super) fn senders(&mut self) -> &mut Senders {
         &mut self.parked.senders
     }
 
-    /// The first parked command does not fit into the tail.
+    /// True if the first parked command does not fit into the tail, and so needs a spill.
     pub(super) fn wants_capacity(&self, journal: &Journal) -> bool {
         self.parked.front().is_some_and(|front| {
-            let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes(&front.command).unwrap_or(0));
+            let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes(&front.pending.command).unwrap_or(0));
             !self.parked.fits(tail_bytes, more_bytes)
         })
     }
@@ -331,12 +338,12 @@ impl Gate {
         self.alarm_us = None;
     }
 
-    /// Refuses the parked commands of a connection that is gone.
-    /// Its records stay in wait queue, as far as the wait queue has room.
+    /// Refuses the parked commands of a closed connection. Its records stay parked and are stored later, unless they
+    /// exceed the bound for senders that cannot pause.
     pub(super) fn connection_gone(&mut self, journal: &mut Journal, connection: ConnectionId) {
         let refusal = Refusal::Overloaded { retry_after_ms: 0 };
         let was_paused = self.parked.senders.is_paused(connection);
-        for Parked { ctx, request_id, command, .. } in self.parked.leave(connection) {
+        for Parked { pending: Pending { ctx, request_id, command }, .. } in self.parked.leave(connection) {
             if batch_bytes(&command).is_some() {
                 refusal.report(&ctx, journal.config().shard);
             }
@@ -344,7 +351,8 @@ impl Gate {
                 journal.reply_after(journal.deliveries_lsn(), connection, request_id, refusal.reply(&command));
             }
         }
-        // A session may leave ahead of its barrier, and must still read its client's goodbye.
+        // A paused session may send `Gone` before its barrier. Its driver must resume reading all the same, or the
+        // session would never see the client's side of the closing handshake.
         if was_paused {
             let notice = Notice::Resume { shard: journal.config().shard };
             journal.emit_after(self.notices_lsn, Effect::Notice { connection, notice });
@@ -360,7 +368,8 @@ impl Gate {
         self.parked.senders.fence(connection, command).is_some()
     }
 
-    /// The refusal for an admitted command that has waited outside the gate.
+    /// Checks an admitted command again after it has waited for validation. Meanwhile the WAL may have failed, the disk
+    /// may have filled up, or a refusal of an earlier record may have raised a fence.
     pub(super) fn late_refusal(&self, journal: &Journal, ctx: &Ctx, command: &Command) -> Option<Refusal> {
         batch_bytes(command)?;
         if journal.has_failed() {
@@ -386,14 +395,15 @@ impl Gate {
     }
 }
 
-/// A request that only keeps its place among records, such as a subscription, shares no refusal of those records.
+/// False for a control request, such as a subscription. Such a request travels as a `PublishVia` only to stay in order
+/// with the connection's records, so a refusal of those records does not apply to it.
 fn obeys_fence(journal: &Journal, command: &Command) -> bool {
     let Command::PublishVia { which, input } = command else { return true };
     let class = journal.state().coordinator(*which).map(|coordinator| coordinator.classify(input));
     !matches!(class, Some(RequestClass::Control { .. }))
 }
 
-/// True if key-value pairs have no room now, and a spill will make that room.
+/// True if key-value pairs have no capacity now, and a spill will free that capacity.
 fn waits_for_pairs(journal: &Journal) -> bool {
     !journal.has_capacity_for_pairs() && !journal.is_storage_full() && !journal.has_failed()
 }
@@ -403,7 +413,7 @@ fn waits_for_pairs(journal: &Journal) -> bool {
 fn judge_quota(journal: &Journal, ctx: &Ctx, command: &Command) -> Option<AdmitDecision> {
     let full = journal.check_stored(ctx.namespace).err()?;
     match command {
-        // The request may free state. Its inline commands meet the quota one by one.
+        // A request to a coordinator may free bytes, so the quota is checked for each of its inline commands instead.
         Command::PublishVia { .. } => None,
         Command::Atomic(atomic) if !atomic.brings_records(&ctx.principal) => None,
         _ => Some(AdmitDecision::Refuse(Refusal::Full(full))),

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the heads' coordinators: hands them verbs and timeouts, logs their key-value pairs and acts, and
-//! sends their replies.
+//! Runs the coordinators: state machines that a head plugs into the shard, such as the one for consumer groups.
+//!
+//! A coordinator answers a request or a timeout with a *decision*: key-value pairs to store, inline commands to run on
+//! the queues, and replies. The results of inline commands lead to a further decision. The shard logs the whole chain
+//! in one frame, so a crash keeps all of it or nothing, and sends the replies once that frame is durable.
 //!
 //! Owns: when a coordinator may decide, who pays for its state, and which frame its replies wait for.
 //! Must not know: what a pair means.
@@ -64,7 +67,10 @@ struct Chain {
 }
 
 impl CoordinatorOps<'_> {
-    /// `stages_for` is the producer of the request's transaction. The caller has checked that producer.
+    /// Hands a request to the coordinator `which`, and logs its decision.
+    ///
+    /// With `stages_for`, the request belongs to that producer's transaction, like Kafka's `TxnOffsetCommit`, and takes
+    /// effect only at the commit. The caller has checked the producer.
     pub(super) fn coordinate(
         &mut self,
         now: Now,
@@ -130,7 +136,7 @@ impl CoordinatorOps<'_> {
         staged.0.into_iter().for_each(|(which, decision)| self.decided(now, which, None, decision));
     }
 
-    /// The bytes by which a decision would grow the coordinator's holdings.
+    /// The bytes by which a decision would grow the memory that is charged for the coordinator's state.
     fn growth_bytes(&self, which: u8, decision: &Decision) -> u64 {
         let state = self.journal.state();
         let (Some(account_usage), Some(store)) = (state.account_usage(), state.store(which)) else { return 0 };
@@ -154,7 +160,7 @@ impl CoordinatorOps<'_> {
         let account = |key: &Bytes, caller: Option<&Account>| match decision.accounts.get(key) {
             Some(PaidBy::Account(account)) => Some(account.clone()),
             Some(PaidBy::AccountOf(other)) => account_usage.account(which, other).cloned(),
-            // The broker's own request takes no state away from a user.
+            // The calling user pays. If the broker itself rewrites a pair, the pair stays on its present account.
             None => {
                 caller.filter(|caller| caller.user.is_some()).or(account_usage.account(which, key)).or(caller).cloned()
             }
@@ -335,7 +341,8 @@ impl CoordinatorOps<'_> {
     }
 }
 
-/// True if a request needs no room beyond the capacity of consumers.
+/// True if a request can run although ordinary key-value pairs have no capacity: it only reads, or it helps to drain a
+/// backlog and fits the capacity that the log reserves for consumers.
 fn needs_no_more(machine: &dyn Coordinator, input: &Bytes, has_consumer_capacity: bool) -> bool {
     let class = machine.classify(input);
     class.only_reads() || (has_consumer_capacity && class == RequestClass::Draining)

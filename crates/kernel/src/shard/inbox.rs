@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Takes the transfers of other shards, in order and exactly once.
 //!
-//! Owns: the transfers that have arrived and wait for room. Must not know: why a sibling sent them.
+//! A *transfer* is work that one shard logs in its outbox for another shard, such as a dead letter or a transaction
+//! marker. The sender numbers its transfers, and repeats each until the receiver confirms it.
+//!
+//! Owns: the transfers that have arrived and wait for capacity. Must not know: why a sibling sent them.
 //!
 //! A transfer's effect and its number share one frame, so a repeated transfer is recognized after any crash. A transfer
 //! for a deleted partition is dropped.
@@ -61,7 +64,8 @@ impl Inbox {
         self.unvalidated.clear();
     }
 
-    /// Carries out the transfers that have room, and confirms them. Returns the transactions that have opened here.
+    /// Applies the transfers for which the log has capacity, and confirms them. Returns each partition on which a
+    /// transaction has opened, with the producer, whose batches may be waiting for that.
     pub(super) fn take(
         &mut self,
         now: Now,
@@ -87,7 +91,7 @@ impl Inbox {
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
                 match transfer {
                     Some(transfer) => {
-                        if !carry_out(now, journal, queues, (link.sibling, &transfer), mark) {
+                        if !apply_transfer(now, journal, queues, (link.sibling, &transfer), mark) {
                             waiting.push_front((number, Some(transfer)));
                             self.unvalidated.insert(*link);
                         }
@@ -108,7 +112,8 @@ fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transf
     let has_capacity = journal.has_capacity() && !journal.takes_no_publishes();
     match transfer {
         None | Some(Transfer::Subscribe { .. }) => journal.has_capacity_for_pairs(),
-        // An end may wait behind an open, and must get through on a full disk.
+        // A commit or abort marker must get through on a full disk, or consumers stay stuck at the last stable offset.
+        // A link is a FIFO, so the same holds for a step that opens a transaction ahead of the marker.
         Some(Transfer::Transaction { partitions, .. }) => {
             journal.has_capacity_for_consumers()
                 && !partitions.iter().any(|id| placements.may_be_placed_later(journal, *id))
@@ -126,7 +131,7 @@ fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transf
 
 /// Logs a transfer's effect, and calls `mark` in the same frame.
 /// Returns false if the transfer waits for a validation result.
-fn carry_out(
+fn apply_transfer(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A planned move, as the two shards see it: the former owner captures its live state, and the next owner goes on.
+//! A planned move of a shard to another node, during which clients keep their connections.
+//!
+//! The next owner replays the log, as after a crash. The log lacks the *live state*: consumers, leases, volatile queues
+//! and waiting commands. The former owner therefore captures that state and puts it into the bucket.
 //!
 //! Owns: the steps of a move, and the list of the parts. Must not know: where the sessions are, or who comes next.
 //!
@@ -16,16 +19,17 @@ use super::Shard;
 use super::leases::MovedLeases;
 use super::queues::{MovedQueues, Taker};
 use super::transactions::MovedTransactions;
-use crate::api::command::{Command, Ctx};
+use crate::api::command::Command;
 use crate::api::lease::LeaseError;
-use crate::api::live_state::{self, Arrival, ConnectionNodes, Fallback, Position, read_ctx, renew_ctx, write_ctx};
+use crate::api::live_state::{self, Arrival, ConnectionNodes, Fallback, Position, renew_ctx};
+use crate::api::pending::Pending;
 use crate::api::reply::Reply;
-use crate::journal::{Inheritance, MovedJournal, QueueIo, Starved};
-use crate::limits::backpressure::{MovedSenders, Parked, Senders};
+use crate::journal::{Inheritance, MovedJournal, QueueIo};
+use crate::limits::backpressure::{MovedSenders, Senders};
 use crate::log::producers::Gaps;
 use borsh::{BorshDeserialize, BorshSerialize};
+use model::Now;
 use model::planted::{Bug, planted};
-use model::{Now, RequestId};
 use std::collections::BTreeSet;
 
 /// A change of a topic waits this long for its siblings, which may be moving too. The change is then in doubt.
@@ -42,16 +46,8 @@ struct LiveState {
     gaps: Gaps,
     senders: MovedSenders,
     /// The commands that have had no effect yet, in the order of each connection.
-    commands: Vec<Carried>,
+    commands: Vec<Pending>,
     takers: Vec<Taker>,
-}
-
-#[derive(BorshSerialize, BorshDeserialize)]
-struct Carried {
-    #[borsh(serialize_with = "write_ctx", deserialize_with = "read_ctx")]
-    ctx: Ctx,
-    request_id: RequestId,
-    command: Command,
 }
 
 #[derive(Default)]
@@ -62,10 +58,11 @@ pub(super) struct Moving {
     arriving: Option<Box<Arriving>>,
 }
 
-/// The work that waits for the access tables. Timers wait too, because their work may need rights.
+/// The inherited work. It waits until the next owner has the access tables, because every permission check would fail
+/// without them. Timers wait for the same reason.
 struct Arriving {
     now: Now,
-    commands: Vec<Carried>,
+    commands: Vec<Pending>,
     takers: Vec<Taker>,
 }
 
@@ -101,7 +98,8 @@ impl Moving {
         self.is_arriving() || !matches!(self.step, Step::None)
     }
 
-    /// `None` unless a move decides when the shard is quiet.
+    /// Whether the former owner has finished its side of the move. `None` if no capture is under way or done, so that
+    /// the rule of an ordinary hand-over decides when the shard is quiet.
     pub(super) fn has_left(&self) -> Option<bool> {
         match self.step {
             Step::None | Step::Exporting { .. } | Step::GivenUp(_) => None,
@@ -200,20 +198,23 @@ impl Shard {
         self.queues().log_turns();
         self.placements().publish_catalog();
         self.journal.close_frame();
-        self.journal.is_flushed() && self.placements.is_idle() && self.producers.is_idle()
+        self.journal.is_flushed() && self.placements.is_idle() && self.pending.check_keys.is_empty()
     }
 
     fn capture(&mut self, now: Now) {
         let Step::Finishing { connections, .. } = std::mem::take(&mut self.moving.step) else { return };
         let (queues, mut takers) = self.queues().capture(now);
+        let senders = self.pending.admit.senders().hand_over();
+        let journal = self.journal.capture();
+        let commands = self.capture_pending(now, &mut takers);
+        // The pattern names every field, so a new part does not compile until it is captured or left out here.
         let Shard {
-            journal,
-            gate,
-            wait_queues,
             producers,
             leases,
             transactions,
-            joins,
+            // Captured above.
+            journal: _,
+            pending: _,
             queues: _,
             // The siblings repeat their placements and transfers for the next owner.
             placements: _,
@@ -222,44 +223,14 @@ impl Shard {
             mirrors: _,
             // A link compares again with the next owner.
             replication: _,
-            // No command waits for a sync once every decision is durable.
-            observers: _,
             is_quiescing: _,
             moving: _,
             log_capacity: _,
         } = self;
-        let senders = gate.senders().hand_over();
-        // The commands that have come furthest go first.
-        let mut commands = Vec::new();
-        let mut carry = |ctx, request_id, command| commands.push(Carried { ctx, request_id, command });
-        for batch in joins.take_overdue(u64::MAX) {
-            carry(batch.ctx, batch.request_id, Command::Publish(batch.publish));
-        }
-        let (moved_journal, starved) = journal.capture();
-        for (connection, work) in starved {
-            match work {
-                Starved::Command(request_id, asked) => carry(asked.0, request_id, asked.1),
-                Starved::Take { request_id, queue, how } => takers.push(Taker { queue, connection, request_id, how }),
-                // A router repeats a search. Polls and consumers stay in their parts.
-                Starved::Find(..) | Starved::Poll(..) | Starved::Consumer { .. } => {}
-            }
-        }
-        wait_queues.wake_all();
-        while let Some((ctx, request_id, command)) = wait_queues.pop() {
-            carry(ctx, request_id, command);
-        }
-        while let Some(Parked { ctx, request_id, command, deadline_us, .. }) = gate.take() {
-            let left_ms = deadline_us.map(|deadline_us| (deadline_us.saturating_sub(now.mono_us) / 1000) as u32);
-            let command = match command {
-                Command::Publish(publish) => crate::limits::overload::publish_within(publish, left_ms),
-                command => command,
-            };
-            carry(ctx, request_id, command);
-        }
         let state = LiveState {
             left_us: now.mono_us,
             connections,
-            journal: moved_journal,
+            journal,
             queues,
             leases: leases.hand_over(),
             transactions: transactions.hand_over(),
@@ -330,7 +301,7 @@ impl Shard {
         self.leases(now).take_over(arrival, leases);
         self.transactions.take_over(arrival, transactions);
         self.producers.take_over(gaps);
-        *self.gate.senders() = Senders::take_over(senders);
+        *self.pending.admit.senders() = Senders::take_over(senders);
         self.moving.arriving = Some(Box::new(Arriving { now, commands, takers }));
         Ok(connections)
     }
@@ -340,7 +311,7 @@ impl Shard {
         let Some(arriving) = self.moving.arriving.take() else { return };
         let Arriving { now, commands, takers } = *arriving;
         takers.into_iter().for_each(|taker| self.queues().take_again(now, taker));
-        for Carried { mut ctx, request_id, mut command } in commands {
+        for Pending { mut ctx, request_id, mut command } in commands {
             let state = self.journal.state();
             renew_ctx(&mut ctx, &state.published_access);
             let compilers = state.stores.values().filter_map(|hosted| hosted.properties.filter_of);
@@ -352,6 +323,6 @@ impl Shard {
                 self.submit(now, &ctx, request_id, command);
             }
         }
-        self.gate.senders().forget_idle();
+        self.pending.admit.senders().forget_idle();
     }
 }

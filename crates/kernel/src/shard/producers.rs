@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Publishes to partitions, and the ids of their producers.
+//! Appends batches to partitions, and issues the ids of idempotent producers.
 //!
-//! Owns: leased producer ids, gaps that refusals leave in sequences, publishes whose keys are being checked.
-//! Must not know: admission, which a publish has passed before it comes here; the rules of an append (`log/append.rs`).
-//!
-//! Bounds: keys are checked for `KEYS_BYTES_MAX` of batches at a time, or for one batch. Further publishes must retry.
+//! Owns: the shard's block of producer ids, and the gaps that refused batches leave in their producers' sequences.
+//! Must not know: the stages that a publish has passed (`pipeline.rs`); the rules of an append (`log/append.rs`).
 
 use crate::api::command::{Ack, Ctx, Publish};
-use crate::api::effect::Effect;
 use crate::api::error::{ProducerError, PublishError};
 use crate::api::reply::{ProducerReady, Published, Reply};
 use crate::auth::{Action, Resource};
@@ -18,30 +15,16 @@ use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::log::append;
 use crate::log::partition::Partition;
 use crate::log::producers::Gaps;
-use crate::log::scan::{Scan, ScanFor};
-use crate::segments::Work;
 use crate::shard::queues::Queues;
 use crate::state::State;
-use model::batch::Keys;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, RequestId};
-use std::collections::BTreeMap;
-
-/// Maximum total size of the batches in key checks.
-const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Retry delay for a publish rejected at that limit.
-const RETRY_AFTER_MS: u32 = 100;
 
 /// A shard's volatile knowledge of producers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Producers {
     ids: ProducerIds,
     gaps: Gaps,
-    /// Publishes whose keys are being checked off the shard, by the number of the scan.
-    scanning: BTreeMap<u64, (Ctx, RequestId, Publish)>,
-    scanning_bytes: usize,
-    scan_next: u64,
     duplicate_count: u64,
 }
 
@@ -53,23 +36,13 @@ pub(super) struct ProducerOps<'a> {
 }
 
 impl Producers {
-    pub(super) fn new() -> Producers {
-        Producers {
-            ids: ProducerIds::default(),
-            gaps: Gaps::default(),
-            scanning: BTreeMap::new(),
-            scanning_bytes: 0,
-            scan_next: 0,
-            duplicate_count: 0,
-        }
-    }
-
     pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal, queues: &'a mut Queues) -> ProducerOps<'a> {
         ProducerOps { producers: self, journal, queues }
     }
 
-    /// Remembers a refusal that the producer will retry, so that its later batches cannot overtake this batch.
-    pub(super) fn track_refusal(&mut self, state: &State, publish: &Publish) {
+    /// Remembers a refused batch that its producer will retry. A producer that the partition does not know yet may
+    /// start at any sequence number. Its next batch in flight would thus be appended, and the retry would look stale.
+    pub(super) fn record_sequence_gap(&mut self, state: &State, publish: &Publish) {
         self.gaps.refused(publish.partition, state.partitions.get(publish.partition), publish.batch.header());
     }
 
@@ -85,10 +58,6 @@ impl Producers {
 
     pub(super) fn forget_partitions(&mut self, partitions: &[PartitionId]) {
         partitions.iter().for_each(|id| self.gaps.forget(*id));
-    }
-
-    pub(super) fn is_idle(&self) -> bool {
-        self.scanning.is_empty()
     }
 
     pub(super) fn duplicate_count(&self) -> u64 {
@@ -137,7 +106,7 @@ impl ProducerOps<'_> {
         match decision {
             append::Decision::Append(base_offset, leader_epoch) => {
                 if !self.queues.with(self.journal).can_feed(now, publish) {
-                    self.producers.track_refusal(self.journal.state(), publish);
+                    self.producers.record_sequence_gap(self.journal.state(), publish);
                     self.journal.track_refusal(Refusal::Stalled);
                     let error = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
                     return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
@@ -249,49 +218,19 @@ impl ProducerOps<'_> {
             Reply::Producer(Ok(ready)),
         );
     }
+}
 
-    /// Starts a scan for records without a key. Returns the publish if its answer does not depend on the keys.
-    pub(super) fn check_keys(&mut self, ctx: &Ctx, request_id: RequestId, publish: Publish) -> Option<Publish> {
-        let partition = self.journal.state().partitions.get(publish.partition);
-        let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, &publish));
-        if decision != Some(append::Decision::Refuse(PublishError::KeysUnknown)) {
-            return Some(publish);
-        }
-        let producers = &mut *self.producers;
-        let bytes = producers.scanning_bytes + publish.batch.bytes().len();
-        if producers.scanning_bytes > 0 && bytes > KEYS_BYTES_MAX {
-            producers.track_refusal(self.journal.state(), &publish);
-            let shard = self.journal.config().shard;
-            ctx.refused(format_args!("shard {shard}"), "key checks", "the batch is refused: too many batches wait");
-            let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
-            self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
-            return None;
-        }
-        let scan = Scan { number: producers.scan_next, task: ScanFor::Keys(publish.batch.clone()) };
-        producers.scan_next += 1;
-        producers.scanning_bytes = bytes;
-        producers.scanning.insert(scan.number, (ctx.clone(), request_id, publish));
-        self.journal.emit_after(Lsn(0), Effect::Work(Work::Scan(scan)));
-        None
-    }
-
-    /// Ends a scan for keys. Returns the publish if every record has a key, and refuses the publish otherwise.
-    pub(super) fn keys_scanned(&mut self, number: u64, keys: Keys) -> Option<(Ctx, RequestId, Publish)> {
-        let (ctx, request_id, publish) = self.producers.scanning.remove(&number)?;
-        self.producers.scanning_bytes -= publish.batch.bytes().len();
-        let error = match keys {
-            Keys::All => return Some((ctx, request_id, Publish { has_keys: true, ..publish })),
-            Keys::Missing { offset_deltas } => PublishError::KeyMissing { records: offset_deltas },
-            Keys::Malformed => PublishError::Malformed,
-        };
-        self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
-        None
-    }
+/// True if the partition accepts the batch only once a scan has found a key in every record.
+pub(super) fn needs_key_check(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
+    let partition = journal.state().partitions.get(publish.partition);
+    let decision = partition.map(|partition| append::decide(partition, journal.epoch(), ctx, publish));
+    decision == Some(append::Decision::Refuse(PublishError::KeysUnknown))
 }
 
 /// The batch's producer, if the partition has heard nothing from that producer since a forced promotion.
 ///
-/// The old home may have acknowledged further batches, which are orphans now. The producer cannot send those again.
+/// The former primary may have acknowledged batches that never reached this site. The producer cannot send them again,
+/// so the partition must forget its sequence number, or it would refuse the producer forever.
 #[cold]
 fn producer_before_gap(state: &State, partition: &Partition, publish: &Publish) -> Option<ProducerId> {
     let id = publish.batch.header().producer_id;
@@ -305,7 +244,8 @@ fn is_first_of_transaction(partition: &Partition, publish: &Publish) -> bool {
     open.is_some_and(|open| open.first.is_none())
 }
 
-/// The partition of a batch that lacks only its transaction's join, and whose writer joins by itself.
+/// The batch's partition, if the batch is refused only because that partition is not in the transaction yet, and if the
+/// producer expects the broker to add partitions implicitly (as in KIP-890).
 pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &Publish) -> Option<&'a Partition> {
     publish.transaction.as_ref().filter(|transaction| transaction.joins && publish.batch.header().transactional())?;
     let lacks_join = append::Decision::Refuse(PublishError::NotInTransaction);
@@ -327,9 +267,9 @@ pub(super) fn needs_no_capacity(journal: &Journal, ctx: &Ctx, publish: &Publish)
 }
 
 impl Producers {
-    /// Call this only while no scan runs. The next owner leases producer ids of its own.
+    /// The state that a planned move carries. The next owner leases its own block of producer ids.
     pub(super) fn hand_over(&self) -> Gaps {
-        let Producers { gaps, ids: _, scanning: _, scanning_bytes: _, scan_next: _, duplicate_count: _ } = self;
+        let Producers { gaps, ids: _, duplicate_count: _ } = self;
         gaps.clone()
     }
 

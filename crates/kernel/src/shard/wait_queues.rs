@@ -1,26 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Commands that wait behind an earlier command of their connection, which waits for a validation
-//! result or for a fan-out.
+//! One FIFO of waiting commands for each connection. The stages `Order` and `Validate` each have such a set.
 //!
-//! Owns: one wait queue for each such connection. Must not know: the requests, or how a command is carried out.
+//! Owns: the FIFOs and their sizes. Must not know: what a command waits for, or how it is executed.
 //!
-//! Invariant: a connection's commands leave in their order. No connection waits for another connection.
-//! Bound: a connection pauses beyond `WAIT_QUEUE_BYTES_MAX`, and pays for its wait queue as for parked commands.
+//! Invariant: a connection's commands leave in the order of their arrival. No connection waits for another connection.
+//! Bound: beyond `WAIT_QUEUE_BYTES_MAX`, the pipeline pauses the connection. Its driver then stops reading the socket,
+//! and charges the waiting bytes to the connection's request memory.
 
-use crate::api::command::{Command, Ctx};
+use crate::api::command::Command;
+use crate::api::pending::Pending;
 use crate::limits::backpressure::batch_bytes;
-use model::{ConnectionId, RequestId};
+use model::ConnectionId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) const WAIT_QUEUE_BYTES_MAX: u64 = 1024 * 1024;
 const COMMAND_OVERHEAD_BYTES: u64 = 256;
 
-pub(super) type Waiting = (Ctx, RequestId, Command);
-
 #[derive(Debug, Default)]
 pub(super) struct WaitQueues {
     /// Each wait queue with its size.
-    wait_queues: BTreeMap<ConnectionId, (VecDeque<Waiting>, u64)>,
+    wait_queues: BTreeMap<ConnectionId, (VecDeque<Pending>, u64)>,
     /// The connections whose first command may go on.
     ready: BTreeSet<ConnectionId>,
     bytes: u64,
@@ -50,19 +49,19 @@ impl WaitQueues {
     }
 
     /// Appends a command to its connection's wait queue. Returns the size of that wait queue.
-    pub(super) fn push(&mut self, waiting: Waiting) -> u64 {
-        let bytes = weight_bytes(&waiting.2);
-        let (wait_queue, wait_queue_bytes) = self.wait_queues.entry(waiting.0.connection).or_default();
+    pub(super) fn push(&mut self, pending: Pending) -> u64 {
+        let bytes = weight_bytes(&pending.command);
+        let (wait_queue, wait_queue_bytes) = self.wait_queues.entry(pending.ctx.connection).or_default();
         self.bytes += bytes;
         *wait_queue_bytes += bytes;
-        wait_queue.push_back(waiting);
+        wait_queue.push_back(pending);
         *wait_queue_bytes
     }
 
-    /// Returns a command of `pop` to the front, where the command waits for the next validation results.
-    pub(super) fn put_back(&mut self, waiting: Waiting) {
-        let connection = waiting.0.connection;
-        self.push(waiting);
+    /// Returns a command to the front of its wait queue, where it stays until the connection is woken again.
+    pub(super) fn put_back(&mut self, pending: Pending) {
+        let connection = pending.ctx.connection;
+        self.push(pending);
         self.wait_queues.entry(connection).or_default().0.rotate_right(1);
         self.ready.remove(&connection);
     }
@@ -77,25 +76,25 @@ impl WaitQueues {
         self.ready.extend(self.wait_queues.keys());
     }
 
-    /// Takes the first command of a woken connection.
-    pub(super) fn pop(&mut self) -> Option<Waiting> {
-        self.pop_unless(|_| false)
+    /// Takes all commands, connection by connection.
+    pub(super) fn take_all(&mut self) -> Vec<Pending> {
+        std::mem::take(self).wait_queues.into_values().flat_map(|(wait_queue, _)| wait_queue).collect()
     }
 
-    /// Like `pop`, and skips the blocked connections.
-    pub(super) fn pop_unless(&mut self, is_blocked: impl Fn(ConnectionId) -> bool) -> Option<Waiting> {
+    /// Takes the first command of a connection that has been woken and is not blocked.
+    pub(super) fn pop_unless(&mut self, is_blocked: impl Fn(ConnectionId) -> bool) -> Option<Pending> {
         self.pop_of(self.ready.iter().copied().find(|connection| !is_blocked(*connection))?)
     }
 
-    pub(super) fn pop_of(&mut self, connection: ConnectionId) -> Option<Waiting> {
+    pub(super) fn pop_of(&mut self, connection: ConnectionId) -> Option<Pending> {
         let (wait_queue, wait_queue_bytes) = self.wait_queues.get_mut(&connection)?;
-        let waiting = wait_queue.pop_front()?;
-        *wait_queue_bytes -= weight_bytes(&waiting.2);
-        self.bytes -= weight_bytes(&waiting.2);
+        let pending = wait_queue.pop_front()?;
+        *wait_queue_bytes -= weight_bytes(&pending.command);
+        self.bytes -= weight_bytes(&pending.command);
         if wait_queue.is_empty() {
             self.wait_queues.remove(&connection);
             self.ready.remove(&connection);
         }
-        Some(waiting)
+        Some(pending)
     }
 }

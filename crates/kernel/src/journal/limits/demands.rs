@@ -11,6 +11,7 @@ use super::starved::{Reservation, Starved};
 use crate::api::command::{Command, Ctx};
 use crate::api::effect::Effect;
 use crate::api::find::FindError;
+use crate::api::pending::Pending;
 use crate::api::queue::{Demand, Notice, QueueError};
 use crate::api::reply::{Reply, log_failed};
 use crate::journal::Journal;
@@ -78,7 +79,7 @@ impl Journal {
             self.demand(
                 ctx.connection,
                 bytes + bytes / 8,
-                Starved::Command(request_id, Box::new((ctx.clone(), again()))),
+                Starved::Command(Box::new(Pending::new(ctx, request_id, again()))),
             );
         }
     }
@@ -136,18 +137,23 @@ impl Journal {
 
     /// Answers the commands that wait for fetch memory with `NotOwner`, so that they are retried at the next owner.
     pub(crate) fn turn_demands_away(&mut self) {
-        for ((connection, _), work) in std::mem::take(&mut self.demands.open) {
+        for (connection, work) in self.take_demands() {
             if let Some((request_id, reply)) = not_owner(&work) {
                 self.reply_now(connection, request_id, reply);
             }
         }
+    }
+
+    /// Takes all work that waits for a reservation, connection by connection.
+    pub(crate) fn take_demands(&mut self) -> impl Iterator<Item = (ConnectionId, Starved)> + use<> {
+        std::mem::take(&mut self.demands.open).into_iter().map(|((connection, _), work)| (connection, work))
     }
 }
 
 /// The reply that refuses a waiting command. The leases answer their polls themselves.
 fn not_owner(work: &Starved) -> Option<(RequestId, Reply)> {
     work.request_id().zip(match work {
-        Starved::Command(_, asked) => Reply::not_owner(&asked.1),
+        Starved::Command(pending) => Reply::not_owner(&pending.command),
         Starved::Find(..) => Some(Reply::Found(Err(FindError::NotOwner))),
         Starved::Take { how, .. } => Some(how.refusal(QueueError::NotOwner)),
         Starved::Poll(..) | Starved::Consumer { .. } => None,

@@ -4,8 +4,8 @@
 //! Must not know: how memory is paid or demanded (`demands.rs`).
 //! Bound: a demand stands for one consumer or one open command, and the sessions bound both.
 
-use crate::api::command::{Command, Ctx};
 use crate::api::find::Find;
+use crate::api::pending::Pending;
 use crate::ledger::queue::{ConsumerId, Handle, RecordState};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{ConnectionId, PartitionId, RequestId};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(crate) enum Starved {
     /// A command that changes nothing, and runs again from its start.
-    Command(RequestId, Box<(Ctx, Command)>),
+    Command(Box<Pending>),
     /// A search that has passed its permission check.
     Find(RequestId, Box<Find>),
     /// A poll that stays with the leases under this number.
@@ -53,10 +53,10 @@ impl Starved {
     /// The request id of the command that waits, if a command waits.
     pub(super) fn request_id(&self) -> Option<RequestId> {
         match self {
-            Starved::Command(request_id, _)
-            | Starved::Find(request_id, _)
-            | Starved::Poll(request_id, _)
-            | Starved::Take { request_id, .. } => Some(*request_id),
+            Starved::Command(pending) => Some(pending.request_id),
+            Starved::Find(request_id, _) | Starved::Poll(request_id, _) | Starved::Take { request_id, .. } => {
+                Some(*request_id)
+            }
             Starved::Consumer { .. } => None,
         }
     }

@@ -6,6 +6,7 @@
 use super::searches::Search;
 use crate::api::command::{Command, Ctx, Describe, Isolation, Locate, LocateBy, Read, Trim};
 use crate::api::error::{DescribeError, LocateError, ReadError, TrimError};
+use crate::api::pending::Pending;
 use crate::api::reply::{Described, Located, Reply, Trimmed};
 use crate::auth::Action;
 use crate::format::v1::entry::Entry;
@@ -29,8 +30,8 @@ impl Journal {
             // Limit the retry to the bytes that are demanded now. Records may arrive during the wait, and a read that
             // included them would outgrow its reservation each time and never finish.
             let read = Read { bytes_max: read.bytes_max.min(bytes as u32), ..read };
-            let again = Box::new((ctx.clone(), Command::Read(read)));
-            return self.demand(ctx.connection, bytes, Starved::Command(request_id, again));
+            let again = Box::new(Pending::new(ctx, request_id, Command::Read(read)));
+            return self.demand(ctx.connection, bytes, Starved::Command(again));
         }
         match source {
             read::Source::Now(reply) => self.answer_read(ctx.connection, request_id, &read, reply),

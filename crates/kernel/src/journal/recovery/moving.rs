@@ -6,13 +6,13 @@
 
 use crate::api::live_state::{self, Arrival, BYTES_MAX, Fallback, HandoverState};
 use crate::api::reply::Reply;
-use crate::journal::{Journal, Starved};
+use crate::journal::Journal;
 use crate::tables::account_usage::Charge;
 use crate::tables::outbox::OUTBOX;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use model::ShardId;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, blob_number};
-use model::{ConnectionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The live state is read up to this many times if it fails verification, because the network may corrupt a read.
@@ -27,10 +27,10 @@ pub(crate) struct MovedJournal {
 }
 
 impl Journal {
-    /// Returns the state, and the work that waits for fetch memory. Every decision must be durable.
+    /// Returns the journal's part of the live state. Every decision must be durable.
     ///
     /// Reads and reservations are not part of the state, because a router repeats both at the next owner.
-    pub(crate) fn capture(&mut self) -> (MovedJournal, Vec<(ConnectionId, Starved)>) {
+    pub(crate) fn capture(&mut self) -> MovedJournal {
         self.wake_watchers();
         let mut handovers = BTreeMap::from([(OUTBOX, self.outbox().hand_over())]);
         handovers.extend(self.state.coordinators().map(|coordinator| (coordinator.which(), coordinator.hand_over())));
@@ -44,9 +44,7 @@ impl Journal {
                 coordinators.push((which, state, charges.unwrap_or_default()));
             }
         }
-        let starved =
-            std::mem::take(&mut self.demands.open).into_iter().map(|((connection, _), work)| (connection, work));
-        (MovedJournal { coordinators, demand_number_last: self.demands.number_last }, starved.collect())
+        MovedJournal { coordinators, demand_number_last: self.demands.number_last }
     }
 
     /// Restores the state from the previous owner. Not atomic: after an error, some coordinators may be restored.

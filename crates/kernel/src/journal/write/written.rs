@@ -3,7 +3,7 @@
 //!
 //! Owns: the moment at which such a reply leaves, and which partitions are ahead of their readers.
 //! Must not know: which publishes qualify (`shard/queues/publish/early.rs`), or how a read waits
-//! (`shard/observers.rs`).
+//! (`shard/pipeline.rs`).
 //!
 //! ```text
 //! frames ---------|--------------------|---------------|------------|

@@ -25,11 +25,12 @@ pub use senders::{Senders, Share};
 
 use crate::api::command::{Command, Ctx};
 use crate::api::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
+use crate::api::pending::Pending;
 use crate::api::queue::QueueError;
 use crate::api::reply::Reply;
 use crate::mirror::MirrorError;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::{ConnectionId, Now, PartitionId, RequestId, ShardId};
+use model::{ConnectionId, Now, PartitionId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The topic setting that limits a wait, in milliseconds. -1 waits without a limit, and 0 never waits.
@@ -165,9 +166,7 @@ impl Refusal {
 /// A command that waits for admission.
 #[derive(Debug)]
 pub struct Parked {
-    pub ctx: Ctx,
-    pub request_id: RequestId,
-    pub command: Command,
+    pub pending: Pending,
     /// The monotonic time at which the command is refused.
     pub deadline_us: Option<u64>,
     due_us: u64,
@@ -273,25 +272,19 @@ impl Admission {
     }
 
     /// Appends a command to the FIFO. Only a command with records may have a deadline.
-    pub fn park(
-        &mut self,
-        ctx: Ctx,
-        request_id: RequestId,
-        command: Command,
-        due_us: Option<u64>,
-        deadline_us: Option<u64>,
-    ) {
+    pub fn park(&mut self, pending: Pending, due_us: Option<u64>, deadline_us: Option<u64>) {
+        let Pending { ctx, command, .. } = &pending;
         self.parked_count += 1;
         let number = self.parked_count;
         if let Some(deadline_us) = deadline_us {
             self.deadlines.insert((deadline_us, number));
-            self.deadline_bytes += parked_bytes(&command);
+            self.deadline_bytes += parked_bytes(command);
         }
-        self.parked_bytes += parked_bytes(&command);
-        self.senders.count(ctx.connection, &command);
+        self.parked_bytes += parked_bytes(command);
+        self.senders.count(ctx.connection, command);
         let wait_queue =
             if let Command::Coordinator { .. } = command { &mut self.coordinator_requests } else { &mut self.parked };
-        wait_queue.push_back(Parked { ctx, request_id, command, deadline_us, due_us: due_us.unwrap_or(0), number });
+        wait_queue.push_back(Parked { pending, deadline_us, due_us: due_us.unwrap_or(0), number });
     }
 
     /// The earliest time at which a command is refused.
@@ -310,8 +303,9 @@ impl Admission {
         if !self.senders.is_paused(connection) || self.senders.share(connection).bytes != PARKED_OVERHEAD_BYTES {
             return None;
         }
-        let is_barrier =
-            |parked: &Parked| parked.ctx.connection == connection && matches!(parked.command, Command::Barrier);
+        let is_barrier = |parked: &Parked| {
+            parked.pending.ctx.connection == connection && matches!(parked.pending.command, Command::Barrier)
+        };
         self.take_at(self.parked.iter().rposition(is_barrier)?)
     }
 
@@ -341,12 +335,12 @@ impl Admission {
 
     /// Updates the counters for a command that has left the FIFO.
     fn uncount(&mut self, parked: &Parked) {
-        self.parked_bytes -= parked_bytes(&parked.command);
+        self.parked_bytes -= parked_bytes(&parked.pending.command);
         if let Some(deadline_us) = parked.deadline_us {
             self.deadlines.remove(&(deadline_us, parked.number));
-            self.deadline_bytes -= parked_bytes(&parked.command);
+            self.deadline_bytes -= parked_bytes(&parked.pending.command);
         }
-        self.senders.uncount(parked.ctx.connection, &parked.command);
+        self.senders.uncount(parked.pending.ctx.connection, &parked.pending.command);
     }
 
     /// True if this connection has parked a command that changes or uses queues and topics.
@@ -372,8 +366,8 @@ impl Admission {
         }
         for wait_queue in [&mut self.coordinator_requests, &mut self.parked] {
             for parked in std::mem::take(wait_queue) {
-                let stays =
-                    parked.ctx.connection != connection || (keeps_records && batch_bytes(&parked.command).is_some());
+                let stays = parked.pending.ctx.connection != connection
+                    || (keeps_records && batch_bytes(&parked.pending.command).is_some());
                 if stays { wait_queue.push_back(parked) } else { removed.push(parked) }
             }
         }

@@ -103,9 +103,7 @@ impl Shard {
     #[cold]
     pub(in crate::shard) fn turn_away(&mut self, ctx: &Ctx, request_id: RequestId, command: &Command) {
         let Some(reply) = Reply::not_owner(command) else { return };
-        if let Command::Publish(publish) = command {
-            self.producers.track_refusal(self.journal.state(), publish);
-        }
+        self.record_sequence_gap(command);
         let state = self.journal.state();
         let why = state.site_role(ctx.namespace).refusal().unwrap_or_default();
         ctx.refused("the vhost", "site role", format_args!("refused: {why}"));

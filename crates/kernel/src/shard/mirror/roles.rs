@@ -366,10 +366,7 @@ impl Shard {
             self.coordinators().set_suspended(now, namespace, false);
         }
         if before == SiteRole::Primary {
-            self.leases(now).turn_away(namespace);
-            for waiting in self.joins.take_of(namespace) {
-                self.turn_away(&waiting.ctx, waiting.request_id, &crate::Command::Publish(waiting.publish));
-            }
+            self.demote_pending(now, namespace);
         }
     }
 

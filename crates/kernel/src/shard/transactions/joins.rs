@@ -13,8 +13,9 @@
 //! Bounds: a quarter of the tail limit waits, or one batch, for at most `WAIT_MS_MAX`. Other batches must retry.
 
 use super::WAIT_MS_MAX;
-use crate::api::command::{Ctx, Publish};
+use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::{PublishError, TransactionalIdError};
+use crate::api::pending::Pending;
 use crate::api::transaction::{Identity, TransactionError};
 use model::{Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
@@ -22,19 +23,12 @@ use std::collections::BTreeMap;
 /// The memory of a waiting batch beside its bytes.
 const ROW_BYTES: u64 = 512;
 
-/// A batch that has passed admission.
-#[derive(Debug)]
-pub(in crate::shard) struct Waiting {
-    pub ctx: Ctx,
-    pub request_id: RequestId,
-    pub publish: Publish,
-}
-
 /// The batches of one producer and epoch for one partition, in order.
 #[derive(Debug)]
 struct JoinQueue {
     until_us: u64,
-    batches: Vec<Waiting>,
+    batches: Vec<Pending>,
+    bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -68,21 +62,23 @@ impl Joins {
         self.check_us.get_or_insert(until_us);
         self.bytes += bytes_of(&publish);
         let wait_queue =
-            self.wait_queues.entry(key_of(&publish)).or_insert(JoinQueue { until_us, batches: Vec::new() });
-        wait_queue.batches.push(Waiting { ctx: ctx.clone(), request_id, publish });
+            self.wait_queues.entry(key_of(&publish)).or_insert(JoinQueue { until_us, batches: Vec::new(), bytes: 0 });
+        wait_queue.bytes += bytes_of(&publish);
+        wait_queue.batches.push(Pending::new(ctx, request_id, Command::Publish(publish)));
     }
 
     /// Removes one wait queue.
-    pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: Identity) -> Vec<Waiting> {
-        let batches =
-            self.wait_queues.remove(&(partition, producer)).map_or_else(Vec::new, |wait_queue| wait_queue.batches);
-        self.bytes -= batches.iter().map(|waiting| bytes_of(&waiting.publish)).sum::<u64>();
+    pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: Identity) -> Vec<Pending> {
+        let Some(JoinQueue { batches, bytes, .. }) = self.wait_queues.remove(&(partition, producer)) else {
+            return Vec::new();
+        };
+        self.bytes -= bytes;
         self.check_us.take_if(|_| self.wait_queues.is_empty());
         batches
     }
 
     /// Removes the wait queues of a namespace.
-    pub(in crate::shard) fn take_of(&mut self, namespace: model::NamespaceId) -> Vec<Waiting> {
+    pub(in crate::shard) fn take_of(&mut self, namespace: model::NamespaceId) -> Vec<Pending> {
         let wait_queues = self
             .wait_queues
             .iter()
@@ -92,7 +88,7 @@ impl Joins {
     }
 
     /// Removes the wait queues whose time ends by `now_us`.
-    pub(in crate::shard) fn take_overdue(&mut self, now_us: u64) -> Vec<Waiting> {
+    pub(in crate::shard) fn take_overdue(&mut self, now_us: u64) -> Vec<Pending> {
         if self.check_us.is_none_or(|check_us| check_us > now_us) {
             return Vec::new();
         }
@@ -102,6 +98,10 @@ impl Joins {
         let batches = overdue.into_iter().flat_map(|(partition, producer)| self.take(partition, producer)).collect();
         self.check_us = self.wait_queues.values().map(|wait_queue| wait_queue.until_us).min();
         batches
+    }
+
+    pub(in crate::shard) fn take_all(&mut self) -> Vec<Pending> {
+        self.take_overdue(u64::MAX)
     }
 
     pub(in crate::shard) fn poll_timeout(&self) -> Option<u64> {

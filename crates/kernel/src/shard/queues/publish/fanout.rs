@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Appends records with very many destinations in slices, one slice per timer tick, so that other clients hardly wait.
 //!
-//! Owns: the unfinished fan-outs, and the later commands of their connections. Must not know: what those commands do.
+//! Owns: the unfinished fan-outs, and which connections wait for them. Must not know: the commands that wait.
 //!
 //! A *publish* gets its reply after the last slice. A crash in between leaves an unconfirmed publish in some queues.
 //! A publish that also reaches a log therefore counts as a copy.
@@ -20,13 +20,12 @@
 use super::copies::ChosenPartition;
 use super::intake::{OUTCOME_BYTES, Plan, QUEUED_BYTES_MAX, QueueBatch, WhenFull};
 use super::shedding::Intake;
-use crate::api::command::{Command, Ctx};
+use crate::api::command::Ctx;
 use crate::api::config::ShardConfig;
 use crate::api::queue::{QueueError, Route, Routed, VOLATILE_FROM};
 use crate::api::reply::Reply;
 use crate::format::v1::entry::{Entry, entry_bytes, put_bytes};
 use crate::shard::queues::QueueOps;
-use crate::shard::wait_queues::{WaitQueues, Waiting};
 use crate::tables::fanouts::{FANOUTS, FanoutRecords, FanoutTable, Slices, records_entry, slice_entry};
 use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -145,7 +144,7 @@ pub(in crate::shard) struct Fanouts {
     number_next: u64,
     /// The number of fan-outs for which each connection waits.
     connections: BTreeMap<ConnectionId, usize>,
-    deferred: WaitQueues,
+    blocked_bytes: u64,
     bytes: usize,
 }
 
@@ -169,7 +168,7 @@ impl Fanouts {
     }
 
     pub(in crate::shard) fn is_over_bound(&self, tail_bytes_max: u64) -> bool {
-        !self.is_empty() && self.bytes as u64 + self.deferred.bytes() > tail_bytes_max / 8
+        !self.is_empty() && self.bytes as u64 + self.blocked_bytes > tail_bytes_max / 8
     }
 
     /// True if parked commands must stay parked. Either an unfinished publish, which was admitted before them, still
@@ -192,14 +191,9 @@ impl Fanouts {
         }
     }
 
-    /// Returns the size of the connection's deferred commands.
-    pub(in crate::shard) fn defer(&mut self, ctx: &Ctx, request_id: RequestId, command: Command) -> u64 {
-        self.deferred.push((ctx.clone(), request_id, command))
-    }
-
-    /// The connection's next deferred command, unless a fan-out still blocks the connection.
-    pub(in crate::shard) fn resume(&mut self, connection: ConnectionId) -> Option<Waiting> {
-        if self.blocks(connection) { None } else { self.deferred.pop_of(connection) }
+    /// Sets the size of the commands that wait behind fan-outs. These bytes count against the bound of the fan-outs.
+    pub(in crate::shard) fn set_blocked_bytes(&mut self, bytes: u64) {
+        self.blocked_bytes = bytes;
     }
 
     fn owes(&self, id: PartitionId) -> bool {
