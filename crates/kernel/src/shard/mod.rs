@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A shard: the kernel's state machine. Commands and completions go in, effects come out.
 //!
-//! Owns: which part handles an input, and the order of the parts at the end of a drain. The shard decides nothing
-//! itself.
+//! Owns: which part handles an input, and the order of the parts at the end of a drain. A *drain* is one series of
+//! calls by the driver, ended by [`Shard::finish`]. A *frame* is one atomic write to the WAL.
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
@@ -11,7 +11,14 @@
 //! finish -> transfers, parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
 //! ```
-//! Each part keeps its fields private and borrows the journal for one call. No part sees the `Shard`.
+//! A *part* owns one subject, such as the queues. For one call, its `Ops` type borrows the journal and the other parts
+//! that it needs, so the fields of that type list all that the part can touch.
+//!
+//! Only work that spans all parts is written as methods of `Shard`:
+//! - `pipeline.rs` takes a command to its part, and `mirror/mod.rs` does so for the requests of mirrors.
+//! - `pending.rs` ends the waits of commands.
+//! - `moving.rs` captures and restores every part in a planned move.
+//! - `mirror/roles.rs` changes a namespace's role. It first completes the fan-outs, which may resume any command.
 //!
 //! Invariant: after the log has failed, nothing is decided any more. `journal/mod.rs` has the other invariants.
 
@@ -55,6 +62,7 @@ use coordinators::CoordinatorOps;
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use mirror::objects::{Replication, ReplicationOps};
+use mirror::{MirrorOps, Mirrors};
 use model::layout::Layout;
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
@@ -79,7 +87,7 @@ pub struct Shard {
     replication: Replication,
     inbox: Inbox,
     transactions: Transactions,
-    mirrors: mirror::Mirrors,
+    mirrors: Mirrors,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
     moving: Moving,
@@ -108,7 +116,7 @@ impl Shard {
             replication: Replication::default(),
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
-            mirrors: mirror::Mirrors::new(&journal),
+            mirrors: Mirrors::new(&journal),
             is_quiescing: false,
             moving: Moving::default(),
             log_capacity: LogCapacity::Ample,
@@ -326,7 +334,7 @@ impl Shard {
         self.coordinators().handle_timeout(now);
         self.transactions(now).handle_timeout();
         if !self.journal.state().sites().has_no_orders() {
-            self.sweep_mirrors(now);
+            self.mirrors().sweep(now);
         }
         self.expire_join_transaction(now);
     }
@@ -553,6 +561,11 @@ impl Shard {
     fn replication(&mut self, now: Now) -> ReplicationOps<'_> {
         let Shard { replication, journal, placements, queues, .. } = self;
         ReplicationOps { now, replication, journal, placements, queues }
+    }
+
+    fn mirrors(&mut self) -> MirrorOps<'_> {
+        let Shard { mirrors, journal, placements, queues, .. } = self;
+        MirrorOps { mirrors, journal, placements, queues }
     }
 
     fn placements(&mut self) -> PlacementOps<'_> {

@@ -15,6 +15,7 @@
 //! takes the commands in the order that this stage promises, and hands each to [`Shard::resume`].
 
 use super::admission::{self, AdmitDecision};
+use super::mirror::gate::is_turned_away;
 use super::queues::{Taker, Validation};
 use super::transactions::Joins;
 use super::wait_queues::WAIT_QUEUE_BYTES_MAX;
@@ -108,7 +109,7 @@ impl Shard {
             }
             // Like `execute`, but without a second wait: a steady producer could otherwise delay a read forever.
             CommandStage::AwaitSync => {
-                if self.is_turned_away(&ctx, &command) {
+                if is_turned_away(self.journal.state(), &ctx, &command) {
                     return self.turn_away(&ctx, request_id, &command);
                 }
                 if self.journal.tracer.is_on {
@@ -314,7 +315,7 @@ impl Shard {
 
     /// Executes or refuses a command whose validation results are known. Returns a command that must wait for them.
     fn try_validate(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) -> Option<Command> {
-        if batch_bytes(&command).is_none() || self.is_turned_away(ctx, &command) {
+        if batch_bytes(&command).is_none() || is_turned_away(self.journal.state(), ctx, &command) {
             self.execute(now, ctx, request_id, command);
             return None;
         }
@@ -384,7 +385,7 @@ impl Shard {
     /// The part can still refuse the records, for example because another shard has stalled. The connection's later
     /// records must then not overtake them, just as after a refusal by admission.
     fn execute(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {
-        if self.is_turned_away(ctx, &command) {
+        if is_turned_away(self.journal.state(), ctx, &command) {
             return self.turn_away(ctx, request_id, &command);
         }
         let stream = Stream::of(&command);
@@ -669,6 +670,18 @@ impl Shard {
         if let Some(stream) = Stream::of(command).filter(|_| ![Refusal::BUSY, Refusal::TIMED_OUT].contains(&refusal)) {
             self.pending.admit.fence(&mut self.journal, ctx.connection, stream, refusal, Lsn(0));
         }
+    }
+
+    /// Refuses a command because its namespace is not the primary (`mirror/gate.rs`). The reply waits until the role is
+    /// durable, so it follows the replies to all records that the shard accepted before the role changed.
+    #[cold]
+    pub(super) fn turn_away(&mut self, ctx: &Ctx, request_id: RequestId, command: &Command) {
+        let Some(reply) = Reply::not_owner(command) else { return };
+        self.record_sequence_gap(command);
+        let state = self.journal.state();
+        let why = state.site_role(ctx.namespace).refusal().unwrap_or_default();
+        ctx.refused("the vhost", "site role", format_args!("refused: {why}"));
+        self.journal.reply_after(state.topics.last_lsn, ctx.connection, request_id, reply);
     }
 
     /// Logs the refusal that a part has met while it executed a command, if any, and fences the command's `stream`.

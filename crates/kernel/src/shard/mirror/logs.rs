@@ -5,7 +5,8 @@
 //! waits for.
 //! Must not know: the entries of a change.
 
-use super::{Failure, Shard};
+use super::partitions::partitions_in;
+use super::{Failure, MirrorOps, check_log_capacity};
 use crate::api::command::{Ctx, DeclareTopic};
 use crate::api::error::{DeclareError, violation};
 use crate::auth::{Action, Resource};
@@ -15,7 +16,7 @@ use crate::log::append::allowed;
 use crate::mirror::kept::Label;
 use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, MIRROR_SETTING, ROWS_MAX, Request};
 use crate::mirror::table::{Scope, visible};
-use crate::mirror::{MirrorError, SiteRole};
+use crate::mirror::{MirrorError, SiteRole, SiteStatus};
 use model::{Lsn, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
@@ -28,12 +29,26 @@ enum Outcome {
     /// The request has changed topics. `Done` is sent once the catalog shows the change.
     Placed,
     /// The request waits for a role change, and `roles.rs` answers it later.
-    Waits,
+    ChangesRole(RoleRequest),
 }
 
-impl Shard {
-    pub(super) fn handle_logs(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, request: Request) {
-        let outcome = self.decide_logs(now, ctx, request_id, &request);
+/// A request for `roles.rs`, whose caller has the necessary rights.
+#[derive(Clone, Copy)]
+pub(super) enum RoleRequest {
+    SetSiteStatus { seen: SiteStatus, to: SiteStatus, gap_offsets: Option<u32> },
+    PromoteTopic { topic: TopicId, gap_offsets: Option<u32> },
+}
+
+impl MirrorOps<'_> {
+    /// Answers a request, or returns it if it changes a role, which involves the whole shard.
+    pub(super) fn handle_logs(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        request_id: RequestId,
+        request: Request,
+    ) -> Option<RoleRequest> {
+        let outcome = self.decide_logs(now, ctx, &request);
         let applied = self.journal.state().applied;
         match outcome {
             Ok(Outcome::Report(answer, after)) => {
@@ -45,31 +60,25 @@ impl Shard {
             Ok(Outcome::Placed) => {
                 self.placements().reply_when_shown(ctx.namespace, (ctx.connection, request_id, Answer::Done.reply()));
             }
-            Ok(Outcome::Waits) => {}
+            Ok(Outcome::ChangesRole(request)) => return Some(request),
             Err(failure) => self.journal.reply_after(applied, ctx.connection, request_id, failure.reply()),
         }
+        None
     }
 
-    fn decide_logs(
-        &mut self,
-        now: Now,
-        ctx: &Ctx,
-        request_id: RequestId,
-        request: &Request,
-    ) -> Result<Outcome, Failure> {
+    fn decide_logs(&mut self, now: Now, ctx: &Ctx, request: &Request) -> Result<Outcome, Failure> {
         check_rights(ctx, request)?;
         let namespace = ctx.namespace;
         let catalog_lsn = self.journal.state().topics.last_lsn;
         Ok(match request {
             Request::SiteStatus => Outcome::Report(self.site_status(namespace), catalog_lsn),
             Request::SetSiteStatus { seen, to, gap_offsets } => {
-                self.set_site_status(now, (ctx, request_id), (*seen, *to), *gap_offsets)?;
-                Outcome::Waits
+                Outcome::ChangesRole(RoleRequest::SetSiteStatus { seen: *seen, to: *to, gap_offsets: *gap_offsets })
             }
             Request::Ends { since, after } => self.ends(namespace, *since, *after),
             Request::Align { term, partitions } => {
                 self.check_mirror(namespace, Some(*term))?;
-                self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
+                check_log_capacity(self.journal, self.journal.has_capacity_for_pairs())?;
                 let aligned = partitions.iter().map(|(id, source)| {
                     self.check_partition(namespace, *id)?;
                     self.align(now, *id, source)
@@ -82,7 +91,7 @@ impl Shard {
                 // If the partition is no longer in the topic, an earlier attempt has replaced it, and this retry
                 // succeeds.
                 if let Some(index) = topic.partitions.iter().position(|at| at.partition == *partition) {
-                    self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
+                    check_log_capacity(self.journal, self.journal.has_capacity_for_pairs())?;
                     ctx.audit(format_args!("topic {}, partition {index}", topic.name), "set aside for a fresh copy");
                     let why = if *has_orphans { KeptFor::Orphans } else { KeptFor::Recopy };
                     self.placements().replace_partition(now, &topic, index, why);
@@ -114,8 +123,7 @@ impl Shard {
                 if !ctx.allows(Resource::Namespace, Action::Alter) && !ctx.may_topic(&name, Action::AlterSettings) {
                     return Err(MirrorError::Denied.into());
                 }
-                self.promote_topic(now, (ctx, request_id), *topic, *gap_offsets)?;
-                Outcome::Waits
+                Outcome::ChangesRole(RoleRequest::PromoteTopic { topic: *topic, gap_offsets: *gap_offsets })
             }
             Request::Orphans { after } => {
                 let lsn = catalog_lsn.max(self.journal.state().placement_lsn);
@@ -125,7 +133,7 @@ impl Shard {
                 let found = self.journal.state().partitions.get(*partition);
                 let found = found.filter(|it| it.queue.is_none() && visible(it.hosted.namespace) == namespace);
                 let object = found.map(|it| format!("topic {}, partition {}", it.hosted.name, it.index));
-                self.check_log_capacity(self.journal.has_capacity_for_consumers())?;
+                check_log_capacity(self.journal, self.journal.has_capacity_for_consumers())?;
                 ctx.audit(object.ok_or(Error::NotFound)?, "released the orphans");
                 self.forget_orphans(*partition);
                 Outcome::Logged(Answer::Done)
@@ -144,6 +152,15 @@ impl Shard {
         })
     }
 
+    pub(super) fn site_status(&self, namespace: NamespaceId) -> Answer {
+        let order = self.journal.state().sites().order(Scope::of(namespace));
+        Answer::SiteStatus {
+            site_status: order.map(|order| order.site_status).unwrap_or_default(),
+            is_settled: order.is_none_or(|order| order.is_settled),
+            producer_prefix: self.journal.config().producer_prefix,
+        }
+    }
+
     fn ends(&self, namespace: NamespaceId, since: Option<Cursor>, after: Option<PartitionId>) -> Outcome {
         let state = self.journal.state();
         // Point the cursor at the last durable frame, because a later frame may still get more entries. The next
@@ -152,7 +169,7 @@ impl Shard {
         let seen_lsn = since.filter(|since| since.epoch == cursor.epoch).map(|since| since.lsn);
         let mut changed = Vec::new();
         if Some(state.applied) > seen_lsn {
-            let ids = self.partitions_in(Scope::of(namespace)).filter(|id| Some(*id) > after);
+            let ids = partitions_in(self.journal.state(), Scope::of(namespace)).filter(|id| Some(*id) > after);
             changed.extend(ids.filter_map(|id| state.partitions.get(id)).filter(|it| Some(it.last_lsn) > seen_lsn));
         }
         changed.sort_unstable_by_key(|partition| partition.id);
@@ -188,7 +205,7 @@ impl Shard {
             stored.sort();
             wanted.settings.stored = stored.into();
         }
-        self.check_log_capacity(self.journal.has_capacity())?;
+        check_log_capacity(self.journal, self.journal.has_capacity())?;
         let owner = before.map_or_else(|| ctx.user().cloned(), |before| before.owner.clone());
         Ok(self.placements().put_mirrored_topic(now, ctx, (&wanted, owner), None)?)
     }
@@ -200,7 +217,7 @@ impl Shard {
         let partition_count = kept.partitions.len() as u32;
         let settings = kept.settings.clone();
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
-        self.check_log_capacity(self.journal.has_capacity())?;
+        check_log_capacity(self.journal, self.journal.has_capacity())?;
         self.placements().put_mirrored_topic(now, ctx, (&wanted, kept.owner.clone()), None)?;
         let term = self.journal.state().sites().site_status(ctx.namespace).term;
         self.placements().raise_epochs(ctx.namespace, term);

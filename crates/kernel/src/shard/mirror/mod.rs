@@ -4,7 +4,7 @@
 //! Owns: the checks that all requests share. Must not know: the wire between sites.
 
 pub(super) mod copies;
-mod gate;
+pub(super) mod gate;
 mod logs;
 pub(super) mod objects;
 mod orphans;
@@ -12,6 +12,9 @@ mod partitions;
 mod roles;
 
 use super::Shard;
+use super::coordinators::CoordinatorOps;
+use super::placements::{PlacementOps, Placements};
+use super::queues::Queues;
 use crate::api::command::Ctx;
 use crate::api::reply::Reply;
 use crate::journal::Journal;
@@ -42,6 +45,24 @@ impl Mirrors {
     }
 }
 
+/// The mirrors with a borrowed journal, and with the parts that must learn of a mirrored or restored topic.
+pub(super) struct MirrorOps<'a> {
+    pub mirrors: &'a mut Mirrors,
+    pub journal: &'a mut Journal,
+    pub placements: &'a mut Placements,
+    pub queues: &'a mut Queues,
+}
+
+impl MirrorOps<'_> {
+    fn placements(&mut self) -> PlacementOps<'_> {
+        self.placements.with(self.journal)
+    }
+
+    fn coordinators(&mut self) -> CoordinatorOps<'_> {
+        CoordinatorOps { journal: self.journal, placements: self.placements, queues: self.queues }
+    }
+}
+
 /// The reason why a request of `mirror/logs.rs` fails.
 enum Failure {
     Shard(MirrorError),
@@ -69,18 +90,18 @@ impl Failure {
     }
 }
 
+fn check_log_capacity(journal: &Journal, has_capacity: bool) -> Result<(), MirrorError> {
+    match has_capacity {
+        true => Ok(()),
+        false if journal.track_no_capacity() => Err(MirrorError::StorageFull),
+        false => Err(MirrorError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }),
+    }
+}
+
 impl Shard {
     #[cfg(test)]
     pub(crate) fn hide_topic(&mut self, now: Now, topic: model::TopicId, why: mirror::logs::KeptFor) {
         self.placements().hide_topic(now, topic, why);
-    }
-
-    fn check_log_capacity(&self, has_capacity: bool) -> Result<(), MirrorError> {
-        match has_capacity {
-            true => Ok(()),
-            false if self.journal.track_no_capacity() => Err(MirrorError::StorageFull),
-            false => Err(MirrorError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }),
-        }
     }
 
     #[inline(never)]
@@ -95,7 +116,12 @@ impl Shard {
                     return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, request_id), &request);
                 }
                 Request::State(request) => return self.replication(now).handle(ctx, request_id, request),
-                Request::Logs(request) => return self.handle_logs(now, ctx, request_id, request),
+                Request::Logs(request) => {
+                    if let Some(request) = self.mirrors().handle_logs(now, ctx, request_id, request) {
+                        self.change_role(now, ctx, request_id, request);
+                    }
+                    return;
+                }
             }
         };
         self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(error)));

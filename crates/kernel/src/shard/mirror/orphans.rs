@@ -3,7 +3,8 @@
 //!
 //! Owns: the sweep and its timer. Must not know: how orphans are found (`partitions.rs`).
 
-use super::Shard;
+use super::MirrorOps;
+use super::partitions::partitions_in;
 use crate::format::v1::entry::Entry;
 use crate::log::partition::Partition;
 use crate::mirror::kept::Label;
@@ -14,12 +15,12 @@ use model::{NamespaceId, Now, PartitionId, TopicId};
 
 const SWEEP_MS: u64 = 60_000;
 
-impl Shard {
+impl MirrorOps<'_> {
     pub(super) fn orphans(&self, namespace: NamespaceId, after: Option<PartitionId>) -> Vec<Orphans> {
         let state = self.journal.state();
         let recorded = state.sites().histories().filter(|(_, history)| !history.orphans.is_empty()).map(|(id, _)| id);
         let mut ids: Vec<PartitionId> =
-            recorded.chain(self.partitions_in(Scope::of(NamespaceId(!namespace.0)))).collect();
+            recorded.chain(partitions_in(self.journal.state(), Scope::of(NamespaceId(!namespace.0)))).collect();
         ids.sort_unstable();
         ids.dedup();
         let mut rows = Vec::new();
@@ -60,7 +61,7 @@ impl Shard {
 
     /// Deletes the kept topics whose time is over, and the key-value pairs of deleted objects.
     #[cold]
-    pub(in crate::shard) fn sweep_mirrors(&mut self, now: Now) {
+    pub(in crate::shard) fn sweep(&mut self, now: Now) {
         if now.mono_us < self.mirrors.sweep_us {
             return;
         }

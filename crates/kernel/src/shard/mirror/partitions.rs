@@ -8,7 +8,7 @@
 //! 2. Nothing is truncated. Orphans stay where they are, inside the new primary's gap.
 //! 3. The lists of open and aborted transactions follow from the batches, exactly as at the source.
 
-use super::Shard;
+use super::MirrorOps;
 use crate::api::origin::Origin;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::entry::Entry;
@@ -19,6 +19,7 @@ use crate::log::transactions::Change;
 use crate::mirror::SiteStatus;
 use crate::mirror::logs::{Aligned, Append, Appended, Divergence, Error, Gap, Lineage, OrphanRange};
 use crate::mirror::table::{History, Promotion, SITES, Scope};
+use crate::state::State;
 use model::batch::{Batch, EMPTY_OFFSETS_MAX, Marker};
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
@@ -28,15 +29,15 @@ const APPEND_OFFSETS_MAX: u64 = 1 << 42;
 /// A partition keeps this many ranges of orphans in place. With one more, the partition is set aside.
 const RANGES_MAX: usize = 8;
 
-impl Shard {
-    /// This shard's partitions of a scope, without the partitions that are set aside.
-    pub(super) fn partitions_in(&self, scope: Scope) -> impl Iterator<Item = PartitionId> {
-        let topics = self.journal.state().hosted.values().filter(move |topic| {
-            topic.hosted.namespace == scope.namespace && [TopicId::NONE, topic.hosted.topic].contains(&scope.topic)
-        });
-        topics.flat_map(|topic| topic.partitions.iter().copied())
-    }
+/// This shard's partitions of a scope, without the partitions that are set aside.
+pub(super) fn partitions_in(state: &State, scope: Scope) -> impl Iterator<Item = PartitionId> {
+    let topics = state.hosted.values().filter(move |topic| {
+        topic.hosted.namespace == scope.namespace && [TopicId::NONE, topic.hosted.topic].contains(&scope.topic)
+    });
+    topics.flat_map(|topic| topic.partitions.iter().copied())
+}
 
+impl MirrorOps<'_> {
     pub(super) fn lineage(&self, partition: &Partition) -> Lineage {
         lineage::of(
             partition,

@@ -17,7 +17,9 @@
 //!
 //! Bounds: one drain promotes `SLICE_PARTITIONS` partitions. A reply waits `WAIT_MS_MAX`, and the change goes on.
 
-use super::{Failure, Shard};
+use super::logs::RoleRequest;
+use super::partitions::partitions_in;
+use super::{Failure, Shard, check_log_capacity};
 use crate::api::command::Ctx;
 use crate::api::effect::{Effect, ShardMessage};
 use crate::api::reply::Reply;
@@ -110,16 +112,22 @@ impl Roles {
 
 // The home shard's side.
 impl Shard {
-    pub(super) fn site_status(&self, namespace: NamespaceId) -> Answer {
-        let order = self.journal.state().sites().order(Scope::of(namespace));
-        Answer::SiteStatus {
-            site_status: order.map(|order| order.site_status).unwrap_or_default(),
-            is_settled: order.is_none_or(|order| order.is_settled),
-            producer_prefix: self.journal.config().producer_prefix,
+    /// Begins a change. Unless the request fails here, its reply waits until all shards obey the new order.
+    pub(super) fn change_role(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, request: RoleRequest) {
+        let begun = match request {
+            RoleRequest::SetSiteStatus { seen, to, gap_offsets } => {
+                self.set_site_status(now, (ctx, request_id), (seen, to), gap_offsets)
+            }
+            RoleRequest::PromoteTopic { topic, gap_offsets } => {
+                self.promote_topic(now, (ctx, request_id), topic, gap_offsets)
+            }
+        };
+        if let Err(failure) = begun {
+            self.journal.reply_after(self.journal.state().applied, ctx.connection, request_id, failure.reply());
         }
     }
 
-    pub(super) fn set_site_status(
+    fn set_site_status(
         &mut self,
         now: Now,
         (ctx, request_id): (&Ctx, RequestId),
@@ -137,7 +145,7 @@ impl Shard {
             if before.promotion.is_some() && !before.is_settled && to.role != SiteRole::Mirror {
                 return Err(Error::Unsettled.into());
             }
-            self.check_log_capacity(self.journal.has_capacity_for_consumers())?;
+            check_log_capacity(&self.journal, self.journal.has_capacity_for_consumers())?;
             let is_promotion = (site_status.role, to.role) == (SiteRole::Mirror, SiteRole::Primary);
             let promotion = is_promotion.then(|| promotion_with(gap_offsets));
             let has_served = site_status.role == SiteRole::Primary || !before.is_settled;
@@ -157,7 +165,7 @@ impl Shard {
         self.await_order(now, scope, (ctx.connection, request_id))
     }
 
-    pub(super) fn promote_topic(
+    fn promote_topic(
         &mut self,
         now: Now,
         (ctx, request_id): (&Ctx, RequestId),
@@ -169,7 +177,7 @@ impl Shard {
         let found = state.topics.get(topic).filter(|found| found.is_mirror()).cloned();
         let before = state.sites().order(scope);
         if let Some(found) = found.filter(|_| before.is_none_or(|order| order.is_settled)) {
-            self.check_log_capacity(self.journal.has_capacity_for_pairs())?;
+            check_log_capacity(&self.journal, self.journal.has_capacity_for_pairs())?;
             ctx.audit(format_args!("topic {}", found.name), "promoted");
             let home_shard = self.journal.config().shard;
             let promotion = Some(promotion_with(gap_offsets));
@@ -212,7 +220,8 @@ impl Shard {
     }
 
     fn answer_obeyed(&mut self, scope: Scope, (connection, request_id): (ConnectionId, RequestId)) {
-        let answer = if scope.topic == TopicId::NONE { self.site_status(scope.namespace) } else { Answer::Done };
+        let answer =
+            if scope.topic == TopicId::NONE { self.mirrors().site_status(scope.namespace) } else { Answer::Done };
         self.placements().reply_when_shown(scope.namespace, (connection, request_id, answer.reply()));
     }
 
@@ -299,7 +308,7 @@ impl Shard {
         histories: &[(PartitionId, History)],
     ) {
         if !self.journal.has_failed() && self.placements().track_obeyed(from, scope, asked) {
-            histories.iter().for_each(|(id, history)| self.log_history(*id, history));
+            histories.iter().for_each(|(id, history)| self.mirrors().log_history(*id, history));
         }
     }
 }
@@ -381,10 +390,10 @@ impl Shard {
             return false;
         }
         if let Some(promotion) = order.promotion {
-            let unvisited = work.unvisited.get_or_insert_with(|| self.partitions_in(scope).collect());
+            let unvisited = work.unvisited.get_or_insert_with(|| partitions_in(self.journal.state(), scope).collect());
             for _ in 0..SLICE_PARTITIONS {
                 let Some(id) = unvisited.pop_if(|_| self.journal.has_capacity_for_pairs()) else { break };
-                self.promote_partition(now, id, order.site_status, promotion);
+                self.mirrors().promote_partition(now, id, order.site_status, promotion);
             }
             if !unvisited.is_empty() {
                 self.mirrors.roles.wants_turn |= self.journal.has_capacity_for_pairs();
@@ -400,7 +409,10 @@ impl Shard {
         let owes = |id| {
             state.partitions.get(id).is_some_and(|it| it.pending_feed_from().is_some_and(|at| at < it.decided_stable()))
         };
-        if work.transfer_last.is_none() && state.transactions.bytes > 0 && self.partitions_in(scope).any(owes) {
+        if work.transfer_last.is_none()
+            && state.transactions.bytes > 0
+            && partitions_in(self.journal.state(), scope).any(owes)
+        {
             return false;
         }
         let number = *work.transfer_last.get_or_insert(self.journal.last_transfer());
@@ -415,7 +427,11 @@ impl Shard {
             let gaps = history.gaps.iter().map(|gap| Gap { aborted: Vec::new(), ..*gap }).collect();
             Some((id, History { topic: history.topic, index: history.index, gaps, ..History::default() }))
         };
-        let histories = if is_promoting { self.partitions_in(scope).filter_map(copy).collect() } else { Vec::new() };
+        let histories = if is_promoting {
+            partitions_in(self.journal.state(), scope).filter_map(copy).collect()
+        } else {
+            Vec::new()
+        };
         let message = ShardMessage::Obeyed { scope, asked: pending_order.asked, histories };
         self.journal.emit_after(state.applied, Effect::Send { shard: pending_order.home_shard, message });
     }
