@@ -81,7 +81,7 @@ impl Kernel {
             while let Some(request) = connection.poll_driver_request() {
                 is_more = true;
                 let verdict = login::trust(&request, connection.ctx(), &catalog);
-                connection.handle_event(now, &catalog, Event::Verdict(verdict));
+                connection.handle_event(now, &catalog, Event::DriverReply(verdict));
             }
             while let Some(Submission { request_id, command, .. }) = connection.poll_command() {
                 is_more = true;

@@ -27,7 +27,7 @@ fn serve(mut input: BytesMut) {
         session.handle_input(now, &catalog, &mut input);
         if let Some(request) = session.poll_driver_request() {
             let verdict = login::trust(&request, session.ctx(), &catalog);
-            session.handle_event(now, &catalog, Event::Verdict(verdict));
+            session.handle_event(now, &catalog, Event::DriverReply(verdict));
         } else if let Some(submission) = session.poll_command() {
             if let Some(reply) = Reply::not_owner(&submission.command) {
                 session.handle_event(now, &catalog, Event::Reply(submission.request_id, reply));

@@ -216,7 +216,7 @@ pub enum Event {
     /// The TLS handshake verified a client certificate with this common name. Arrives before the first input.
     Certificate(Arc<str>),
     /// The answer to the oldest open request.
-    Verdict(DriverReply),
+    DriverReply(DriverReply),
     /// Users, grants or namespace settings changed after the session entered its namespace.
     /// The session must use the new context from now on, or close.
     Access(Result<Arc<Ctx>, Revocation>),

@@ -234,7 +234,7 @@ impl Session {
         self.close = Some(Close::Fault(reason));
     }
 
-    fn handle_verdict(&mut self, verdict: DriverReply) {
+    fn handle_driver_reply(&mut self, verdict: DriverReply) {
         let Some(exchange) = &mut self.exchange else { return };
         exchange.is_asking = false;
         match &verdict {
@@ -247,7 +247,7 @@ impl Session {
             }
             _ => {}
         }
-        self.tasks.handle_verdict(exchange.task, verdict);
+        self.tasks.handle_driver_reply(exchange.task, verdict);
     }
 
     /// A stream checks its rights itself. A poll must not outlast its user, and any other request ends soon.
@@ -333,7 +333,7 @@ impl contract::Session for Session {
         match event {
             Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
             Event::Wake(watch) => self.tasks.handle_wake(watch),
-            Event::Verdict(verdict) => self.handle_verdict(verdict),
+            Event::DriverReply(verdict) => self.handle_driver_reply(verdict),
             Event::Access(renewed) => {
                 match renewed {
                     Ok(ctx) => self.ctx = ctx,

@@ -155,7 +155,7 @@ impl contract::Session for Session {
             // Kafka clients consume from no queue.
             Event::Records(_) | Event::Notice(_) => {}
             Event::Certificate(_) => self.login.is_unauthenticated = false,
-            Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
+            Event::DriverReply(verdict) => self.handle_driver_reply(now, catalog, verdict),
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => {
                 // A waiting fetch must not read on while the connection closes.
@@ -339,7 +339,7 @@ impl Session {
         self.advance(now, catalog);
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
+    fn handle_driver_reply(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
         if let DriverReply::Granted(ctx) = &verdict {
             (self.ctx, self.login.is_unauthenticated) = (ctx.clone(), false);
         }

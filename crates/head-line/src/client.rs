@@ -88,8 +88,8 @@ impl Session for Client {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Verdict(verdict) => {
-                let outcome = self.handle_verdict(now, catalog, verdict);
+            Event::DriverReply(verdict) => {
+                let outcome = self.handle_driver_reply(now, catalog, verdict);
                 self.settle(now, self.last_call, outcome);
             }
             Event::Reply(RequestId(call), reply) => {
@@ -173,7 +173,7 @@ impl Client {
         Ok(None)
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) -> Outcome {
+    fn handle_driver_reply(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) -> Outcome {
         // The client may have cancelled the call.
         let verb = self.state.asking.take().filter(|_| self.state.calls.contains_key(&self.last_call));
         match (verdict, verb.ok_or("Cancelled")?) {

@@ -81,7 +81,7 @@ pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session, flow
     while let Some(request) = session.poll_driver_request() {
         let catalog = broker.catalog().clone();
         let verdict = login::trust(&request, session.ctx(), &catalog);
-        session.handle_event(now, &catalog, Event::Verdict(verdict));
+        session.handle_event(now, &catalog, Event::DriverReply(verdict));
         busy = true;
     }
     while let Some(submission) = session.poll_command().or_else(|| flow.poll_command(session)) {

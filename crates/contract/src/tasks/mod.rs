@@ -274,7 +274,7 @@ impl<T> Tasks<T> {
     }
 
     /// Answers a request from [`Tasks::poll_driver_request`].
-    pub fn handle_verdict(&mut self, task: TaskId, verdict: DriverReply) {
+    pub fn handle_driver_reply(&mut self, task: TaskId, verdict: DriverReply) {
         if self.running.contains_key(&task) {
             let mut state = self.state.lock();
             state.verdicts.insert(task, verdict);

@@ -204,7 +204,7 @@ fn a_verdict_reaches_the_task_that_asked() {
     let id = tasks.spawn(ctx(), async |task| task.ask_driver(DriverRequest::Login(Proof::Absent)).await);
     assert_eq!(tasks.poll_done(), None);
     assert_eq!(tasks.poll_driver_request(), Some((id, DriverRequest::Login(Proof::Absent))));
-    tasks.handle_verdict(id, DriverReply::Granted(ctx()));
+    tasks.handle_driver_reply(id, DriverReply::Granted(ctx()));
     assert_eq!(tasks.poll_done(), Some((id, DriverReply::Granted(ctx()))));
 }
 
@@ -217,7 +217,7 @@ fn a_cancelled_task_leaves_only_its_commands_behind() {
     });
     let sent = submissions(&mut tasks);
     tasks.handle_reply(sent[0].request_id, records(10));
-    tasks.handle_verdict(id, DriverReply::Challenge(Secret::default()));
+    tasks.handle_driver_reply(id, DriverReply::Challenge(Secret::default()));
     tasks.cancel(id);
     assert_eq!((tasks.poll_done(), tasks.poll_timeout(), tasks.held_bytes(), tasks.count()), (None, None, 0, 0));
     let state = tasks.state.lock();

@@ -70,7 +70,7 @@ impl contract::Session for Connection {
                     self.session.handle_vouched(user);
                 }
             }
-            Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
+            Event::DriverReply(verdict) => self.handle_driver_reply(now, catalog, verdict),
             Event::Access(Ok(ctx)) => {
                 self.adopt(catalog, ctx);
                 self.end_forbidden_consumers(now);
@@ -219,7 +219,7 @@ impl Connection {
         }
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
+    fn handle_driver_reply(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
         let opened = match verdict {
             DriverReply::LoggedIn { .. } => return self.session.handle_login(now, true),
             // This head edits no users.

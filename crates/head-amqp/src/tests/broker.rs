@@ -126,7 +126,7 @@ impl Broker {
                         }
                         driver_request => login::trust(driver_request, connection.ctx(), &catalog),
                     };
-                    connection.handle_event(now, &catalog, Event::Verdict(verdict));
+                    connection.handle_event(now, &catalog, Event::DriverReply(verdict));
                 }
                 while let Some(Submission { ctx, request_id, command, .. }) = connection.poll_command() {
                     is_any = true;

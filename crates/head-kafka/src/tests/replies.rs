@@ -135,7 +135,7 @@ fn credentials_change_one_user_at_a_time() {
             matches!(client.session.poll_driver_request(), Some(DriverRequest::EditUser(edit)) if &*edit.user == user)
         );
         assert_eq!(client.session.poll_driver_request(), None);
-        deliver(&mut client, Event::Verdict(DriverReply::Edited(result)));
+        deliver(&mut client, Event::DriverReply(DriverReply::Edited(result)));
     }
     let results = response::<AlterUserScramCredentialsRequest>(&mut client, 0).results;
     assert_eq!([results[0].error_code, results[1].error_code], [ErrorCode::ResourceNotFound.number(), 0]);

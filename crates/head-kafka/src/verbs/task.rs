@@ -146,7 +146,7 @@ impl Running {
 
     pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: DriverReply) -> Option<Outcome> {
         let Some(task) = self.awaits_driver.take() else { return Some(outcome::unexpected_reply()) };
-        self.tasks.handle_verdict(task, verdict);
+        self.tasks.handle_driver_reply(task, verdict);
         self.advance(cx)
     }
 

@@ -164,7 +164,12 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) -> Result<(), Fault> {
+    pub(super) fn handle_driver_reply(
+        &mut self,
+        now: Now,
+        catalog: &Catalog,
+        verdict: DriverReply,
+    ) -> Result<(), Fault> {
         let Some(login) = &mut self.login else { return Ok(()) };
         login.awaits_verdict = false;
         match verdict {

@@ -250,7 +250,7 @@ impl Rig {
         let was_held = !client.connection.wants_input();
         while let Some(driver_request) = client.connection.poll_driver_request() {
             let verdict = client.judge(&driver_request, &self.users, catalog);
-            client.connection.handle_event(now, catalog, Event::Verdict(verdict));
+            client.connection.handle_event(now, catalog, Event::DriverReply(verdict));
         }
         let heard = self.heard.entry(name.clone()).or_default();
         client.read(now, heard);

@@ -159,7 +159,7 @@ impl contract::Session for Session {
             Event::Reply(request_id, reply) if self.tasks.resends.absorbs(now, request_id, &reply) => {}
             Event::Reply(request_id, reply) => self.tasks.handle_reply(request_id, reply),
             Event::Wake(number) => self.tasks.handle_wake(number),
-            Event::Verdict(verdict) => self.handle_verdict(verdict),
+            Event::DriverReply(verdict) => self.handle_driver_reply(verdict),
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => self.close = Some(Close::Fault("the user has lost access".to_owned())),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
@@ -366,12 +366,12 @@ impl Session {
         }
     }
 
-    fn handle_verdict(&mut self, verdict: DriverReply) {
+    fn handle_driver_reply(&mut self, verdict: DriverReply) {
         let Some((task, is_enter)) = self.asking.pop_front() else { return };
         if let (DriverReply::Granted(ctx), true) = (&verdict, is_enter) {
             (self.ctx, self.has_entered) = (ctx.clone(), true);
         }
-        self.tasks.handle_verdict(task, verdict);
+        self.tasks.handle_driver_reply(task, verdict);
     }
 
     fn run(&mut self, now: Now, catalog: &Catalog) {

@@ -93,7 +93,7 @@ impl Login {
         self.driver_requests.pop_front()
     }
 
-    pub fn handle_verdict(&mut self, verdict: DriverReply) -> Option<Outcome> {
+    pub fn handle_driver_reply(&mut self, verdict: DriverReply) -> Option<Outcome> {
         let request = match self.waiting.pop_front()? {
             LoginRequester::Task(task) => return Some(Outcome::OfTask(task, verdict)),
             LoginRequester::Request(request) => request,

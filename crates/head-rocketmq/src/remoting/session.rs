@@ -137,15 +137,15 @@ impl Session {
         }
     }
 
-    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
-        match self.login.handle_verdict(verdict) {
+    fn handle_driver_reply(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
+        match self.login.handle_driver_reply(verdict) {
             Some(Outcome::Granted(ctx, request)) => self.start(now, catalog, ctx, request),
             Some(Outcome::Refused(request, refusal)) => {
                 let is_unauthenticated = refusal.code == code::NO_PERMISSION;
                 let route = verbs::route_for_unauthenticated(&self.settings, &request).filter(|_| is_unauthenticated);
                 self.respond(now, Open::new(now, request.return_address(), "AUTHENTICATE"), route.ok_or(refusal));
             }
-            Some(Outcome::OfTask(task, verdict)) => self.tasks.handle_verdict(task, verdict),
+            Some(Outcome::OfTask(task, verdict)) => self.tasks.handle_driver_reply(task, verdict),
             None => {}
         }
     }
@@ -377,7 +377,7 @@ impl contract::Session for Session {
                 self.served.extend(self.appends.handle_reply(now, shared, (request_id, reply), &mut self.output));
             }
             Event::Wake(watch) => self.tasks.handle_wake(watch),
-            Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
+            Event::DriverReply(verdict) => self.handle_driver_reply(now, catalog, verdict),
             Event::Access(Ok(ctx)) => self.login.ctx = ctx,
             Event::Access(Err(why)) => self.close = Some(Close::Fault(format!("access has ended: {why:?}"))),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),

@@ -101,7 +101,7 @@ impl Inside {
                 DriverRequest::Enter { .. } => DriverReply::Granted(self.ctx.insert(self.local.ctx().clone()).clone()),
                 _ => DriverReply::LoggedIn { message: Secret::default(), expires_at_ms: None },
             };
-            self.session.handle_event(now, &catalog, Event::Verdict(verdict));
+            self.session.handle_event(now, &catalog, Event::DriverReply(verdict));
         }
         if wants_input {
             while self.input.len() - before.0 < Connection::OUTPUT_AHEAD_BYTES_MAX

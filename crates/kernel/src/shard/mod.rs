@@ -123,7 +123,7 @@ impl Shard {
             journal,
         };
         shard.queues().start_queues(now);
-        shard.repeat_rests(now);
+        shard.repeat_suspensions(now);
         shard.inherit(now, inheritance);
         Ok(shard)
     }

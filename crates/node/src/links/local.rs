@@ -230,7 +230,7 @@ impl Session for Relay {
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => self.failure = Some("the link's local user has lost its access".to_owned()),
             Event::Disconnect(reason) => self.failure = Some(format!("the link's session was closed: {reason}")),
-            Event::Certificate(_) | Event::Verdict(_) | Event::MemoryPressure => {}
+            Event::Certificate(_) | Event::DriverReply(_) | Event::MemoryPressure => {}
             Event::Reply(..) | Event::Wake(_) | Event::Records(_) | Event::Notice(_) | Event::ShardLost(_) => {
                 self.event_bytes += memory_bytes(&event);
                 self.events.push_back(event);

@@ -187,7 +187,7 @@ impl<S: Session> Driver<S> {
             ConnectionMail::Lost(shard) => Event::ShardLost(shard),
             ConnectionMail::Checked(checked) => {
                 self.check = None;
-                Event::Verdict(self.gate.checked(&self.node, &catalog.access, checked))
+                Event::DriverReply(self.gate.checked(&self.node, &catalog.access, checked))
             }
             ConnectionMail::Close(reason) => Event::Disconnect(reason),
             ConnectionMail::Access | ConnectionMail::Reserved(_) => return,
@@ -255,7 +255,7 @@ impl<S: Session> Driver<S> {
                     if let DriverReply::Granted(ctx) = &verdict {
                         self.meter.identify(ctx);
                     }
-                    self.session.handle_event(now, &catalog, Event::Verdict(verdict));
+                    self.session.handle_event(now, &catalog, Event::DriverReply(verdict));
                     self.select_quotas(now, &catalog);
                 }
                 Step::Later(work) => {

@@ -284,9 +284,9 @@ impl Session for End {
                 self.common.lock().woken.insert(partition);
                 self.tasks.handle_wake(CHANGED);
             }
-            Event::Verdict(verdict) => {
+            Event::DriverReply(verdict) => {
                 if let Some(task) = self.asking.take() {
-                    self.tasks.handle_verdict(task, verdict);
+                    self.tasks.handle_driver_reply(task, verdict);
                 }
             }
             Event::Access(Ok(ctx)) => self.common.lock().ctx = ctx,

@@ -90,7 +90,11 @@ fn a_wrong_password_learns_nothing_about_the_site() {
     let mut end = End::accept(&peer(), Site::default());
     feed(&mut end, &[hello(1)]);
     end.poll_driver_request().unwrap();
-    end.handle_event(Now::default(), &Catalog::default(), Event::Verdict(DriverReply::Refused(Refusal::Credentials)));
+    end.handle_event(
+        Now::default(),
+        &Catalog::default(),
+        Event::DriverReply(DriverReply::Refused(Refusal::Credentials)),
+    );
     assert_eq!(output(&mut end), [Frame::Bye("the link's user or password is wrong".into())]);
 }
 

@@ -188,7 +188,7 @@ impl TestSite {
             return false;
         }
         while let Some(request) = end.poll_driver_request() {
-            end.handle_event(now, &self.catalog, Event::Verdict(login::trust(&request, end.ctx(), &self.catalog)));
+            end.handle_event(now, &self.catalog, Event::DriverReply(login::trust(&request, end.ctx(), &self.catalog)));
         }
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));
         let commands: Vec<_> = std::iter::from_fn(|| end.poll_command()).collect();

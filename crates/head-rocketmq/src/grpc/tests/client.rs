@@ -289,7 +289,7 @@ impl Client {
                 session.handle_event(
                     now,
                     &shards.catalog,
-                    Event::Verdict(login::trust(&driver_request, &ctx, &shards.catalog)),
+                    Event::DriverReply(login::trust(&driver_request, &ctx, &shards.catalog)),
                 );
             }
             operator.observe(now, &shards.catalog);

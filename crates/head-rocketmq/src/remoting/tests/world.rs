@@ -190,7 +190,7 @@ impl Client {
         self.session.handle_input(*now, catalog, &mut self.input);
         while let Some(driver_request) = self.session.poll_driver_request() {
             let ctx = Ctx { principal: self.principal.clone(), ..**self.session.ctx() };
-            self.session.handle_event(*now, catalog, Event::Verdict(login::trust(&driver_request, &ctx, catalog)));
+            self.session.handle_event(*now, catalog, Event::DriverReply(login::trust(&driver_request, &ctx, catalog)));
         }
         while self.is_reading
             && let Some(chunk) = self.session.poll_output(*now)

@@ -782,7 +782,7 @@ impl Journal {
                 | FetchPurpose::Mirror { .. },
                 _,
             ) => {
-                debug_assert!(false, "a fetch without a holder reports its error through hand_over")
+                debug_assert!(false, "a fetch without a connection reports its error through hand_over")
             }
             (FetchPurpose::Read(_), error) => {
                 self.reply_now(fetch.connection, fetch.request_id, Reply::Read(Err(error)))

@@ -102,7 +102,7 @@ impl LeaseOps<'_> {
         match handover {
             Handover::Begun => {}
             Handover::Refused => return Ok(false),
-            Handover::AwaitsVerdict => return Err(Stall::Verdict),
+            Handover::AwaitsValidation => return Err(Stall::Validation),
         }
         if planted(Bug::LeaseDeadLetterTwice) {
             self.journal.close_frame();
@@ -127,7 +127,7 @@ impl LeaseOps<'_> {
             let mut queues = self.queues.with(self.journal);
             match queues.validate_append(self.now, &publish(to, batch.clone())) {
                 Validation::Passes => {}
-                Validation::Waits | Validation::Unavailable => return Handover::AwaitsVerdict,
+                Validation::Waits | Validation::Unavailable => return Handover::AwaitsValidation,
                 Validation::Invalid(topic, violations) => {
                     queues.drop_invalid(to.partition, &topic, &violations);
                     self.journal.begin_group(SETTLE_BYTES);

@@ -34,7 +34,7 @@ pub(super) enum Stall {
     /// The turn's budget is used up, or the log is full.
     Yield,
     /// A dead letter waits for schema validation at its destination.
-    Verdict,
+    Validation,
 }
 
 /// The offsets up to `end`, which hold at most one batch.

@@ -154,7 +154,7 @@ impl Waiting {
                 number = self.next_number();
                 self.yielded.insert(number);
             }
-            Wait::Stalled(Stall::Verdict) => {
+            Wait::Stalled(Stall::Validation) => {
                 self.unvalidated.insert(number);
             }
             Wait::Memory { .. } => {}
@@ -179,7 +179,7 @@ impl Waiting {
             Wait::Stalled(Stall::Yield) => {
                 self.yielded.remove(&number);
             }
-            Wait::Stalled(Stall::Verdict) => {
+            Wait::Stalled(Stall::Validation) => {
                 self.unvalidated.remove(&number);
             }
             Wait::Memory { .. } => {}

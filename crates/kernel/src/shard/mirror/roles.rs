@@ -316,7 +316,7 @@ impl Shard {
 // The side of every shard.
 impl Shard {
     /// After a start, tells the coordinators which namespaces are not primary.
-    pub(in crate::shard) fn repeat_rests(&mut self, now: Now) {
+    pub(in crate::shard) fn repeat_suspensions(&mut self, now: Now) {
         let state = self.journal.state();
         let namespaces =
             state.sites().orders().filter(|(scope, _)| scope.topic == TopicId::NONE).map(|it| it.0.namespace);

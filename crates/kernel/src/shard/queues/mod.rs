@@ -128,7 +128,7 @@ pub(super) struct Queues {
     /// Such publishes that wait for a validation result.
     unvalidated: VecDeque<(PartitionId, Batch, Origin)>,
     /// The queues whose next dead letter, and the partitions whose pending feeds, wait for a validation result.
-    awaiting_verdicts: BTreeSet<PartitionId>,
+    awaiting_validation: BTreeSet<PartitionId>,
     clock: Clock,
     /// The route cache.
     destinations: Destinations,
@@ -598,7 +598,7 @@ impl QueueOps<'_> {
         self.journal.forget_drops(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
-        let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
+        let consumer_ids: Vec<_> = live.ledger.consumers().map(|(consumer_id, _)| consumer_id).collect();
         let namespace = live.namespace;
         let queue = live.queue.clone();
         let counted = live.counted;
@@ -634,8 +634,8 @@ impl QueueOps<'_> {
         self.queues.totals.churn.deleted += 1;
         self.queues.chunks.remove(id);
         self.queues.leaving.remove(id);
-        for consumer_entry in consumer_table {
-            if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_entry) {
+        for consumer_id in consumer_ids {
+            if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_id) {
                 let notice = Notice::ConsumerGone(consumer_entry.consumer);
                 self.journal.emit_after(lsn, Effect::Notice { connection: consumer_entry.connection, notice });
             }

@@ -108,7 +108,7 @@ impl QueueOps<'_> {
             reading: _,
             unread: _,
             reservations: _,
-            awaiting_verdicts: _,
+            awaiting_validation: _,
             // Caches, and work that has ended by now.
             chunks: _,
             moving: _,

@@ -117,7 +117,7 @@ pub(super) struct TransactionOps<'a> {
 }
 
 fn transaction_table(journal: &Journal) -> &TransactionTable {
-    journal.state().machine(TRANSACTIONS).expect("every journal opens with writers")
+    journal.state().machine(TRANSACTIONS).expect("every journal opens with a table of transactions")
 }
 
 fn link(sibling: ShardId) -> Link {
@@ -449,12 +449,12 @@ impl TransactionOps<'_> {
     pub(super) fn stage(
         &mut self,
         (ctx, request_id): (&Ctx, RequestId),
-        (metadata, producer): (&InTransaction, Identity),
+        (transaction, producer): (&InTransaction, Identity),
         which: u8,
         input: &Bytes,
     ) {
         let is_permitted = self.journal().coordinator(which).is_some_and(|machine| machine.permits(ctx, input));
-        let error = match is_permitted.then(|| self.open_for_pairs(ctx, metadata, producer)) {
+        let error = match is_permitted.then(|| self.open_for_pairs(ctx, transaction, producer)) {
             None => CoordinatorError::Denied,
             Some(Ok(())) => {
                 let now = self.now;
@@ -477,14 +477,14 @@ impl TransactionOps<'_> {
     fn open_for_pairs(
         &mut self,
         ctx: &Ctx,
-        metadata: &InTransaction,
+        transaction: &InTransaction,
         producer: Identity,
     ) -> Result<(), TransactionError> {
-        let name = own_name(ctx, &metadata.name)?;
+        let name = own_name(ctx, &transaction.name)?;
         if self.journal().has_failed() {
             return Err(TransactionError::LogFailed);
         }
-        if metadata.joins {
+        if transaction.joins {
             return self.join(&name, producer, &[], (&Account::of(ctx), &Capacity::default())).map(drop);
         }
         if self.current(&name, producer)?.status != Status::Open {

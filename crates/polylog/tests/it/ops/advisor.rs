@@ -218,7 +218,9 @@ fn a_shell_and_the_command_line_read_every_command_and_every_hostile_name_back()
                 verb = inner;
             }
             assert!(!verb.try_get_one::<bool>("yes").is_ok_and(|yes| yes == Some(&true)), "{words:?}");
-            for id in ["names", "client_ids", "namespace", "user", "client_id"].into_iter().filter(|_| words[1] != "user") {
+            for id in
+                ["names", "client_ids", "namespace", "user", "client_id"].into_iter().filter(|_| words[1] != "user")
+            {
                 let values = verb.try_get_many::<String>(id).ok().flatten().into_iter().flatten();
                 assert!(
                     values.into_iter().all(|value| value == name || (id, value.as_str()) == ("namespace", "/")),

@@ -152,9 +152,9 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn pause(&mut self, pauses: &[Pause]) {
-        for Pause { queue, consumer_entry, paused } in pauses {
+        for Pause { queue, consumer_id, paused } in pauses {
             if let Some(live) = self.queue_with_turn(*queue) {
-                live.ledger.set_paused(*consumer_entry, *paused);
+                live.ledger.set_paused(*consumer_id, *paused);
             }
         }
     }
@@ -294,11 +294,8 @@ impl QueueOps<'_> {
             let Some(live) = self.queue_with_turn(id) else { continue };
             let consumers = live.ledger.consumer_count();
             if planted(Bug::HeldRecordsDropped) {
-                let held: Vec<_> = known
-                    .consumers
-                    .values()
-                    .flat_map(|consumer_entry| live.ledger.leases_of(*consumer_entry))
-                    .collect();
+                let held: Vec<_> =
+                    known.consumers.values().flat_map(|consumer_id| live.ledger.leases_of(*consumer_id)).collect();
                 for handle in held {
                     let _ended = live.ledger.ack(handle, &mut live.decided);
                 }

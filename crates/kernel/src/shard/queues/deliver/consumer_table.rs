@@ -59,7 +59,7 @@ impl CreditPool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::shard::queues) struct Pause {
     pub queue: PartitionId,
-    pub consumer_entry: ConsumerId,
+    pub consumer_id: ConsumerId,
     pub paused: bool,
 }
 
@@ -76,8 +76,8 @@ impl ConsumerTable {
         self.by_number.len()
     }
 
-    pub(in crate::shard::queues) fn get(&self, consumer_entry: ConsumerId) -> Option<&ConsumerEntry> {
-        self.by_number.get(&consumer_entry)
+    pub(in crate::shard::queues) fn get(&self, consumer_id: ConsumerId) -> Option<&ConsumerEntry> {
+        self.by_number.get(&consumer_id)
     }
 
     /// The shard-wide number of a connection's consumer.
@@ -124,8 +124,8 @@ impl ConsumerTable {
     /// Removes a connection and all its consumers.
     pub(super) fn gone(&mut self, connection: ConnectionId) -> Option<ConnectionConsumers> {
         let known = self.connections.remove(&connection)?;
-        for consumer_entry in known.consumers.values() {
-            self.by_number.remove(consumer_entry);
+        for consumer_id in known.consumers.values() {
+            self.by_number.remove(consumer_id);
         }
         Some(known)
     }
@@ -199,7 +199,7 @@ impl ConsumerTable {
             shared.members.iter().map(|(number, last)| (*last, *number)).collect();
         members.sort_unstable();
         let members = members.into_iter().filter_map(|(_, number)| Some((number, self.by_number.get(&number)?.queue)));
-        members.map(|(consumer_entry, queue)| Pause { queue, consumer_entry, paused }).collect()
+        members.map(|(consumer_id, queue)| Pause { queue, consumer_id, paused }).collect()
     }
 }
 

@@ -131,7 +131,7 @@ pub(in crate::shard) enum Handover {
     /// The letter is logged or its drop is counted. The caller settles the record, and then ends the frame's group.
     Begun,
     Refused,
-    AwaitsVerdict,
+    AwaitsValidation,
 }
 
 impl QueueOps<'_> {
@@ -168,7 +168,7 @@ impl QueueOps<'_> {
             if let Some(Disposition::Goes(letter)) = &mut outcome
                 && !self.validate_letter(now, id, letter)
             {
-                self.queues.awaiting_verdicts.insert(id);
+                self.queues.awaiting_validation.insert(id);
                 self.set_queue_timer(id, now.mono_us_after_ms(DISK_AGAIN_MS));
                 return is_any;
             }
@@ -250,7 +250,7 @@ impl QueueOps<'_> {
         match outcome {
             Some(Disposition::Goes(mut letter)) if self.can_send(&letter) => {
                 if !self.validate_letter(now, id, &mut letter) {
-                    return Handover::AwaitsVerdict;
+                    return Handover::AwaitsValidation;
                 }
                 let bytes = self.frame_bytes_of_letter(&letter, origin) + settle_bytes;
                 self.journal.begin_group(bytes.min(FRAME_BODY_BYTES_MAX));

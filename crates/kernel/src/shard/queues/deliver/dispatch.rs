@@ -267,7 +267,7 @@ impl QueueOps<'_> {
         Delivery {
             consumer: grant
                 .consumer
-                .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
+                .and_then(|consumer_id| self.queues.consumer_table.get(consumer_id))
                 .map(|consumer_entry| consumer_entry.consumer),
             lease: Lease { queue, handle: grant.handle },
             redelivered: grant.redelivered,
@@ -284,9 +284,9 @@ impl QueueOps<'_> {
 
     fn notify_late(&mut self, queue: PartitionId, late: Vec<(ConnectionId, Option<ConsumerId>, Handle)>) {
         let lease_ms_max = self.queue(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
-        for (connection, consumer_entry, handle) in late {
-            let consumer = consumer_entry
-                .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
+        for (connection, consumer_id, handle) in late {
+            let consumer = consumer_id
+                .and_then(|consumer_id| self.queues.consumer_table.get(consumer_id))
                 .map(|consumer_entry| consumer_entry.consumer);
             let notice = Notice::Late { consumer, lease: Lease { queue, handle }, lease_ms_max };
             self.journal.emit_after(self.journal.deliveries_lsn(), Effect::Notice { connection, notice });
@@ -616,7 +616,7 @@ fn count_grant(
     let Some(consumer) = grant.consumer.filter(|_| !grant.no_ack) else { return };
     for pause in consumer_table.given(consumer, Lease { queue: id, handle: grant.handle }) {
         if pause.queue == id {
-            live.ledger.set_paused(pause.consumer_entry, pause.paused);
+            live.ledger.set_paused(pause.consumer_id, pause.paused);
         } else {
             pauses.push(pause);
         }

@@ -83,8 +83,8 @@ impl Feed {
         Feed::Copies(Vec::new(), Conversions::default())
     }
 
-    fn awaits_verdict(&self) -> bool {
-        matches!(self, Feed::Copies(_, conversions) if conversions.awaits_verdict)
+    fn awaits_validation(&self) -> bool {
+        matches!(self, Feed::Copies(_, conversions) if conversions.awaits_validation)
     }
 }
 
@@ -165,8 +165,8 @@ impl QueueOps<'_> {
         mark: impl FnOnce(&mut Journal),
     ) -> bool {
         let feed = self.feed_from(now, partition, origin, batch).unwrap_or_else(Feed::nothing);
-        if feed.awaits_verdict() {
-            self.queues.awaiting_verdicts.insert(partition);
+        if feed.awaits_validation() {
+            self.queues.awaiting_validation.insert(partition);
             return false;
         }
         self.log_feed(now, &feed, mark_bytes, mark);
@@ -189,7 +189,7 @@ impl QueueOps<'_> {
             self.journal.stop_feed(&topic, owner);
         }
         let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_home_shard(now, &source, batch));
-        if feed.awaits_verdict() {
+        if feed.awaits_validation() {
             return false;
         }
         self.log_feed(now, &feed, PAIR_BYTES, mark);
@@ -201,7 +201,7 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn validate_feed(&mut self, now: Now, publish: &Publish) -> Validation {
         match if self.is_pending_feed(publish) { None } else { self.feed_of(now, publish) } {
             Some(Feed::Copies(_, conversions)) if conversions.is_unavailable => Validation::Unavailable,
-            Some(feed) if feed.awaits_verdict() => Validation::Waits,
+            Some(feed) if feed.awaits_validation() => Validation::Waits,
             _ => Validation::Passes,
         }
     }
@@ -256,8 +256,8 @@ impl QueueOps<'_> {
     fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
         let has_bindings = self.journal.state().routes.router().binding_count() > 0;
         // Fast path: the partition's home is this shard, and the shard has no bindings. Skip the partition lookup.
-        let is_primary = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
-        if !publish.feeds_queues || (is_primary && !has_bindings) {
+        let is_home_shard = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
+        if !publish.feeds_queues || (is_home_shard && !has_bindings) {
             return None;
         }
         self.feed_from(now, publish.partition, publish.origin, &publish.batch)

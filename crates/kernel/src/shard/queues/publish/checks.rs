@@ -190,7 +190,7 @@ impl QueueOps<'_> {
 
     /// Takes invalid records out of the copies for checked topics, and records those drops in `conversions`.
     ///
-    /// Without a validation result, no record stays in such a copy, and [`Conversions::awaits_verdict`]
+    /// Without a validation result, no record stays in such a copy, and [`Conversions::awaits_validation`]
     /// asks the caller to wait.
     pub(in crate::shard::queues) fn without_invalid(
         &mut self,
@@ -205,7 +205,7 @@ impl QueueOps<'_> {
         }
         let results = self.journal.validate(now, &requests, Asked::Again);
         conversions.is_unavailable = results.as_ref().is_some_and(|all| all.contains(&ValidationResult::Unavailable));
-        conversions.awaits_verdict = results.is_none() || conversions.is_unavailable;
+        conversions.awaits_validation = results.is_none() || conversions.is_unavailable;
         let results = results.unwrap_or_else(|| vec![ValidationResult::Unavailable; requests.len()]);
         let mut validated = requests.into_iter().zip(results);
         let topics = &self.journal.state().topics;
@@ -259,18 +259,18 @@ impl QueueOps<'_> {
         // checked topic.
         *queues = copies.pop().map(|copy| copy.queues).unwrap_or_default();
         conversions.copies.append(&mut copies);
-        !conversions.awaits_verdict
+        !conversions.awaits_validation
     }
 
     /// Counts and logs invalid records that are dropped on their way to a checked partition, with no publisher to tell.
     pub(in crate::shard) fn drop_invalid(&mut self, partition: PartitionId, topic: &str, violations: &[Violation]) {
-        report_unheard(topic, violations);
+        log_violation(topic, violations);
         self.journal.count_partition_drop(partition, DropReason::Invalid, violations.len() as u64);
     }
 
     /// Gives a turn to all records that wait for a validation result without a connection.
     pub(in crate::shard) fn wake_validated(&mut self) {
-        for id in std::mem::take(&mut self.queues.awaiting_verdicts) {
+        for id in std::mem::take(&mut self.queues.awaiting_validation) {
             match self.queue(id) {
                 Some(_) => drop(self.queue_with_turn(id)),
                 None => self.journal.set_feed_due(id),
@@ -283,7 +283,7 @@ impl QueueOps<'_> {
 }
 
 /// Logs why a record was invalid. No publisher gets the reason, and the usual log line for a drop omits it.
-pub(super) fn report_unheard(topic: &str, violations: &[Violation]) {
+pub(super) fn log_violation(topic: &str, violations: &[Violation]) {
     if let Some(Violation { reason, .. }) = violations.first() {
         Requester::default().refused(format_args!("topic {topic}"), VALIDATION, format_args!("dropped: {reason}"));
     }

@@ -15,7 +15,7 @@
 //!
 //! Bound: `CONVERTED_BYTES_MAX` for a publish or fed batch. A larger publish is refused. Other paths count drops.
 
-use super::checks::report_unheard;
+use super::checks::log_violation;
 use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
 use super::intake::WhenFull;
 use crate::api::account::Account;
@@ -230,7 +230,7 @@ impl QueueOps<'_> {
             }
         }
         if let Some((topic, violations)) = &conversions.violation {
-            report_unheard(topic, violations);
+            log_violation(topic, violations);
         }
         for (Dropped { namespace, topic, reason }, count) in &conversions.drops {
             self.journal.count_topic_drop(*namespace, topic, *reason, *count);

@@ -47,7 +47,7 @@ pub(in crate::shard::queues) struct Conversions {
     pub copied_bytes: usize,
     pub uncounted_bytes: u64,
     /// A checked topic has no validation result on its copy yet, so the caller must plan again later.
-    pub awaits_verdict: bool,
+    pub awaits_validation: bool,
     /// The deferred validation has failed, so waiting will bring no result. Only a new command tries again.
     pub is_unavailable: bool,
     /// The first topic that has refused a copy, with the reasons for the log.
