@@ -147,7 +147,8 @@ pub fn publish(
     topic: &Topic,
     place: &PartitionRef,
     records: Option<&Bytes>,
-    (version, transactional_id): (i16, Option<&Arc<str>>),
+    version: i16,
+    transactional_id: Option<&Arc<str>>,
     now: Now,
     inflated_left: &mut usize,
 ) -> Result<PreparedPublish, Refusal> {

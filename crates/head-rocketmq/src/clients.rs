@@ -161,7 +161,8 @@ impl Broker {
     /// Asks a consumer, and returns the consumer's answer.
     pub async fn call(
         &self,
-        (group, client_id): (&str, &str),
+        group: &str,
+        client_id: &str,
         inquiry: Inquiry,
         message: Option<&Message>,
     ) -> Result<Bytes, Error> {

@@ -80,7 +80,7 @@ impl TransactionalProducer {
             producer_id: -1,
             producer_epoch: -1,
         };
-        let answer = ask(client, (TRANSACTION, id), &request, |answer| answer.error_code)?;
+        let answer = ask(client, TRANSACTION, id, &request, |answer| answer.error_code)?;
         let producer_id = answer.producer_id;
         let epoch = answer.producer_epoch;
         Ok(TransactionalProducer { id: id.to_owned(), producer_id, epoch, outputs: Vec::new(), gathered_bytes: 0 })
@@ -128,7 +128,7 @@ impl TransactionalProducer {
                 let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
                 codes.find(|code| !is_ok(*code)).unwrap_or(0)
             };
-            ask(client, (GROUP, group), &self.offsets_request(group, offsets), first_error)?;
+            ask(client, GROUP, group, &self.offsets_request(group, offsets), first_error)?;
         }
         let request = EndTxnRequest {
             transactional_id: self.id.as_str().into(),
@@ -136,7 +136,7 @@ impl TransactionalProducer {
             producer_epoch: self.epoch,
             committed: true,
         };
-        let answer = ask(client, (TRANSACTION, &self.id), &request, |answer| answer.error_code)?;
+        let answer = ask(client, TRANSACTION, &self.id, &request, |answer| answer.error_code)?;
         (self.producer_id, self.epoch) = (answer.producer_id, answer.producer_epoch);
         self.outputs.iter_mut().flat_map(|output| &mut output.partitions).for_each(|(_, sequence)| *sequence = 0);
         Ok(())
@@ -268,7 +268,8 @@ fn may_pass(error_code: i16) -> bool {
 /// Repeats a request to the coordinator of a key until the request succeeds, fails for good, or runs out of time.
 fn ask<R: Request>(
     client: &mut Client,
-    (key_type, key): (i8, &str),
+    key_type: i8,
+    key: &str,
     request: &R,
     error_of: impl Fn(&R::Response) -> i16,
 ) -> Result<R::Response, ClientError> {

@@ -39,7 +39,7 @@ pub fn run(
         let mut disk = BucketDisk::new(store.blobs(TIMEOUT_US), &cipher);
         let damage_before = report.damage_count();
         let checkpoints = blobs_of(&mut disk, shard, BlobKind::Checkpoint)?;
-        check_shard(store, (identity, &cipher), &mut disk, shard, coordinators, &mut report)?;
+        check_shard(store, identity, &cipher, &mut disk, shard, coordinators, &mut report)?;
         disk.check()?;
         // An owner deletes a needed object only after a new checkpoint.
         if report.damage_count() > damage_before && blobs_of(&mut disk, shard, BlobKind::Checkpoint)? != checkpoints {
@@ -52,7 +52,8 @@ pub fn run(
 
 fn check_shard(
     store: &Store,
-    (identity, cipher): (Identity, &Cipher),
+    identity: Identity,
+    cipher: &Cipher,
     disk: &mut BucketDisk,
     shard: ShardId,
     coordinators: Coordinators,

@@ -78,7 +78,8 @@ pub(crate) struct Context {
 
 /// Runs `action` on the node at `at`, which may emit to the nodes after it. `nodes` starts at position `first`.
 pub(crate) fn visit(
-    (nodes, first): (&mut [Node], usize),
+    nodes: &mut [Node],
+    first: usize,
     at: usize,
     context: &mut Context,
     action: impl FnOnce(&mut dyn Operator, &mut Next) -> Result<(), Stop>,
@@ -103,7 +104,7 @@ impl Next<'_> {
             return Ok(());
         }
         for (&(at, side), flow) in self.targets.iter().zip(std::iter::repeat_n(flow, self.targets.len())) {
-            visit((self.later, self.first), at, self.context, |operator, next| operator.push(side, flow, next))?;
+            visit(self.later, self.first, at, self.context, |operator, next| operator.push(side, flow, next))?;
         }
         Ok(())
     }

@@ -210,7 +210,7 @@ impl Job {
         let tag = |&offset| Tag { origin: Origin::Record { input: input as u16, partition, offset }, watermark, time };
         let flow = self.stamp(input, partition, Flow { batch, tags: offsets.iter().map(tag).collect() })?;
         let at = self.entries[&input].node;
-        visit((&mut self.nodes, 0), at, &mut self.context, |operator, next| operator.push(0, flow, next))?;
+        visit(&mut self.nodes, 0, at, &mut self.context, |operator, next| operator.push(0, flow, next))?;
         let watermark = self.watermarks.update();
         if watermark != self.context.watermark {
             self.context.watermark = watermark;
@@ -288,7 +288,7 @@ impl Job {
     }
 
     fn each_operator(&mut self, action: fn(&mut dyn Operator, &mut Next) -> Result<(), Stop>) -> Result<(), Stop> {
-        (0..self.nodes.len()).try_for_each(|at| visit((&mut self.nodes, 0), at, &mut self.context, action))
+        (0..self.nodes.len()).try_for_each(|at| visit(&mut self.nodes, 0, at, &mut self.context, action))
     }
 
     fn check_state(&self) -> Result<(), Stop> {

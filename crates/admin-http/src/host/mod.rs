@@ -121,9 +121,7 @@ impl Host for NodeHost {
         seen: Vec<Change>,
         changes: Vec<Change>,
     ) -> Pending<'_, Result<Vec<Changed>>> {
-        Box::pin(
-            async move { changes::change_access_as(&self.node, (by, NamespaceId::DEFAULT), &seen, &changes).await },
-        )
+        Box::pin(async move { changes::change_access_as(&self.node, by, NamespaceId::DEFAULT, &seen, &changes).await })
     }
 
     fn declared_settings(&self) -> Vec<&'static Declaration> {

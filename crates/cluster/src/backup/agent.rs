@@ -147,9 +147,9 @@ impl Agent {
                 let hold = Hold { attempt, until_us: now_us + HOLD_US_MAX, epochs: shards.epochs() };
                 self.hold.insert(hold).epochs.clone()
             }
-            (Step::Take, Some(hold)) => self.take(now_us, (order, attempt), hold.epochs, shards),
+            (Step::Take, Some(hold)) => self.take(now_us, order, attempt, hold.epochs, shards),
             (Step::Take, None) if planted(Bug::LapsedHoldCounted) => {
-                self.take(now_us, (order, attempt), shards.epochs(), shards)
+                self.take(now_us, order, attempt, shards.epochs(), shards)
             }
             (Step::Hold | Step::Take | Step::Cancel, _) => Vec::new(),
         };
@@ -161,7 +161,8 @@ impl Agent {
     fn take(
         &mut self,
         now_us: u64,
-        (order, attempt): (u64, u64),
+        order: u64,
+        attempt: u64,
         mut epochs: Vec<(ShardId, ShardEpoch)>,
         shards: &impl Shards,
     ) -> Vec<(ShardId, ShardEpoch)> {

@@ -378,7 +378,7 @@ impl Router {
     }
 
     fn answer(&mut self, now: Now, shard: ShardId, connection: ConnectionId, event: Event) {
-        self.hosting.answer(now, &mut self.port, (shard, self.replicas.version(shard)), connection, event);
+        self.hosting.answer(now, &mut self.port, shard, self.replicas.version(shard), connection, event);
     }
 
     fn publish(&mut self, now: Now, shard: ShardId, part: Catalog) {
@@ -557,7 +557,7 @@ impl Router {
                 }
             }
             Message::Answer { ownership, connection, event } => self.gateway.answer(port, ownership, connection, event),
-            Message::Shard { from, to, message } => self.receive_for_shard((node, from), to, message),
+            Message::Shard { from, to, message } => self.receive_for_shard(node, from, to, message),
             Message::Catalog { shard, version, update } => {
                 let access_version = port.access_version;
                 self.replicas.receive(port, shard, version, &update);
@@ -578,7 +578,7 @@ impl Router {
         serving.for_each(|(local, _)| self.resync(local.shard, ownership));
     }
 
-    fn receive_for_shard(&mut self, (node, from): (NodeId, Ownership), to: Ownership, message: ShardMessage) {
+    fn receive_for_shard(&mut self, node: NodeId, from: Ownership, to: Ownership, message: ShardMessage) {
         let is_wanted = match self.hosting.get(to.shard).filter(|(ownership, _)| *ownership == to) {
             Some((_, Phase::Serving)) => true,
             // A releasing shard takes no new work, but an open command may wait for this confirmation.

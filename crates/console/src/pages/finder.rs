@@ -71,7 +71,7 @@ pub async fn show(view: &View<'_>) -> Screen {
             names.extend(view.ask(operation).rows::<Named>().await.into_iter().flatten().map(|it| it.name));
         }
     }
-    let body = html! { (tabs) (form(view, is_tail, kinds, (kind.0, name), &names)) div id="trouble" {} (result) };
+    let body = html! { (tabs) (form(view, is_tail, kinds, kind.0, name, &names)) div id="trouble" {} (result) };
     let state = (
         "Find and follow messages of every protocol. Looking changes nothing.",
         "查找并跟踪各协议的消息，查看不会改变任何内容。",
@@ -79,7 +79,7 @@ pub async fn show(view: &View<'_>) -> Screen {
     Screen::new("messages", view.t(("Messages", "消息")), body).state(view.t(state)).live(false)
 }
 
-fn form(view: &View, is_tail: bool, kinds: &[Kind], (kind, name): (&str, &str), names: &[String]) -> Markup {
+fn form(view: &View, is_tail: bool, kinds: &[Kind], kind: &str, name: &str, names: &[String]) -> Markup {
     let field = |id: &str, class: &str, label: Words, example: &str| {
         html! { div class={ "field " (class) } {
             label for=(id) { (view.t(label)) }

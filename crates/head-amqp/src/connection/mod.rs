@@ -327,9 +327,7 @@ impl Connection {
         let is_nowait = verbs::is_nowait(&method);
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         match verbs::start(&mut cx, self.names.entry(channel).or_default(), method) {
-            Ok(Started::Asked(command, running)) => {
-                self.ask_for_method(now, command, (channel, id, is_nowait), running)
-            }
+            Ok(Started::Asked(command, running)) => self.ask_for_method(now, command, channel, id, is_nowait, running),
             Ok(Started::Answered(answer)) => self.say(now, channel, id, is_nowait, &answer),
             Err(refusal) => self.refuse(now, channel, id, refusal),
         }
@@ -339,7 +337,9 @@ impl Connection {
         &mut self,
         now: Now,
         command: Command,
-        (channel, method, is_nowait): (ChannelKey, MethodId, bool),
+        channel: ChannelKey,
+        method: MethodId,
+        is_nowait: bool,
         running: Box<dyn Running>,
     ) {
         match self.check_format(overload::newer_feature(&command)) {
@@ -557,7 +557,7 @@ impl Connection {
                     Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_nowait, &answer),
                     Ok(Finished::Got(queue, taken)) => self.got(now, channel, &queue, taken),
                     Ok(Finished::Asked(command, running)) => {
-                        self.ask_for_method(now, command, (channel, method, is_nowait), running);
+                        self.ask_for_method(now, command, channel, method, is_nowait, running);
                     }
                     Err(refusal) => self.refuse(now, channel, method, refusal),
                 }

@@ -249,10 +249,10 @@ impl Groups {
         let name = |group: &Text| GroupName { namespace: who.namespace, group: group.clone() };
         match ask {
             Ask::Join(join) => self.join(now, &name(&join.group), requester, &join, out),
-            Ask::Sync(sync) => self.sync(now, &name(&sync.group), (who, requester), &sync, out),
+            Ask::Sync(sync) => self.sync(now, &name(&sync.group), who, requester, &sync, out),
             Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), requester, &heartbeat, out),
             Ask::Leave(leave) => self.leave(now, &name(&leave.group), requester, &leave, out),
-            Ask::Commit(commit) => self.commit(now, &name(&commit.group), (who, requester), &commit, out),
+            Ask::Commit(commit) => self.commit(now, &name(&commit.group), who, requester, &commit, out),
             Ask::FetchOffsets(fetch) if self.number_for(&name(&fetch.group), Kind::Share).is_some() => {
                 let refused =
                     messages::FetchedOffsets { error_code: ErrorCode::GroupIdNotFound.number(), topics: Vec::new() };
@@ -355,14 +355,7 @@ impl Groups {
         self.number_for(name, Kind::Classic).ok_or(otherwise)
     }
 
-    fn sync(
-        &mut self,
-        now: Now,
-        name: &GroupName,
-        (who, requester): (&Ctx, Requester),
-        sync: &Sync,
-        out: &mut Decision,
-    ) {
+    fn sync(&mut self, now: Now, name: &GroupName, who: &Ctx, requester: Requester, sync: &Sync, out: &mut Decision) {
         match self.known(name, ErrorCode::UnknownMemberId) {
             Ok(number) => self.visit(now, number, out, |turn| turn.sync(who, requester, sync)),
             Err(code) => answer(out, requester, &refused_sync(code)),
@@ -454,7 +447,8 @@ impl Groups {
         &mut self,
         now: Now,
         name: &GroupName,
-        (who, requester): (&Ctx, Requester),
+        who: &Ctx,
+        requester: Requester,
         commit: &Commit,
         out: &mut Decision,
     ) {
@@ -643,7 +637,7 @@ impl Transactional for Groups {
             return call.reply(Bytes::new());
         };
         let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
-        self.commit(now, &name, (ctx, requester), &commit, &mut out);
+        self.commit(now, &name, ctx, requester, &commit, &mut out);
         let more_bytes = self.staged.stage(producer, &mut out.pairs);
         let object = format_args!("group {}", commit.group.as_str());
         if more_bytes.is_none_or(|bytes| self.capacity.check(object, bytes as u64 * COPIES).is_err()) {

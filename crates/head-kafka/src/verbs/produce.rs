@@ -118,7 +118,7 @@ impl Running {
                     let left = &mut self.inflated_left;
                     let left_before = *left;
                     let prepared =
-                        map::publish(topic, &place, records, (cx.format.version, transactional_id), cx.now, left);
+                        map::publish(topic, &place, records, cx.format.version, transactional_id, cx.now, left);
                     cx.memory.spend(left_before - *left);
                     if prepared.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::MessageTooLarge) {
                         let object = format_args!("topic {}", topic.name);

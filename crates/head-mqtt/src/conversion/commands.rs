@@ -93,7 +93,8 @@ pub(crate) fn name_of<'a>(record: &Record<'a>) -> &'a [u8] {
 /// Reads a record as a message. `buffer` takes the message's properties.
 pub(crate) fn read<'a>(
     now_ms: u64,
-    (record, origin): (&Record<'a>, Origin),
+    record: &Record<'a>,
+    origin: Origin,
     filter: &str,
     buffer: &'a mut Vec<u8>,
 ) -> Result<Message<'a>, InvalidCommand> {

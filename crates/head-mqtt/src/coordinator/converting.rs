@@ -77,7 +77,7 @@ impl Sessions {
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return unreadable(unconverted) };
         let mut converted = Converted::default();
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
-            match commands::read(now_ms, (&record, origin), filter, &mut Vec::new()) {
+            match commands::read(now_ms, &record, origin, filter, &mut Vec::new()) {
                 Ok(message) => {
                     converted.routes.push(record::route(now_ms, &message, 0));
                     if message.retain {

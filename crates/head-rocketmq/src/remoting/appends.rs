@@ -115,7 +115,8 @@ impl Appends {
         &mut self,
         now: Now,
         (settings, catalog, tally): (&Settings, &Catalog, &Tally),
-        (request_id, reply): (RequestId, Reply),
+        request_id: RequestId,
+        reply: Reply,
         output: &mut Output,
     ) -> Option<Served> {
         let (senders, ctx, bytes) = self.in_flight.take(request_id)?;
@@ -147,7 +148,7 @@ impl Senders {
         for (to, count) in &self.each {
             let physical_offsets = (offset..offset + count).map(|offset| ids::physical_offset(self.partition, offset));
             frame.fields.clear();
-            write_result(&mut frame.fields, by, (self.queue, offset), physical_offsets);
+            write_result(&mut frame.fields, by, self.queue, offset, physical_offsets);
             output.respond(*to, &mut frame);
             offset += count;
         }

@@ -374,7 +374,7 @@ impl contract::Session for Session {
             }
             Event::Reply(request_id, reply) => {
                 let shared = (&*self.settings, catalog, &*self.tasks.tally);
-                self.served.extend(self.appends.handle_reply(now, shared, (request_id, reply), &mut self.output));
+                self.served.extend(self.appends.handle_reply(now, shared, request_id, reply, &mut self.output));
             }
             Event::Wake(watch) => self.tasks.handle_wake(watch),
             Event::DriverReply(verdict) => self.handle_driver_reply(now, catalog, verdict),

@@ -152,7 +152,7 @@ async fn run(runner: &Runner) -> Result<(), String> {
             runner.report(|report| report.state = State::CatchingUp);
         }
         let keep_alive = Duration::from_secs(terms.keep_alive_s.unwrap_or(KEEP_ALIVE_S).into());
-        let why = carry(runner, (&mut local, &mut remote), (&mut outward, &mut inward), keep_alive).await?;
+        let why = carry(runner, &mut local, &mut remote, &mut outward, &mut inward, keep_alive).await?;
         if !outward.awaits_target() || inward.is_full() {
             return Err(why);
         }
@@ -319,8 +319,10 @@ impl<W: Wire> Side<W> {
 /// Moves messages until the other broker closes the connection, and returns the reason.
 async fn carry(
     runner: &Runner,
-    (local, remote): (&mut Side<Inside>, &mut Side<Socket>),
-    (outward, inward): (&mut Flow, &mut Flow),
+    local: &mut Side<Inside>,
+    remote: &mut Side<Socket>,
+    outward: &mut Flow,
+    inward: &mut Flow,
     keep_alive: Duration,
 ) -> Result<String, String> {
     let mut ticks = seconds();

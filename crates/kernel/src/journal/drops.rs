@@ -21,7 +21,7 @@ impl Journal {
             .coordinators_mut()
             .find_map(|coordinator| coordinator.as_converter_mut()?.dropped(namespace, &queue.name, reason, count));
         let object = format_args!("queue {}", queue.name);
-        self.count_drop(Some(queue.id), (namespace, object), (reason, setting.unwrap_or(reason.setting())), count);
+        self.count_drop(Some(queue.id), namespace, object, reason, setting.unwrap_or(reason.setting()), count);
     }
 
     /// Counts a drop from a partition of a topic or of a durable queue. The partition may be gone.
@@ -38,7 +38,7 @@ impl Journal {
         let hosted = partition.hosted.clone();
         let index = partition.index;
         let object = format_args!("topic {}, partition {index}", hosted.name);
-        self.count_drop(Some(id), (hosted.namespace, object), (reason, reason.setting()), count);
+        self.count_drop(Some(id), hosted.namespace, object, reason, reason.setting(), count);
     }
 
     /// Counts records that were on their way to a topic. The topic's first partition on this shard shows the count.
@@ -46,14 +46,14 @@ impl Journal {
         let topic = self.state.topics.catalog.named(namespace, name);
         let mut ids = topic.iter().flat_map(|topic| topic.partitions.iter()).map(|placement| placement.partition);
         let id = ids.find(|id| self.state.partitions.get(*id).is_some());
-        self.count_drop(id, (namespace, format_args!("topic {name}")), (reason, reason.setting()), count);
+        self.count_drop(id, namespace, format_args!("topic {name}"), reason, reason.setting(), count);
     }
 
     /// Counts a delayed publish to `topic` that a denial has ended.
     pub(crate) fn count_denied_publish(&mut self, namespace: NamespaceId, topic: &str, route: &Route) {
         let reason = DropReason::Denied;
         match self.key_in_own_words(topic, route) {
-            Some(words) => self.count_drop(None, (namespace, words), (reason, reason.setting()), 1),
+            Some(words) => self.count_drop(None, namespace, words, reason, reason.setting(), 1),
             None => self.count_topic_drop(namespace, topic, reason, 1),
         }
     }
@@ -61,8 +61,10 @@ impl Journal {
     fn count_drop(
         &mut self,
         id: Option<PartitionId>,
-        (namespace, object): (NamespaceId, impl Display),
-        (reason, setting): (DropReason, &'static str),
+        namespace: NamespaceId,
+        object: impl Display,
+        reason: DropReason,
+        setting: &'static str,
         count: u64,
     ) {
         self.drops.total.add(reason, count);

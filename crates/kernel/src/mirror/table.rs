@@ -150,7 +150,7 @@ impl History {
         let mut out = [&self.topic.0[..], &self.index.to_le_bytes(), &self.last_seen_ms.to_le_bytes()].concat();
         put_gaps(&mut out, &self.gaps);
         varint::write_u64(&mut out, self.orphans.len() as u64);
-        self.orphans.iter().for_each(|one| put_range(&mut out, (one.from, one.to), &one.aborted));
+        self.orphans.iter().for_each(|one| put_range(&mut out, one.from, one.to, &one.aborted));
         out.into()
     }
 

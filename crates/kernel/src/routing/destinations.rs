@@ -123,7 +123,7 @@ impl Destinations {
             self.wide.iter().position(|wide| wide.topics.first() == Some(&topic) && message.keys == [&*wide.key])?;
         let mut wide = self.wide.remove(at)?;
         if wide.version != self.version {
-            let queues = router.patch((wide.version, &wide.topics, &wide.set.queues), message)?;
+            let queues = router.patch(wide.version, &wide.topics, &wide.set.queues, message)?;
             self.id_next += 1;
             (wide.version, wide.set) = (self.version, Arc::new(Set { id: self.id_next, queues: queues.into() }));
         }

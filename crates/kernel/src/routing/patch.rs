@@ -12,7 +12,9 @@ impl Router {
     /// `None` if the message must be routed anew.
     pub(super) fn patch(
         &self,
-        (version, topics, queues): (u64, &[TopicId], &[PartitionId]),
+        version: u64,
+        topics: &[TopicId],
+        queues: &[PartitionId],
         message: &Message<'_>,
     ) -> Option<Vec<PartitionId>> {
         let count = usize::try_from(self.version.checked_sub(version)?).ok()?;
@@ -129,7 +131,7 @@ mod tests {
                 let expected = router.route(TOPICS[0], &MESSAGE).unwrap().queues;
                 prop_assert_eq!(&*cache.route(&router, TOPICS[0], &MESSAGE).unwrap().queues, &expected[..]);
                 if version < router.version() && steps.iter().all(|step| step.0 > 0) {
-                    prop_assert_eq!(router.patch((version, &before.topics, &before.queues), &MESSAGE), Some(expected));
+                    prop_assert_eq!(router.patch(version, &before.topics, &before.queues, &MESSAGE), Some(expected));
                 }
             }
         });

@@ -74,7 +74,8 @@ impl CoordinatorOps<'_> {
     pub(super) fn coordinate(
         &mut self,
         now: Now,
-        (ctx, request_id): (&Ctx, RequestId),
+        ctx: &Ctx,
+        request_id: RequestId,
         which: u8,
         input: &Bytes,
         stages_for: Option<ProducerId>,
@@ -112,7 +113,7 @@ impl CoordinatorOps<'_> {
                 {
                     let after = self.journal.coordinator_depends_on(which, Lsn(0));
                     let again = || Command::Coordinator { which, input: input.clone() };
-                    self.journal.report_after(after, (ctx, request_id), Reply::Coordinated(Ok(answer)), again);
+                    self.journal.report_after(after, ctx, request_id, Reply::Coordinated(Ok(answer)), again);
                 }
                 let more_bytes = if checks_capacity { 0 } else { self.growth_bytes(which, &decision) };
                 match capacity.check(format_args!("coordinator {which}"), more_bytes) {

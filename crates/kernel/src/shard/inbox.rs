@@ -39,7 +39,7 @@ pub(super) struct Inbox {
 
 impl Inbox {
     /// Queues the next transfer of a link. Confirms a repeated transfer again, and ignores a transfer behind a gap.
-    pub(super) fn arrive(&mut self, journal: &mut Journal, link: Link, (previous, number): (u64, u64), bytes: &Bytes) {
+    pub(super) fn arrive(&mut self, journal: &mut Journal, link: Link, previous: u64, number: u64, bytes: &Bytes) {
         let taken = journal.outbox().taken(link);
         let last = self.waiting.get(&link).and_then(VecDeque::back).map_or(taken, |(last, _)| *last);
         if previous <= last && (last < number || planted(Bug::TransferTakenTwice)) {
@@ -91,7 +91,7 @@ impl Inbox {
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
                 match transfer {
                     Some(transfer) => {
-                        if !apply_transfer(now, journal, queues, (link.sibling, &transfer), mark) {
+                        if !apply_transfer(now, journal, queues, link.sibling, &transfer, mark) {
                             waiting.push_front((number, Some(transfer)));
                             self.unvalidated.insert(*link);
                         }
@@ -135,7 +135,8 @@ fn apply_transfer(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,
-    (sender, transfer): (ShardId, &Transfer),
+    sender: ShardId,
+    transfer: &Transfer,
     mark: impl FnOnce(&mut Journal),
 ) -> bool {
     let (namespace, partition, origin, batch) = match *transfer {
@@ -146,7 +147,7 @@ fn apply_transfer(
             return true;
         }
         Transfer::Feed { namespace, ref topic, origin, ref batch } => {
-            return queues.with(journal).feed_from_owner(now, sender, (namespace, topic), (origin, batch), mark);
+            return queues.with(journal).feed_from_owner(now, sender, namespace, topic, (origin, batch), mark);
         }
         Transfer::Transaction { producer, ref partitions, ref step } => {
             journal.begin_group((PAIR_BYTES + partitions.len() * step_bytes(step)).min(FRAME_BODY_BYTES_MAX));

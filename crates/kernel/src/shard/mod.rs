@@ -228,7 +228,7 @@ impl Shard {
             // A refused publish leaves a gap even for a partition that was never placed here.
             ShardMessage::Unplace { partitions } => self.producers.forget_partitions(partitions),
             ShardMessage::Transfer { stage, previous, number, bytes } => {
-                return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
+                return self.inbox.arrive(&mut self.journal, link(*stage), *previous, *number, bytes);
             }
             ShardMessage::Confirm { stage, number } => {
                 self.transactions.has_confirmation |= *stage == Stage::Transaction;
@@ -254,10 +254,10 @@ impl Shard {
                 return;
             }
             ShardMessage::Obey { epoch, scope, order, request } => {
-                return self.handle_order(now, (*scope, *order), request.map(|number| (*epoch, number)));
+                return self.handle_order(now, *scope, *order, request.map(|number| (*epoch, number)));
             }
             ShardMessage::Obeyed { scope, asked, histories } => {
-                return self.handle_obeyed(from, (*scope, *asked), histories);
+                return self.handle_obeyed(from, *scope, *asked, histories);
             }
             ShardMessage::Stored { sums } => return self.journal.track_stored_elsewhere(from, sums),
             ShardMessage::Declared { sums } => return self.journal.track_declared_elsewhere(from, sums),

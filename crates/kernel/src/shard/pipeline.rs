@@ -355,7 +355,7 @@ impl Shard {
         let reply = match command {
             Command::Route(route) => {
                 self.journal.take_refusal();
-                self.queues().route_rest(now, (ctx, request_id), *route, why);
+                self.queues().route_rest(now, ctx, request_id, *route, why);
                 return self.fence_after_refusal(ctx, Some(Stream::Routed), None);
             }
             Command::Atomic(_) => Reply::Committed(Err(QueueError::Invalid(why))),
@@ -409,7 +409,7 @@ impl Shard {
             Command::Publish(publish) => self.join_transaction(now, ctx, request_id, publish),
             Command::Transaction(request) => self.transactions(now).handle(ctx, request_id, request),
             Command::CoordinatorIn { transaction, producer, which, input } => {
-                self.transactions(now).stage((ctx, request_id), (&transaction, producer), which, &input);
+                self.transactions(now).stage(ctx, request_id, &transaction, producer, which, &input);
             }
             Command::PublishIf { condition: Condition::Stored, publish } => {
                 self.producers().publish_stored(now, ctx, request_id, &publish);
@@ -438,7 +438,7 @@ impl Shard {
             Command::AlterTopic(alter) => self.placements().alter_topic(ctx, request_id, &alter),
             Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, request_id, topic),
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
-                self.coordinators().coordinate(now, (ctx, request_id), which, &input, None)
+                self.coordinators().coordinate(now, ctx, request_id, which, &input, None)
             }
             Command::Mirror(request) => self.handle_mirror(now, ctx, request_id, *request),
             Command::Pipeline => self.pending.admit.pace(ctx.connection),

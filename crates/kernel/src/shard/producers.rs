@@ -116,7 +116,7 @@ impl ProducerOps<'_> {
                 }
                 let published = Published { base_offset, start, duplicate: false };
                 if ack == Ack::Written {
-                    return self.publish_written(now, (ctx, request_id), publish, published, leader_epoch);
+                    return self.publish_written(now, ctx, request_id, publish, published, leader_epoch);
                 }
                 let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
                 let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };
@@ -149,7 +149,8 @@ impl ProducerOps<'_> {
     fn publish_written(
         &mut self,
         now: Now,
-        (ctx, request_id): (&Ctx, RequestId),
+        ctx: &Ctx,
+        request_id: RequestId,
         publish: &Publish,
         published: Published,
         leader_epoch: LeaderEpoch,

@@ -85,8 +85,10 @@ impl Key {
 /// Offline tools hold each shard's outbox as plain key-value pairs.
 pub fn untaken(
     stage: Stage,
-    (sender, sent): (ShardId, &dyn StateStore),
-    (receiver, received): (ShardId, Option<&dyn StateStore>),
+    sender: ShardId,
+    sent: &dyn StateStore,
+    receiver: ShardId,
+    received: Option<&dyn StateStore>,
 ) -> Vec<Transfer> {
     let taken = received.and_then(|pairs| pairs.get(&Key::Taken(Link { sibling: sender, stage }).pair(None).key));
     let taken = taken.map_or(0, |number| Fields::of(&number).u64());

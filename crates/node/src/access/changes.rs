@@ -24,13 +24,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
     // Unchecked: only the node's own maintenance calls this function, never a client's request.
-    change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
+    change_access_as(node, Principal::System, NamespaceId::DEFAULT, seen, changes).await
 }
 
 /// Like [`change_access`], but the meta shard checks the caller's rights against the newest tables.
 pub async fn change_access_as(
     node: &Arc<Node>,
-    (caller, namespace): (Principal, NamespaceId),
+    caller: Principal,
+    namespace: NamespaceId,
     seen: &[Change],
     changes: &[Change],
 ) -> Result<Vec<Changed>, AdminError> {

@@ -27,8 +27,7 @@ pub async fn run(node: &Arc<Node>, EditUser { by, user, edits }: EditUser) -> Re
         let seen = current();
         let edit = |account, edit| apply(&node.logins.keyring, &user, account, edit);
         let edited = tokio::task::block_in_place(|| edits.iter().try_fold(seen.clone(), edit))?;
-        match change_access_as(node, (by.principal.clone(), by.namespace), &change(seen.clone()), &change(edited)).await
-        {
+        match change_access_as(node, by.principal.clone(), by.namespace, &change(seen.clone()), &change(edited)).await {
             Err(_) if current() != seen => {}
             result => return result.map(drop).map_err(edit_error),
         }

@@ -35,7 +35,8 @@ impl Ends {
 /// The local user may not enter the namespace, or has no connection left.
 pub fn enter<S: Session>(
     shared: &Shared,
-    (namespace, definition): (&str, &Definition),
+    namespace: &str,
+    definition: &Definition,
     ends: Ends,
     open: impl FnOnce(&Peer, Arc<Ctx>) -> S,
 ) -> Result<Driver<S>, String> {

@@ -141,7 +141,7 @@ impl Runner {
     /// Opens a session of the link's local user. A link may open several sessions.
     pub fn open(&self) -> Result<Local, String> {
         let open = |_: &_, ctx| Relay::new(ctx, self.definition().name.as_str().into());
-        let driver = entrance::enter(&self.0.shared, (self.namespace(), self.definition()), Ends::INSIDE, open)?;
+        let driver = entrance::enter(&self.0.shared, self.namespace(), self.definition(), Ends::INSIDE, open)?;
         Ok(Local::new(self.0.shared.node.clone(), driver))
     }
 

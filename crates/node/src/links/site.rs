@@ -53,7 +53,7 @@ pub(super) fn dial(runner: Runner) -> Running {
         let shared = runner.shared();
         let password = runner.password().map(str::to_owned);
         let open = |peer: &_, ctx| End::dial(peer, describe(shared), ctx, runner.link().clone(), password);
-        let driver = entrance::enter(shared, (runner.namespace(), runner.definition()), ends, open)?;
+        let driver = entrance::enter(shared, runner.namespace(), runner.definition(), ends, open)?;
         let share = shared.memory.share(driver.memory());
         let bounds = Bounds { output_bytes_max: usize::MAX };
         let mailbox = driver.mailbox.clone();
@@ -62,7 +62,7 @@ pub(super) fn dial(runner: Runner) -> Running {
             mailbox.tell(ConnectionMail::Close(GOODBYE.into()));
             std::future::pending::<Outcome>().await
         };
-        let mut connection = Box::new(Connection::new(shared.node.clone(), (socket, tls), driver, bounds, share));
+        let mut connection = Box::new(Connection::new(shared.node.clone(), socket, tls, driver, bounds, share));
         let outcome = tokio::select! {
             outcome = connection.run() => outcome,
             outcome = goodbye => outcome,

@@ -197,8 +197,7 @@ fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Opti
     let memory = shared.memory.share(driver.memory());
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
-    let open =
-        move || Ok(Box::new(Connection::new(node, (TcpStream::from_std(stream?)?, tls), driver, bounds, memory)));
+    let open = move || Ok(Box::new(Connection::new(node, TcpStream::from_std(stream?)?, tls, driver, bounds, memory)));
     carry(counted, Box::new(open));
 }
 

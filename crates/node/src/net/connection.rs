@@ -178,7 +178,8 @@ enum Event {
 impl<S: Stream> Connection<S> {
     pub fn new(
         node: Arc<Node>,
-        (stream, tls): (TcpStream, Option<Box<Tls>>),
+        stream: TcpStream,
+        tls: Option<Box<Tls>>,
         driver: Driver<S>,
         bounds: Bounds,
         share: Share,
@@ -626,7 +627,7 @@ impl<S: Stream> Connection<S> {
             self.put_websocket_reply(now);
             // After an error, the next write ends the connection.
             if let Some(tls) = &mut self.tls
-                && tls.seal_next((&mut self.output, &mut self.output_bytes), usize::MAX).is_ok()
+                && tls.seal_next(&mut self.output, &mut self.output_bytes, usize::MAX).is_ok()
             {
                 tls.send_close_notify();
             }
@@ -642,7 +643,7 @@ impl<S: Stream> Connection<S> {
             let mut ready_count = CHUNKS_MAX;
             if let Some(tls) = &mut self.tls {
                 if tls.unsealed_count == self.output.len() {
-                    tls.seal_next((&mut self.output, &mut self.output_bytes), SEALED_AHEAD_BYTES)?;
+                    tls.seal_next(&mut self.output, &mut self.output_bytes, SEALED_AHEAD_BYTES)?;
                 }
                 ready_count = self.output.len() - tls.unsealed_count;
             }

@@ -268,7 +268,8 @@ impl Tls {
     /// TLS 1.2 has used up its key. The connection must end.
     pub fn seal_next(
         &mut self,
-        (output, output_bytes): (&mut VecDeque<Bytes>, &mut usize),
+        output: &mut VecDeque<Bytes>,
+        output_bytes: &mut usize,
         bytes_min: usize,
     ) -> io::Result<()> {
         let mut sealed_bytes = 0;

@@ -65,7 +65,7 @@ async fn store(node: Arc<Node>) {
     let mut has_capacity = !is_under_pressure;
     for (span, runs) in spans.iter().flat_map(|span| span.runs.chunks(RECORD_RUNS_MAX).map(move |runs| (span, runs))) {
         if has_capacity {
-            let record = span_record(&node, (config.node_id, now.wall_ms), span, runs);
+            let record = span_record(&node, config.node_id, now.wall_ms, span, runs);
             let bytes = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
             has_capacity = progress.spent_bytes + bytes + RECORD_OVERHEAD_BYTES + GAP_BYTES <= SECOND_BYTES_MAX;
             if has_capacity {
@@ -104,7 +104,8 @@ fn is_look(node: &Node, span: &Span) -> bool {
 
 fn span_record(
     node: &Node,
-    (node_id, now_ms): (u32, u64),
+    node_id: u32,
+    now_ms: u64,
     span: &Span,
     runs: &[kernel::telemetry::trace::Run],
 ) -> NewRecord {

@@ -128,7 +128,7 @@ impl Computation {
 
     fn examine(&mut self, request: &ValidationRequest, record: &Record<'_>) -> Finding {
         for (part, rule) in rules(request) {
-            let (version, payload) = match demand(record, (part, rule), &self.subjects[&rule.subject]) {
+            let (version, payload) = match demand(record, part, rule, &self.subjects[&rule.subject]) {
                 Ok(None) => continue,
                 Ok(Some(demanded)) => demanded,
                 Err(unnamed) => return Finding::Invalid(unnamed.explain(part, &rule.subject)),

@@ -65,7 +65,8 @@ pub(super) fn rules(request: &ValidationRequest) -> impl Iterator<Item = (Part, 
 #[inline]
 pub(super) fn demand<'a>(
     record: &Record<'a>,
-    (part, rule): (Part, &Rule),
+    part: Part,
+    rule: &Rule,
     versions: &Versions,
 ) -> Result<Option<(Version, Payload<'a>)>, Unnamed> {
     let (bytes, header) = if part == Part::Key { (record.key, KEY_HEADER) } else { (record.value, VALUE_HEADER) };
@@ -110,7 +111,7 @@ impl SchemaCache {
                 let record = record.ok()?;
                 *steps += RECORD_STEPS * (1 + record.header_count.max(0) as u64);
                 (*steps <= STEPS_MAX).then_some(())?;
-                let Some((version, payload)) = demand(&record, (part, rule), &versions).ok()? else { continue };
+                let Some((version, payload)) = demand(&record, part, rule, &versions).ok()? else { continue };
                 if compiled.as_ref().is_none_or(|(known, _)| *known != version) {
                     let schema = self.schema(request.namespace, version)?;
                     // A large batch leaves before any work is spent on it.

@@ -73,7 +73,8 @@ pub(super) fn read_node(
     id: u32,
     details: &NodeDetails,
     cluster: &Cluster,
-    (now_ms, disk): (u64, &mut DiskTrend),
+    now_ms: u64,
+    disk: &mut DiskTrend,
     observe: Observer<'_>,
 ) {
     let node = Object::new(ObjectKind::Node, "", &id.to_string());

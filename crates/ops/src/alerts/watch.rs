@@ -90,7 +90,7 @@ impl Watch {
         };
         match self.assignment {
             Assignment::Node(id) => {
-                sources::read_node(id, details, &cluster, (now.wall_ms, &mut self.disk), &mut observe)
+                sources::read_node(id, details, &cluster, now.wall_ms, &mut self.disk, &mut observe)
             }
             Assignment::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
         }

@@ -38,7 +38,7 @@ pub(super) fn copy(
     pair_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
     let copied = match name.kind {
-        _ if cipher.is_on() => copy_encrypted(from, to, (name, length), cipher, pair_bytes),
+        _ if cipher.is_on() => copy_encrypted(from, to, name, length, cipher, pair_bytes),
         BlobKind::Checkpoint => copy_checkpoint(from, to, name, length).inspect(|_| pair_bytes(length)),
         _ => copy_segment(from, to, name, length, pair_bytes),
     };
@@ -55,7 +55,8 @@ pub(super) fn copy(
 fn copy_encrypted(
     from: &mut dyn Blobs,
     to: &mut dyn Blobs,
-    (name, length): (BlobName, u64),
+    name: BlobName,
+    length: u64,
     cipher: &Cipher,
     pair_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {

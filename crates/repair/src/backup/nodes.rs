@@ -30,7 +30,8 @@ pub(super) struct Nodes<'a> {
 impl<'a> Nodes<'a> {
     /// Runs `work` while a thread renews the order, and ends the order afterwards. `record` names a finished backup.
     pub fn order<T>(
-        (bucket, progress): (&'a BackupStore, &'a Progress),
+        bucket: &'a BackupStore,
+        progress: &'a Progress,
         target: String,
         work: impl FnOnce(&Nodes) -> Result<T, CannotRun>,
         record: impl FnOnce(&T) -> Option<Finished>,

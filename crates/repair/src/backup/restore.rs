@@ -103,7 +103,7 @@ pub fn restore(
             let cluster_id = model::base64::write_id(&source::identity(store)?.cluster_id);
             let cipher = source::unlock(store, outer_keys)?;
             let work = |from: &dyn Source| fill(from, &cluster_id, &|| source::common(store));
-            (store.to_string(), source::with_source((store, &cipher, progress), name, work, |_| None)?)
+            (store.to_string(), source::with_source(store, &cipher, progress, name, work, |_| None)?)
         }
     };
     let check = match destination {

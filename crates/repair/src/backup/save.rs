@@ -49,7 +49,7 @@ pub fn save(
     let cipher = source::unlock(store, keys)?;
     let target = Target::claim(to, base64::write_id(&source::identity(store)?.cluster_id))?;
     let work = |from: &dyn Source| add_instant(from, &|| source::common(store), &target, keep, progress);
-    source::with_source((store, &cipher, progress), to.to_string(), work, |saved| Some(saved.finished.clone()))
+    source::with_source(store, &cipher, progress, to.to_string(), work, |saved| Some(saved.finished.clone()))
 }
 
 pub(super) fn add_instant(

@@ -97,7 +97,9 @@ fn pools(store: &Store, identity: Identity) -> Result<Vec<Option<String>>, Canno
 
 /// Runs `work` with the bucket as a source. `record` tells the nodes of a cluster about a finished backup.
 pub(super) fn with_source<T>(
-    (store, cipher, progress): (&Store, &Cipher, &Progress),
+    store: &Store,
+    cipher: &Cipher,
+    progress: &Progress,
     target: String,
     work: impl FnOnce(&dyn Source) -> Result<T, CannotRun>,
     record: impl FnOnce(&T) -> Option<Finished>,
@@ -108,7 +110,7 @@ pub(super) fn with_source<T>(
     }
     // No waiting for a cut can mend a lost layout.
     pools(store, identity(store)?)?;
-    Nodes::order((&place, progress), target, |nodes| work(&Cluster { store, place: &place, cipher, nodes }), record)
+    Nodes::order(&place, progress, target, |nodes| work(&Cluster { store, place: &place, cipher, nodes }), record)
 }
 
 struct Cluster<'a, 'b> {
@@ -169,7 +171,7 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a BackupStore, cipher: &'a Cipher
     let end_of = |(epoch, image): &(ShardEpoch, ShardImage)| (*epoch, image.from.0 + image.frames.len() as u64);
     let read_ends = || -> Result<Vec<_>, CannotRun> {
         (0..identity.shard_count)
-            .map(|shard| Ok(end_of(&read_shard(store, (place, cipher), identity, ShardId(shard))?)))
+            .map(|shard| Ok(end_of(&read_shard(store, place, cipher, identity, ShardId(shard))?)))
             .collect()
     };
     let ends = read_ends()?;
@@ -179,7 +181,7 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a BackupStore, cipher: &'a Cipher
     let epochs = ends.iter().map(|(epoch, _)| *epoch).collect();
     let images = move |shard: ShardId| {
         // The next round reports a lasting failure.
-        let read = read_shard(store, (place, cipher), identity, shard).ok();
+        let read = read_shard(store, place, cipher, identity, shard).ok();
         Ok(read.filter(|read| end_of(read) == ends[shard.0 as usize]).map(|(_, image)| image))
     };
     Ok(Cut { taken_ms, epochs, images: Box::new(images) })
@@ -188,7 +190,8 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a BackupStore, cipher: &'a Cipher
 /// The newest epoch, and the state that the next owner would find.
 fn read_shard(
     store: &Store,
-    (place, cipher): (&BackupStore, &Cipher),
+    place: &BackupStore,
+    cipher: &Cipher,
     identity: Identity,
     shard: ShardId,
 ) -> Result<(ShardEpoch, ShardImage), CannotRun> {

@@ -66,7 +66,7 @@ pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut Salvage
         shards.iter().filter_map(|home_shard| Some((home_shard.shard, home_shard.state.store(OUTBOX)?)))
     {
         for owner in shards.iter() {
-            for transfer in untaken(Stage::Transaction, (home_shard, sent), (owner.shard, owner.state.store(OUTBOX))) {
+            for transfer in untaken(Stage::Transaction, home_shard, sent, owner.shard, owner.state.store(OUTBOX)) {
                 if let Transfer::Transaction { producer, partitions, step: Step::End(_) } = transfer {
                     ended_by_home_shards.extend(partitions.into_iter().map(|partition| (partition, producer.id)));
                 }

@@ -69,7 +69,8 @@ impl TriggerLane {
     pub fn take_event(
         &mut self,
         now: Now,
-        (offset, original): (u64, &Original<'_>),
+        offset: u64,
+        original: &Original<'_>,
         failure: Option<&Failure>,
         available_bytes: &mut usize,
     ) -> bool {

@@ -188,7 +188,7 @@ impl Scan {
             if offset >= self.front {
                 let ended = match *work >= SLICE_WORK {
                     true => Some(Sliced::WorkSpent),
-                    false => slice.take_record(offset, (record, Origin::of_stored(&header)), work, matched),
+                    false => slice.take_record(offset, record, Origin::of_stored(&header), work, matched),
                 };
                 if ended.is_some() {
                     self.open = Some(OpenBatch { next, ..open.clone() });
@@ -217,7 +217,8 @@ impl Slice<'_> {
     fn take_record(
         &mut self,
         offset: u64,
-        (record, origin): (Record<'_>, Origin),
+        record: Record<'_>,
+        origin: Origin,
         work: &mut usize,
         matched: &mut Vec<usize>,
     ) -> Option<Sliced> {
@@ -234,7 +235,7 @@ impl Slice<'_> {
         let undecided = matching.undecided.iter().map(|(lane, why)| (*lane, Some(Failure::rejected(why))));
         for (lane, failure) in matched.iter().map(|lane| (*lane, None)).chain(undecided) {
             let available_bytes = *self.available_bytes;
-            if !self.lanes[lane].take_event(self.now, (offset, &original), failure.as_ref(), self.available_bytes) {
+            if !self.lanes[lane].take_event(self.now, offset, &original, failure.as_ref(), self.available_bytes) {
                 return Some(Sliced::RoundFull);
             }
             *work += available_bytes - *self.available_bytes;

@@ -234,7 +234,7 @@ impl Receiver {
                     continue;
                 }
                 // A trim can cut through a batch. The records before the cut are deleted, and must not cross.
-                match self.convert(&topic, (&header, &stored), from.max(start)).await {
+                match self.convert(&topic, &header, &stored, from.max(start)).await {
                     Ok(Converted::Whole(batch)) => {
                         (batch, if batches.peek().is_none() { next } else { header.next_offset() })
                     }
@@ -272,7 +272,8 @@ impl Receiver {
     async fn convert(
         &self,
         target: &Topic,
-        (header, stored): (&Header, &Bytes),
+        header: &Header,
+        stored: &Bytes,
         first: Offset,
     ) -> Result<Converted, BatchError> {
         let is_dense = i64::from(header.last_offset_delta) + 1 == i64::from(header.record_count);
@@ -291,7 +292,7 @@ impl Receiver {
         }
         let whole = copies::prepare(stored, first, self.sender)?;
         let oversized = whole.as_ref().filter(|whole| may_be_packed && whole.bytes().len() > bytes_max);
-        let singles = oversized.and_then(|whole| unpacked((header, stored), first, whole.header()));
+        let singles = oversized.and_then(|whole| unpacked(header, stored, first, whole.header()));
         Ok(singles.map_or(Converted::Whole(whole), Converted::Unpacked))
     }
 }
@@ -299,7 +300,7 @@ impl Receiver {
 /// The records from the offset `first` on, each alone under the producer fields of `whole`.
 ///
 /// A spill packs small messages without regard to `max.message.bytes`. `None` if no spill has built the batch.
-fn unpacked((header, stored): (&Header, &Bytes), first: Offset, whole: &Header) -> Option<Vec<(Batch, Offset)>> {
+fn unpacked(header: &Header, stored: &Bytes, first: Offset, whole: &Header) -> Option<Vec<(Batch, Offset)>> {
     let is_small = |inner: &Bytes| inner.len() <= PACKED_BYTES_MAX && header.record_count <= PACKED_RECORDS_MAX;
     let inner = batch::inflate(stored, header).ok().filter(is_small)?;
     let &Header { producer_id, producer_epoch, base_sequence, .. } = whole;

@@ -113,7 +113,7 @@ impl LetterDialect for KafkaLetters {
         Box::pin(async move {
             let mut letters = Vec::new();
             let visit = |offset: u64, record: &Record<'_>, _| letters.extend(letter_of(partition, offset, record));
-            let Range { start: end, end: next } = scan(scope, topic, (partition, offset), count_max, visit).await?;
+            let Range { start: end, end: next } = scan(scope, topic, partition, offset, count_max, visit).await?;
             Ok(ReadLetters { letters, end, next })
         })
     }
@@ -167,7 +167,7 @@ impl LetterDialect for KafkaLetters {
                 }
             };
             let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
-            let next = scan(scope, topic, (partition, first), count_max, visit).await?.end.max(first + 1);
+            let next = scan(scope, topic, partition, first, count_max, visit).await?.end.max(first + 1);
             let gone = offsets.iter().filter(|offset| **offset < next && seen.binary_search(offset).is_err());
             outcomes.extend(gone.map(|offset| (*offset, JobOutcome::Gone)));
             // One request for each shard, because a silent shard must not hide the replies of the other shards.
@@ -196,7 +196,8 @@ impl LetterDialect for KafkaLetters {
 async fn scan(
     scope: &Scope,
     topic: &Topic,
-    (partition, from): (u32, u64),
+    partition: u32,
+    from: u64,
     count_max: u32,
     mut visit: impl FnMut(u64, &Record<'_>, Origin) + Send,
 ) -> Result<Range<u64>> {

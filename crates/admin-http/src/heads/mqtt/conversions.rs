@@ -102,7 +102,7 @@ pub async fn record(admin: &Admin, namespace: &str, new: NewMqttRecording) -> Re
     recording.check().map_err(AdminError::invalid)?;
     let bind = recording.bind();
     let conversion::Recording { filter, topic, key } = &recording;
-    require_filter(&scope, filter, (Action::Read, "read"))?;
+    require_filter(&scope, filter, Action::Read, "read")?;
     prepare_topic(admin, &scope, topic, Action::Write, new.partition_count).await?;
     let older = recordings_of(&scope, filter, topic).await?;
     let saved = replace(&scope, &bind.source.clone(), bind, older).await?;
@@ -134,7 +134,7 @@ pub async fn save_command_topic(admin: &Admin, namespace: &str, name: &str, new:
     let scope = admin.enter(namespace)?;
     let commands = conversion::CommandTopic { topic: name.to_owned(), filter: new.filter.unwrap_or("#".to_owned()) };
     commands.check().map_err(AdminError::invalid)?;
-    require_filter(&scope, &commands.filter, (Action::Write, "write"))?;
+    require_filter(&scope, &commands.filter, Action::Write, "write")?;
     prepare_topic(admin, &scope, name, Action::Read, new.partition_count).await?;
     let saved = replace(&scope, topic::EXCHANGE, commands.bind(), commands_of(&scope, name).await?).await?;
     audit(admin, namespace, name, &format!("sends commands to the MQTT filter {}", commands.filter))?;
@@ -196,7 +196,7 @@ async fn commands_of(scope: &Scope, topic: &str) -> Result<Vec<Bind>> {
 }
 
 /// Checks the right that the binding needs on MQTT's names.
-fn require_filter(scope: &Scope, filter: &str, (action, verb): (Action, &str)) -> Result<()> {
+fn require_filter(scope: &Scope, filter: &str, action: Action, verb: &str) -> Result<()> {
     let namespace = scope.ctx.namespace;
     let keys = topic::key(filter);
     let names = Resource::EveryKey { namespace, topic: topic::exchange(&keys), filter: &keys };

@@ -69,14 +69,14 @@ impl KeptCommand {
                 place.api.print(&json!({ "kept_topics": topics }), &topics.iter().map(row).collect::<Vec<_>>(), COLUMNS)
             }
             KeptCommand::Restore(Restore { name, it }) => {
-                it.change(it.find()?, ("POST", "/restore"), Some(json!({ "name": name })), "restored")
+                it.change(it.find()?, "POST", "/restore", Some(json!({ "name": name })), "restored")
             }
             KeptCommand::Discard(Discard { yes, it }) => {
                 let topic = it.find()?;
                 if !yes {
                     confirm(&format!("Delete the kept topic {} with its records?", plain(&topic.name)))?;
                 }
-                it.change(topic, ("DELETE", ""), None, "discarded")
+                it.change(topic, "DELETE", "", None, "discarded")
             }
         }
     }
@@ -96,7 +96,8 @@ impl Chosen {
     fn change(
         &self,
         topic: KeptTopic,
-        (method, rest): (&str, &str),
+        method: &str,
+        rest: &str,
         body: Option<Value>,
         verb: &str,
     ) -> Result<(), CommandError> {

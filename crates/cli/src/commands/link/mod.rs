@@ -112,7 +112,7 @@ impl LinkCommand {
 
 impl Named {
     fn call(&self, method: &str, rest: &str, body: Option<Value>) -> Result<Value, CommandError> {
-        call(&self.place, &self.name, (method, rest), body)
+        call(&self.place, &self.name, method, rest, body)
     }
 
     fn say(&self, verb: &str) -> Result<(), CommandError> {
@@ -141,12 +141,7 @@ impl Delete {
 }
 
 /// The error for a missing link suggests a similar name.
-fn call(
-    place: &InNamespace,
-    name: &str,
-    (method, rest): (&str, &str),
-    body: Option<Value>,
-) -> Result<Value, CommandError> {
+fn call(place: &InNamespace, name: &str, method: &str, rest: &str, body: Option<Value>) -> Result<Value, CommandError> {
     match place.api.call(&format!("link {name:?}"), method, &place.path("link", name, rest), body.as_ref()) {
         Err(error) if error.exit == NOT_FOUND && method != "PUT" => {
             Err(place.fetch("link", name).err().unwrap_or(error))

@@ -135,7 +135,7 @@ impl Promote {
                 place.api.call("the namespace", "POST", &format!("site/promote?{}", place.parameter()), Some(&body))?;
             return place.api.report(&answer, std::iter::once(promoted(parse(answer.clone())?)));
         };
-        call(place, name, ("POST", "/promote"), Some(body))?;
+        call(place, name, "POST", "/promote", Some(body))?;
         let link = self.timeout.until(place, name, "has not finished yet", |link| Ok(link.order.is_none()))?;
         let line = if link.role.is_some() { promoted(site(place)?) } else { format!("promoted: {name}") };
         place.api.report(&json!(link), std::iter::once(line))

@@ -201,7 +201,8 @@ impl Hosting {
         &mut self,
         now: Now,
         port: &mut Port,
-        (shard, catalog): (ShardId, Version),
+        shard: ShardId,
+        catalog: Version,
         connection: ConnectionId,
         event: Event,
     ) {

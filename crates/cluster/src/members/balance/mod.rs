@@ -125,12 +125,12 @@ impl Balance {
             Some((_, served, since_us)) if served >= epoch => {
                 track.home.take_if(|_| node == view.local && now_us >= since_us + GUEST_US);
             }
-            _ if hold == Hold::Serving => self.arrive(now_us, shard, (node, epoch), node == view.local),
+            _ if hold == Hold::Serving => self.arrive(now_us, shard, node, epoch, node == view.local),
             _ => {}
         }
     }
 
-    fn arrive(&mut self, now_us: u64, shard: ShardId, (to, epoch): (NodeId, ShardEpoch), is_local: bool) {
+    fn arrive(&mut self, now_us: u64, shard: ShardId, to: NodeId, epoch: ShardEpoch, is_local: bool) {
         let track = &mut self.tracks[shard.0 as usize];
         let reason = track.leaving.take().unwrap_or(Reason::Failure);
         let Some((from, ..)) = track.served.replace((to, epoch, now_us)).filter(|(from, ..)| *from != to) else {

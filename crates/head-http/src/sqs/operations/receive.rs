@@ -60,11 +60,11 @@ impl Service {
             let receipts = records.iter().map(|leased| leased.receipt).collect();
             self.resolve(vec![(Resolution::Extend { lease_ms }, receipts)]).await?;
         }
-        let messages = records.iter().map(|leased| self.message(&request, (&name, is_fifo), leased)).collect();
+        let messages = records.iter().map(|leased| self.message(&request, &name, is_fifo, leased)).collect();
         Ok(Output::Messages { messages })
     }
 
-    fn message(&self, request: &ReceiveMessage, (name, is_fifo): (&str, bool), leased: &Leased) -> Message {
+    fn message(&self, request: &ReceiveMessage, name: &str, is_fifo: bool, leased: &Leased) -> Message {
         let record = Record::of(&leased.record, leased.timestamp_ms);
         let Incoming { id, body, mut attributes, key, own } =
             record.map(|record| Incoming::of(&record, leased.origin)).unwrap_or_default();

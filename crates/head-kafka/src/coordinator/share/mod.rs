@@ -128,7 +128,7 @@ impl Groups {
             Some(&members::Member { epoch, checked: Some((ref checked, is_empty)), .. })
                 if is_plain && (epoch, checked) == (member_epoch, self.topics.catalog.edition()) =>
             {
-                return Ok(self.renew_share_member(now, name, (&id, epoch), is_empty));
+                return Ok(self.renew_share_member(now, name, &id, epoch, is_empty));
             }
             _ => {}
         }
@@ -163,7 +163,7 @@ impl Groups {
             let key = Key::ShareMember { name: name.clone(), member: id.clone() }.encode();
             out.pairs.extend([head.pair(name), KvPair { key, value: Some(value) }]);
         }
-        let response = self.renew_share_member(now, name, (&id, stored.epoch), is_empty);
+        let response = self.renew_share_member(now, name, &id, stored.epoch, is_empty);
         Ok(ShareGroupHeartbeatResponse { assignment: Nullable(assignment), ..response })
     }
 
@@ -214,7 +214,8 @@ impl Groups {
         &mut self,
         now: Now,
         name: &GroupName,
-        (id, epoch): (&Text, i32),
+        id: &Text,
+        epoch: i32,
         is_empty: bool,
     ) -> ShareGroupHeartbeatResponse {
         let due_us = self.share_deadline_us(now, name);

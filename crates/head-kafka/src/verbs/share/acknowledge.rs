@@ -39,7 +39,7 @@ async fn run(task: VerbTask, mut session: Box<ShareSession>, request: ShareAckno
         topic.partitions.iter().map(|partition| ((topic.topic_id, partition.partition_index), Ok(())))
     });
     let mut results: Results = named.collect();
-    let sent = Acknowledging::send(&task, (&session, &rules, &given_up), request.topics, request.is_renew_ack);
+    let sent = Acknowledging::send(&task, &session, &rules, &given_up, request.topics, request.is_renew_ack);
     results.extend(sent.finish(&task, &mut session).await);
     let kept = if request.share_session_epoch == FINAL_EPOCH {
         session::close(&task, session).await;

@@ -176,7 +176,7 @@ impl Fetch {
             Err(refusal) => return refuse_later(&task, request.max_wait_ms, refusal).await,
         };
         let given_up = GivenUp::of(&task.catalog(), &task.ctx, &self.session, &rules);
-        let sent = Acknowledging::send(&task, (&self.session, &rules, &given_up), request.topics, request.is_renew_ack);
+        let sent = Acknowledging::send(&task, &self.session, &rules, &given_up, request.topics, request.is_renew_ack);
         self.acquire = ruled(self.acquire, &rules, given_up);
         self.open(&task, rules.offset_reset()).await;
         let leased = self.poll(&task).await;

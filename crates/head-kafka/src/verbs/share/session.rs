@@ -146,7 +146,9 @@ impl Acknowledging {
     /// Sends the acknowledgements of every partition that has some. `is_renew` is the request's flag.
     pub fn send(
         task: &Task,
-        (session, rules, given_up): (&ShareSession, &Rules, &GivenUp),
+        session: &ShareSession,
+        rules: &Rules,
+        given_up: &GivenUp,
         topics: Vec<AcknowledgeTopic>,
         is_renew: bool,
     ) -> Acknowledging {

@@ -87,14 +87,14 @@ fn react(broker: &Broker, member: &mut Member, Pushed { client_id, push, message
     let mut command = TelemetryCommand { status: Some(Status::ok()), ..TelemetryCommand::default() };
     match push {
         Push::Check { topic, queue, id: transaction_id, number, stored_ms } => {
-            let message = attached(broker, message?, (topic, queue, 0), number, stored_ms as i64);
+            let message = attached(broker, message?, topic, queue, 0, number, stored_ms as i64);
             command.recover_orphaned_transaction_command =
                 Some(RecoverOrphanedTransactionCommand { message, transaction_id });
         }
         Push::Call {
             number, inquiry: Inquiry::Consume { topic, queue, offset, physical_offset, store_ms }, ..
         } => {
-            let message = attached(broker, message?, (topic, queue, offset), physical_offset, store_ms);
+            let message = attached(broker, message?, topic, queue, offset, physical_offset, store_ms);
             command.verify_message_command = Some(VerifyMessageCommand { nonce: number.to_string(), message });
         }
         Push::Call { number, inquiry: Inquiry::RunningInfo { with_stack: true }, .. } => {
@@ -119,7 +119,9 @@ fn react(broker: &Broker, member: &mut Member, Pushed { client_id, push, message
 fn attached(
     broker: &Broker,
     message: Message,
-    (name, queue, offset): (String, u32, u64),
+    name: String,
+    queue: u32,
+    offset: u64,
     physical_offset: u64,
     store_ms: i64,
 ) -> WireMessage {

@@ -84,7 +84,7 @@ fn tools_see_a_consumers_kind_start_retry_topic_and_lite_topics() {
         subscribe(&mut client, "a", None);
         client.operate(async move |broker| {
             let inquiry = crate::clients::Inquiry::RunningInfo { with_stack: false };
-            let info = broker.call((GROUP, "first"), inquiry, None).await.unwrap();
+            let info = broker.call(GROUP, "first", inquiry, None).await.unwrap();
             let info: serde_json::Value = serde_json::from_slice(&info).unwrap();
             assert_eq!(info["properties"]["PROP_CONSUME_TYPE"], shown_type);
             assert_eq!(info["properties"]["PROP_CONSUMER_START_TIMESTAMP"], since_ms.to_string());

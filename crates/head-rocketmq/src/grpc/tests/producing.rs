@@ -77,9 +77,9 @@ fn an_operator_gets_a_verification_and_a_stack_trace_from_a_consumer() {
     client.operate(async move |broker| {
         let consume =
             Inquiry::Consume { topic: TOPIC.to_owned(), queue: 0, offset: 0, physical_offset: 0, store_ms: 0 };
-        let result = broker.call((GROUP, "first"), consume, Some(&stored)).await.unwrap();
+        let result = broker.call(GROUP, "first", consume, Some(&stored)).await.unwrap();
         assert_eq!(result, r#"{"consumeResult":"CR_SUCCESS","remark":"OK"}"#);
-        let info = broker.call((GROUP, "first"), Inquiry::RunningInfo { with_stack: true }, None).await.unwrap();
+        let info = broker.call(GROUP, "first", Inquiry::RunningInfo { with_stack: true }, None).await.unwrap();
         let info: serde_json::Value = serde_json::from_slice(&info).unwrap();
         assert!(info["jstack"] == "main" && info["subscriptionSet"][0]["topic"] == TOPIC, "{info}");
     });

@@ -87,7 +87,7 @@ pub(super) async fn assignment(call: Call) -> Response {
 
 pub(super) async fn running_info(call: Call) -> Response {
     let inquiry = Inquiry::RunningInfo { with_stack: call.is_true("jstackEnable") };
-    let body = call.broker.call((call.text("consumerGroup")?, call.text("clientId")?), inquiry, None).await?;
+    let body = call.broker.call(call.text("consumerGroup")?, call.text("clientId")?, inquiry, None).await?;
     Ok(Frame::success().with_body(body))
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn consume_directly(call: Call) -> Response {
     let likely = [call.get("topic").unwrap_or_default()];
     let Stored { topic, queue, offset, store_ms, message } = call.broker.message_at(physical_offset, &likely).await?;
     let inquiry = Inquiry::Consume { topic: topic.name().to_owned(), queue, offset, physical_offset, store_ms };
-    let body = call.broker.call((call.text("consumerGroup")?, call.text("clientId")?), inquiry, Some(&message)).await?;
+    let body = call.broker.call(call.text("consumerGroup")?, call.text("clientId")?, inquiry, Some(&message)).await?;
     Ok(Frame::success().with_body(body))
 }
 
@@ -107,8 +107,7 @@ pub(super) async fn status(call: Call) -> Response {
     let mut tables = Vec::new();
     for client in call.broker.clients(Selection::ConsumerGroup(group.to_owned())).await? {
         if call.get("clientAddr").is_none_or(|id| id == client.id) {
-            let body =
-                call.broker.call((group, &client.id), Inquiry::Offsets { topic: topic.to_owned() }, None).await?;
+            let body = call.broker.call(group, &client.id, Inquiry::Offsets { topic: topic.to_owned() }, None).await?;
             tables.extend(queue_table(&body).map(|table| (Value::from(client.id), table.to_owned())));
         }
     }

@@ -186,7 +186,7 @@ async fn subscribed(call: &Call, group: &str, client: &Client) -> Result<BTreeSe
     if client.consumers.get(group).is_none_or(|consumer| consumer.style != Style::Pop) {
         return Ok(BTreeSet::new());
     }
-    match call.broker.call((group, &client.id), Inquiry::RunningInfo { with_stack: false }, None).await {
+    match call.broker.call(group, &client.id, Inquiry::RunningInfo { with_stack: false }, None).await {
         Err(Error::Offline(_)) => Ok(BTreeSet::new()),
         answer => Ok(serde_json::from_slice::<Subscribed>(&answer?).unwrap_or_default().lite_topics),
     }

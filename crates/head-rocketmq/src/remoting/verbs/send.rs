@@ -143,7 +143,8 @@ impl SendRequest {
 pub fn write_result(
     fields: &mut Fields,
     (settings, store_host): (&Settings, SocketAddr),
-    (queue, offset): (u32, u64),
+    queue: u32,
+    offset: u64,
     physical_offsets: impl Iterator<Item = u64>,
 ) {
     let ids = physical_offsets.map(|offset| ids::offset_message_id(store_host, offset));
@@ -160,7 +161,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     let by = (&*broker.settings, routes::store_host(&broker.settings, &broker.catalog(), broker.ctx.namespace));
     if let Some(producer_group) = send.replier {
         reply(&broker, send.topic, producer_group, &send.messages[0]).await?;
-        write_result(&mut frame.fields, by, (0, 0), [0].into_iter());
+        write_result(&mut frame.fields, by, 0, 0, [0].into_iter());
         return Ok(frame);
     }
     topics::check_sendable(&send.topic)?;
@@ -173,7 +174,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
         let partition = topic.queue(queue)?.partition;
         let first = broker.append(&topic, queue, &send.messages).await?;
         let physical_offsets = (first..).take(send.messages.len()).map(|at| ids::physical_offset(partition, at));
-        write_result(&mut frame.fields, by, (queue, first), physical_offsets);
+        write_result(&mut frame.fields, by, queue, first, physical_offsets);
         return Ok(frame);
     }
     let mut message = send.messages.swap_remove(0);
@@ -185,7 +186,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
         frame.fields.push("transactionId", id);
     }
     let sent = send_one(&broker, &topic, queue, message, send.reconsume_times_max).await?;
-    write_result(&mut frame.fields, by, (queue, sent.offset), [sent.physical_offset].into_iter());
+    write_result(&mut frame.fields, by, queue, sent.offset, [sent.physical_offset].into_iter());
     if let Some(handle) = sent.recall_handle {
         frame.fields.push("recallHandle", handle);
     }

@@ -515,7 +515,7 @@ impl<'a> Entries<'a> {
         let payload = &self.body[pos..end];
         let transactions = |change| Entry::Transactions { partition: PartitionId(object), change };
         let entry = match kind {
-            APPEND => Entry::Append(read_append(PartitionId(object), (origin, flags as u8), aux, payload, pos)?),
+            APPEND => Entry::Append(read_append(PartitionId(object), origin, flags as u8, aux, payload, pos)?),
             SHARE => Entry::Share(read_share(origin, aux, payload, pos)?),
             REF | CONTROL | VOID => {
                 return Err(FormatError::Newer { feature: format!("entry kind {kind}, reserved in version 1") });
@@ -625,7 +625,8 @@ fn read_hosted_row(fields: &mut Fields<'_>) -> HostedRow {
 
 fn read_append(
     partition: PartitionId,
-    (origin, lane): (u8, u8),
+    origin: u8,
+    lane: u8,
     appended_ms: u64,
     payload: &[u8],
     pos: usize,
@@ -659,7 +660,7 @@ fn read_share(origin: u8, appended_ms: u64, payload: &[u8], pos: usize) -> Resul
     }
     fields.end().map_err(|at| damaged(batch.len() + at))?;
     let (partition, lane, _) = *places.first().ok_or_else(|| damaged(batch.len()))?;
-    Ok(Share { first: read_append(partition, (origin, lane), appended_ms, batch, pos)?, places })
+    Ok(Share { first: read_append(partition, origin, lane, appended_ms, batch, pos)?, places })
 }
 
 impl Iterator for Entries<'_> {

@@ -59,7 +59,7 @@ pub(crate) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {
     for gap in gaps {
         write_u64(out, gap.term);
         out.extend_from_slice(&gap.site.0);
-        put_range(out, (gap.from, gap.to), &gap.aborted);
+        put_range(out, gap.from, gap.to, &gap.aborted);
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
     gaps
 }
 
-pub(crate) fn put_range(out: &mut Vec<u8>, (from, to): (Offset, Offset), aborted: &[(ProducerId, Offset)]) {
+pub(crate) fn put_range(out: &mut Vec<u8>, from: Offset, to: Offset, aborted: &[(ProducerId, Offset)]) {
     [from.0, to.0, aborted.len() as u64].into_iter().for_each(|number| write_u64(out, number));
     for (producer, first) in aborted {
         write_u64(out, producer.0 as u64);

@@ -67,7 +67,8 @@ impl Journal {
     pub(crate) fn report_after(
         &mut self,
         after: Lsn,
-        (ctx, request_id): (&Ctx, RequestId),
+        ctx: &Ctx,
+        request_id: RequestId,
         reply: Reply,
         again: impl FnOnce() -> Command,
     ) {

@@ -124,6 +124,6 @@ impl Journal {
                 (Ok(described), partition.last_lsn)
             }
         };
-        self.report_after(after, (ctx, request_id), Reply::Described(described), || Command::Describe(describe));
+        self.report_after(after, ctx, request_id, Reply::Described(described), || Command::Describe(describe));
     }
 }

@@ -198,7 +198,7 @@ impl Ledger {
         }
         let Some((lane, key, meta)) = self.next_record(turn)? else { return Continue(()) };
         if self.is_past(turn.now, lane, key, &meta) {
-            return Break(self.discard_ready((lane, key, meta), SettleReason::Expired, turn));
+            return Break(self.discard_ready(lane, key, meta, SettleReason::Expired, turn));
         }
         if !self.can_deliver(lane, key) {
             return Continue(());
@@ -375,7 +375,7 @@ impl Ledger {
             let meta = self.look(lane, key, turn)?;
             if self.is_past(turn.now, lane, key, &meta) {
                 has_expired = true;
-                if let Halt::Stalled = self.discard_ready((lane, key, meta), SettleReason::Expired, turn) {
+                if let Halt::Stalled = self.discard_ready(lane, key, meta, SettleReason::Expired, turn) {
                     // The dead letters so far make the next turn.
                     return Break(self.first_step(turn.now).map_or(Halt::Stalled, Halt::Step));
                 }
@@ -390,12 +390,7 @@ impl Ledger {
         if has_expired { Break(Halt::Again) } else { Continue(chosen) }
     }
 
-    fn discard_ready(
-        &mut self,
-        (lane, key, meta): (u8, u64, Meta),
-        why: SettleReason,
-        turn: &mut StepContext<'_>,
-    ) -> Halt {
+    fn discard_ready(&mut self, lane: u8, key: u64, meta: Meta, why: SettleReason, turn: &mut StepContext<'_>) -> Halt {
         turn.work_left = turn.work_left.saturating_sub(1);
         self.lane_mut(lane).pass_before(key);
         if self.discard(lane, key, meta.bytes, why, turn.out) { Halt::Again } else { Halt::Stalled }
@@ -420,6 +415,6 @@ impl Ledger {
             self.head_expires_ms = expires_ms;
             return Continue(());
         };
-        Break(self.discard_ready((lane, key, meta), why, turn))
+        Break(self.discard_ready(lane, key, meta, why, turn))
     }
 }

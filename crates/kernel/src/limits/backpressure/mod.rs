@@ -204,16 +204,15 @@ pub enum Admit {
 
 impl Admission {
     pub fn new(tail_bytes_max: u64) -> Admission {
-        let (parked, coordinator_requests, deadlines, senders) = Default::default();
         Admission {
             tail_bytes_max,
-            parked,
-            coordinator_requests,
+            parked: Default::default(),
+            coordinator_requests: Default::default(),
             parked_bytes: 0,
             parked_count: 0,
-            deadlines,
+            deadlines: Default::default(),
             deadline_bytes: 0,
-            senders,
+            senders: Default::default(),
         }
     }
 

@@ -117,10 +117,12 @@ impl LeaseOps<'_> {
 
     pub(super) fn acquire_turn(
         &mut self,
-        (connection, acquire): (ConnectionId, &Acquire),
+        connection: ConnectionId,
+        acquire: &Acquire,
         ids: &[PartitionId],
         unreadable: &BTreeSet<PartitionId>,
-        (until_us, memory_bytes_max): (u64, u64),
+        until_us: u64,
+        memory_bytes_max: u64,
     ) -> Result<Reply, Wait> {
         let mut targets = self.targets(acquire, ids);
         if targets.is_empty() {
@@ -263,7 +265,7 @@ impl LeaseOps<'_> {
                 Unleased::Leaving(offset) => self.put_aside(target.id, &acquire.group, offset),
                 Unleased::Exhausted(offset) => {
                     let to = acquire.dead_letters.as_ref();
-                    if !self.discard(target.id, &acquire.group, (offset, SettleReason::Failed), to)? {
+                    if !self.discard(target.id, &acquire.group, offset, SettleReason::Failed, to)? {
                         // The dead letter could not be sent. Ignore the delivery limit for the rest of this pass:
                         // another delivery is better than a lost record.
                         deliveries_max = None;

@@ -53,7 +53,8 @@ impl LeaseOps<'_> {
         &mut self,
         id: PartitionId,
         group: &Arc<str>,
-        (offset, why): (u64, SettleReason),
+        offset: u64,
+        why: SettleReason,
         letters: Option<&DeadLetters>,
     ) -> Result<bool, Stall> {
         if letters.is_none() && self.queue(id).is_none_or(|live| live.queue.settings.dead_letter.is_none()) {
@@ -83,7 +84,7 @@ impl LeaseOps<'_> {
         let is_for_topic = matches!(to, Some(DeadLetterTarget::Partition { .. }));
         let timestamp_ms = if is_for_topic { self.now.wall_ms as i64 } else { stored.timestamp_ms };
         let Some((namespace, batch)) = self.partition(id).and_then(|source| {
-            Some((super::owner(source).0, dead_letter((source, &stored, deliveries), headers, timestamp_ms)?))
+            Some((super::owner(source).0, dead_letter(source, &stored, deliveries, headers, timestamp_ms)?))
         }) else {
             return Ok(false);
         };
@@ -191,7 +192,9 @@ fn publish(to: DeadLetterPartition, batch: Batch) -> Publish {
 
 /// Copies a record with its origin and adds the group's headers. A publisher's header of the same name is removed.
 fn dead_letter(
-    (source, stored, deliveries): (&Partition, &StoredRecord, u32),
+    source: &Partition,
+    stored: &StoredRecord,
+    deliveries: u32,
     extra: &[(Bytes, HeaderValue)],
     timestamp_ms: i64,
 ) -> Option<Batch> {

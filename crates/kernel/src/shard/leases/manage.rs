@@ -30,7 +30,7 @@ impl LeaseOps<'_> {
         let stats = changed.map(|ids| self.describe(ctx, manage, &ids));
         let reply = Reply::Ledgers(stats);
         if let LedgerAction::Describe { .. } | LedgerAction::Inspect { .. } = manage.action {
-            self.journal.report_after(after, (ctx, request_id), reply, || Command::Ledgers(Box::new(manage.clone())));
+            self.journal.report_after(after, ctx, request_id, reply, || Command::Ledgers(Box::new(manage.clone())));
         } else {
             self.journal.reply_after(after, ctx.connection, request_id, reply);
         }

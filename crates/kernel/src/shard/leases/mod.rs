@@ -198,7 +198,7 @@ impl LeaseOps<'_> {
         let turned = match &mut job.task {
             Task::Acquire(acquire, ids) => {
                 let memory_bytes_max = self.journal.memory_bytes_max(job.connection, job.request_id);
-                self.acquire_turn((job.connection, acquire), ids, &job.unreadable, (job.until_us, memory_bytes_max))
+                self.acquire_turn(job.connection, acquire, ids, &job.unreadable, job.until_us, memory_bytes_max)
             }
             Task::Resolve(resolve, results) => self.resolve_turn(resolve, results, &job.unreadable),
         };

@@ -67,7 +67,7 @@ impl LeaseOps<'_> {
             if let Some(before) = unlogged.replace(id).filter(|before| *before != id) {
                 self.log_and_wake(before, resolve);
             }
-            resolved = self.resolve_run(resolve, how, (id, left), unreadable.contains(&id), results);
+            resolved = self.resolve_run(resolve, how, id, left, unreadable.contains(&id), results);
             if resolved.is_err() {
                 break;
             }
@@ -128,7 +128,8 @@ impl LeaseOps<'_> {
         &mut self,
         resolve: &Resolve,
         how: &Resolution,
-        (id, receipts): (PartitionId, &[Receipt]),
+        id: PartitionId,
+        receipts: &[Receipt],
         is_unreadable: bool,
         results: &mut Resolved,
     ) -> Result<(), Stall> {
@@ -164,7 +165,7 @@ impl LeaseOps<'_> {
                 }
                 results.push(Ok(()));
             };
-            let has_left = match self.discard(id, &resolve.group, (offset, SettleReason::Rejected), to) {
+            let has_left = match self.discard(id, &resolve.group, offset, SettleReason::Rejected, to) {
                 Err(Stall::Cold(..)) if is_unreadable => false,
                 other => other?,
             };

@@ -33,7 +33,8 @@ pub(super) fn handle(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,
-    (ctx, request_id): (&Ctx, RequestId),
+    ctx: &Ctx,
+    request_id: RequestId,
     request: &Request,
 ) {
     let answer = match request {

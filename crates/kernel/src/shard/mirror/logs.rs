@@ -52,7 +52,7 @@ impl MirrorOps<'_> {
         let applied = self.journal.state().applied;
         match outcome {
             Ok(Outcome::Report(answer, after)) => {
-                self.journal.report_after(after, (ctx, request_id), answer.reply(), || request.command());
+                self.journal.report_after(after, ctx, request_id, answer.reply(), || request.command());
             }
             Ok(Outcome::Logged(answer)) => {
                 self.journal.reply_after(applied, ctx.connection, request_id, answer.reply())
@@ -207,7 +207,7 @@ impl MirrorOps<'_> {
         }
         check_log_capacity(self.journal, self.journal.has_capacity())?;
         let owner = before.map_or_else(|| ctx.user().cloned(), |before| before.owner.clone());
-        Ok(self.placements().put_mirrored_topic(now, ctx, (&wanted, owner), None)?)
+        Ok(self.placements().put_mirrored_topic(now, ctx, &wanted, owner, None)?)
     }
 
     fn restore_topic(&mut self, now: Now, ctx: &Ctx, id: TopicId, name: Option<Arc<str>>) -> Result<(), Failure> {
@@ -218,7 +218,7 @@ impl MirrorOps<'_> {
         let settings = kept.settings.clone();
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
-        self.placements().put_mirrored_topic(now, ctx, (&wanted, kept.owner.clone()), None)?;
+        self.placements().put_mirrored_topic(now, ctx, &wanted, kept.owner.clone(), None)?;
         let term = self.journal.state().sites().site_status(ctx.namespace).term;
         self.placements().raise_epochs(ctx.namespace, term);
         self.coordinators().handle_new_topic(now, ctx.namespace, &name);

@@ -113,7 +113,7 @@ impl Shard {
         } else {
             match request {
                 Request::Copy(request) => {
-                    return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, request_id), &request);
+                    return copies::handle(now, &mut self.journal, &mut self.queues, ctx, request_id, &request);
                 }
                 Request::State(request) => return self.replication(now).handle(ctx, request_id, request),
                 Request::Logs(request) => {

@@ -116,10 +116,10 @@ impl Shard {
     pub(super) fn change_role(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, request: RoleRequest) {
         let begun = match request {
             RoleRequest::SetSiteStatus { seen, to, gap_offsets } => {
-                self.set_site_status(now, (ctx, request_id), (seen, to), gap_offsets)
+                self.set_site_status(now, ctx, request_id, seen, to, gap_offsets)
             }
             RoleRequest::PromoteTopic { topic, gap_offsets } => {
-                self.promote_topic(now, (ctx, request_id), topic, gap_offsets)
+                self.promote_topic(now, ctx, request_id, topic, gap_offsets)
             }
         };
         if let Err(failure) = begun {
@@ -130,8 +130,10 @@ impl Shard {
     fn set_site_status(
         &mut self,
         now: Now,
-        (ctx, request_id): (&Ctx, RequestId),
-        (seen, to): (SiteStatus, SiteStatus),
+        ctx: &Ctx,
+        request_id: RequestId,
+        seen: SiteStatus,
+        to: SiteStatus,
         gap_offsets: Option<u32>,
     ) -> Result<(), Failure> {
         let scope = Scope::of(ctx.namespace);
@@ -162,13 +164,14 @@ impl Shard {
             let number = next_number(now, Some(before));
             self.give_order(now, scope, Order { site_status: to, home_shard, number, promotion, is_settled });
         }
-        self.await_order(now, scope, (ctx.connection, request_id))
+        self.await_order(now, scope, ctx.connection, request_id)
     }
 
     fn promote_topic(
         &mut self,
         now: Now,
-        (ctx, request_id): (&Ctx, RequestId),
+        ctx: &Ctx,
+        request_id: RequestId,
         topic: TopicId,
         gap_offsets: Option<u32>,
     ) -> Result<(), Failure> {
@@ -184,7 +187,7 @@ impl Shard {
             let number = next_number(now, before);
             self.give_order(now, scope, Order { home_shard, number, promotion, ..Order::default() });
         }
-        self.await_order(now, scope, (ctx.connection, request_id))
+        self.await_order(now, scope, ctx.connection, request_id)
     }
 
     /// Replaces the scope's order. Requests that wait for the earlier order fail with the new site status.
@@ -205,10 +208,11 @@ impl Shard {
         &mut self,
         now: Now,
         scope: Scope,
-        (connection, request_id): (ConnectionId, RequestId),
+        connection: ConnectionId,
+        request_id: RequestId,
     ) -> Result<(), Failure> {
         let Some(order) = self.journal.state().sites().order(scope) else {
-            self.answer_obeyed(scope, (connection, request_id));
+            self.answer_obeyed(scope, connection, request_id);
             return Ok(());
         };
         let change = self.mirrors.roles.changes.entry(scope).or_insert_with(|| Change::of(&order));
@@ -219,7 +223,7 @@ impl Shard {
         Ok(())
     }
 
-    fn answer_obeyed(&mut self, scope: Scope, (connection, request_id): (ConnectionId, RequestId)) {
+    fn answer_obeyed(&mut self, scope: Scope, connection: ConnectionId, request_id: RequestId) {
         let answer =
             if scope.topic == TopicId::NONE { self.mirrors().site_status(scope.namespace) } else { Answer::Done };
         self.placements().reply_when_shown(scope.namespace, (connection, request_id, answer.reply()));
@@ -253,7 +257,7 @@ impl Shard {
                 change
                     .waiters
                     .into_iter()
-                    .for_each(|(_, connection, request_id)| self.answer_obeyed(scope, (connection, request_id)));
+                    .for_each(|(_, connection, request_id)| self.answer_obeyed(scope, connection, request_id));
                 continue;
             }
             let overdue = change.waiters.extract_if(.., |(until_us, ..)| *until_us <= now.mono_us).collect();
@@ -304,7 +308,8 @@ impl Shard {
     pub(in crate::shard) fn handle_obeyed(
         &mut self,
         from: ShardId,
-        (scope, asked): (Scope, (ShardEpoch, u64)),
+        scope: Scope,
+        asked: (ShardEpoch, u64),
         histories: &[(PartitionId, History)],
     ) {
         if !self.journal.has_failed() && self.placements().track_obeyed(from, scope, asked) {
@@ -329,7 +334,8 @@ impl Shard {
     pub(in crate::shard) fn handle_order(
         &mut self,
         now: Now,
-        (scope, order): (Scope, Order),
+        scope: Scope,
+        order: Order,
         asked: Option<(ShardEpoch, u64)>,
     ) {
         if self.journal.has_failed() {

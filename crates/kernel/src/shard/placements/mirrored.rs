@@ -33,7 +33,8 @@ impl PlacementOps<'_> {
         &mut self,
         now: Now,
         ctx: &Ctx,
-        (wanted, owner): (&DeclareTopic, Option<Arc<str>>),
+        wanted: &DeclareTopic,
+        owner: Option<Arc<str>>,
         displaced: Option<KeptFor>,
     ) -> Result<(), Error> {
         let state = self.journal.state();
@@ -75,7 +76,7 @@ impl PlacementOps<'_> {
             self.free_name(before);
         }
         self.put_changed(visible, topic.clone());
-        self.set_aside(now, &topic, (wanted.partition_count, surplus), KeptFor::Orphans);
+        self.set_aside(now, &topic, wanted.partition_count, surplus, KeptFor::Orphans);
         self.journal.end_group();
         Ok(())
     }
@@ -120,7 +121,7 @@ impl PlacementOps<'_> {
         let topic = Arc::new(Topic { partitions: partitions.into(), ..Topic::clone(before) });
         self.journal.begin_group(0);
         self.put_changed(Some(before.clone()), topic.clone());
-        self.set_aside(now, &topic, (index as u32, &[old]), why);
+        self.set_aside(now, &topic, index as u32, &[old], why);
         // Bindings identify a topic by its first partition's id. If that partition was replaced, point them at the new
         // one.
         let bindings = self.journal.state().routes.router().leading_to(Destination::Queue(old.partition));
@@ -132,7 +133,7 @@ impl PlacementOps<'_> {
     }
 
     /// Makes a kept topic of the partitions that `topic` has just lost, which began at `first_index`.
-    fn set_aside(&mut self, now: Now, topic: &Topic, (first_index, partitions): (u32, &[Placement]), why: KeptFor) {
+    fn set_aside(&mut self, now: Now, topic: &Topic, first_index: u32, partitions: &[Placement], why: KeptFor) {
         let Some(first) = partitions.first() else { return };
         // Derive a unique topic id from the partition id, which is never reused. The prefix of 64 one-bits keeps it
         // apart from random topic ids.

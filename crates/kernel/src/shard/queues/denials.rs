@@ -85,8 +85,10 @@ impl QueueOps<'_> {
     /// Drops the destinations of a dead letter that the queue's owner must not reach.
     pub(super) fn keep_permitted(
         &self,
-        (namespace, queue): (NamespaceId, &Queue),
-        (target, keys): (&DeadLetter, &[Bytes]),
+        namespace: NamespaceId,
+        queue: &Queue,
+        target: &DeadLetter,
+        keys: &[Bytes],
         destinations: &mut Vec<PartitionId>,
     ) {
         let owner = self.under_denials(namespace, queue.owner.as_ref());

@@ -179,7 +179,7 @@ impl Queues {
         free_bytes >= bytes_max / 8
             || self.volatile.get(&id).is_some_and(|queue| {
                 let all = self.volatile.values().map(|queue| (&queue.live, queue.held.bytes));
-                self.owner_bytes.try_take(now, &queue.live, (need_bytes, free_bytes), all)
+                self.owner_bytes.try_take(now, &queue.live, need_bytes, free_bytes, all)
             })
     }
 

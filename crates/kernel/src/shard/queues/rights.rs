@@ -35,7 +35,7 @@ impl QueueOps<'_> {
             true => self.may_address_queue(ctx, topic, std::str::from_utf8(key).unwrap_or_default()),
             false => {
                 let resource = Resource::Key { namespace: ctx.namespace, topic, key };
-                self.may_use_key(ctx, resource, (topic, key), Action::Write)
+                self.may_use_key(ctx, resource, topic, key, Action::Write)
             }
         })
     }
@@ -48,14 +48,14 @@ impl QueueOps<'_> {
             return self.may_use_topic(ctx, source, Action::Read);
         }
         let resource = Resource::EveryKey { namespace: ctx.namespace, topic: source, filter };
-        self.may_use_key(ctx, resource, (source, filter), Action::Read)
+        self.may_use_key(ctx, resource, source, filter, Action::Read)
     }
 
     /// Authorizes the exchange at the end of a binding. A converting binding may need only some keys.
     pub(super) fn may_bind_to(&self, ctx: &Ctx, topic: &Arc<str>, arguments: &Arguments) -> Result<(), QueueError> {
         let Some(filter) = self.converted_keys(arguments) else { return self.may_use_topic(ctx, topic, Action::Write) };
         let resource = Resource::EveryKey { namespace: ctx.namespace, topic, filter: &filter };
-        self.may_use_key(ctx, resource, (topic, &filter), Action::Write)
+        self.may_use_key(ctx, resource, topic, &filter, Action::Write)
     }
 
     pub(super) fn converted_keys(&self, arguments: &Arguments) -> Option<Vec<u8>> {
@@ -84,7 +84,8 @@ impl QueueOps<'_> {
         &self,
         ctx: &Ctx,
         resource: Resource<'_>,
-        (topic, key): (&Arc<str>, &[u8]),
+        topic: &Arc<str>,
+        key: &[u8],
         action: Action,
     ) -> Result<(), QueueError> {
         if ctx.allows(resource, action) {

@@ -196,7 +196,7 @@ impl QueueOps<'_> {
         self.has_memory_for(ctx, object, Footprint::of_binding(&binding))?;
         // Converting bindings are not audited here: their head logs them in its protocol's terms.
         if is_durable && binding.arguments.converter.is_none() {
-            audit_binding(ctx, (&source.name, &target), &binding.key, "created");
+            audit_binding(ctx, &source.name, &target, &binding.key, "created");
         }
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
@@ -209,7 +209,7 @@ impl QueueOps<'_> {
         };
         if self.journal.state().routes.binding_survives(source.id, destination) && binding.arguments.converter.is_none()
         {
-            audit_binding(ctx, (&source.name, &unbind.destination), &unbind.key, "deleted");
+            audit_binding(ctx, &source.name, &unbind.destination, &unbind.key, "deleted");
         }
         let mut changes = vec![RouteChange::Unbind(binding.clone())];
         if source.settings.auto_delete && router.bindings_from(source.id) == 1 {
@@ -302,7 +302,7 @@ impl QueueOps<'_> {
     }
 }
 
-fn audit_binding(ctx: &Ctx, (source, destination): (&str, &BindTo), key: &[u8], change: &str) {
+fn audit_binding(ctx: &Ctx, source: &str, destination: &BindTo, key: &[u8], change: &str) {
     let (kind, name) = match destination {
         BindTo::Queue(name) => ("queue", name),
         BindTo::Topic(name) => ("exchange", name),

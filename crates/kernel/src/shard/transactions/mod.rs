@@ -165,7 +165,7 @@ impl TransactionOps<'_> {
             Request::List(selection) => {
                 let reply = Reply::Transaction(self.list(ctx, selection));
                 let after = self.last_lsn();
-                return self.journal().report_after(after, (ctx, request_id), reply, || Command::Transaction(request));
+                return self.journal().report_after(after, ctx, request_id, reply, || Command::Transaction(request));
             }
         };
         let number = self.journal().last_transfer();
@@ -264,7 +264,7 @@ impl TransactionOps<'_> {
             return Ok(Done { producer: metadata.producer, awaits });
         }
         let (marked, producer) = self.raise(metadata.producer);
-        self.decide(&name, &metadata, (marked, Marker::Abort), fresh(producer, previous));
+        self.decide(&name, &metadata, marked, Marker::Abort, fresh(producer, previous));
         Ok(self.begun(producer, awaits))
     }
 
@@ -327,7 +327,7 @@ impl TransactionOps<'_> {
         let capacity = self.journal().coordinator_capacity(ctx, TRANSACTIONS);
         // The reply waits for the partitions' shards to confirm, even if the partitions have joined already. Otherwise
         // the next batch could overtake the previous transaction's end.
-        let awaits = self.join(&name, producer, partitions, (&Account::of(ctx), &capacity))?;
+        let awaits = self.join(&name, producer, partitions, &Account::of(ctx), &capacity)?;
         self.live(producer).ender = Some(ctx.connection);
         Ok(Done { producer, awaits })
     }
@@ -346,7 +346,7 @@ impl TransactionOps<'_> {
         }
         let name = TransactionalId { namespace: account.namespace, name: name.clone() };
         let capacity = self.journal().account_capacity(Some(account), TRANSACTIONS);
-        self.join(&name, producer, &[partition], (account, &capacity)).map(drop)
+        self.join(&name, producer, &[partition], account, &capacity).map(drop)
     }
 
     /// Opens the transaction and joins the partitions, all or none. Returns the other shards that own one of them.
@@ -355,7 +355,8 @@ impl TransactionOps<'_> {
         name: &TransactionalId,
         producer: Identity,
         partitions: &[(TopicId, u32)],
-        (account, capacity): (&Account, &Capacity),
+        account: &Account,
+        capacity: &Capacity,
     ) -> Result<Vec<ShardId>, TransactionError> {
         if !self.is_primary(name) {
             return Err(TransactionError::NotOwner);
@@ -448,8 +449,10 @@ impl TransactionOps<'_> {
     /// Handles [`Command::CoordinatorIn`].
     pub(super) fn stage(
         &mut self,
-        (ctx, request_id): (&Ctx, RequestId),
-        (transaction, producer): (&InTransaction, Identity),
+        ctx: &Ctx,
+        request_id: RequestId,
+        transaction: &InTransaction,
+        producer: Identity,
         which: u8,
         input: &Bytes,
     ) {
@@ -460,7 +463,7 @@ impl TransactionOps<'_> {
                 let now = self.now;
                 let opened = self.last_lsn();
                 self.journal().coordinator_depends_on(which, opened);
-                return self.coordinators.coordinate(now, (ctx, request_id), which, input, Some(producer.id));
+                return self.coordinators.coordinate(now, ctx, request_id, which, input, Some(producer.id));
             }
             Some(Err(TransactionError::TransactionalId(error))) => CoordinatorError::TransactionalId(error),
             Some(Err(TransactionError::LogFailed)) => CoordinatorError::LogFailed,
@@ -485,7 +488,7 @@ impl TransactionOps<'_> {
             return Err(TransactionError::LogFailed);
         }
         if transaction.joins {
-            return self.join(&name, producer, &[], (&Account::of(ctx), &Capacity::default())).map(drop);
+            return self.join(&name, producer, &[], &Account::of(ctx), &Capacity::default()).map(drop);
         }
         if self.current(&name, producer)?.status != Status::Open {
             return Err(TransactionalIdError::NotOpen.into());
@@ -572,7 +575,7 @@ impl TransactionOps<'_> {
             previous,
             ..*metadata
         };
-        self.decide(name, metadata, (marked, marker), next);
+        self.decide(name, metadata, marked, marker, next);
         producer
     }
 
@@ -582,7 +585,8 @@ impl TransactionOps<'_> {
         &mut self,
         name: &TransactionalId,
         metadata: &TransactionMetadata,
-        (marked, marker): (Identity, Marker),
+        marked: Identity,
+        marker: Marker,
         next: TransactionMetadata,
     ) {
         let now = self.now;

@@ -82,7 +82,7 @@ impl Call {
     ///
     /// # Errors
     /// The stream is closed.
-    pub fn write(&mut self, (pipe, id): (&Pipe, CallId), answer: Answer, is_last: bool) -> Result<(), h2::Error> {
+    pub fn write(&mut self, pipe: &Pipe, id: CallId, answer: Answer, is_last: bool) -> Result<(), h2::Error> {
         let sender = match (&mut self.sender, &answer) {
             (Some(sender), _) => sender,
             (None, Err(status)) => return self.response.send_response(headers(failure(status)), true).map(drop),

@@ -144,7 +144,7 @@ impl<S: Service> Server<S> {
             && let Some(Part { call: id, answer, is_last }) = self.service.poll_answer()
         {
             self.is_dirty = true;
-            match self.calls.get_mut(&id).map(|call| call.write((&self.pipe, id), answer, is_last)) {
+            match self.calls.get_mut(&id).map(|call| call.write(&self.pipe, id, answer, is_last)) {
                 Some(Err(_)) => self.abort(now, id, Abort::Reset),
                 Some(Ok(())) if is_last => drop(self.remove(id)),
                 Some(Ok(())) | None => {}
@@ -298,7 +298,7 @@ impl<S: Service> Server<S> {
         self.service.handle_cancel(now, id);
         let is_reset = match abort {
             Abort::Reset => true,
-            Abort::Refused(status) => call.write((&self.pipe, id), Err(status), true).is_err(),
+            Abort::Refused(status) => call.write(&self.pipe, id, Err(status), true).is_err(),
         };
         if is_reset {
             self.resets_forgiven_us = self.resets_forgiven_us.max(now.mono_us) + RESET_US;

@@ -64,7 +64,7 @@ pub(super) async fn send(
                 let (_, range) = run[0];
                 let gone = if is_repeated { range.outcome } else { JobOutcome::Gone };
                 let to = move_to(kind, range.destination.as_deref());
-                let moved = move_all(source, &offsets, to, (range.outcome, gone), sleep).await?;
+                let moved = move_all(source, &offsets, to, range.outcome, gone, sleep).await?;
                 outcomes.extend(offsets.into_iter().zip(moved));
             }
         }
@@ -79,7 +79,8 @@ async fn move_all(
     source: &Source<'_>,
     offsets: &[u64],
     to: MoveTo,
-    (done, gone): (JobOutcome, JobOutcome),
+    done: JobOutcome,
+    gone: JobOutcome,
     sleep: Sleep,
 ) -> Result<Vec<JobOutcome>> {
     let mut outcomes = Vec::new();

@@ -122,7 +122,7 @@ impl ReplicationOps<'_> {
         let Topic { id, name, settings, owner, .. } = topic;
         let why = self.why_kept(ctx, fork);
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
-        match self.placements.with(self.journal).put_mirrored_topic(self.now, ctx, (&wanted, owner), Some(why)) {
+        match self.placements.with(self.journal).put_mirrored_topic(self.now, ctx, &wanted, owner, Some(why)) {
             Ok(()) => self.queues.with(self.journal).subscribe_mirrored(ctx.namespace, &name),
             Err(logs::Error::Declare(DeclareError::Exists)) => return Err(Error::TopicIdTaken(name)),
             Err(logs::Error::Declare(DeclareError::Full(full))) => return Err(Error::Full(full)),

@@ -116,7 +116,8 @@ impl Span {
                             let run = self.run_for(
                                 &mut run,
                                 (key, lane, origin, provenance::inherited(&header, origin)),
-                                (&record, arrival_ms),
+                                &record,
+                                arrival_ms,
                                 out,
                             );
                             run.push(journal, &record, self.queue.name.is_delay);
@@ -201,7 +202,8 @@ impl Span {
         &mut self,
         run: &'r mut Option<Run>,
         (key, lane, origin, numbering): (u64, u8, Origin, Numbering),
-        (record, arrival_ms): (&Record<'_>, Option<u64>),
+        record: &Record<'_>,
+        arrival_ms: Option<u64>,
         out: &mut Vec<Change>,
     ) -> &'r mut Run {
         let at_ms = arrival_ms.or_else(|| Times::of(record)?.arrival_ms).unwrap_or(record.timestamp_ms.max(0) as u64);

@@ -164,7 +164,7 @@ impl QueueOps<'_> {
             };
             let origin = found.as_ref().map(|found| found.origin);
             let mut counted_by = None;
-            let mut outcome = found.and_then(|found| self.outcome(now, (id, why), found, &mut counted_by));
+            let mut outcome = found.and_then(|found| self.outcome(now, id, why, found, &mut counted_by));
             if let Some(Disposition::Goes(letter)) = &mut outcome
                 && !self.validate_letter(now, id, letter)
             {
@@ -285,14 +285,14 @@ impl QueueOps<'_> {
         let batch = if meta.is_empty() { batch } else { meta.attach_to(&batch)? };
         let record = Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).next()?.ok()?;
         let (namespace, queue) = self.queue(id).map(|live| (live.namespace, live.queue.clone()))?;
-        Some(self.outcome_of_letter(now, (namespace, &queue), why, (&record, Origin::of_stored(batch.header()))))
+        Some(self.outcome_of_letter(now, namespace, &queue, why, (&record, Origin::of_stored(batch.header()))))
     }
 
     /// Returns false if a letter from this queue must wait for a validation result.
     fn validate_letter(&mut self, now: Now, from: PartitionId, letter: &mut Letter) -> bool {
         let Some(namespace) = self.queue(from).map(|live| live.namespace) else { return true };
         let namespace = if namespace.is_hidden() { delays::twin_namespace(namespace) } else { namespace };
-        self.validate_record(now, namespace, (&mut letter.queues, &letter.batch), &mut letter.conversions)
+        self.validate_record(now, namespace, &mut letter.queues, &letter.batch, &mut letter.conversions)
     }
 
     fn can_send(&self, letter: &Letter) -> bool {
@@ -309,7 +309,7 @@ impl QueueOps<'_> {
         let Letter { queues, due_ms, .. } = letter;
         let incoming = letter.batch(origin);
         match (due_ms, &queues[..]) {
-            (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), incoming),
+            (Some(due_ms), [held]) => self.append_held(now, *held, *due_ms, incoming),
             _ => self.append_to_each(now, queues, incoming, when_full),
         };
         if let Some(conversions) = &letter.conversions {
@@ -330,7 +330,8 @@ impl QueueOps<'_> {
     fn outcome(
         &mut self,
         now: Now,
-        (id, why): (PartitionId, SettleReason),
+        id: PartitionId,
+        why: SettleReason,
         found: FoundRecord,
         counted_by: &mut Option<PartitionId>,
     ) -> Option<Disposition> {
@@ -346,7 +347,7 @@ impl QueueOps<'_> {
         match record_meta.later {
             Some(DelayedRoute { queue: Some(queue), .. }) if !self.is_awaited(queue) => Some(Disposition::Forgotten),
             Some(DelayedRoute { due_ms, .. }) if delays::is_interval_queue(&queue) => {
-                self.move_between_intervals(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
+                self.move_between_intervals(now, namespace, &queue, (&record, found.origin), due_ms, &record_meta)
             }
             Some(DelayedRoute { sender: Some(_), .. }) if self.awaits_access() => Some(Disposition::Stays),
             Some(later) => {
@@ -369,14 +370,15 @@ impl QueueOps<'_> {
                     _ => Some(undeliverable(DropReason::Unroutable)),
                 }
             }
-            None => Some(self.outcome_of_letter(now, (namespace, &queue), why, (&record, found.origin))),
+            None => Some(self.outcome_of_letter(now, namespace, &queue, why, (&record, found.origin))),
         }
     }
 
     fn outcome_of_letter(
         &mut self,
         now: Now,
-        (namespace, queue): (NamespaceId, &Queue),
+        namespace: NamespaceId,
+        queue: &Queue,
         why: SettleReason,
         record: (&Record<'_>, Origin),
     ) -> Disposition {
@@ -390,7 +392,8 @@ impl QueueOps<'_> {
     fn move_between_intervals(
         &mut self,
         now: Now,
-        (internal, interval): (NamespaceId, &Queue),
+        internal: NamespaceId,
+        interval: &Queue,
         (record, origin): (&Record<'_>, Origin),
         due_ms: u64,
         record_meta: &RecordMeta,
@@ -457,7 +460,7 @@ impl QueueOps<'_> {
             record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
         let routed = self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&Attributes::of(&record)));
         let mut queues = routed.ok().filter(|queues| !queues.is_empty()).ok_or(DropReason::Unroutable)?;
-        self.keep_permitted((namespace, queue), (target, &keys), &mut queues);
+        self.keep_permitted(namespace, queue, target, &keys, &mut queues);
         if queues.is_empty() {
             return Err(DropReason::Denied);
         }
@@ -475,7 +478,7 @@ impl QueueOps<'_> {
         let route = &Route::plain(topic.clone(), keys, batch_of_one(&record, origin), origin);
         let mut conversions = self.plan_conversions(now, &mut queues, Passing { namespace, route, user: None });
         if let Some(conversions) = &mut conversions {
-            self.pass_history_on((namespace, topic), (&record_meta, why), conversions);
+            self.pass_history_on(namespace, topic, &record_meta, why, conversions);
         }
         let batch = record_meta.attach_to(&route.batch).ok_or(DropReason::Unreadable)?;
         Ok(Letter { batch, queues, priority, chosen: None, due_ms: None, conversions })
@@ -485,8 +488,10 @@ impl QueueOps<'_> {
     /// drops the copies that would form a cycle.
     fn pass_history_on(
         &self,
-        (namespace, topic): (NamespaceId, &Arc<str>),
-        (history, why): (&RecordMeta, SettleReason),
+        namespace: NamespaceId,
+        topic: &Arc<str>,
+        history: &RecordMeta,
+        why: SettleReason,
         conversions: &mut Conversions,
     ) {
         let forwarding = |id: &PartitionId| self.queue(*id).filter(|live| live.queue.settings.dead_letter.is_some());

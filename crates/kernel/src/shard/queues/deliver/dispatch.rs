@@ -197,13 +197,13 @@ impl QueueOps<'_> {
             };
             match step {
                 Step::Deliver(grant) => {
-                    count_grant(id, &grant, (&mut *live, &mut *consumer_table), &mut moved, &mut pauses);
+                    count_grant(id, &grant, &mut *live, &mut *consumer_table, &mut moved, &mut pauses);
                     // The ledger has just inspected this record, so the lookup succeeds.
                     granted.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
                 }
                 Step::Batch => {
                     for grant in live.ledger.take_batch() {
-                        count_grant(id, &grant, (&mut *live, &mut *consumer_table), &mut moved, &mut pauses);
+                        count_grant(id, &grant, &mut *live, &mut *consumer_table, &mut moved, &mut pauses);
                         batch.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
                     }
                     break;
@@ -607,7 +607,8 @@ fn needs_head(live: &LiveQueue) -> bool {
 fn count_grant(
     id: PartitionId,
     grant: &Grant,
-    (live, consumer_table): (&mut LiveQueue, &mut ConsumerTable),
+    live: &mut LiveQueue,
+    consumer_table: &mut ConsumerTable,
     moved: &mut Flow,
     pauses: &mut Vec<Pause>,
 ) {

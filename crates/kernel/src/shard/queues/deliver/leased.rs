@@ -131,7 +131,8 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn peek_with_timed_leases(
         &self,
         now: Now,
-        (id, connection): (PartitionId, ConnectionId),
+        id: PartitionId,
+        connection: ConnectionId,
         state: RecordState,
         after: Option<Handle>,
     ) -> Option<Grant> {

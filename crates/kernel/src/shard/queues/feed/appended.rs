@@ -160,7 +160,8 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         partition: PartitionId,
-        (origin, batch): (Origin, &Batch),
+        origin: Origin,
+        batch: &Batch,
         mark_bytes: usize,
         mark: impl FnOnce(&mut Journal),
     ) -> bool {
@@ -179,7 +180,8 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         owner: ShardId,
-        (namespace, name): (NamespaceId, &Arc<str>),
+        namespace: NamespaceId,
+        name: &Arc<str>,
         (origin, batch): (Origin, &Batch),
         mark: impl FnOnce(&mut Journal),
     ) -> bool {
@@ -296,7 +298,8 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn plain_copies(
         &mut self,
         now: Now,
-        (namespace, name): (NamespaceId, &Arc<str>),
+        namespace: NamespaceId,
+        name: &Arc<str>,
         origin: Origin,
         batch: &Batch,
     ) -> Vec<QueueCopy> {

@@ -214,7 +214,7 @@ impl QueueOps<'_> {
                 continue;
             }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
-                if !self.feed_slice(now, id, (header, std::mem::take(&mut slice)), offset) {
+                if !self.feed_slice(now, id, header, std::mem::take(&mut slice), offset) {
                     return Fed::Undecided;
                 }
                 if !has_capacity(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
@@ -227,7 +227,7 @@ impl QueueOps<'_> {
             }
             slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
-        if self.feed_slice(now, id, (header, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
+        if self.feed_slice(now, id, header, slice, end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
     }
 
     fn owes_record(&self, id: PartitionId, offset: Offset) -> bool {
@@ -239,7 +239,7 @@ impl QueueOps<'_> {
 
     /// Logs the copies of the records before `before` together with the entry that marks them as fed. Returns false if
     /// the records must wait for a validation result.
-    fn feed_slice(&mut self, now: Now, id: PartitionId, (source, records): (&Header, Builder), before: Offset) -> bool {
+    fn feed_slice(&mut self, now: Now, id: PartitionId, source: &Header, records: Builder, before: Offset) -> bool {
         if records.count() == 0 {
             self.log_fed(id, before);
             return true;
@@ -248,12 +248,12 @@ impl QueueOps<'_> {
         let origin = Origin::of_stored(source);
         let batch = records.finish(provenance::kept(source));
         if planted(Bug::PendingFedTwice) {
-            self.feed_stored(now, id, (origin, &batch), 0, |_| {});
+            self.feed_stored(now, id, origin, &batch, 0, |_| {});
             self.journal.close_frame();
             self.log_fed(id, before);
             return true;
         }
-        self.feed_stored(now, id, (origin, &batch), entry_bytes(16), |journal| {
+        self.feed_stored(now, id, origin, &batch, entry_bytes(16), |journal| {
             journal.log(fed);
         })
     }

@@ -50,7 +50,7 @@ impl QueueOps<'_> {
         let Taker { queue: id, connection, request_id, .. } = taker;
         let lsn = self.queue_lsn(id);
         for _ in 0..ABSENT_KEYS_MAX {
-            let grant = self.peek_with_timed_leases(now, (id, connection), state, after);
+            let grant = self.peek_with_timed_leases(now, id, connection, state, after);
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
                 return self.journal.reply_now(connection, request_id, Reply::Taken(Err(QueueError::NoQueue)));
             };

@@ -169,7 +169,7 @@ impl QueueOps<'_> {
         let report = self.report(now, ctx, query).map(Box::new);
         // Like every reply, a query shows only durable queues and routes.
         let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
-        self.journal.report_after(after, (ctx, request_id), Reply::QueuesDescribed(report), || {
+        self.journal.report_after(after, ctx, request_id, Reply::QueuesDescribed(report), || {
             Command::DescribeQueues(query.clone())
         });
     }

@@ -169,7 +169,8 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn route_rest(
         &mut self,
         now: Now,
-        (ctx, request_id): (&Ctx, RequestId),
+        ctx: &Ctx,
+        request_id: RequestId,
         route: Route,
         mut rejection: Box<Rejection>,
     ) {
@@ -245,7 +246,8 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         namespace: NamespaceId,
-        (queues, batch): (&mut Vec<PartitionId>, &Batch),
+        queues: &mut Vec<PartitionId>,
+        batch: &Batch,
         conversions: &mut Option<Box<Conversions>>,
     ) -> bool {
         if !self.journal.state().topics.has_checks(namespace) {

@@ -71,7 +71,7 @@ impl QueueOps<'_> {
             queues.retain(|id| !(router.has_binding(binding.source, *id) && self.is_own_queue(&binding, *id)));
             all.source_log = self.log_id(passing.namespace, &self.converted_topic(&binding));
             for route in self.convert(now, &binding, passing, all) {
-                self.route_converted(now, (&binding, topic), Passing { route: &route, ..passing }, all);
+                self.route_converted(now, &binding, topic, Passing { route: &route, ..passing }, all);
             }
             all.source_log = None;
         }
@@ -154,7 +154,8 @@ impl QueueOps<'_> {
     fn route_converted(
         &mut self,
         now: Now,
-        (binding, topic): (&Binding, TopicId),
+        binding: &Binding,
+        topic: TopicId,
         passing: Passing<'_>,
         all: &mut Conversions,
     ) {
@@ -187,7 +188,7 @@ impl QueueOps<'_> {
         let name = self.converted_topic(binding);
         let is_best_effort = passing.route.is_best_effort();
         for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
-            let fed = self.plain_copies(now, (passing.namespace, &name), origin, &batch);
+            let fed = self.plain_copies(now, passing.namespace, &name, origin, &batch);
             let chosen = self.partition_by_key(log, &batch);
             all.push(QueueCopy { queues: vec![log], batch, chosen, is_best_effort });
             for mut copy in fed {

@@ -280,7 +280,7 @@ impl QueueOps<'_> {
     /// Appends a delayed publish to its internal queue. The caller has reserved space in one frame.
     pub(super) fn append_delayed(&mut self, now: Now, target: DelayTarget, incoming: QueueBatch<'_>) -> (Routed, Lsn) {
         let (routed, lsn) = match target.due_ms {
-            Some(due_ms) => self.append_held(now, (target.queue, due_ms), incoming),
+            Some(due_ms) => self.append_held(now, target.queue, due_ms, incoming),
             None => self.append_to_each(now, &[target.queue], incoming, WhenFull::Reject),
         };
         match target.counted_by.filter(|_| routed.queues > 0) {
@@ -424,7 +424,8 @@ impl QueueOps<'_> {
     pub(in crate::shard::queues) fn append_held(
         &mut self,
         now: Now,
-        (held, due_ms): (PartitionId, u64),
+        held: PartitionId,
+        due_ms: u64,
         incoming: QueueBatch<'_>,
     ) -> (Routed, Lsn) {
         let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);

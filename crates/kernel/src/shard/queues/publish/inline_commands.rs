@@ -72,11 +72,11 @@ impl QueueOps<'_> {
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
         let mut plan = self.plan(now, ctx, route)?;
-        if !self.validate_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
+        if !self.validate_record(now, ctx.namespace, &mut plan.queues, &plan.batch, &mut plan.conversions) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }
-        self.has_capacity_for_inline((ctx, route), self.frame_bytes_of_plan(&plan), quota)?;
-        Ok(self.execute_in_frame(now, (ctx, route), &plan))
+        self.has_capacity_for_inline(ctx, route, self.frame_bytes_of_plan(&plan), quota)?;
+        Ok(self.execute_in_frame(now, ctx, route, &plan))
     }
 
     fn commit_in_frame(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic, quota: Result<(), Full>) -> (Reply, Lsn) {
@@ -97,14 +97,14 @@ impl QueueOps<'_> {
         };
         let bytes = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
         if let Some(Err(error)) =
-            atomic.routes.first().map(|route| self.has_capacity_for_inline((ctx, route), bytes, quota))
+            atomic.routes.first().map(|route| self.has_capacity_for_inline(ctx, route, bytes, quota))
         {
             return (Reply::Committed(Err(error)), Lsn(0));
         }
         let mut all = Vec::with_capacity(plans.len());
         let mut after = Lsn(0);
         for (route, plan) in atomic.routes.iter().zip(&plans) {
-            let (routed, lsn) = self.execute_in_frame(now, (ctx, route), plan);
+            let (routed, lsn) = self.execute_in_frame(now, ctx, route, plan);
             all.push(routed);
             after = after.max(lsn);
         }
@@ -114,7 +114,8 @@ impl QueueOps<'_> {
     /// Checks that an inline command may add `bytes` of records to the frame. A refusal's log line names `route`.
     fn has_capacity_for_inline(
         &mut self,
-        (ctx, route): (&Ctx, &Route),
+        ctx: &Ctx,
+        route: &Route,
         bytes: usize,
         quota: Result<(), Full>,
     ) -> Result<(), QueueError> {
@@ -134,7 +135,7 @@ impl QueueOps<'_> {
     }
 
     #[inline]
-    fn execute_in_frame(&mut self, now: Now, (ctx, route): (&Ctx, &Route), plan: &Plan<'_>) -> (Routed, Lsn) {
+    fn execute_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, plan: &Plan<'_>) -> (Routed, Lsn) {
         let (routed, lsn) = self.execute_plan(now, plan);
         self.received(&route.batch, routed);
         self.count_publish(ctx.namespace, route, routed);

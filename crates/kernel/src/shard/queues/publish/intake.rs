@@ -430,7 +430,7 @@ impl QueueOps<'_> {
             let held_bytes = queue.held.bytes;
             self.queues.volatile_bytes += HELD_OVERHEAD_BYTES;
             self.queues.payloads.hold(batch.bytes());
-            self.evict_to_scratch(now, id, (held_bytes, HeldRecords::need(batch)));
+            self.evict_to_scratch(now, id, held_bytes, HeldRecords::need(batch));
             if let crate::ledger::queue::Outcome::Appended { first, .. } = appended {
                 self.trace_append(id, first, batch);
             }

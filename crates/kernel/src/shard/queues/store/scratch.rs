@@ -92,7 +92,8 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         queue: PartitionId,
-        (held_bytes, more_bytes): (u64, u64),
+        held_bytes: u64,
+        more_bytes: u64,
     ) {
         if self.journal.config().scratch_bytes_max == 0 {
             return;

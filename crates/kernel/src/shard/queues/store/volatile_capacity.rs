@@ -33,7 +33,8 @@ impl OwnerBytes {
         &mut self,
         now: Now,
         queue: &LiveQueue,
-        (need_bytes, free_bytes): (u64, u64),
+        need_bytes: u64,
+        free_bytes: u64,
         all: impl Iterator<Item = (&'a LiveQueue, u64)>,
     ) -> bool {
         if queue.queue.owner.is_none() {
