@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The means of the task that serves one request.
+//! The context of the task that serves one HTTP request: the caller, the settings, and the way to the shards.
 //!
 //! A task needs no code for an abandoned answer. The session releases every lease that the task has taken, uncounted,
 //! if the client leaves before the response does, or if the response has a status from 400 on.
@@ -33,7 +33,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Makes a poll empty whose shard changed its owner during the wait. A lease of the old owner ends by itself.
+    /// If a shard moves to another node during a long poll, the poll can fail with `LogFailed`. In a cluster, answer
+    /// "no messages" instead, so that the client polls again. Any lease that the old node granted expires by itself.
     pub fn empty_after_take_over(&self, polled: Result<Acquired, LeaseError>) -> Result<Acquired, LeaseError> {
         match polled {
             Err(LeaseError::LogFailed) if self.catalog().nodes().is_cluster() => Ok(Acquired::default()),

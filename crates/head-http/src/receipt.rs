@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The text of a receipt. The text holds the whole receipt, so every node and every connection accepts it.
 //!
+//! A receipt names one delivery of one record (SQS's receipt handle). A queue is stored as a partition, so partition
+//! and offset name the record. The *stamp* grows with each delivery, and so exposes the receipt of an earlier one.
+//!
 //! ```text
 //! base64url(partition u64 | offset u64 | stamp u64), big-endian
 //! ```

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The request with which the router hands copies to the coordinator.
 //!
+//! A *round* is a commit request, a *copy* is an output record for one target, and a *parcel* is a batch of copies. A
+//! *cursor* is a trigger's committed offset. `router/mod.rs` shows the whole path, and `coordinator/rounds.rs` decides.
+//!
 //! ```text
 //! Round { for each trigger: from, to, parcels } -> one frame { the parcels, cursor = to }, if the cursor was `from`
 //! ```
@@ -98,7 +101,8 @@ impl Request for TriggerRound {
     /// One outcome for each step.
     type Answer = Vec<Outcome>;
 
-    /// A round waits for room in line with publishes.
+    /// A round carries records, so it uses `PublishVia`, which waits for capacity in the memory tail like any publish.
+    /// The coordinator's inline commands cannot wait, so backpressure must act before the coordinator runs.
     fn command(&self) -> Command {
         Command::PublishVia { which: EVENTS, input: self.input() }
     }

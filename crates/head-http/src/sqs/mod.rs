@@ -3,7 +3,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `wire/` | both protocols, and AWS's errors |
+//! | `wire/` | SQS's JSON and Query protocols, and AWS's errors |
 //! | `operations/` | the meaning of each operation |
 //! | `queue.rs`, `attributes.rs`, `addresses.rs` | a queue with its rights, settings and names |
 //! | `record.rs` | a message as a record |

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Fetch: reads partitions in waves, long-polls with watches, and responds with zero-copy slices.
 //!
+//! A *wave* is a set of `Command::Read`s in flight together; `kernel/src/journal/read/partitions.rs` answers each. A
+//! *watch* asks the shard for one wake-up when a partition has more to read (the role of Kafka's fetch purgatory).
+//!
 //! The reads of one wave together stay within the response's byte limit. Caught-up partitions are skipped
 //! (`fetch_session.rs`). The fetch completes at `min_bytes`, on an error, or after `max_wait_ms`. Until then, each
 //! fired watch triggers another read of its partition.

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Produce: appends one batch per partition, and responds once the batches are durable.
 //!
+//! Each batch becomes one command for its partition's shard. `kernel/src/shard/pipeline.rs` takes the command to
+//! `kernel/src/shard/producers.rs`, and the result returns to `Running::reply`.
+//!
 //! `acks=1` and `acks=-1` both wait for fsync. `acks=0` is equally durable but gets no response. A failure then closes
 //! the connection, as in Apache Kafka, so the client refreshes its metadata.
 //!
@@ -85,7 +88,8 @@ fn has_transactional_batch(request: &ProduceRequest) -> bool {
 }
 
 impl Running {
-    /// Whether a key check was offloaded. Later batches must wait, or they could overtake this batch.
+    /// True if the shard must first scan a batch of this request for records without a key, which a compacted topic
+    /// refuses. The scan runs in the background, so later requests must wait, or their batches could overtake this one.
     pub fn holds_back(&self) -> bool {
         self.holds_back
     }
@@ -174,6 +178,7 @@ impl Running {
         Some(PartitionProduceResponse { current_leader, ..refused })
     }
 
+    /// Takes the shard's result for one batch. `part` numbers the commands of this request; it is no partition index.
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Published, PublishError>) -> Option<Outcome> {
         let place = self.sent.take(part)?;
         let topic = self.response.responses.get_mut(place.topic_at as usize)?;

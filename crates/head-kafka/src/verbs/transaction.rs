@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! AddPartitionsToTxn, AddOffsetsToTxn and EndTxn: the steps of a producer's transaction.
 //!
+//! To *join* is to add a partition to the transaction. All three requests go to the namespace's home shard, where
+//! `kernel/src/shard/transactions/mod.rs` does the work of Kafka's transaction coordinator.
+//!
 //! Both protocols run at once. The old protocol (KIP-98) joins with the first two requests, and keeps its epoch. In
 //! KIP-890's version 2, Produce and TxnOffsetCommit join by themselves, and EndTxn raises the epoch.
 //!
@@ -48,6 +51,7 @@ pub async fn add_partitions(task: VerbTask, request: AddPartitionsToTxnRequest) 
     }
     let producer = map::identity((request.producer_id, request.producer_epoch));
     let is_refused = !may_write || partitions.is_empty() || first_code(&topics) != 0;
+    // A refused request opens no transaction, but the client may still send an abort. Remember the producer for `end`.
     task.replace_unopened(is_refused.then_some(producer));
     if is_refused {
         return answer_partitions(topics, ErrorCode::OperationNotAttempted);
@@ -85,10 +89,13 @@ pub async fn end(task: VerbTask, request: EndTxnRequest) -> Finish {
     let is_unopened = task.replace_unopened(None) == Some(producer);
     let mut reply = task.transact(end.clone()).await;
     match reply {
-        // librdkafka must abort such a transaction, and dies of the refusal that Apache Kafka would give.
+        // We refused this producer's AddPartitionsToTxn, so no transaction is open. librdkafka aborts all the same, and
+        // treats the refusal that Apache Kafka would give as fatal. Report success: there is nothing to undo.
         Reply::Transaction(Err(NOT_OPEN)) if is_unopened && !request.committed => {
             reply = Reply::Transaction(Ok(Answer::Done(producer)));
         }
+        // A challenge is a single refusal, which the same connection passes by repeating its request. If the connection
+        // is younger than the transaction, its EndTxn cannot stem from an earlier one, so repeat it here.
         Reply::Transaction(Err(CHALLENGED)) => {
             let Reply::Transaction(listed) = task.transact(Request::List(Selection::Named(vec![name]))).await else {
                 return task::unexpected_reply();

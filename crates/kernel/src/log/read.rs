@@ -48,7 +48,9 @@ impl Source {
     }
 }
 
-/// The end offset visible at this isolation level.
+/// The end offset visible at this isolation level: the high watermark (`high`) or the last stable offset (`stable`).
+/// Kafka's `read_committed` is `Stable`: the reply lists the aborted transactions, and the client drops their batches.
+/// With `Committed`, the kernel itself removes markers and aborted batches, for readers that cannot.
 pub fn end_of(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::High => partition.high,

@@ -71,6 +71,9 @@ impl Producers {
 }
 
 impl ProducerOps<'_> {
+    /// Appends one batch (Produce), or answers a duplicate with its original offset. `append::decide` makes the checks.
+    /// The append goes through the queues (`append_and_feed`), because a queue that is bound to the topic gets the
+    /// records too. The reply then waits for its frame in `kernel/src/journal/write/release.rs`.
     pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
         let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
             // With several shards, the partition's placement may still be in flight.

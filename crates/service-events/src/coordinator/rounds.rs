@@ -43,6 +43,8 @@ struct OpenStep {
     dead_count: u64,
 }
 
+/// The route for one batch. A queue is addressed through the default exchange `""`, as in AMQP. A webhook's events go
+/// to the queue `webhook.NAME`, where the trigger's work ends and `service-events/src/sender/hook.rs` takes over.
 fn route_of(trigger: &Trigger, parcel: Parcel) -> Option<Route> {
     let Parcel { target, key, partition, batch } = parcel;
     let to_queue = |name: String, batch| Route::plain("".into(), vec![name.into()], batch, ORIGIN);
@@ -73,6 +75,9 @@ fn outcome_of(reply: Reply) -> (Outcome, Option<String>) {
 }
 
 impl Events {
+    /// The first half of a commit: returns the publishes as inline commands. `kernel/src/shard/coordinators.rs` runs
+    /// them, and their results reach `end_round` within the same frame. Only then do the cursors move, so a refused
+    /// publish skips no event.
     pub(super) fn begin_round(
         &mut self,
         call: &Call,
@@ -116,14 +121,15 @@ impl Events {
             {
                 return Some(Outcome::Moved(self.store.cursor(run, round.partition)));
             }
-            // A parked round can outlast its router, whose letters are then back in the queue.
+            // This step redrives dead letters. If its router ended while the round waited for capacity, the letters are
+            // back in their queue. Storing the copies now would deliver those letters twice.
             Advance::Letters(_) if !self.followers.has(round.call.ctx.connection, Kind::Trigger) => return None,
             Advance::Cursor { .. } | Advance::Letters(_) => {}
         }
         if parcels.is_empty() {
             return Some(Outcome::Done);
         }
-        // Unchecked: the entry's fitness covers the owner's right on every target.
+        // Unchecked: `working_ctx` returns the owner only while that user may write to every target.
         let ctx = Ctx { connection: round.call.ctx.connection, ..owner.unchecked() };
         if parcels.iter().any(|parcel| parcel.target.is_none()) {
             // A user may have deleted the trigger's queues.
@@ -138,6 +144,7 @@ impl Events {
         let routes = parcels.into_iter().map(|parcel| route_of(trigger, parcel)).collect::<Option<_>>()?;
         let command = Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() }));
         inline_commands.push(InlineCommand { ctx, request_id: RequestId(round.steps.len() as u64), command });
+        // A placeholder, which `end_round` replaces with the result of the inline command.
         Some(Outcome::Busy)
     }
 
@@ -208,7 +215,7 @@ impl Events {
         }
     }
 
-    /// Notes the cursors of all triggers in the round's partition. `moved` has the new cursors by revision.
+    /// Stores the cursors of all triggers in the round's partition. `moved` has the new cursors by revision.
     fn add_cursors(&self, round: &OpenRound, moved: &BTreeMap<u64, Position>, decision: &mut Decision) {
         let Some(triggers) = self.store.buses.get(&round.topic).map(|bus| &bus.triggers) else { return };
         let cursor = |id| {

@@ -31,11 +31,12 @@ const AT_HAND_BYTES_MAX: usize = 1024 * 1024;
 const REQUEST_BYTES: usize = 16 * 1024;
 const RECORD_BYTES: usize = 256;
 const POLL_WAIT_MS: u64 = 30_000;
-/// A held endpoint gets its next record this early.
+/// While requests to an endpoint are delayed, as after a 429, the next poll starts this long before the delay ends.
 const POLL_LEAD_US: u64 = 500_000;
 /// The wait after a refused poll, and after a lack of memory.
 const RETRY_MS: u64 = 1_000;
-/// A slot that another session frees causes no event.
+/// Each open request needs a slot from a pool that the sessions share. Nothing wakes this task when another session
+/// frees a slot, so the task tries again after this time.
 const SLOT_RETRY_US: u64 = 200_000;
 const SWEEP_MAX: usize = 256;
 
@@ -49,7 +50,7 @@ pub struct Hook {
     poll: Option<Asked>,
     /// The monotonic time before which no poll leaves.
     poll_us: u64,
-    /// The shard had no room for another waiting poll, so the next poll does not wait.
+    /// The shard had no capacity for another waiting poll, so the next poll does not wait.
     is_crowded_out: bool,
     /// The last poll found only records that were too old, so the next poll asks for this many.
     sweep_count: usize,

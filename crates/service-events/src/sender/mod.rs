@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The session that posts the records of each webhook's queue to its endpoint.
 //!
+//! The driver, `node/src/services.rs`, takes each request from `poll_request`, posts it through
+//! `node/src/egress/mod.rs`, and calls `handle_response`. A *reply* here is an event in the body of the response, which
+//! goes to the webhook's reply topic. Delivery is at least once: a crash before the acknowledgement repeats the post.
+//!
 //! ```text
 //! a task for each webhook (hook.rs):      lease records -> sign -> the driver posts
 //! a task for each response (attempt.rs):  judge -> [store the reply] -> acknowledge, retry later, or dead-letter

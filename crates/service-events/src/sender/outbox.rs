@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gathers the sender's commands and requests, so that many records share one command.
 //!
+//! This is a buffer in memory. It is unrelated to the kernel's durable outbox between shards.
+//!
 //! Owns: the resolutions of one step, and the news for the coordinator. Must not know: any decision.
 //! Bound: a command stands for leased records or for a webhook, and the shard grants no lease while it lags.
 //!

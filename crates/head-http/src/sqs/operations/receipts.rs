@@ -24,6 +24,7 @@ impl Service {
         let is_fifo = queue.attributes.is_fifo();
         let checked = deletions.iter().map(|it| Ok((&it.receipt_handle, receipt_in(&queue, &it.receipt_handle)?)));
         let checked: Vec<Outcome<_>> = checked.collect();
+        // `AckLate` also deletes after the visibility timeout, unless the message has been delivered again.
         let how = if is_fifo { Resolution::Ack } else { Resolution::AckLate };
         let results =
             self.resolve(vec![(how, checked.iter().flatten().map(|(_, receipt)| *receipt).collect())]).await?;
@@ -64,6 +65,8 @@ impl Service {
         Ok((Resolution::Extend { lease_ms: timeout_s * 1000 }, vec![receipt]))
     }
 
+    /// Acknowledges or extends leases in `kernel/src/shard/leases/resolve.rs`. Each *run* applies one action to its
+    /// receipts. Returns one result for each receipt, in order; a stale receipt does not fail the others.
     pub(super) async fn resolve(&self, runs: Vec<(Resolution, Vec<Receipt>)>) -> Outcome<Resolved> {
         let resolve = Resolve { group: QUEUE_GROUP.into(), runs, is_whole: false };
         if resolve.receipts().next().is_none() {

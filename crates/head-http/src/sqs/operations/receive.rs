@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `ReceiveMessage`.
 //!
+//! A receive is one `Command::Acquire` (a *poll*), which `kernel/src/shard/leases/acquire.rs` serves. Each message gets
+//! a timed lease, whose duration is the visibility timeout. `receipts.rs` ends or extends that lease.
+//!
 //! Owns: the system attributes, and the choice of attributes. Must not know: the order or the redrive of a queue.
 //! The session releases the leases of an answer that never leaves, and those deliveries do not count.
 
@@ -32,9 +35,10 @@ impl Service {
         let wait_ms = wait_s.unwrap_or_else(|| queue.attributes.number(&WAIT_S)) * 1000;
         let attempt = request.receive_request_attempt_id.clone().filter(|_| is_fifo).map(Bytes::from);
         let task = &self.call;
+        // This only builds the command from the queue's attributes. `task.ask` below sends it.
         let acquire = queue.poll(&self.call);
         let lease_ms = visibility_s.map_or(acquire.lease_ms, |seconds| seconds * 1000);
-        // A waiting poll must not hold the queue's tags and policy.
+        // A long poll may wait for many seconds. Free the queue's tags and policy, or each receiver would keep them.
         drop(queue);
         let may_repeat = attempt.is_some();
         let fresh_until_ms = task.now().wall_ms + lease_ms;

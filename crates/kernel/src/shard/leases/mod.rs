@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Executes the commands of timed leases (`api/lease.rs`) on the shard of each partition.
 //!
+//! A timed lease hides a record from the rest of its group until a deadline (the acquisition lock of a Kafka share
+//! group, SQS's visibility timeout). A *ledger* holds one group's leases on one partition. A *turn* is one bounded
+//! attempt to finish a command, so that a large command cannot block the shard.
+//!
 //! Owns: the turns of these commands, their permissions, and the logging of ledger changes.
 //! Must not know: any protocol, or how a ledger decides.
 //!

@@ -1,5 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The home shard's decisions about transactions: begin, join, stage, end.
+//! The home shard's decisions about transactions (Kafka's transaction coordinator).
+//!
+//! | function | Kafka's request | effect |
+//! |---|---|---|
+//! | `begin` | InitProducerId | issues the producer id and epoch, together an `Identity` |
+//! | `join` | AddPartitionsToTxn, AddOffsetsToTxn | opens the transaction, and adds partitions |
+//! | `stage` | TxnOffsetCommit | gives a coordinator changes that count only after a commit |
+//! | `end` | EndTxn | commits or aborts |
+//!
+//! There is no PrepareCommit state. The frame with the outcome also holds the markers for this shard's partitions, and
+//! a durable message (a *transfer*) for each other shard (a *sibling*) of the transaction. The outbox delivers those
+//! messages even after a crash. `kernel/src/journal/write/markers.rs` writes the markers.
 //!
 //! Owns: the frame of each decision, and the replies that wait for other shards.
 //! Must not know: any protocol, or what a coordinator stages.
@@ -215,6 +226,8 @@ impl TransactionOps<'_> {
         }
     }
 
+    /// Starts a producer epoch (InitProducerId); only `join` opens a transaction. `seen` is the id and epoch that the
+    /// client already has (KIP-360). It tells a retry, which must not bump the epoch twice, from a fenced producer.
     fn begin(
         &mut self,
         ctx: &Ctx,
@@ -431,7 +444,8 @@ impl TransactionOps<'_> {
         AccountUsage::memory_bytes(key, self.transaction_table().pair_bytes(key, &[]))
     }
 
-    /// Logs a step for the partitions on this shard, and one transfer for each other shard.
+    /// Tells partitions that the transaction opens or ends (for an end, Kafka's WriteTxnMarkers). Logs that step for
+    /// the partitions on this shard, and one transfer for each other shard.
     fn take_step(&mut self, producer: Identity, partitions: impl Iterator<Item = (PartitionId, Joined)>, step: &Step) {
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         partitions.for_each(|(id, joined)| by_shard.entry(joined.shard).or_default().push(id));
@@ -446,7 +460,8 @@ impl TransactionOps<'_> {
         }
     }
 
-    /// Handles [`Command::CoordinatorIn`].
+    /// Handles [`Command::CoordinatorIn`] (TxnOffsetCommit): checks the producer's transaction, and passes `input` to
+    /// the coordinator with the id `which`. That coordinator keeps the changes pending until the transaction ends.
     pub(super) fn stage(
         &mut self,
         ctx: &Ctx,
@@ -500,6 +515,8 @@ impl TransactionOps<'_> {
         if is_expected || !may_be_stray { Ok(()) } else { Err(TransactionalIdError::Challenged.into()) }
     }
 
+    /// Commits or aborts (EndTxn). With `bumps`, the end also bumps the epoch (KIP-890). The reply waits for this
+    /// shard's frame alone, so a partition on another shard may get its marker after the client has the reply.
     fn end(
         &mut self,
         ctx: &Ctx,

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A durable queue as the source of timed leases (`shard/leases/`).
 //!
+//! Timed leases always belong to a group, but SQS and webhooks have no consumer groups. All receivers of a queue
+//! therefore share the built-in [`QUEUE_GROUP`], which is "the group" in this file.
+//!
 //! Owns: the queue's view of the group's ledger. Must not know: polls or receipts.
 //!
 //! The queue's ledger decides which records exist, and the group's ledger decides their leases.
