@@ -78,6 +78,7 @@ impl PartitionProducers {
                         few.reserve_exact((few.len() / 2).max(1));
                     }
                     few.insert(at, (id, producer));
+                    debug_assert!(few.is_sorted_by(|one, next| one.0 < next.0), "producers are unique and in id order");
                 }
             },
             Representation::Many(many) => drop(many.insert(id, producer)),

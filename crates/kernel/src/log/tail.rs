@@ -205,6 +205,10 @@ impl Tail {
                 break;
             }
         }
+        debug_assert!(
+            !self.frames.is_empty() || (self.bytes == 0 && self.batches == 0),
+            "an empty tail counts as empty, or admission would wait for a spill forever"
+        );
         self.first > through
     }
 }

@@ -114,6 +114,7 @@ impl Transactions {
 
     /// The stable offset of a partition that ends at `next`, durable or not.
     pub fn stable_before(&self, next: Offset) -> Offset {
+        debug_assert!(self.firsts.len() <= self.open.len(), "only an open transaction holds the stable offset back");
         self.firsts.first().copied().unwrap_or(next)
     }
 

@@ -344,6 +344,11 @@ impl Shard {
     /// The decisions since the last call form one frame, or several beyond the size target. An idle WAL gets the frame
     /// immediately; otherwise the frame keeps collecting until the WAL is idle.
     pub fn finish(&mut self, now: Now) {
+        debug_assert!(!self.journal.is_in_group(), "an atomic group of entries ends within the call that began it");
+        debug_assert!(
+            self.pending.order.is_empty() || !self.queues.fanouts.is_empty(),
+            "a command waits at `Order` only while a fan-out runs, whose end resumes the command"
+        );
         self.journal.tracer.set_time(now);
         if self.journal.has_hits() {
             self.handle_hits(now);

@@ -202,6 +202,8 @@ impl Shard {
     }
 
     fn capture(&mut self, now: Now) {
+        debug_assert!(self.journal.is_flushed(), "the live state must fit the log that the next owner replays");
+        debug_assert!(self.is_quiescing, "the former owner starts no work after the capture");
         let Step::Finishing { connections, .. } = std::mem::take(&mut self.moving.step) else { return };
         let (queues, mut takers) = self.queues().capture(now);
         let senders = self.pending.admit.senders().hand_over();

@@ -129,6 +129,7 @@ impl Shard {
     /// The WAL has failed, so no sync and no spill will come. Ends every wait that depends on one of them.
     #[cold]
     pub(super) fn fail_pending(&mut self, now: Now) {
+        debug_assert!(self.journal.has_failed(), "only a failed WAL fails all waiting commands");
         for stage in CommandStage::all_starting_with(&[AwaitSync, Order, Validate, Admit, Execute, JoinTransaction]) {
             match stage {
                 AwaitSync => {
@@ -212,7 +213,9 @@ impl Shard {
                 Validate => commands.extend(self.pending.validate.take_all()),
                 Admit => commands.extend(self.pending.admit.take_all(now)),
                 // `finish_decisions` has ended the fan-outs, and has waited for the scans and for the last sync.
-                Order | CheckKeys | AwaitSync => {}
+                Order => debug_assert!(self.pending.order.is_empty(), "a move leaves no command behind a fan-out"),
+                CheckKeys => debug_assert!(self.pending.check_keys.is_empty(), "a move leaves no key check behind"),
+                AwaitSync => debug_assert!(self.pending.await_sync.is_empty(), "a move leaves no wait for a sync"),
                 // Each part captures its own requests.
                 Execute => {}
             }

@@ -601,6 +601,7 @@ impl Shard {
         if self.journal.has_failed() {
             self.answer_all([pending], Reply::in_doubt);
         } else {
+            debug_assert!(frame > self.journal.durable_lsn(), "a command waits only for a sync that is still to come");
             self.pending.await_sync.push(frame, pending);
         }
     }
@@ -608,6 +609,7 @@ impl Shard {
     /// Resumes the commands whose frames have become durable.
     #[inline(never)]
     pub(super) fn wake_await_sync(&mut self, now: Now) {
+        debug_assert!(!self.journal.has_failed(), "a failed WAL refuses the commands that wait for a sync");
         for pending in self.pending.await_sync.take_through(self.journal.durable_lsn()) {
             self.resume(now, CommandStage::AwaitSync, pending);
         }

@@ -108,6 +108,8 @@ impl ProducerOps<'_> {
         }
         match decision {
             append::Decision::Append(base_offset, leader_epoch) => {
+                debug_assert_eq!(base_offset, partition.next, "the offsets of a partition are dense");
+                debug_assert!(!partition.hosted.is_mirror, "no client appends to a mirror topic");
                 if !self.queues.with(self.journal).can_feed(now, publish) {
                     self.producers.record_sequence_gap(self.journal.state(), publish);
                     self.journal.track_refusal(Refusal::Stalled);

@@ -83,6 +83,10 @@ impl WaitQueues {
 
     /// Takes the first command of a connection that has been woken and is not blocked.
     pub(super) fn pop_unless(&mut self, is_blocked: impl Fn(ConnectionId) -> bool) -> Option<Pending> {
+        debug_assert!(
+            self.ready.first().is_none_or(|first| self.has(*first)),
+            "a woken connection has a command, or it would block the other woken connections"
+        );
         self.pop_of(self.ready.iter().copied().find(|connection| !is_blocked(*connection))?)
     }
 
@@ -92,6 +96,7 @@ impl WaitQueues {
         *wait_queue_bytes -= weight_bytes(&pending.command);
         self.bytes -= weight_bytes(&pending.command);
         if wait_queue.is_empty() {
+            debug_assert_eq!(*wait_queue_bytes, 0, "a command leaves with the size with which it entered");
             self.wait_queues.remove(&connection);
             self.ready.remove(&connection);
         }

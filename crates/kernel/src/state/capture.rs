@@ -253,6 +253,10 @@ impl State {
                 None => capture.changed.pop(),
             };
             let Some(id) = id else {
+                debug_assert!(
+                    capture.topics.is_empty() && capture.hosted.is_empty() && capture.routes.is_none(),
+                    "a capture ends only once it has encoded all topics and routes"
+                );
                 return self.changes.capture.take().map(|capture| capture.out);
             };
             let Some(partition) = self.partitions.by_id.get_mut(&id) else { continue };

@@ -95,6 +95,10 @@ impl Journal {
             // A client may reuse a request id. End any earlier reservation under it, or the insert would overwrite that
             // reservation, and it would never be released.
             self.end_reservation_for(reservation.connection, request_id);
+            debug_assert!(
+                !self.demands.running.contains_key(&(reservation.connection, request_id)),
+                "a reservation is never overwritten, because each must get its reply"
+            );
             self.demands.running.insert((reservation.connection, request_id), reservation);
         }
         Some(work)

@@ -125,6 +125,7 @@ impl Journal {
     }
 
     pub(crate) fn end_group(&mut self) {
+        debug_assert!(self.is_in_group(), "each `end_group` has its `begin_group`");
         self.frame.group_depth -= 1;
     }
 

@@ -193,6 +193,7 @@ impl Journal {
     }
 
     fn wait(&mut self, after: Lsn, what: PendingEffect) {
+        debug_assert!(after > self.release.durable, "an effect waits only for a sync that is still to come");
         if self.failed {
             return self.answer_failed(what.effect());
         }
@@ -235,6 +236,11 @@ impl Journal {
                 self.wake_all(partition);
             }
         }
+        debug_assert_eq!(
+            through.0 + self.release.closed.len() as u64 + 1,
+            self.tail.next().0,
+            "every closed frame is durable or waits for its sync"
+        );
         // Wakes must precede replies. Otherwise a session with a pending watch could miss a record that was already
         // acknowledged.
         self.flush_wakes();

@@ -46,6 +46,10 @@ impl Journal {
         let after_durable = state.placement_lsn.max(state.topics.last_lsn).max(state.queue_names.last_lsn);
         let after_durable = after_durable.max(state.routes.last_lsn);
         let bytes = bytes as u64;
+        debug_assert!(
+            self.written.waiting.back().is_none_or(|last| last.frame <= frame),
+            "early replies wait in the order of their frames"
+        );
         self.written.waiting.push_back(EarlyReply { frame, after_durable, bytes, connection, request_id, receipt });
     }
 
@@ -73,6 +77,10 @@ impl Journal {
             written.unsynced.pop_front();
             written.unsynced_bytes -= bytes;
         }
+        debug_assert!(
+            !written.unsynced.is_empty() || written.unsynced_bytes == 0,
+            "only acknowledged frames without a sync count against the bound"
+        );
         let bytes_max = UNSYNCED_BYTES_MAX.min(self.config.tail_bytes_max / 4);
         while let Some(next) = self.written.waiting.front() {
             let is_due = (next.frame <= self.written.written || planted(Bug::AckBeforeWritten))
@@ -90,6 +98,10 @@ impl Journal {
         let EarlyReply { frame, bytes, connection, request_id, receipt, .. } = reply;
         if frame > self.durable_lsn() {
             assert!(frame <= self.written.written || any_planted(), "no early reply leaves before its write");
+            debug_assert!(
+                reply.after_durable <= self.durable_lsn(),
+                "an early reply waits until its topic, queues and bindings are durable"
+            );
             self.wake_readers_through(frame);
             self.written.unsynced_bytes += bytes;
             match self.written.unsynced.back_mut() {
@@ -105,6 +117,7 @@ impl Journal {
     /// assumes that nothing new exists, and would miss an acknowledged record unless it reads again.
     fn wake_readers_through(&mut self, frame: Lsn) {
         let before = self.written.acknowledged.replace(frame).unwrap_or(self.durable_lsn());
+        debug_assert!(before <= frame, "early replies leave in the order of their frames");
         if before == frame {
             return;
         }

@@ -117,6 +117,7 @@ impl Entries {
     }
 
     fn insert(&mut self, offset: u64, entry: Entry, is_held: bool) {
+        debug_assert!(!self.by_offset.contains_key(&offset), "an entry leaves all indexes before it is replaced");
         self.by_offset.insert(offset, entry);
         if is_held {
             self.held.insert((entry.until_ms, offset));
@@ -143,6 +144,7 @@ impl Entries {
         let entry = self.by_offset.remove(&offset)?;
         let was_held = self.held.remove(&(entry.until_ms, offset));
         if was_held {
+            debug_assert!(!self.ready.contains(&offset), "a leased or delayed record is never ready");
             self.leased_count -= usize::from(entry.stamp != 0);
             self.attempts.remove(&(entry.attempt, offset));
         } else {
@@ -153,12 +155,14 @@ impl Entries {
             chain.len -= 1;
             chain.held -= usize::from(was_held);
             if chain.len == 0 {
+                debug_assert_eq!(chain.held, 0, "a key without records has no lease and no delay");
                 self.chains.remove(&entry.key);
             } else if chain.held == 0 {
                 let first = self.chain(entry.key, 0).next();
                 self.ready.extend(first);
             }
         }
+        debug_assert!(self.leased_count <= self.held.len(), "every lease has a deadline");
         Some(entry)
     }
 }

@@ -250,6 +250,7 @@ impl PriorityLane {
             let floor = busy.settled.next_out(end).min(whole_end);
             busy.settled.remove(0, floor);
             self.floor = floor;
+            debug_assert!(self.floor >= end, "the floor moves past all keys that have just been settled");
             self.frontier = self.frontier.max(floor);
         } else {
             busy.settled.insert(first, end);

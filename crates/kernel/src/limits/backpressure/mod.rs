@@ -340,6 +340,7 @@ impl Admission {
             self.deadline_bytes -= parked_bytes(&parked.pending.command);
         }
         self.senders.uncount(parked.pending.ctx.connection, &parked.pending.command);
+        debug_assert_eq!(self.deadlines.is_empty(), self.deadline_bytes == 0, "a deadline leaves with its command");
     }
 
     /// True if this connection has parked a command that changes or uses queues and topics.

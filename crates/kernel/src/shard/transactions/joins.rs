@@ -73,6 +73,7 @@ impl Joins {
             return Vec::new();
         };
         self.bytes -= bytes;
+        debug_assert_eq!(self.bytes == 0, self.is_empty(), "only waiting batches count against the bound");
         self.check_us.take_if(|_| self.wait_queues.is_empty());
         batches
     }
@@ -105,6 +106,7 @@ impl Joins {
     }
 
     pub(in crate::shard) fn poll_timeout(&self) -> Option<u64> {
+        debug_assert_eq!(self.check_us.is_none(), self.is_empty(), "a timeout is set exactly while a batch waits");
         self.check_us
     }
 

@@ -164,6 +164,10 @@ impl Fanouts {
 
     #[inline]
     pub(in crate::shard::queues) fn has_copies(&self) -> bool {
+        debug_assert!(
+            self.copy_count == 0 || self.direct_queues_max == 0,
+            "while a copy runs, every append must check that it does not overtake the copy"
+        );
         self.copy_count > 0
     }
 
@@ -226,6 +230,11 @@ impl Fanouts {
         {
             self.connections.insert(connection, count - 1);
         }
+        debug_assert!(
+            !self.is_empty() || self.connections.is_empty(),
+            "no connection stays blocked after the last fan-out"
+        );
+        debug_assert!(!self.is_empty() || self.bytes == 0, "only running fan-outs count against the bound");
         Some(fanout)
     }
 }
@@ -431,6 +440,8 @@ impl QueueOps<'_> {
             return None;
         }
         let fanout = self.queues.fanouts.pop(self.journal.config())?;
+        debug_assert!(has_failed || fanout.slices.is_empty(), "a fan-out ends only once it has reached every queue");
+        debug_assert!(fanout.is_copy() || fanout.connection.is_some(), "a publish has a connection for its reply");
         match (&fanout.kind, fanout.connection) {
             (Kind::Publish(publisher), Some(connection)) => self.confirm(connection, publisher),
             _ if has_failed => {}
