@@ -72,6 +72,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "service", "ops"]),
+    ("testkit", &["model", "storage", "kernel", "contract"]),
     ("checker", &["model"]),
     ("rig", &["model", "checker"]),
     ("bench", &["rig", "model", "checker"]),
@@ -86,7 +87,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Further workspace crates that only a crate's tests may use.
-const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[("node", &["head"]), ("polylog", &["kafka-client", "rig"])];
+const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[
+    ("cluster", &["testkit"]),
+    ("head", &["testkit"]),
+    ("service", &["testkit"]),
+    ("node", &["head"]),
+    ("polylog", &["kafka-client", "rig"]),
+];
 
 /// Crates that must be deterministic.
 const PURE: &[&str] = &["model", "kernel", "contract", "head", "service", "kafka-wire"];
