@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A test client that encodes with the `kafka-protocol` crate and drives a session against a kernel.
 
-use super::plain_kernel::{PlainKernel, who};
+use super::test_kernel::TestKernel;
 use crate::Settings;
 use crate::session::Session;
 use crate::wire::{ApiKey, Field, Format, Reader, Writer};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::memory::ClientMemory;
-use contract::{Close, Session as _, Stream, Submission};
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
+use contract::{Close, Event, Session as _, Stream};
+use kafka_protocol::messages::{InitProducerIdResponse, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use kernel::{Catalog, Command, Ctx, Reply};
-use model::batch::{self, NewRecord, Numbering};
-use model::{Now, RequestId, ShardId};
+use kernel::api::command::{Describe, Trim};
+use kernel::catalog::Placement;
+use kernel::{Command, Reply};
+use model::batch::{self, Batch, NewRecord, Numbering};
+use model::{ConnectionId, Now, Offset, ProducerEpoch, ProducerId, ShardId};
 use std::sync::Arc;
 
 /// The tests' wall-clock time. Record timestamps lie near it.
@@ -21,25 +23,9 @@ pub const WALL_MS: u64 = 1_700_000_000_000;
 /// The address of test clients.
 pub const CLIENT_HOST: &str = "/127.0.0.1";
 
-/// The backend of a test session: the model kernel or real shards.
-pub trait Kernel {
-    fn catalog(&self) -> Catalog;
-    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command);
-    fn next_event(&mut self, now: Now) -> Option<Event>;
-    /// The client's identity.
-    fn who(&self) -> Ctx {
-        who()
-    }
-}
-
-pub enum Event {
-    Reply(RequestId, Reply),
-    Wake(u64),
-}
-
-pub struct Client<K = PlainKernel> {
+pub struct Client {
     pub session: Session,
-    pub kernel: K,
+    pub kernel: TestKernel,
     pub now: Now,
     pub input: BytesMut,
     pub output: BytesMut,
@@ -55,7 +41,7 @@ impl Client {
     }
 
     pub fn with(settings: Settings) -> Client {
-        Client::of(settings, PlainKernel::new())
+        Client::of(settings, TestKernel::at_epoch())
     }
 
     pub fn with_topic(name: &str, partitions: i32) -> Client {
@@ -63,15 +49,19 @@ impl Client {
         client.make_topic(name, partitions);
         client
     }
-}
 
-impl<K: Kernel> Client<K> {
-    pub fn of(settings: Settings, kernel: K) -> Client<K> {
+    /// Connects `count` clients to a new set of shards.
+    pub fn several(shard_count: u32, count: u64) -> Vec<Client> {
+        let kernel = TestKernel::new(shard_count);
+        (1..=count).map(|id| Client::of(Settings::default(), kernel.connect(ConnectionId(id)))).collect()
+    }
+
+    pub fn of(settings: Settings, kernel: TestKernel) -> Client {
         let now = Now { mono_us: 1_000_000, wall_ms: WALL_MS };
         Client {
             session: Session::new(
                 Arc::new(settings),
-                kernel.who(),
+                kernel.ctx.clone(),
                 CLIENT_HOST.into(),
                 &ClientMemory::default(),
                 42,
@@ -93,7 +83,7 @@ impl<K: Kernel> Client<K> {
     }
 
     pub fn reconnect_with(&mut self, memory: &ClientMemory) {
-        self.session = Session::new(Arc::default(), self.kernel.who(), CLIENT_HOST.into(), memory, 43, self.now);
+        self.session = Session::new(Arc::default(), self.kernel.ctx.clone(), CLIENT_HOST.into(), memory, 43, self.now);
         self.input.clear();
         self.output.clear();
     }
@@ -151,8 +141,8 @@ impl<K: Kernel> Client<K> {
                 self.closed = Some(reason);
             }
             let mut moved = self.input.len() != before;
-            while let Some(Submission { shard, request_id, command, .. }) = self.session.poll_command() {
-                self.kernel.submit(self.now, shard, request_id, command);
+            while let Some(submission) = self.session.poll_command() {
+                self.kernel.submit(self.now, submission);
                 moved = true;
             }
             if let Some(event) = self.kernel.next_event(self.now) {
@@ -160,6 +150,7 @@ impl<K: Kernel> Client<K> {
                 match event {
                     Event::Reply(request_id, reply) => self.session.handle_reply(self.now, &catalog, request_id, reply),
                     Event::Wake(watch) => self.session.handle_wake(self.now, &catalog, watch),
+                    other => panic!("the head consumes from no queue: {other:?}"),
                 }
                 moved = true;
             }
@@ -249,6 +240,72 @@ impl<K: Kernel> Client<K> {
             assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
         }
     }
+
+    /// Writes one record in a transaction that stays open, so the last stable offset stops at this record.
+    pub fn produce_uncommitted(&mut self, topic: &str, index: i32, value: &str) {
+        use kafka_protocol::messages::{InitProducerIdRequest, TransactionalId};
+        let id = Some(TransactionalId(text("open")));
+        let init = InitProducerIdRequest::default().with_transactional_id(id.clone());
+        let producer = self.call(4, &init.with_transaction_timeout_ms(60_000));
+        let batch = transactional_batch(&producer, value);
+        // From version 12 on, a produce adds its partition to the transaction (KIP-890).
+        let response = self.call(12, &produce_request(topic, index, -1, Some(batch)).with_transactional_id(id));
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    /// Runs a command of another connection. The session sees the consequences at its next run.
+    pub fn call_shard(&self, shard: ShardId, command: Command) -> Reply {
+        self.kernel.shards().call(self.now, shard, &testkit::anonymous(ConnectionId(u64::MAX)), command)
+    }
+
+    /// Appends one batch, as another connection would.
+    pub fn append(&self, topic: &str, index: usize, values: &[&str]) {
+        let Placement { shard, partition, .. } = self.placement(topic, index);
+        let batch = Batch::check(batch_of(values), 1 << 20).unwrap();
+        let reply = self.call_shard(shard, Command::Publish(testkit::publish(partition, batch)));
+        assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
+    }
+
+    /// Deletes the records before an offset, as another connection would.
+    pub fn trim(&self, topic: &str, index: usize, before: u64) {
+        let Placement { shard, partition, .. } = self.placement(topic, index);
+        let reply = self.call_shard(shard, Command::Trim(Trim { partition, before: Some(Offset(before)) }));
+        assert!(matches!(reply, Reply::Trimmed(Ok(_))), "{reply:?}");
+    }
+
+    /// Moves the log start offset of a new partition to `start`. The partition is empty afterwards.
+    pub fn start_log_at(&self, topic: &str, index: usize, start: u64) {
+        self.append(topic, index, &vec!["trimmed"; start as usize]);
+        self.trim(topic, index, start);
+    }
+
+    pub fn high_watermark(&self, topic: &str, index: usize) -> u64 {
+        let Placement { shard, partition, .. } = self.placement(topic, index);
+        match self.call_shard(shard, Command::Describe(Describe { partition, producers_max: 0 })) {
+            Reply::Described(Ok(described)) => described.high.0,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn placement(&self, topic: &str, index: usize) -> Placement {
+        self.kernel.topic(topic).unwrap().partitions[index]
+    }
+}
+
+/// A producer's first batch, with one record and the attribute `isTransactional`.
+pub fn transactional_batch(producer: &InitProducerIdResponse, value: &str) -> Bytes {
+    let numbering = Numbering {
+        producer_id: ProducerId(producer.producer_id.0),
+        producer_epoch: ProducerEpoch(producer.producer_epoch),
+        base_sequence: 0,
+    };
+    let record =
+        NewRecord { timestamp_ms: WALL_MS as i64, value: Some(value.to_owned().into()), ..NewRecord::default() };
+    let mut bytes = batch::build(&[record], numbering).bytes().to_vec();
+    bytes[22] |= 1 << 4;
+    let crc = model::crc::crc32c(&bytes[batch::CRC_START..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes.into()
 }
 
 pub fn batch_of(values: &[&str]) -> Bytes {

@@ -26,7 +26,7 @@ fn assign(client: &mut Client, owner: Option<u32>) {
     };
     let nodes = (0..).zip(["default", "default", "inner"]).map(node).collect();
     let shards = vec![ShardEntry { owner: owner.map(NodeId), epoch: ShardEpoch(7) }; 4];
-    client.kernel.catalog = client.kernel.catalog.with_nodes(Arc::new(NodeTable { local: NodeId(0), nodes, shards }));
+    client.kernel.set_nodes(NodeTable { local: NodeId(0), nodes, shards });
 }
 
 fn owned_by(owner: Option<u32>) -> Client {
@@ -36,8 +36,8 @@ fn owned_by(owner: Option<u32>) -> Client {
 }
 
 fn lose_shard(client: &mut Client) {
-    client.kernel.watches.clear();
-    client.session.handle_event(client.now, &client.kernel.catalog, Event::ShardLost(ShardId(0)));
+    client.kernel.leave(client.now);
+    client.session.handle_event(client.now, &client.kernel.catalog(), Event::ShardLost(ShardId(0)));
     client.run();
 }
 
@@ -71,7 +71,7 @@ fn only_the_second_reader_of_another_zone_is_led_to_its_zone_and_gets_its_record
         client.produce("t", 0, &["a"]);
         let request = fetch(&[(0, 0)]).with_rack_id(text(rack));
         assert_eq!(rows(&client.call(12, &request)), [row(0, &["a"])]);
-        let second = kernel::Ctx { connection: model::ConnectionId(2), ..super::plain_kernel::who() };
+        let second = testkit::anonymous(model::ConnectionId(2));
         let memory = contract::memory::ClientMemory::default();
         client.session = crate::session::Session::new(Arc::new(settings), second, "/h".into(), &memory, 1, client.now);
         assert_eq!(client.call(12, &request).responses[0].partitions[0].preferred_read_replica.0, wanted);
@@ -82,9 +82,9 @@ fn only_the_second_reader_of_another_zone_is_led_to_its_zone_and_gets_its_record
 #[test]
 fn a_stranded_node_names_only_other_brokers() {
     let mut client = owned_by(None);
-    let mut table = NodeTable::clone(client.kernel.catalog.nodes());
+    let mut table = NodeTable::clone(client.kernel.catalog().nodes());
     table.nodes.remove(0);
-    client.kernel.catalog = client.kernel.catalog.with_nodes(Arc::new(table));
+    client.kernel.set_nodes(table);
     let metadata = client.call(12, &MetadataRequest::default().with_topics(None));
     assert_eq!(metadata.brokers.iter().map(|one| one.node_id.0).collect::<Vec<_>>(), [1]);
     assert_eq!((metadata.controller_id.0, metadata.topics[0].partitions[0].leader_id.0), (1, 1));
@@ -147,7 +147,7 @@ fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
     assert_eq!(produce(&mut client, 9).responses[0].partition_responses[0].error_code, 7);
     client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["next"]))));
     assert!(client.closed.is_some());
-    assert_eq!(client.kernel.partition("t", 0).high(), 0);
+    assert_eq!(client.high_watermark("t", 0), 0);
 }
 
 #[test]
@@ -164,6 +164,6 @@ fn no_batch_overtakes_a_redirected_batch_when_the_leader_changes_again() {
         assign(&mut client, next_owner);
         client.send(9, &request(1));
         assert!(client.closed.is_some());
-        assert_eq!(client.kernel.partition("t", 0).high(), 1);
+        assert_eq!(client.high_watermark("t", 0), 1);
     }
 }

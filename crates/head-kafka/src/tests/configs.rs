@@ -2,7 +2,8 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs, ListConfigResources, over real shards, restarts included.
 
 use super::client::{Client, batch_of, produce_request, text};
-use super::shards::{Shards, clients};
+use super::shards::clients;
+use super::test_kernel::TestKernel;
 use crate::Settings;
 use kafka_protocol::messages::alter_configs_request as alter;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -43,7 +44,7 @@ fn change_request(kind: i8, name: &str, operations: &[Operation<'_>]) -> Increme
     IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
 }
 
-fn change(client: &mut Client<Shards>, kind: i8, name: &str, operations: &[Operation<'_>]) -> i16 {
+fn change(client: &mut Client, kind: i8, name: &str, operations: &[Operation<'_>]) -> i16 {
     client.call(1, &change_request(kind, name, operations)).responses[0].error_code
 }
 
@@ -55,13 +56,13 @@ fn describe_request(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConf
     DescribeConfigsRequest::default().with_resources(vec![resource])
 }
 
-fn describe(client: &mut Client<Shards>, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
+fn describe(client: &mut Client, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
     let request = describe_request(kind, name, keys).with_include_synonyms(true);
     client.call(4, &request).results[0].clone()
 }
 
 /// (value, source) of one setting.
-fn value(client: &mut Client<Shards>, kind: i8, name: &str, key: &str) -> (Option<String>, i8) {
+fn value(client: &mut Client, kind: i8, name: &str, key: &str) -> (Option<String>, i8) {
     let result = describe(client, kind, name, Some(&[key]));
     assert_eq!((result.error_code, result.configs.len()), (0, 1), "{key}: {result:?}");
     (result.configs[0].value.as_ref().map(ToString::to_string), result.configs[0].config_source)
@@ -75,9 +76,8 @@ fn synonyms(row: &DescribeConfigsResourceResult) -> Vec<(String, i8)> {
     row.synonyms.iter().map(|synonym| (synonym.name.to_string(), synonym.source)).collect()
 }
 
-fn restart(client: &mut Client<Shards>) {
-    let kernel = std::mem::replace(&mut client.kernel, Shards::new(1));
-    client.kernel = kernel.restart(client.now);
+fn restart(client: &mut Client) {
+    client.kernel.restart(client.now);
     client.reconnect();
 }
 
@@ -156,7 +156,7 @@ fn a_topics_settings_are_changed_act_and_are_kept() {
             ("retention.ms", SET, Some("1000")),
         ];
         assert_eq!(change(&mut client, TOPIC, "t", &changes), 0);
-        let check = |client: &mut Client<Shards>| {
+        let check = |client: &mut Client| {
             assert_eq!(value(client, TOPIC, "t", "max.message.bytes"), some("70", 1));
             assert_eq!(value(client, TOPIC, "t", "cleanup.policy"), some("delete,compact", 1));
             for index in 0..2 {
@@ -295,7 +295,7 @@ fn the_brokers_settings_are_listed_changed_and_kept() {
             broker_config: [("max.connections".into(), "77".into())].into(),
             ..Settings::default()
         };
-        let mut client = Client::of(settings.clone(), Shards::new(count));
+        let mut client = Client::of(settings.clone(), TestKernel::new(count));
         let all = describe(&mut client, BROKER, "0", None);
         assert!(all.error_code == 0 && all.configs.len() > 300, "{}", all.configs.len());
         let row = |name: &str| all.configs.iter().find(|row| row.name.as_str() == name).unwrap();
@@ -343,7 +343,7 @@ fn the_brokers_settings_are_listed_changed_and_kept() {
 }
 
 /// Produces a batch over 70 bytes and returns the error code.
-fn large(client: &mut Client<Shards>, topic: &str) -> i16 {
+fn large(client: &mut Client, topic: &str) -> i16 {
     let request = produce_request(topic, 0, -1, Some(batch_of(&["0123456789"])));
     client.call(9, &request).responses[0].partition_responses[0].error_code
 }
@@ -365,7 +365,7 @@ fn a_default_given_to_the_broker_acts_upon_every_topic_without_a_value_of_its_ow
         let auto = MetadataRequestTopic::default().with_name(Some(text("auto").into()));
         let auto = client.call(9, &MetadataRequest::default().with_topics(Some(vec![auto])));
         assert_eq!(auto.topics[0].error_code, 0);
-        let act = |client: &mut Client<Shards>| {
+        let act = |client: &mut Client| {
             for topic in ["t0", "t77", "t149", "made", "auto"] {
                 assert_eq!(large(client, topic), 10, "{topic}");
             }

@@ -3,7 +3,7 @@
 //! the home shard's catalog, configs, restarts, bad input.
 
 use super::client::{Client, text};
-use super::shards::{Shards, clients};
+use super::shards::clients;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -28,13 +28,12 @@ fn assigned(answer: &ConsumerGroupHeartbeatResponse) -> Vec<([u8; 16], Vec<i32>)
     topics.iter().map(|topic| (topic.topic_id.into_bytes(), topic.partitions.clone())).collect()
 }
 
-fn describe(client: &mut Client<Shards>) -> consumer_group_describe_response::DescribedGroup {
+fn describe(client: &mut Client) -> consumer_group_describe_response::DescribedGroup {
     client.call(1, &ConsumerGroupDescribeRequest::default().with_group_ids(vec![text("g").into()])).groups.remove(0)
 }
 
-fn restart(client: &mut Client<Shards>) {
-    let kernel = std::mem::replace(&mut client.kernel, Shards::new(1));
-    client.kernel = kernel.restart(client.now);
+fn restart(client: &mut Client) {
+    client.kernel.restart(client.now);
     client.reconnect();
 }
 

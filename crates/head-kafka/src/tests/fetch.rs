@@ -2,8 +2,8 @@
 //! Fetch: reading, waiting, limits, incremental sessions.
 
 use super::client::{Client, batch_of, produce_request, text};
-use super::plain_kernel::EPOCH;
 use super::produce::kafka_uuid;
+use super::test_kernel::EPOCH;
 use crate::Settings;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -12,7 +12,7 @@ use kernel::api::error::ReadError;
 use kernel::api::reply::ReadReply;
 use kernel::{Command, Reply};
 use model::batch::{Header, Records};
-use model::{Corrupt, Offset, ProducerId};
+use model::{Corrupt, Offset, ProducerId, ShardId};
 
 /// (partition, offset)
 type Wants<'a> = &'a [(i32, i64)];
@@ -80,8 +80,8 @@ pub fn reads(client: &Client) -> usize {
 fn records_are_read_in_every_version() {
     for version in 4..=18 {
         let mut client = Client::with_topic("t", 2);
-        client.produce("t", 1, &["a", "b"]);
-        client.kernel.partition("t", 1).stable = Some(1);
+        client.produce("t", 1, &["a"]);
+        client.produce_uncommitted("t", 1, "b");
         let mut request = fetch(&[(1, 0)]);
         if version >= 13 {
             let id = client.kernel.topic("t").unwrap().id.0;
@@ -116,8 +116,8 @@ fn fetched_records_are_not_copied() {
 #[test]
 fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
     let mut client = Client::with_topic("t", 1);
-    client.produce("t", 0, &["a", "b", "c"]);
-    client.kernel.partition("t", 0).stable = Some(2);
+    client.produce("t", 0, &["a", "b"]);
+    client.produce_uncommitted("t", 0, "c");
     let committed = fetch(&[(0, 0)]).with_isolation_level(1);
     let answer = client.call(7, &committed);
     assert_eq!(rows(&answer), [row(0, &["a", "b"])]);
@@ -161,7 +161,7 @@ fn a_fetch_in_a_gap_gets_the_records_behind_it() {
 #[test]
 fn a_failed_read_has_an_error_code_and_no_records() {
     let mut client = Client::with_topic("t", 1);
-    client.kernel.partition("t", 0).start = 5;
+    client.start_log_at("t", 0, 5);
     client.produce("t", 0, &["a"]);
     let mut code = |request: FetchRequest| {
         let answer = client.call(9, &request);
@@ -236,19 +236,7 @@ fn a_waiting_fetch_is_answered_when_something_comes() {
 
 /// Appends directly to the kernel, as another connection would.
 fn append(client: &mut Client, index: usize, value: &str) {
-    let batch = model::batch::Batch::check(batch_of(&[value]), 1 << 20).unwrap();
-    let partition = client.kernel.topic("t").unwrap().partitions[index].partition;
-    let publish = kernel::api::command::Publish {
-        partition,
-        leader_epoch: None,
-        batch,
-        has_keys: false,
-        origin: kernel::api::command::Origin::VERBATIM,
-        feeds_queues: true,
-        needs_sync: false,
-        transaction: None,
-    };
-    client.kernel.take(model::RequestId(u64::MAX), Command::Publish(publish));
+    client.append("t", index, &[value]);
     client.run();
 }
 
@@ -303,7 +291,7 @@ fn a_watch_that_fires_while_its_read_is_under_way_is_not_lost() {
     append(&mut client, 0, "a");
     // The watch fires while the second read's reply is held, so that reply may be stale.
     let id = client.kernel.topic("t").unwrap().partitions[0].partition;
-    client.kernel.events.push_back(super::client::Event::Wake(id.0));
+    client.kernel.inject(contract::Event::Wake(id.0));
     client.run();
     client.kernel.release();
     client.run();
@@ -334,7 +322,7 @@ fn a_long_poll_blocks_later_requests() {
     let mut client = Client::with_topic("t", 1);
     let first = client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(500));
     let second = client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["a"]))));
-    assert_eq!(client.kernel.partition("t", 0).high(), 0);
+    assert_eq!(client.high_watermark("t", 0), 0);
     client.advance_ms(500);
     assert_eq!(client.receive::<FetchRequest>(7).unwrap().0, first);
     assert_eq!(client.receive::<ProduceRequest>(9).unwrap().0, second);
@@ -453,9 +441,7 @@ fn changed_watermarks_are_reported_without_records() {
     let mut client = Client::with_topic("t", 1);
     client.produce("t", 0, &["a", "b"]);
     let id = client.call(7, &session(0, 0, &[(0, 2)])).session_id;
-    client.kernel.partition("t", 0).start = 1;
-    let partition = client.kernel.topic("t").unwrap().partitions[0].partition;
-    client.kernel.wake(partition);
+    client.trim("t", 0, 1);
     client.run();
     let answer = client.call(7, &session(id, 1, &[]));
     assert_eq!(rows(&answer), [row(0, &[])]);
@@ -541,7 +527,7 @@ fn a_topic_deleted_under_a_waiting_fetch_ends_the_wait() {
     let mut client = Client::with_topic("t", 1);
     client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(10_000));
     let id = client.kernel.topic("t").unwrap().id;
-    client.kernel.take(model::RequestId(u64::MAX), Command::DeleteTopic { topic: id });
+    client.call_shard(ShardId::META, Command::DeleteTopic { topic: id });
     client.run();
     assert_eq!(rows(&client.receive::<FetchRequest>(7).unwrap().1), [(0, 3, vec![])]);
 }
@@ -592,7 +578,7 @@ fn a_deleted_topic_is_reported_by_name_or_id_as_requested() {
     client.kernel.instead.push_back(gone());
     assert_eq!(rows(&client.call(12, &fetch(&[(0, 0)]))), [(0, 3, vec![])]);
     client.send(18, &by_id);
-    client.kernel.take(model::RequestId(u64::MAX), Command::DeleteTopic { topic: topic_id });
+    client.call_shard(ShardId::META, Command::DeleteTopic { topic: topic_id });
     client.run();
     assert_eq!(rows(&client.receive::<FetchRequest>(18).unwrap().1), [(0, 100, vec![])], "while it waited");
 }

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! End-to-end group tests against real shards: responses in each version, state across restarts, and invalid requests.
 
-use super::client::{CLIENT_HOST, Client, Kernel, text};
-use super::plain_kernel::who;
-use super::shards::SharedShards;
+use super::client::{CLIENT_HOST, Client, text};
 use crate::coordinator::messages::{
     self, Answer, Described, DescribedMember, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic,
 };
@@ -27,7 +25,7 @@ use kafka_protocol::messages::{
 use kernel::Reply;
 use kernel::api::error::CoordinatorError;
 
-type Member = Client<SharedShards>;
+type Member = Client;
 
 /// The versions that one client speaks.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +49,7 @@ const VERSION_SETS: [Versions; 5] = [
 const NEWEST: Versions = VERSION_SETS[4];
 
 fn members(shard_count: u32) -> [Member; 2] {
-    let mut clients = SharedShards::clients(shard_count, 2);
+    let mut clients = Client::several(shard_count, 2);
     let second = clients.pop().unwrap();
     let mut first = clients.pop().unwrap();
     first.make_topic("t", 2);
@@ -279,7 +277,7 @@ fn two_members_share_a_group_commit_and_leave_in_every_line_of_versions_and_over
 #[test]
 fn offsets_are_committed_and_fetched_by_topic_id_in_version_10() {
     let [mut a, _] = members(1);
-    let topic_id = a.kernel.catalog().by_name(&who(), "t").unwrap().id.0;
+    let topic_id = a.kernel.topic("t").unwrap().id.0;
     let commit = |topic_id, partitions: &[(i32, i64)]| {
         let partition = |(index, offset): &(i32, i64)| offset_commit::OffsetCommitRequestPartition {
             partition_index: *index,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The head's tests. A client built on an independent codec (`client.rs`) talks to a session. A model kernel
-//! (`plain_kernel.rs`) or real shards (`shards.rs`) answer the commands.
+//! The head's tests. A client built on an independent codec (`client.rs`) talks to a session. Real shards
+//! (`test_kernel.rs`) answer the commands.
 
 mod any_bytes;
 mod client;
@@ -12,11 +12,11 @@ mod fetch;
 mod groups;
 mod offsets;
 mod partitions;
-mod plain_kernel;
 mod produce;
 mod replies;
 mod session;
 mod settings_page;
 mod shards;
 mod share;
+mod test_kernel;
 mod topics;

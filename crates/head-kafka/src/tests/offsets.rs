@@ -2,7 +2,7 @@
 //! ListOffsets and InitProducerId.
 
 use super::client::{Client, WALL_MS, text};
-use super::plain_kernel::EPOCH;
+use super::test_kernel::EPOCH;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ListOffsetsRequest};
@@ -29,9 +29,9 @@ fn ask(client: &mut Client, version: i16, request: &ListOffsetsRequest) -> ListO
 /// A partition with start 2, last stable offset 4 and high watermark 5.
 fn client() -> Client {
     let mut client = Client::with_topic("t", 1);
-    client.kernel.partition("t", 0).start = 2;
-    client.produce("t", 0, &["a", "b", "c"]);
-    client.kernel.partition("t", 0).stable = Some(4);
+    client.start_log_at("t", 0, 2);
+    client.produce("t", 0, &["a", "b"]);
+    client.produce_uncommitted("t", 0, "c");
     client
 }
 

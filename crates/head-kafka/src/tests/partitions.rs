@@ -3,7 +3,8 @@
 //! producers and the cluster.
 
 use super::client::{Client, batch_of, produce_request, text};
-use super::shards::{Shards, clients};
+use super::shards::clients;
+use super::test_kernel::TestKernel;
 use crate::Settings;
 use contract::Volume;
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -36,7 +37,7 @@ fn grow(topic: &str, count: i32, assignments: Option<&[&[i32]]>) -> CreatePartit
     CreatePartitionsRequest::default().with_topics(vec![topic])
 }
 
-fn partition_count(client: &mut Client<Shards>, topic: &str) -> usize {
+fn partition_count(client: &mut Client, topic: &str) -> usize {
     let answer = client.call(9, &MetadataRequest::default().with_topics(None));
     let topics = answer.topics.iter().find(|found| found.name.as_ref().is_some_and(|name| name.as_str() == topic));
     topics.map_or(0, |topic| topic.partitions.len())
@@ -57,8 +58,7 @@ fn a_topic_gets_more_partitions_that_can_be_used_at_once() {
             client.produce("t", count - 1, &["b"]);
         }
         assert_eq!(client.call(3, &grow("t", 10, Some(&[&[0], &[0]]))).results[0].error_code, 0);
-        let kernel = std::mem::replace(&mut client.kernel, Shards::new(1));
-        client.kernel = kernel.restart(client.now);
+        client.kernel.restart(client.now);
         client.reconnect();
         assert_eq!(partition_count(&mut client, "t"), 10);
         client.produce("t", 9, &["c"]);
@@ -92,7 +92,7 @@ fn invalid_partition_increases_fail_and_change_nothing() {
     assert_eq!(partition_count(&mut client, "t"), 2);
 }
 
-fn delete_records(client: &mut Client<Shards>, version: i16, topic: &str, index: i32, offset: i64) -> (i16, i64) {
+fn delete_records(client: &mut Client, version: i16, topic: &str, index: i32, offset: i64) -> (i16, i64) {
     let partition = DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset);
     let topic = DeleteRecordsTopic::default().with_name(text(topic).into()).with_partitions(vec![partition]);
     let answer = client.call(version, &DeleteRecordsRequest::default().with_topics(vec![topic]));
@@ -119,15 +119,14 @@ fn records_are_deleted_up_to_an_offset() {
         let codes: Vec<i16> = answer.topics[0].partitions.iter().map(|partition| partition.error_code).collect();
         assert_eq!(codes, [0, 42]);
         client.produce("t", 1, &["d"]);
-        let kernel = std::mem::replace(&mut client.kernel, Shards::new(1));
-        client.kernel = kernel.restart(client.now);
+        client.kernel.restart(client.now);
         client.reconnect();
         assert_eq!(delete_records(&mut client, 2, "t", 1, 0), (0, 3), "kept");
     }
 }
 
 /// (error, epoch, end)
-fn epoch_end(client: &mut Client<Shards>, version: i16, index: i32, epoch: i32, current: i32) -> (i16, i32, i64) {
+fn epoch_end(client: &mut Client, version: i16, index: i32, epoch: i32, current: i32) -> (i16, i32, i64) {
     let partition = OffsetForLeaderPartition::default()
         .with_partition(index)
         .with_leader_epoch(epoch)
@@ -143,8 +142,7 @@ fn a_consumer_learns_where_an_epoch_ends() {
     for mut client in clients() {
         client.make_topic("t", 1);
         client.produce("t", 0, &["a", "b"]);
-        let kernel = std::mem::replace(&mut client.kernel, Shards::new(1));
-        client.kernel = kernel.restart(client.now);
+        client.kernel.restart(client.now);
         client.reconnect();
         client.produce("t", 0, &["c"]);
         for version in 2..=4 {
@@ -162,7 +160,7 @@ fn a_consumer_learns_where_an_epoch_ends() {
 /// Names with partition indexes, and the cursor.
 type Page = (Vec<(String, i16, Vec<i32>)>, Option<(String, i32)>);
 
-fn page(client: &mut Client<Shards>, topics: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> Page {
+fn page(client: &mut Client, topics: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> Page {
     let topic = |name: &&str| page::TopicRequest::default().with_name(text(name).into());
     let cursor = cursor
         .map(|(name, index)| page::Cursor::default().with_topic_name(text(name).into()).with_partition_index(index));
@@ -206,7 +204,7 @@ fn the_directory_says_how_much_each_partition_takes() {
         let volume = Arc::new(Volume::default());
         volume.total_bytes.store(1000, std::sync::atomic::Ordering::Relaxed);
         let settings = Settings { log_dir: "/data".into(), volume, ..Settings::default() };
-        let mut client = Client::of(settings, Shards::new(count));
+        let mut client = Client::of(settings, TestKernel::new(count));
         client.make_topic("t", 3);
         client.make_topic("u", 1);
         let bytes = batch_of(&["0123456789"]).len() as i64;
@@ -310,7 +308,7 @@ fn the_quorum_is_this_broker() {
 
 #[test]
 fn partitions_stay_where_they_are() {
-    let mut client = Client::of(Settings { log_dir: "/data".into(), ..Settings::default() }, Shards::new(2));
+    let mut client = Client::of(Settings { log_dir: "/data".into(), ..Settings::default() }, TestKernel::new(2));
     client.make_topic("t", 1);
     for version in 1..=2 {
         let topic =

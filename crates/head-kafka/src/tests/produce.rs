@@ -41,7 +41,7 @@ fn changed(at: usize, bytes: &[u8]) -> Option<Bytes> {
 fn batches_are_taken_in_every_version_and_answered_with_their_offset() {
     for version in 3..=12 {
         let mut client = Client::with_topic("t", 2);
-        client.kernel.partition("t", 1).start = 40;
+        client.start_log_at("t", 1, 40);
         let request = produce_request("t", 1, -1, Some(batch_of(&["a", "b", "c"])));
         let answer = client.call(version, &request);
         assert_eq!(answer.responses[0].name.0.as_str(), "t");
@@ -106,7 +106,7 @@ fn each_unsound_batch_has_its_code() {
     assert_eq!(refused(client, changed(21, &[0, 0x20])), 87, "only the broker writes markers");
     assert_eq!(refused(client, changed(57, &9i32.to_be_bytes())), 87, "record count");
     assert_eq!(refused(client, changed(61, &[0x7e])), 87, "record");
-    assert_eq!(client.kernel.partition("t", 0).high(), 0, "nothing was appended");
+    assert_eq!(client.high_watermark("t", 0), 0, "nothing was appended");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn acks_0_is_not_answered_but_appended() {
     let mut client = Client::with_topic("t", 1);
     client.send(9, &produce_request("t", 0, 0, Some(batch_of(&["a"]))));
     assert!(client.output.is_empty());
-    assert_eq!(client.kernel.partition("t", 0).high(), 1);
+    assert_eq!(client.high_watermark("t", 0), 1);
     assert!(client.closed.is_none());
     client.produce("t", 0, &["b"]);
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Verbs whose commands get late, failed or wrong replies. Each test answers the commands by hand.
 
-use super::client::{Client, Kernel as _};
+use super::client::Client;
 use crate::map;
 use crate::wire::ErrorCode;
 use contract::login::{self, DriverReply, DriverRequest};

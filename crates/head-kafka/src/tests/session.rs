@@ -112,7 +112,7 @@ fn a_connection_with_enough_under_way_is_not_read() {
     client.kernel.release();
     client.run();
     assert!(client.session.wants_input());
-    assert_eq!(client.kernel.partition("t", 0).high(), 5);
+    assert_eq!(client.high_watermark("t", 0), 5);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn bytes_under_way_are_bounded_in_both_directions() {
     client.output.clear();
 
     // Unsent responses count toward the limit too.
-    let catalog = client.kernel.catalog.clone();
+    let catalog = client.kernel.catalog();
     client.write(4, 4, &MetadataRequest::default().with_topics(None));
     for _ in 0..20 {
         client.write(4, 4, &MetadataRequest::default().with_topics(None));
@@ -149,7 +149,7 @@ fn no_further_answer_is_made_for_a_client_that_takes_none() {
     for _ in 0..all {
         client.write(4, 4, &MetadataRequest::default().with_topics(None));
     }
-    let catalog = client.kernel.catalog.clone();
+    let catalog = client.kernel.catalog();
     let request_bytes = client.input.len() / all;
     for answered in 1..=all {
         client.session.handle_input(client.now, &catalog, &mut client.input);
@@ -222,7 +222,7 @@ fn a_peer_is_not_blamed_for_bytes_that_were_not_read() {
     client.advance_ms(900);
     client.input.unsplit(rest);
     client.run();
-    assert_eq!(client.kernel.partition("t", 0).high(), 2);
+    assert_eq!(client.high_watermark("t", 0), 2);
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn replies_and_wakes_that_nobody_waits_for_change_nothing() {
     use kernel::Reply;
     use kernel::api::error::PublishError;
     let mut client = Client::with_topic("t", 1);
-    let catalog = client.kernel.catalog.clone();
+    let catalog = client.kernel.catalog();
     for request_id in [0, 1, 1 << 32, u64::MAX] {
         let reply = Reply::Published(Err(PublishError::NotFound));
         client.session.handle_reply(client.now, &catalog, model::RequestId(request_id), reply);

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tests the head against real shards on in-memory storage.
+//! Behaviour that spans the head and the shards: placement, idempotence, restarts, spills and a full disk.
 
-use super::client::{Client, Event, Kernel, batch_of, produce_request, text};
-use super::plain_kernel::who;
+use super::client::{Client, batch_of, produce_request, text, transactional_batch};
+use super::test_kernel::TestKernel;
 use crate::Settings;
-use crate::coordinator::{self, GroupSettings};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -15,276 +14,14 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, FetchRequest, FetchResponse, InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest,
     ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
 };
-use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::telemetry::drops::DropReason;
-use kernel::{Catalog, Command, Ctx, Effect, Shard};
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
-use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError, WalDone, WalOp, WalOpened};
-use model::{ConnectionId, Lsn, Now, ProducerEpoch, ProducerId, RequestId, ShardEpoch, ShardId};
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
-use std::sync::Arc;
-
-struct Member {
-    shard: Shard,
-    epoch: u32,
-    frames: Vec<(Lsn, Bytes)>,
-    next: Lsn,
-    blobs: MapBlobs,
-}
-
-#[derive(Default)]
-struct MapBlobs {
-    files: BTreeMap<BlobName, Bytes>,
-    done: VecDeque<(BlobTag, BlobDone)>,
-}
-
-impl Blobs for MapBlobs {
-    fn submit(&mut self, tag: BlobTag, op: BlobOp) {
-        let missing = |name: BlobName| StorageError::Missing { name: name.to_string() };
-        let done = match op {
-            BlobOp::Put { name, parts } => {
-                self.files.insert(name, parts.concat().into());
-                BlobDone::Put(Ok(()))
-            }
-            BlobOp::PutChunk { name, at, parts, is_last: _ } => {
-                let mut file = self.files.remove(&name).unwrap_or_default().to_vec();
-                file.truncate(at as usize);
-                file.extend_from_slice(&parts.concat());
-                self.files.insert(name, file.into());
-                BlobDone::PutChunk(Ok(()))
-            }
-            BlobOp::Get { name, at, len } => {
-                let file = self.files.get(&name);
-                let range = at as usize..at as usize + len as usize;
-                BlobDone::Got(
-                    file.filter(|file| file.len() >= range.end).map(|file| file.slice(range)).ok_or(missing(name)),
-                )
-            }
-            BlobOp::List { shard, kind } => {
-                let of = |(name, file): (&BlobName, &Bytes)| {
-                    (name.shard == shard && name.kind == kind).then_some((*name, file.len() as u64))
-                };
-                BlobDone::Listed(Ok(self.files.iter().filter_map(of).collect()))
-            }
-            BlobOp::Delete { name } => {
-                self.files.remove(&name);
-                BlobDone::Deleted(Ok(()))
-            }
-            BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => BlobDone::Reserved(Ok(())),
-        };
-        self.done.push_back((tag, done));
-    }
-
-    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
-        self.done.pop_front()
-    }
-
-    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
-        self.poll_done().expect("something was submitted")
-    }
-}
-
-/// Shards whose WAL appends are durable at once.
-pub struct Shards {
-    members: Vec<Member>,
-    catalog: Catalog,
-    events: VecDeque<(ConnectionId, Event)>,
-    messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
-}
-
-fn config(shard: u32, count: u32) -> ShardConfig {
-    ShardConfig { shard: ShardId(shard), shard_count: count, tail_bytes_max: 8 << 20, ..ShardConfig::default() }
-}
-
-fn open(
-    now: Now,
-    shard: u32,
-    count: u32,
-    epoch: u32,
-    frames: Vec<(Lsn, Bytes)>,
-    next: Lsn,
-    mut blobs: MapBlobs,
-) -> Member {
-    let config = config(shard, count);
-    let loaded = Loaded::load(&config, &mut blobs).expect("loads");
-    let from = loaded.wal_from();
-    let opened = WalOpened {
-        epoch: ShardEpoch(epoch),
-        frames: frames.iter().filter(|frame| frame.0 >= from).cloned().collect(),
-        next,
-        copied_forward: 0,
-        torn_at: None,
-    };
-    let shard =
-        Shard::open(config, loaded, opened, coordinator::machines(&GroupSettings::default()), now).expect("opens");
-    Member { shard, epoch, frames, next, blobs }
-}
-
-impl Shards {
-    pub fn new(count: u32) -> Shards {
-        let now = Now { mono_us: 1, wall_ms: super::client::WALL_MS };
-        let member = |shard| open(now, shard, count, 1, Vec::new(), Lsn(1), MapBlobs::default());
-        Shards::of((0..count).map(member).collect(), now)
-    }
-
-    fn of(members: Vec<Member>, now: Now) -> Shards {
-        let epochs: Arc<[ShardEpoch]> = members.iter().map(|member| member.shard.epoch()).collect();
-        let mut shards =
-            Shards { members, catalog: Catalog::default(), events: VecDeque::new(), messages: VecDeque::new() };
-        for member in &mut shards.members {
-            member.shard.hello(now, epochs.clone());
-        }
-        shards.pump(now);
-        shards
-    }
-
-    /// Reopens the shards on the same storage.
-    pub fn restart(self, now: Now) -> Shards {
-        let count = self.members.len() as u32;
-        let reopen = |(shard, member): (usize, Member)| {
-            let Member { epoch, frames, next, blobs, .. } = member;
-            open(now, shard as u32, count, epoch + 1, frames, next, blobs)
-        };
-        Shards::of(self.members.into_iter().enumerate().map(reopen).collect(), now)
-    }
-
-    fn pump(&mut self, now: Now) {
-        loop {
-            let mut moved = false;
-            for at in 0..self.members.len() {
-                self.members[at].shard.finish(now);
-                while let Some(effect) = self.members[at].shard.poll_effect() {
-                    moved = true;
-                    self.take(now, at, effect);
-                }
-                if self.members[at].shard.poll_timeout().is_some_and(|due| due <= now.mono_us) {
-                    self.members[at].shard.handle_timeout(now);
-                    moved = true;
-                }
-            }
-            while let Some((from, to, message)) = self.messages.pop_front() {
-                self.members[to.0 as usize].shard.handle_message(now, from, message);
-                moved = true;
-            }
-            if !moved {
-                return;
-            }
-        }
-    }
-
-    fn take(&mut self, now: Now, at: usize, effect: Effect) {
-        let member = &mut self.members[at];
-        match effect {
-            Effect::Reply { connection, request_id, reply } => {
-                self.events.push_back((connection, Event::Reply(request_id, reply)))
-            }
-            Effect::Wake { connection, watch } => self.events.push_back((connection, Event::Wake(watch))),
-            Effect::Deliver { .. } | Effect::Notice { .. } => panic!("nobody consumes from a queue"),
-            Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
-            Effect::Wal(WalOp::Append { lsn, body }) => {
-                member.frames.push((lsn, body));
-                member.next = lsn.next();
-                member.shard.handle_wal(now, WalDone::Durable { through: lsn });
-            }
-            Effect::Wal(WalOp::Trim { below }) => member.frames.retain(|frame| frame.0 >= below),
-            Effect::Wal(WalOp::ReportWritten { .. } | WalOp::Settle | WalOp::GiveBack { .. } | WalOp::Shrink) => {}
-            Effect::Wal(WalOp::Lend { .. }) => member.shard.handle_wal(now, WalDone::Lent { slots: Vec::new() }),
-            Effect::Blob(tag, op) => {
-                member.blobs.submit(tag, op);
-                let (tag, done) = member.blobs.wait_done();
-                member.shard.handle_blob(now, tag, done);
-            }
-            Effect::Blocks(tag, read) => {
-                let checked = read.run(|op| {
-                    member.blobs.submit(tag, op);
-                    member.blobs.wait_done().1
-                });
-                member.shard.handle_blocks(now, tag, checked);
-            }
-            Effect::Work(work) => {
-                let done = work.run();
-                member.shard.handle_work(now, done);
-            }
-            Effect::Send { shard, message } => self.messages.push_back((ShardId(at as u32), shard, message)),
-            Effect::Validate(_) => unreachable!("the shards have no validator"),
-            Effect::Fatal(error) => panic!("{error}"),
-        }
-    }
-}
-
-impl Kernel for Shards {
-    fn catalog(&self) -> Catalog {
-        self.catalog.clone()
-    }
-
-    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command) {
-        self.members[shard.0 as usize].shard.submit(now, &who(), request_id, command);
-    }
-
-    fn next_event(&mut self, now: Now) -> Option<Event> {
-        self.pump(now);
-        self.events.pop_front().map(|(_, event)| event)
-    }
-}
-
-/// One client's handle to shards that several clients share.
-#[derive(Clone)]
-pub struct SharedShards {
-    shards: Rc<RefCell<Shards>>,
-    connection: ConnectionId,
-}
-
-impl SharedShards {
-    /// Connects `clients` clients to a new set of shards.
-    pub fn clients(shard_count: u32, clients: u64) -> Vec<Client<SharedShards>> {
-        let shards = Rc::new(RefCell::new(Shards::new(shard_count)));
-        let seat = |connection| SharedShards { shards: shards.clone(), connection: ConnectionId(connection) };
-        (1..=clients).map(|connection| Client::of(Settings::default(), seat(connection))).collect()
-    }
-
-    /// Reopens all shards from their storage. Every client must reconnect.
-    pub fn restart(&self, now: Now) {
-        let ended = self.shards.replace(Shards::of(Vec::new(), now));
-        self.shards.replace(ended.restart(now));
-    }
-
-    /// Tells the shards that the client has disconnected.
-    pub fn leave(&self, now: Now) {
-        let mut shards = self.shards.borrow_mut();
-        for member in &mut shards.members {
-            member.shard.submit(now, &self.who(), RequestId(0), Command::Gone);
-        }
-    }
-}
-
-impl Kernel for SharedShards {
-    fn catalog(&self) -> Catalog {
-        self.shards.borrow().catalog.clone()
-    }
-
-    fn submit(&mut self, now: Now, shard: ShardId, request_id: RequestId, command: Command) {
-        let mut shards = self.shards.borrow_mut();
-        shards.members[shard.0 as usize].shard.submit(now, &self.who(), request_id, command);
-    }
-
-    fn next_event(&mut self, now: Now) -> Option<Event> {
-        let mut shards = self.shards.borrow_mut();
-        shards.pump(now);
-        let at = shards.events.iter().position(|(connection, _)| *connection == self.connection)?;
-        shards.events.remove(at).map(|(_, event)| event)
-    }
-
-    fn who(&self) -> Ctx {
-        Ctx { connection: self.connection, ..who() }
-    }
-}
+use model::{ProducerEpoch, ProducerId, ShardId};
 
 /// Two clients: one with a single shard and one with two shards.
-pub fn clients() -> impl Iterator<Item = Client<Shards>> {
-    [1, 2].into_iter().map(|count| Client::of(Settings::default(), Shards::new(count)))
+pub fn clients() -> impl Iterator<Item = Client> {
+    [1, 2].into_iter().map(|count| Client::of(Settings::default(), TestKernel::new(count)))
 }
 
 fn metadata(topic: &str) -> MetadataRequest {
@@ -324,7 +61,7 @@ fn rows(answer: &FetchResponse) -> Vec<(i32, i16, i32, i64)> {
         .collect()
 }
 
-fn offset(client: &mut Client<Shards>, topic: &str, index: i32, timestamp: i64) -> (i16, i64, i64) {
+fn offset(client: &mut Client, topic: &str, index: i32, timestamp: i64) -> (i16, i64, i64) {
     let partition = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default().with_name(text(topic).into()).with_partitions(vec![partition]);
     let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
@@ -384,18 +121,7 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
             let moved = fetch("t", &[(2, i64::from(epoch) - 1)]);
             client.send(7, &moved.with_session_id(id).with_session_epoch(epoch));
             assert!(client.output.is_empty());
-            let place = client.kernel.catalog.by_name(&who(), "t").unwrap().partitions[2];
-            let publish = kernel::api::command::Publish {
-                partition: place.partition,
-                leader_epoch: None,
-                batch: batch::Batch::check(batch_of(&["a"]), 1 << 20).unwrap(),
-                has_keys: false,
-                origin: kernel::api::command::Origin::VERBATIM,
-                feeds_queues: true,
-                needs_sync: false,
-                transaction: None,
-            };
-            client.kernel.submit(client.now, place.shard, RequestId(u64::MAX), Command::Publish(publish));
+            client.append("t", 2, &["a"]);
             client.run();
             let (_, answer) = client.receive::<FetchRequest>(7).unwrap();
             assert_eq!(rows(&answer), [(2, 0, 1, i64::from(epoch))]);
@@ -404,7 +130,7 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
 }
 
 /// Sends an idempotent record stamped with the tests' start time. Returns the error code and offset.
-fn send_numbered(client: &mut Client<Shards>, producer: &InitProducerIdResponse, base_sequence: i32) -> (i16, i64) {
+fn send_numbered(client: &mut Client, producer: &InitProducerIdResponse, base_sequence: i32) -> (i16, i64) {
     let record = NewRecord {
         timestamp_ms: super::client::WALL_MS as i64,
         value: Some(Bytes::from_static(b"v")),
@@ -439,14 +165,14 @@ fn a_numbered_batch_lands_once_even_over_a_restart() {
         client.make_topic("t", 1);
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         let producer = client.call(4, &request);
-        let send = |client: &mut Client<Shards>, base_sequence| send_numbered(client, &producer, base_sequence);
+        let send = |client: &mut Client, base_sequence| send_numbered(client, &producer, base_sequence);
         assert_eq!(send(&mut client, 0), (0, 0));
         assert_eq!(send(&mut client, 1), (0, 1));
         assert_eq!(send(&mut client, 0), (0, 0), "the first again");
         assert_eq!(send(&mut client, 5), (45, -1));
-        let now = client.now;
         let before = client.call(9, &metadata("t")).topics[0].partitions[0].leader_epoch;
-        let mut client = Client::of(Settings::default(), client.kernel.restart(now));
+        client.kernel.restart(client.now);
+        client.reconnect();
         assert_eq!(send(&mut client, 1), (0, 1), "repeated after the restart");
         assert_eq!(send(&mut client, 2), (0, 2));
         assert_eq!(rows(&client.call(7, &fetch("t", &[(0, 0)]))), [(0, 0, 3, 3)]);
@@ -492,17 +218,7 @@ fn a_transactional_batch_needs_a_transactional_id() {
     for mut client in clients() {
         client.make_topic("t", 1);
         let producer = client.call(4, &InitProducerIdRequest::default().with_transactional_id(None));
-        let numbering = Numbering {
-            producer_id: ProducerId(producer.producer_id.0),
-            producer_epoch: ProducerEpoch(0),
-            base_sequence: 0,
-        };
-        let record = NewRecord { timestamp_ms: super::client::WALL_MS as i64, ..NewRecord::default() };
-        let mut bytes = batch::build(&[record], numbering).bytes().to_vec();
-        bytes[22] |= 1 << 4;
-        let crc = model::crc::crc32c(&bytes[batch::CRC_START..]);
-        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-        let answer = client.call(9, &produce_request("t", 0, -1, Some(bytes.into())));
+        let answer = client.call(9, &produce_request("t", 0, -1, Some(transactional_batch(&producer, "v"))));
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 53);
     }
 }
@@ -533,7 +249,7 @@ fn spilled_and_unspilled_records_read_the_same() {
             client.produce("t", 0, &[large.as_str()]);
             client.produce("t", 1, &[large.as_str()]);
         }
-        let spilled: u64 = client.kernel.members.iter().map(|member| member.shard.stats().spills).sum();
+        let spilled: u64 = client.kernel.shards().stats().map(|stats| stats.spills).sum();
         assert!(spilled > 0, "12 MB through tails of 8 MiB");
         for index in 0..2 {
             let mut at = 0;
@@ -549,7 +265,7 @@ fn spilled_and_unspilled_records_read_the_same() {
 }
 
 /// Commits an offset of partition 0 of the topic `t` for the group `g`. Returns the error code.
-fn commit(client: &mut Client<Shards>, offset: i64) -> i16 {
+fn commit(client: &mut Client, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default().with_group_id(text("g").into()).with_topics(vec![topic]);
@@ -558,10 +274,10 @@ fn commit(client: &mut Client<Shards>, offset: i64) -> i16 {
 
 #[test]
 fn on_a_full_disk_a_consumer_fetches_commits_and_joins() {
-    let mut client = Client::of(Settings::default(), Shards::new(1));
+    let mut client = Client::of(Settings::default(), TestKernel::new(1));
     client.make_topic("t", 1);
     client.produce("t", 0, &["a"]);
-    client.kernel.members[0].shard.handle_wal(client.now, WalDone::Capacity { is_there: false, left_bytes: 1 << 20 });
+    client.kernel.shards().set_disk_full(client.now, Some(1 << 20));
     assert_eq!(rows(&client.call(7, &fetch("t", &[(0, 0)]))), [(0, 0, 1, 1)]);
     assert_eq!(commit(&mut client, 1), 0);
     let join = JoinGroupRequest::default()
@@ -574,12 +290,12 @@ fn on_a_full_disk_a_consumer_fetches_commits_and_joins() {
 
 #[test]
 fn retention_counts_the_records_that_a_group_has_not_read() {
-    let mut client = Client::of(Settings::default(), Shards::new(1));
+    let mut client = Client::of(Settings::default(), TestKernel::new(1));
     client.make_topic_with("t", 1, &[("retention.ms", "1000")]);
     client.produce("t", 0, &["a", "b", "c"]);
     assert_eq!(commit(&mut client, 1), 0);
     client.advance_ms(10_000);
-    let shard = &mut client.kernel.members[0].shard;
+    let shard = &mut client.kernel.shards()[ShardId::META];
     shard.handle_timeout(client.now);
     assert_eq!(shard.stats().drops.iter().collect::<Vec<_>>(), [(DropReason::Retention, 2)]);
 }

@@ -2,7 +2,6 @@
 //! Share groups against real shards: membership, sessions, acknowledgements, configs, offsets and bad input.
 
 use super::client::{Client, batch_of, produce_request, text};
-use super::shards::SharedShards;
 use crate::wire::messages::share_acknowledge::*;
 use crate::wire::messages::share_fetch::*;
 use crate::wire::messages::share_group_describe::*;
@@ -20,7 +19,7 @@ const LOCK_MS: u64 = 30_000;
 
 /// A member of the group `g`, with one connection.
 struct Member {
-    client: Client<SharedShards>,
+    client: Client,
     id: Text,
     topic: Uuid,
     partition_count: i32,
@@ -32,7 +31,7 @@ type Batch<'a> = (i64, i64, &'a [i8]);
 
 /// Creates the topics `t` and `dead`, and lets the members join a group that starts at the first record.
 fn group<const N: usize>(shard_count: u32, partition_count: i32, configs: &[(&str, &str)]) -> [Member; N] {
-    let mut clients = SharedShards::clients(shard_count, N as u64);
+    let mut clients = Client::several(shard_count, N as u64);
     clients[0].make_topic("t", partition_count);
     clients[0].make_topic("dead", 1);
     assert_eq!(configure(&mut clients[0], &[("share.auto.offset.reset", "earliest")]), 0);
@@ -47,7 +46,7 @@ fn group<const N: usize>(shard_count: u32, partition_count: i32, configs: &[(&st
     })
 }
 
-fn configure(client: &mut Client<SharedShards>, configs: &[(&str, &str)]) -> i16 {
+fn configure(client: &mut Client, configs: &[(&str, &str)]) -> i16 {
     use oracle::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let config =
         |(name, value): &(&str, &str)| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));

@@ -2,8 +2,8 @@
 //! ApiVersions, Metadata, CreateTopics, DeleteTopics.
 
 use super::client::{Client, text};
-use super::plain_kernel::EPOCH;
 use super::produce::kafka_uuid;
+use super::test_kernel::EPOCH;
 use crate::Settings;
 use crate::wire::ApiKey;
 use contract::memory::Budget;
