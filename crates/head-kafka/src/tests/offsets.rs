@@ -70,7 +70,7 @@ fn each_special_time_has_a_first_version() {
         }
     }
     let largest = ask(&mut client, 7, &request(-3));
-    assert_eq!((largest.offset, largest.timestamp), (4, WALL_MS as i64));
+    assert_eq!((largest.offset, largest.timestamp), (2, WALL_MS as i64), "the first of equal timestamps");
     assert_eq!(ask(&mut client, 8, &request(-4)).offset, 2);
     let tiered = ask(&mut client, 9, &request(-5));
     assert_eq!((tiered.offset, tiered.timestamp, tiered.leader_epoch), (-1, -1, -1));
@@ -111,7 +111,7 @@ fn producer() -> InitProducerIdRequest {
 #[test]
 fn each_producer_gets_an_id_of_its_own() {
     let mut client = Client::new();
-    let mut last = 0;
+    let mut last = -1;
     for version in 0..=5 {
         let answer = client.call(version, &producer());
         assert_eq!((answer.error_code, answer.producer_epoch), (0, 0), "version {version}");

@@ -376,7 +376,8 @@ fn each_way_a_topic_can_be_wrong_has_its_code() {
     assert_eq!(code(client, topic("", 1, 1)), 17);
     assert_eq!(code(client, topic("t", 0, 1)), 37);
     assert_eq!(code(client, topic("t", -2, 1)), 37);
-    assert_eq!(code(client, topic("t", 2000, 1)), 37, "more than the kernel takes");
+    let too_many = model::limits::PARTITIONS_PER_TOPIC_MAX as i32 + 1;
+    assert_eq!(code(client, topic("t", too_many, 1)), 37, "more than the kernel takes");
     assert_eq!(code(client, topic("t", 1, 0)), 38);
     assert_eq!(code(client, topic("t", 1, 3)), 38);
     assert_eq!(code(client, topic("t", 1, -2)), 38);
