@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the scripts in `testdata/broker/`: full connections against a model kernel. Indented lines are the expected
+//! Runs the scripts in `testdata/broker/`: full connections against a real shard. Indented lines are the expected
 //! output; `UPDATE_EXPECT=1` rewrites them.
 //!
 //! ```text
@@ -14,7 +14,7 @@
 
 use super::golden::play;
 use super::lines;
-use super::plain_kernel::{Out, PlainKernel};
+use super::test_kernel::TestKernel;
 use crate::Settings;
 use crate::connection::Connection;
 use crate::wire::methods::{ChannelOpen, ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
@@ -25,7 +25,7 @@ use contract::{Event, Session, Stream, Submission};
 use kernel::api::queue::QueueError;
 use kernel::{Command, Reply};
 use model::nodes::{NodeEntry, NodeTable};
-use model::{ConnectionId, Now, RequestId, ShardId};
+use model::{ConnectionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -36,12 +36,11 @@ struct Client {
     channels: BTreeSet<u16>,
 }
 
-/// Named clients connected to a model kernel.
+/// Named clients connected to a real shard.
 pub struct Broker {
-    pub kernel: PlainKernel,
+    pub kernel: TestKernel,
     clients: BTreeMap<String, Client>,
     settings: Arc<Settings>,
-    now: Now,
     /// The password and vhost that new clients use.
     pub password: &'static str,
     pub virtual_host: &'static str,
@@ -52,10 +51,9 @@ pub struct Broker {
 impl Broker {
     pub fn new() -> Broker {
         Broker {
-            kernel: PlainKernel::default(),
+            kernel: TestKernel::new(),
             clients: BTreeMap::new(),
             settings: Arc::new(Settings::default()),
-            now: Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 },
             password: "guest",
             virtual_host: "/",
             is_elsewhere: |_| false,
@@ -69,8 +67,13 @@ impl Broker {
     /// Performs a handshake and returns any close that the client receives.
     pub fn connect(&mut self, name: &str) -> Vec<String> {
         let connection_id = Broker::connection(name);
-        let connection =
-            Connection::new(self.settings.clone(), connection_id, &Default::default(), connection_id.0, self.now);
+        let connection = Connection::new(
+            self.settings.clone(),
+            connection_id,
+            &Default::default(),
+            connection_id.0,
+            self.kernel.now,
+        );
         let mut input = BytesMut::from(&frame::PROTOCOL_HEADER[..]);
         let capabilities = ["authentication_failure_close", "consumer_cancel_notify", "connection.blocked"];
         let table = capabilities.iter().fold(TableWriter::new(), |writer, name| writer.field(name, &Value::Bool(true)));
@@ -107,8 +110,8 @@ impl Broker {
 
     /// Runs until idle and returns the output to all clients.
     pub fn run(&mut self) -> Vec<String> {
-        let now = self.now;
-        let catalog = self.kernel.catalog.clone();
+        let now = self.kernel.now;
+        let catalog = self.kernel.shards.catalog.clone();
         loop {
             let mut is_any = false;
             for client in self.clients.values_mut() {
@@ -128,13 +131,14 @@ impl Broker {
                     };
                     connection.handle_event(now, &catalog, Event::DriverReply(verdict));
                 }
-                while let Some(Submission { ctx, request_id, command, .. }) = connection.poll_command() {
+                while let Some(submission) = connection.poll_command() {
                     is_any = true;
-                    match Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
+                    match Reply::not_owner(&submission.command).filter(|_| (self.is_elsewhere)(&submission.command)) {
                         Some(reply) => {
-                            self.kernel.out.push_back((connection.ctx().connection, Out::Reply(request_id, reply)))
+                            let event = Event::Reply(submission.request_id, reply);
+                            self.kernel.shards.events.push_back((connection.ctx().connection, event));
                         }
-                        None => self.kernel.handle(now, &ctx, request_id, command),
+                        None => self.kernel.submit(submission),
                     }
                 }
                 while let Some(chunk) = connection.poll_output(now) {
@@ -142,20 +146,14 @@ impl Broker {
                     output.extend_from_slice(&chunk);
                 }
             }
-            while let Some((connection_id, out)) = self.kernel.out.pop_front() {
+            while let Some((connection_id, event)) = self.kernel.next_event() {
                 is_any = true;
                 let Some(client) =
                     self.clients.values_mut().find(|client| client.connection.ctx().connection == connection_id)
                 else {
                     continue;
                 };
-                let event = match out {
-                    Out::Reply(request_id, reply) => Event::Reply(request_id, reply),
-                    Out::Wake(watch) => Event::Wake(watch),
-                    Out::Deliver(deliveries) => Event::Records(deliveries),
-                    Out::Notice(notice) => Event::Notice(notice),
-                };
-                client.connection.handle_event(now, &self.kernel.catalog, event);
+                client.connection.handle_event(now, &self.kernel.shards.catalog, event);
             }
             if !is_any {
                 break;
@@ -170,13 +168,7 @@ impl Broker {
 
     fn leave(&mut self, name: &str) {
         let client = self.clients.remove(name).expect("a client");
-        self.kernel.handle(self.now, client.connection.ctx(), RequestId(0), Command::Gone);
-    }
-
-    fn wait(&mut self, ms: u64) {
-        self.now.mono_us += ms * 1000;
-        self.now.wall_ms += ms;
-        self.kernel.pass(self.now);
+        self.kernel.disconnect(client.connection.ctx());
     }
 }
 
@@ -187,7 +179,7 @@ fn talk(name: &str) {
         let heard = match verb {
             ">" => broker.send(rest),
             "wait" => {
-                broker.wait(rest.parse().expect("milliseconds"));
+                broker.kernel.wait(rest.parse().expect("milliseconds"));
                 broker.run()
             }
             "leave" => {
@@ -400,27 +392,27 @@ fn consecutive_publishes_share_a_batch() {
 fn closing_waits_for_publishes_to_topics() {
     let mut broker = Broker::new();
     broker.send("a 1 queue.declare queue=log durable=true arguments={x-queue-type=S:stream}");
-    let catalog = broker.kernel.catalog.clone();
+    let catalog = broker.kernel.shards.catalog.clone();
     let Client { connection, input, .. } = broker.clients.get_mut("a").expect("a client");
     lines::write(input, "1 basic.publish routing_key=log");
     lines::write(input, "1 message last");
     lines::write(input, "0 connection.close reply_code=200");
-    connection.handle_input(broker.now, &catalog, input);
+    connection.handle_input(broker.kernel.now, &catalog, input);
     // The publish goes to the queues, then to the topic. `Gone` follows only after both.
     for _ in 0..2 {
-        let Submission { ctx, request_id, command, .. } = connection.poll_command().expect("the message on its way");
-        assert!(!matches!(command, Command::Gone));
+        let submission = connection.poll_command().expect("the message on its way");
+        assert!(!matches!(submission.command, Command::Gone));
         assert!(connection.poll_command().is_none());
-        assert!(connection.poll_output(broker.now).is_none());
-        broker.kernel.handle(broker.now, &ctx, request_id, command);
-        while let Some((_, out)) = broker.kernel.out.pop_front() {
-            if let Out::Reply(request_id, reply) = out {
-                connection.handle_event(broker.now, &catalog, Event::Reply(request_id, reply));
+        assert!(connection.poll_output(broker.kernel.now).is_none());
+        broker.kernel.submit(submission);
+        while let Some((_, event)) = broker.kernel.next_event() {
+            if let Event::Reply(request_id, reply) = event {
+                connection.handle_event(broker.kernel.now, &catalog, Event::Reply(request_id, reply));
             }
         }
     }
     assert!(matches!(connection.poll_command(), Some(Submission { command: Command::Gone, .. })));
-    assert!(connection.poll_output(broker.now).is_some());
+    assert!(connection.poll_output(broker.kernel.now).is_some());
     assert_eq!(broker.kernel.read("t:log"), ["0/0 log last"]);
 }
 
@@ -428,20 +420,12 @@ fn closing_waits_for_publishes_to_topics() {
 fn partitions_of_a_topic_take_turns() {
     let mut broker = Broker::new();
     broker.send("a 1 basic.qos prefetch_count=1000");
-    let ctx = broker.clients["a"].connection.ctx().clone();
-    let declare = kernel::api::command::DeclareTopic {
-        topic: model::TopicId([9; 16]),
-        name: "wide".into(),
-        partition_count: 50,
-        settings: kernel::api::command::TopicSettings::default(),
-        validate_only: false,
-    };
-    broker.kernel.handle(broker.now, &ctx, RequestId(u64::MAX), Command::DeclareTopic(declare));
+    broker.kernel.declare_topic("wide", 50);
     (0..100).for_each(|_| broker.kernel.produce("t:wide key value"));
-    let catalog = broker.kernel.catalog.clone();
+    let catalog = broker.kernel.shards.catalog.clone();
     let Client { connection, input, .. } = broker.clients.get_mut("a").expect("a client");
     lines::write(input, "1 basic.consume queue=wide arguments={x-stream-offset=S:first}");
-    connection.handle_input(broker.now, &catalog, input);
+    connection.handle_input(broker.kernel.now, &catalog, input);
     let mut reads_at_once = 0;
     loop {
         let commands: Vec<_> = std::iter::from_fn(|| connection.poll_command()).collect();
@@ -453,12 +437,12 @@ fn partitions_of_a_topic_take_turns() {
         if commands.is_empty() {
             break;
         }
-        for Submission { ctx, request_id, command, .. } in commands {
-            broker.kernel.handle(broker.now, &ctx, request_id, command);
+        for submission in commands {
+            broker.kernel.submit(submission);
         }
-        while let Some((_, out)) = broker.kernel.out.pop_front() {
-            if let Out::Reply(request_id, reply) = out {
-                connection.handle_event(broker.now, &catalog, Event::Reply(request_id, reply));
+        while let Some((_, event)) = broker.kernel.next_event() {
+            if let Event::Reply(request_id, reply) = event {
+                connection.handle_event(broker.kernel.now, &catalog, Event::Reply(request_id, reply));
             }
         }
     }
@@ -559,8 +543,8 @@ fn no_answer_overtakes_the_refusal_of_an_earlier_publish() {
 fn a_lost_home_shard_closes_the_connection_once_with_320_even_if_a_request_was_in_doubt() {
     let mut broker = Broker::new();
     let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };
-    let now = broker.now;
-    let catalog = broker.kernel.catalog.with_nodes(Arc::new(table));
+    let now = broker.kernel.now;
+    let catalog = broker.kernel.shards.catalog.with_nodes(Arc::new(table));
     for (name, request) in [("a", None), ("b", Some("1 queue.purge queue=q"))] {
         broker.send(&format!("{name} 1 queue.declare queue=q"));
         let Client { connection, input, .. } = broker.clients.get_mut(name).expect("a client");
