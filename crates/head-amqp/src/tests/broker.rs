@@ -390,16 +390,29 @@ fn consecutive_publishes_share_a_batch() {
 
 #[test]
 fn closing_waits_for_publishes_to_topics() {
+    // The kernel itself routes to a topic with one partition.
     let mut broker = Broker::new();
     broker.send("a 1 queue.declare queue=log durable=true arguments={x-queue-type=S:stream}");
+    publish_and_close(&mut broker, 1);
+    assert_eq!(broker.kernel.read("t:log"), ["0/0 log last"]);
+
+    // With several partitions, the publish goes to the queues, then to the topic.
+    let mut broker = Broker::new();
+    broker.kernel.declare_topic("log", 2);
+    broker.send("a 1 queue.declare queue=log passive=true");
+    publish_and_close(&mut broker, 2);
+    assert_eq!(broker.kernel.read("t:log"), ["1/0 log last"]);
+}
+
+/// Asserts that `Gone` and `close-ok` follow only after the replies to the publish's `command_count` commands.
+fn publish_and_close(broker: &mut Broker, command_count: usize) {
     let catalog = broker.kernel.shards.catalog.clone();
     let Client { connection, input, .. } = broker.clients.get_mut("a").expect("a client");
     lines::write(input, "1 basic.publish routing_key=log");
     lines::write(input, "1 message last");
     lines::write(input, "0 connection.close reply_code=200");
     connection.handle_input(broker.kernel.now, &catalog, input);
-    // The publish goes to the queues, then to the topic. `Gone` follows only after both.
-    for _ in 0..2 {
+    for _ in 0..command_count {
         let submission = connection.poll_command().expect("the message on its way");
         assert!(!matches!(submission.command, Command::Gone));
         assert!(connection.poll_command().is_none());
@@ -413,7 +426,6 @@ fn closing_waits_for_publishes_to_topics() {
     }
     assert!(matches!(connection.poll_command(), Some(Submission { command: Command::Gone, .. })));
     assert!(connection.poll_output(broker.kernel.now).is_some());
-    assert_eq!(broker.kernel.read("t:log"), ["0/0 log last"]);
 }
 
 #[test]
