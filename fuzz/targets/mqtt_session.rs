@@ -20,13 +20,13 @@ fuzz_target!(|data: &[u8]| {
         match action >> 2 {
             1 => rig.cut(client),
             2 => rig.wait(u64::from(length) * 100),
-            3 => rig.is_stalled ^= true,
+            3 => rig.shards.is_wal_stalled ^= true,
             4 => rig.client(client).reads ^= true,
             5 => rig.crash(),
             _ => rig.send_bytes(client, rest.split_off(..usize::from(length)).unwrap_or_default()),
         }
     }
-    rig.is_stalled = false;
+    rig.shards.is_wal_stalled = false;
     let heard = rig.ask("last", "connect id=a; subscribe 1 t^300:0; publish t^300 x");
     assert_eq!(heard.last().map(String::as_str), Some("publish t^300 x"));
 });

@@ -21,7 +21,7 @@ pub fn create_log(rig: &mut Rig, name: &str) -> PartitionId {
     let settings = TopicSettings::default();
     let declare = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
     assert!(matches!(rig.operate(Command::DeclareTopic(declare)), Reply::Declared(Ok(_))));
-    rig.shard.catalog().by_name(&OPERATOR, name).unwrap().partitions[0].partition
+    rig.shard().catalog().by_name(&OPERATOR, name).unwrap().partitions[0].partition
 }
 
 /// The client `a` is connected.
@@ -118,7 +118,7 @@ fn a_start_binds_the_subscriptions_that_a_crash_or_an_earlier_version_has_left_o
     rig.operate(Command::Unbind(Bind { source: "cmd".into(), destination, key, arguments: Arguments::default() }));
     append(&mut rig, log, record(b"d", &[]));
     rig.crash();
-    rig.shard.set_access(rig.catalog.access.clone());
+    rig.shards.set_access(&rig.shards.catalog.access.clone());
     rig.run();
     append(&mut rig, log, record(b"d", &[]));
     assert_eq!(rig.ask("d", "connect id=d durable")[1..], ["publish cmd/d v qos=1 id=1"]);

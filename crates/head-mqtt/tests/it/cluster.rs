@@ -16,7 +16,7 @@ fn the_first_sign_of_a_lost_home_shard_closes_the_connection_with_server_shuttin
     for sign in [in_doubt, Event::ShardLost(ShardId::META)] {
         let mut rig = Rig::new(5, Settings::default());
         let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };
-        rig.catalog = rig.catalog.with_nodes(Arc::new(table));
+        rig.shards.catalog = rig.shards.catalog.with_nodes(Arc::new(table));
         rig.ask("a", "connect id=a");
         rig.event("a", sign);
         let heard = rig.take("a");

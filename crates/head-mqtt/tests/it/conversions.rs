@@ -50,7 +50,7 @@ fn keys(rig: &mut Rig, partition: PartitionId) -> Vec<String> {
 }
 
 fn drops(rig: &Rig) -> Vec<(DropReason, u64)> {
-    rig.shard.stats().drops.iter().collect()
+    rig.shard().stats().drops.iter().collect()
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_long_client_id_is_recorded_as_its_digest() {
 fn puback_waits_for_the_record_and_a_crash_keeps_the_recording() {
     let (mut rig, log) = rig_with_log("all");
     bind(&mut rig, recording("#", "all", "name"));
-    rig.is_stalled = true;
+    rig.shards.is_wal_stalled = true;
     assert_eq!(rig.ask("a", "publish lost v qos=1 id=1"), [""; 0]);
     rig.crash();
     assert_eq!(rig.ask("a", "connect id=a; publish kept v qos=1 id=1")[1], "puback 1");

@@ -30,7 +30,7 @@ fn flood(rig: &mut Rig, count: u64, line: &str) {
 }
 
 fn drops(rig: &Rig) -> Vec<(DropReason, u64)> {
-    rig.shard.stats().drops.iter().collect()
+    rig.shard().stats().drops.iter().collect()
 }
 
 /// Drops one message for this reason. `None` for a reason that no session causes by itself.
@@ -112,9 +112,9 @@ fn qos_0_displaces_no_acknowledged_message_before_or_after_a_crash() {
 #[test]
 fn an_absent_client_that_wants_no_qos_0_costs_no_write() {
     let mut rig = away(Settings::default(), "t/#");
-    let before = rig.shard.stats().applied;
+    let before = rig.shard().stats().applied;
     flood(&mut rig, 3, "publish t/x x");
-    assert_eq!((rig.shard.stats().applied, drops(&rig)), (before, Vec::new()));
+    assert_eq!((rig.shard().stats().applied, drops(&rig)), (before, Vec::new()));
 }
 
 #[test]
@@ -158,10 +158,10 @@ fn reconnects_and_wills_write_nothing_to_a_full_disk() {
         reconnect(&mut rig);
         rig.set_disk(Some(1 << 20));
         reconnect(&mut rig);
-        let before = rig.shard.stats().applied;
+        let before = rig.shard().stats().applied;
         (0..20).for_each(|_| reconnect(&mut rig));
         assert_eq!(
-            (rig.shard.stats().applied, drops(&rig)),
+            (rig.shard().stats().applied, drops(&rig)),
             (before, vec![(DropReason::StorageFull, 20)]),
             "{options}"
         );

@@ -83,7 +83,7 @@ fn an_ended_session_is_gone_with_its_shares_and_leaves_its_will() {
         assert_eq!(rig.take("s"), ["publish w x"]);
         let totals: Totals = ask(&mut rig, &Principal::System, Inquiry::Totals);
         assert_eq!(totals, Totals { sessions: 1, connected: 1, subscriptions: 1, ..Totals::default() });
-        assert_eq!(rig.shard.stats().queues, 1);
+        assert_eq!(rig.shard().stats().queues, 1);
         rig.crash();
         assert_eq!(sessions(&mut rig), []);
     }

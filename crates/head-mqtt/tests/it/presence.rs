@@ -94,7 +94,7 @@ fn a_crash_disconnects_each_announced_client_once_and_before_its_return() {
     }
     rig.ask("left", "connect id=left; disconnect");
     let mut all = events(&mut rig);
-    rig.is_stalled = true;
+    rig.shards.is_wal_stalled = true;
     assert_eq!(rig.ask("late", "connect id=late"), [""; 0], "CONNACK waits until the event is stored");
     rig.ask("c0", "disconnect");
     rig.crash();
@@ -116,11 +116,11 @@ fn events_cause_no_write_and_no_message_unless_somebody_wants_them() {
     let mut live = watched("");
     unheard.ask("first", "connect id=first");
     for rig in [&mut unheard, &mut live] {
-        rig.is_stalled = true;
+        rig.shards.is_wal_stalled = true;
         let heard = rig.ask("a", "connect id=a; disconnect");
         assert!(heard[0].starts_with("connack 00"), "{heard:?}");
     }
-    assert_eq!(unheard.shard.stats().queue_received, 0);
+    assert_eq!(unheard.shard().stats().queue_received, 0);
     assert_eq!(story(&events(&mut live), "a"), "connected normal");
 }
 
@@ -148,7 +148,7 @@ fn beyond_their_bound_waiting_events_are_dropped_and_counted_and_no_client_stays
     (0..70).for_each(|_| drop(rig.ask("large", "connect id=x^65000; disconnect")));
     (0..8).for_each(|_| drop(rig.ask("small", "connect id=small; disconnect")));
     rig.ask("a", "disconnect");
-    let drops: Vec<_> = rig.shard.stats().drops.iter().collect();
+    let drops: Vec<_> = rig.shard().stats().drops.iter().collect();
     assert!(matches!(drops[..], [(DropReason::StorageFull, 17..)]), "{drops:?}");
     rig.set_disk(None);
     rig.wait(1_000);

@@ -4,18 +4,18 @@
 //! The password `wrong` and the SASL response `wrong` fail. A user has all rights unless `users` lists the user.
 
 use super::lines;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use contract::login::{self, DriverReply, DriverRequest, Proof, Refusal, Secret};
 use contract::memory::Budget;
 use contract::{Event, Head, Peer, Session, Stream};
 use head_mqtt::{Connection, Mqtt, Settings};
 use kernel::auth::Principal;
-use kernel::shard::{Loaded, ShardConfig};
-use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
-use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{ConnectionId, Lsn, NamespaceId, Now, RequestId, ShardEpoch};
+use kernel::shard::ShardConfig;
+use kernel::{Catalog, Command, Ctx, Reply, Shard};
+use model::{ConnectionId, NamespaceId, Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use testkit::Shards;
 
 pub const OPERATOR: Ctx =
     Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection: ConnectionId(0) };
@@ -34,18 +34,13 @@ pub struct Rig {
     /// The protocol level of new connections.
     pub level: u8,
     pub users: BTreeMap<Arc<str>, Principal>,
-    /// True keeps new frames from becoming durable.
-    pub is_stalled: bool,
     /// The lines that each client has received. `closed` is the end of a connection.
     pub heard: BTreeMap<String, VecDeque<String>>,
     pub head: Mqtt,
     /// The budget of new connections.
     pub memory: Budget,
-    pub shard: Shard,
+    pub shards: Shards,
     now: Now,
-    pub catalog: Catalog,
-    frames: Vec<(Lsn, Bytes)>,
-    durable_count: usize,
     connections: BTreeMap<String, ConnectionId>,
     clients: BTreeMap<ConnectionId, (String, Client)>,
     last_connection: u64,
@@ -53,55 +48,32 @@ pub struct Rig {
     operator_reply: Option<Reply>,
 }
 
-/// The tests stay within the memory tail, so a start finds no files.
-struct NoBlobs(Option<BlobTag>);
-
-impl Blobs for NoBlobs {
-    fn submit(&mut self, tag: BlobTag, _list: BlobOp) {
-        self.0 = Some(tag);
-    }
-
-    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
-        Some((self.0.take()?, BlobDone::Listed(Ok(Vec::new()))))
-    }
-
-    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
-        self.poll_done().unwrap()
-    }
-}
-
-fn open_shard(head: &Mqtt, frames: &[(Lsn, Bytes)], epoch: ShardEpoch, now: Now) -> Shard {
-    let config = ShardConfig { retention_check_ms: 1 << 40, ..ShardConfig::default() };
-    let loaded = Loaded::load(&config, &mut NoBlobs(None)).unwrap();
-    let next = Lsn(frames.len() as u64 + 1);
-    let wal = WalOpened { epoch, frames: frames.to_vec(), next, copied_forward: 0, torn_at: None };
-    let mut shard = Shard::open(config, loaded, wal, vec![head.coordinator()], now).unwrap();
-    shard.hello(now, Arc::new([epoch]));
-    shard
-}
-
 impl Rig {
     pub fn new(level: u8, settings: Settings) -> Rig {
         let head = Mqtt { settings: Arc::new(settings), ..Mqtt::default() };
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
+        let config = ShardConfig { retention_check_ms: 1 << 40, ..ShardConfig::default() };
+        let shard_head = head.clone();
+        let mut shards = Shards::new(now, config, move || vec![shard_head.coordinator()]);
+        shards.run(now);
         Rig {
             level,
             users: BTreeMap::new(),
-            is_stalled: false,
             heard: BTreeMap::new(),
-            shard: open_shard(&head, &[], ShardEpoch(1), now),
+            shards,
             head,
             memory: Budget::new("test", usize::MAX),
             now,
-            catalog: Catalog::new(Arc::new([ShardEpoch(1)])),
-            frames: Vec::new(),
-            durable_count: 0,
             connections: BTreeMap::new(),
             clients: BTreeMap::new(),
             last_connection: 0,
             runnable: BTreeSet::new(),
             operator_reply: None,
         }
+    }
+
+    pub fn shard(&self) -> &Shard {
+        &self.shards[ShardId::META]
     }
 
     pub fn is_connected(&self, name: &str) -> bool {
@@ -151,7 +123,7 @@ impl Rig {
     pub fn cut(&mut self, name: &str) {
         if let Some((_, client)) = self.connections.remove(name).and_then(|connection| self.clients.remove(&connection))
         {
-            self.shard.submit(self.now, client.connection.ctx(), RequestId(0), Command::Gone);
+            self.shards.disconnect(self.now, client.connection.ctx());
         }
     }
 
@@ -161,23 +133,21 @@ impl Rig {
     }
 
     pub fn operate_as(&mut self, principal: Principal, command: Command) -> Reply {
-        self.shard.submit(self.now, &Ctx { principal, ..OPERATOR }, RequestId(0), command);
+        self.shards[ShardId::META].submit(self.now, &Ctx { principal, ..OPERATOR }, RequestId(0), command);
         self.run();
         self.operator_reply.take().expect("a reply")
     }
 
     /// Tells the shard how much of the WAL a full disk has left. `None` frees the disk.
     pub fn set_disk(&mut self, left_bytes: Option<u64>) {
-        let capacity = WalDone::Capacity { is_there: left_bytes.is_none(), left_bytes: left_bytes.unwrap_or(0) };
-        self.shard.handle_wal(self.now, capacity);
+        self.shards.set_disk_full(self.now, left_bytes);
         self.run();
     }
 
     /// Loses every connection and every frame that is not durable, and recovers.
     pub fn crash(&mut self) {
-        self.frames.truncate(self.durable_count);
-        self.shard = open_shard(&self.head, &self.frames, ShardEpoch(self.shard.epoch().0 + 1), self.now);
-        (self.connections, self.clients, self.is_stalled) = Default::default();
+        self.shards.restart(self.now);
+        (self.connections, self.clients) = Default::default();
         self.run();
     }
 
@@ -185,7 +155,7 @@ impl Rig {
         let end_us = self.now.mono_us_after_ms(ms);
         while self.now.mono_us < end_us {
             let timeouts = self.clients.values().filter_map(|(_, client)| client.connection.poll_timeout());
-            let next_us = timeouts.chain(self.shard.poll_timeout()).fold(end_us, u64::min);
+            let next_us = timeouts.chain(self.shards.poll_timeout()).fold(end_us, u64::min);
             let step_ms = next_us.saturating_sub(self.now.mono_us).div_ceil(1000).max(1);
             self.now = Now { mono_us: self.now.mono_us_after_ms(step_ms), wall_ms: self.now.wall_ms + step_ms };
             self.runnable.extend(self.clients.keys());
@@ -202,44 +172,28 @@ impl Rig {
         }
     }
 
-    /// Runs one drain. Returns true if another drain may have work.
+    /// Runs one step only, so that clients also act while frames are not durable. Returns true if the shard has moved.
     fn run_shard(&mut self) -> bool {
-        let is_due = |rig: &Rig| rig.shard.poll_timeout().is_some_and(|due_us| due_us <= rig.now.mono_us);
-        if is_due(self) {
-            self.shard.handle_timeout(self.now);
-        }
-        self.shard.finish(self.now);
-        while let Some(effect) = self.shard.poll_effect() {
-            match effect {
-                Effect::Reply { connection: ConnectionId(0), reply, .. } => self.operator_reply = Some(reply),
-                Effect::Reply { connection, request_id, reply } => {
-                    self.deliver(connection, Event::Reply(request_id, reply))
-                }
-                Effect::Deliver { connection, deliveries } => self.deliver(connection, Event::Records(deliveries)),
-                Effect::Notice { connection, notice } => self.deliver(connection, Event::Notice(notice)),
-                Effect::Catalog(part) => self.catalog = self.catalog.merged(&part),
-                Effect::Wal(WalOp::Append { lsn, body }) => self.frames.push((lsn, body)),
-                // A checkpoint that never finishes keeps the whole history in the WAL.
-                _ => {}
+        let has_moved = self.shards.step(self.now) | self.shards.drain(self.now, ShardId::META);
+        while let Some((connection, event)) = self.shards.events.pop_front() {
+            match event {
+                Event::Reply(_, reply) if connection == OPERATOR.connection => self.operator_reply = Some(reply),
+                event => self.deliver(connection, event),
             }
         }
-        let writes = !self.is_stalled && self.durable_count < self.frames.len();
-        if writes {
-            self.durable_count = self.frames.len();
-            self.shard.handle_wal(self.now, WalDone::Durable { through: Lsn(self.durable_count as u64) });
-        }
-        writes || is_due(self)
+        has_moved
     }
 
     fn deliver(&mut self, connection: ConnectionId, event: Event) {
         if let Some((_, client)) = self.clients.get_mut(&connection) {
-            client.connection.handle_event(self.now, &self.catalog, event);
+            client.connection.handle_event(self.now, &self.shards.catalog, event);
             self.runnable.insert(connection);
         }
     }
 
     fn run_client(&mut self, connection: ConnectionId) {
-        let Rig { now, ref catalog, .. } = *self;
+        let now = self.now;
+        let catalog = &self.shards.catalog;
         let Some((name, client)) = self.clients.get_mut(&connection) else { return };
         if client.connection.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
             client.connection.handle_timeout(now, catalog);
@@ -256,7 +210,7 @@ impl Rig {
         client.read(now, heard);
         while let Some(submission) = client.connection.poll_command() {
             assert!(!login::is_nobody(&submission.ctx), "a command precedes the login");
-            self.shard.submit(now, &submission.ctx, submission.request_id, submission.command);
+            self.shards.submit(now, submission);
         }
         while client.connection.poll_served().is_some() {}
         if client.connection.poll_close().is_some() && client.reads {

@@ -102,7 +102,7 @@ impl Step<'_> {
         match *words {
             [] => {}
             ["wait", ms] => rig.wait(ms.parse().unwrap()),
-            [disk @ ("stall" | "sync")] => rig.is_stalled = disk == "stall",
+            [disk @ ("stall" | "sync")] => rig.shards.is_wal_stalled = disk == "stall",
             ["fill"] => rig.set_disk(Some(1 << 20)),
             ["free"] => rig.set_disk(None),
             ["crash"] => rig.crash(),
