@@ -116,7 +116,7 @@ impl Client {
     }
 
     pub fn topic_names(&self) -> Vec<Arc<str>> {
-        self.shards.catalog.topics(&OPERATOR).map(|topic| topic.name.clone()).collect()
+        self.shards.kernel.catalog.topics(&OPERATOR).map(|topic| topic.name.clone()).collect()
     }
 
     pub fn charged_bytes(&self) -> usize {
@@ -271,7 +271,7 @@ impl Client {
 
     fn request<const N: usize>(&mut self, call: CallId, steps: [Request<Metadata>; N]) {
         for step in steps {
-            self.session.handle_request(self.shards.now, &self.shards.catalog, call, step);
+            self.session.handle_request(self.shards.now, &self.shards.kernel.catalog, call, step);
         }
         self.settle();
     }
@@ -281,18 +281,18 @@ impl Client {
         let now = shards.now;
         let ctx = Ctx { principal: self.principal.clone(), ..**session.ctx() };
         if session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
-            session.handle_timeout(now, &shards.catalog);
+            session.handle_timeout(now, &shards.kernel.catalog);
         }
         let mut has_moved = true;
         while std::mem::take(&mut has_moved) {
             while let Some(driver_request) = session.poll_driver_request() {
                 session.handle_event(
                     now,
-                    &shards.catalog,
-                    Event::DriverReply(login::trust(&driver_request, &ctx, &shards.catalog)),
+                    &shards.kernel.catalog,
+                    Event::Verdict(login::trust(&driver_request, &ctx, &shards.kernel.catalog)),
                 );
             }
-            operator.observe(now, &shards.catalog);
+            operator.observe(now, &shards.kernel.catalog);
             operator.poll_done();
             std::iter::from_fn(|| session.poll_command().or_else(|| operator.poll_command(|| None)))
                 .for_each(|one| shards.submit(one));
@@ -302,7 +302,7 @@ impl Client {
                     Event::Reply(request_id, reply) if connection == OPERATOR.connection => {
                         operator.handle_reply(request_id, reply)
                     }
-                    _ if connection == ctx.connection => session.handle_event(now, &shards.catalog, event),
+                    _ if connection == ctx.connection => session.handle_event(now, &shards.kernel.catalog, event),
                     _ => {}
                 }
             }

@@ -25,7 +25,7 @@ fn cluster(owner: Option<u32>, leaving: &[u32]) -> World {
     let shards = vec![ShardEntry { owner: owner.map(NodeId), ..ShardEntry::default() }; 4];
     let table = NodeTable { local: NodeId(0), nodes: (0..3).map(node).collect(), shards };
     let mut world = World::new();
-    world.shards.catalog = world.shards.catalog.with_nodes(Arc::new(table));
+    world.shards.kernel.catalog = world.shards.kernel.catalog.with_nodes(Arc::new(table));
     world
 }
 
@@ -34,7 +34,7 @@ fn change_owners(world: &mut World) {
     for Client { session, pushes, .. } in &mut world.clients {
         pushes.clear();
         for event in world.shards.losses(session.ctx().connection) {
-            session.handle_event(world.shards.now, &world.shards.catalog, event);
+            session.handle_event(world.shards.now, &world.shards.kernel.catalog, event);
         }
     }
     world.settle();
@@ -132,7 +132,7 @@ fn a_refused_send_goes_out_again_a_few_times_but_a_send_in_doubt_never_does() {
     ] {
         let mut world = cluster(Some(1), &[]);
         let now = world.shards.now;
-        let catalog = &world.shards.catalog;
+        let catalog = &world.shards.kernel.catalog;
         let session = &mut world.clients[0].session;
         session.handle_input(now, catalog, &mut send("a", "", "").to_bytes()[..].into());
         for _ in 0..count {

@@ -26,7 +26,7 @@ pub fn end(sent: &Frame, decision: i32) -> Frame {
 /// Sends a command to the default namespace's home shard, and returns the events for sessions.
 fn submit(world: &mut World, principal: Principal, command: Command) -> Vec<Event> {
     let ctx = Ctx { principal, ..**world.clients[1].session.ctx() };
-    let shard = world.shards.catalog.home_shard(NamespaceId::DEFAULT);
+    let shard = world.shards.kernel.catalog.home_shard(NamespaceId::DEFAULT);
     world.shards.submit(Submission { shard, ctx: ctx.into(), request_id: RequestId(1), command });
     world.shards.run().into_iter().map(|(_, event)| event).collect()
 }

@@ -94,7 +94,7 @@ impl World {
     pub fn reconnect(&mut self, client: usize) {
         let ctx = self.clients[client].session.ctx().clone();
         self.clients[client].session.handle_end().into_iter().for_each(|last| self.shards.submit(last));
-        for shard in (0..self.shards.catalog.shard_count()).map(ShardId) {
+        for shard in (0..self.shards.kernel.catalog.shard_count()).map(ShardId) {
             self.shards.submit(Submission {
                 shard,
                 ctx: ctx.clone(),
@@ -158,7 +158,7 @@ impl World {
                 if let Some(client) =
                     self.clients.iter_mut().find(|client| client.session.ctx().connection == connection)
                 {
-                    client.session.handle_event(self.shards.now, &self.shards.catalog, event);
+                    client.session.handle_event(self.shards.now, &self.shards.kernel.catalog, event);
                     has_moved = true;
                 }
             }
@@ -181,7 +181,8 @@ impl World {
 }
 
 impl Client {
-    fn step(&mut self, Shards { now, catalog, .. }: &Shards) -> bool {
+    fn step(&mut self, Shards { now, kernel, .. }: &Shards) -> bool {
+        let catalog = &kernel.catalog;
         let input_bytes = self.input.len();
         let mut output = BytesMut::new();
         if self.session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
