@@ -3,17 +3,17 @@
 
 use crate::forward::{Config, Event, Input, Message, Output, Router, first_epochs};
 use bytes::Bytes;
-use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use kernel::api::command::{DeclareTopic, Isolation, Read, TopicSettings};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::shard::{Loaded, ShardConfig};
-use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
+use kernel::shard::ShardConfig;
+use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records, build};
-use model::storage::{Blobs, Wal};
-use model::{ConnectionId, NamespaceId, NodeId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
+use model::{ConnectionId, NamespaceId, NodeId, Now, Offset, RequestId, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use storage::memory::{MemoryStorage, MemoryWal};
+use storage::memory::MemoryStorage;
+use testkit::MemoryShard;
 
 pub const NODES: usize = 3;
 pub const SHARDS: usize = 2;
@@ -29,15 +29,14 @@ pub struct Rig {
     /// `run` leaves these directions alone.
     pub slow: BTreeSet<(usize, usize)>,
     hosted_shards: [Option<HostedShard>; SHARDS],
-    storage: Vec<(MemoryStorage, ShardEpoch)>,
+    storage: MemoryStorage,
     events: BTreeMap<ConnectionId, Vec<Event>>,
     connection_last: u64,
 }
 
 struct HostedShard {
     node: usize,
-    shard: Shard,
-    wal: MemoryWal,
+    memory: MemoryShard,
     mailbox: Vec<Input>,
 }
 
@@ -50,11 +49,8 @@ impl Rig {
     /// Node 0 owns shard 0, node 1 owns shard 1, and node 2 owns nothing.
     pub fn new() -> Rig {
         let config = |node| Config { bytes_max: BYTES_MAX, ..Config::new(NodeId(node as u32), SHARDS as u32) };
-        let mut rig = Rig {
-            routers: (0..NODES).map(|node| Router::new(config(node), &[])).collect(),
-            storage: (0..SHARDS).map(|_| (MemoryStorage::new(), ShardEpoch(0))).collect(),
-            ..Rig::default()
-        };
+        let mut rig =
+            Rig { routers: (0..NODES).map(|node| Router::new(config(node), &[])).collect(), ..Rig::default() };
         rig.heal();
         rig
     }
@@ -116,15 +112,11 @@ impl Rig {
             return;
         }
         let id = ShardId(number as u32);
-        let (storage, last_epoch) = &mut self.storage[number];
         let config = ShardConfig { shard: id, shard_count: SHARDS as u32, ..ShardConfig::default() };
-        let loaded = Loaded::load(&config, &mut storage.blobs()).unwrap();
-        let (wal, opened) = MemoryWal::open(storage, id, loaded.wal_from(), *last_epoch).unwrap();
-        let mut shard = Shard::open(config, loaded, opened, Vec::new(), self.now).unwrap();
-        let epoch = shard.epoch();
-        *last_epoch = epoch;
-        shard.hello(self.now, first_epochs(SHARDS as u32, id, epoch));
-        self.hosted_shards[number] = Some(HostedShard { node, shard, wal, mailbox: Vec::new() });
+        let mut memory = MemoryShard::open(self.now, &self.storage, config, Vec::new());
+        let epoch = memory.shard.epoch();
+        memory.shard.hello(self.now, first_epochs(SHARDS as u32, id, epoch));
+        self.hosted_shards[number] = Some(HostedShard { node, memory, mailbox: Vec::new() });
         self.at(node, |router, now| router.shard_opened(now, id, epoch));
     }
 
@@ -149,10 +141,11 @@ impl Rig {
 
     /// Runs one drain, whose frame becomes durable in the next drain. Returns false if the shard had no effect.
     pub fn turn(&mut self, number: usize) -> bool {
-        let (now, Some(HostedShard { node, shard, wal, mailbox })) = (self.now, &mut self.hosted_shards[number]) else {
+        let (now, Some(HostedShard { node, memory, mailbox })) = (self.now, &mut self.hosted_shards[number]) else {
             return false;
         };
-        std::iter::from_fn(|| wal.poll_done()).for_each(|done| shard.handle_wal(now, done));
+        memory.complete_wal(now);
+        let shard = &mut memory.shard;
         for input in mailbox.drain(..) {
             match input {
                 Input::Command { ctx, request_id, command } => shard.submit(now, &ctx, request_id, command),
@@ -163,20 +156,13 @@ impl Rig {
         shard.finish(now);
         let node = *node;
         let mut has_effects = false;
-        while let Some(effect) = shard.poll_effect() {
+        while let Some(effect) = memory.shard.poll_effect() {
             has_effects = true;
-            match self.routers[node].handle_effect(now, ShardId(number as u32), effect) {
-                None => {}
-                Some(Effect::Wal(op)) => wal.submit(op),
-                Some(Effect::Work(work)) => shard.handle_work(now, work.run()),
-                Some(Effect::Blob(tag, op)) => {
-                    let mut blobs = self.storage[number].0.blobs();
-                    blobs.submit(tag, op);
-                    shard.handle_blob(now, tag, blobs.wait_done().1);
-                }
-                Some(other) => panic!("the rig cannot carry out {other:?}"),
+            if let Some(effect) = self.routers[node].handle_effect(now, ShardId(number as u32), effect) {
+                memory.carry_out(now, effect);
             }
         }
+        memory.sync(usize::MAX);
         self.at(node, |_, _| has_effects)
     }
 
@@ -275,20 +261,7 @@ pub fn batch(number: u64) -> Batch {
 }
 
 pub fn publish(at: Placement, number: u64) -> (ShardId, Command) {
-    let partition = at.partition;
-    let batch = batch(number);
-    let origin = Origin::VERBATIM;
-    let publish = Publish {
-        partition,
-        leader_epoch: None,
-        batch,
-        has_keys: false,
-        origin,
-        feeds_queues: true,
-        needs_sync: false,
-        transaction: None,
-    };
-    (at.shard, Command::Publish(publish))
+    (at.shard, Command::Publish(testkit::publish(at.partition, batch(number))))
 }
 
 pub fn read(at: Placement) -> (ShardId, Command) {
