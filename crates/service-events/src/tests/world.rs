@@ -1,36 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Real shards on a log in memory, with routers, under the test's control.
 //!
-//! Owns: durability, crashes and lost answers. Must not know: what is being tested.
+//! Owns: time, the routers, the validator and lost answers. Must not know: what is being tested.
 
 use crate::definitions::{Destination, EVENTS, Target, Trigger};
 use crate::requests::{DescribeTrigger, EventsError, Offsets, PutTrigger, Request, Saved, TriggerStatus};
-use bytes::Bytes;
 use contract::memory::Budget;
 use contract::service::{Opening, Service};
 use contract::{Event, Submission};
 use kernel::api::check::{ValidationRequest, ValidationResult, ValidationResults, Validator, Violation};
-use kernel::api::command::{DeclareTopic, Isolation, LocateBy, Origin, Publish, Read, TopicSettings};
+use kernel::api::command::{DeclareTopic, Isolation, LocateBy, Read, TopicSettings};
 use kernel::api::queue::{DeclareQueue, Delivery, QueueSettings};
 use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, KeyGrant, NameGrant, UserDefinition};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use kernel::auth::{Access, Principal};
 use kernel::catalog::Topic;
 use kernel::format::v1::entry::{Entries, Entry};
-use kernel::shard::{Loaded, ShardConfig, ShardMessage};
-use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
+use kernel::shard::ShardConfig;
+use kernel::{Command, Ctx, Reply};
 use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Record, Records};
-use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{ConnectionId, Lsn, NamespaceId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
+use model::{ConnectionId, NamespaceId, Now, Offset, RequestId, ShardId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use testkit::Shards;
 
 const CLIENT: ConnectionId = ConnectionId(1);
 
 pub struct World {
-    members: Vec<Member>,
+    shards: Shards,
     pub now: Now,
-    pub catalog: Catalog,
     access: Access,
     pub routers: Vec<Box<dyn Service>>,
     pub memory: Budget,
@@ -41,9 +39,6 @@ pub struct World {
     pub round_count: usize,
     /// The fates of the next rounds.
     pub faults: VecDeque<Fault>,
-    mail: VecDeque<(ConnectionId, Event)>,
-    messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
-    verdicts: VecDeque<(usize, ValidationResults)>,
     number: u64,
 }
 
@@ -54,37 +49,11 @@ pub enum Fault {
     AnswerLost,
 }
 
-struct Member {
-    shard: Shard,
-    epoch: u32,
-    frames: Vec<(Lsn, Bytes)>,
-    durable_count: usize,
-}
-
 /// A record as a test sees it.
 #[derive(Clone, Debug)]
 pub struct Message {
     pub body: String,
     pub headers: BTreeMap<String, String>,
-}
-
-/// The tests stay far below a spill, so the storage has no blob.
-#[derive(Default)]
-struct NoBlobs(VecDeque<BlobTag>);
-
-impl Blobs for NoBlobs {
-    fn submit(&mut self, tag: BlobTag, op: BlobOp) {
-        assert!(matches!(op, BlobOp::List { .. }));
-        self.0.push_back(tag);
-    }
-
-    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
-        Some((self.0.pop_front()?, BlobDone::Listed(Ok(Vec::new()))))
-    }
-
-    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
-        self.poll_done().unwrap()
-    }
 }
 
 /// Defers every question, and refuses each value that holds `bad`.
@@ -152,41 +121,21 @@ pub fn trigger(name: &str, topic: &str, pattern: &str, targets: impl Into<Vec<Ta
     Trigger { name: name.to_owned(), topic: topic.to_owned(), pattern: pattern.to_owned(), targets: targets.into() }
 }
 
-fn open(index: usize, shard_count: usize, epoch: u32, frames: &[(Lsn, Bytes)], now: Now) -> Shard {
-    let shard = ShardId(index as u32);
-    let shard_count = shard_count as u32;
-    let config = ShardConfig { shard, shard_count, validator: Some(Arc::new(Slow)), ..ShardConfig::default() };
-    let loaded = Loaded::load(&config, &mut NoBlobs::default()).unwrap();
-    let epoch = ShardEpoch(epoch);
-    let next = Lsn(frames.len() as u64 + 1);
-    let wal = WalOpened { epoch, frames: frames.to_vec(), next, copied_forward: 0, torn_at: None };
-    Shard::open(config, loaded, wal, vec![crate::coordinator()], now).unwrap()
-}
-
 impl World {
     pub fn new(shard_count: usize) -> World {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        let member = |index| Member {
-            shard: open(index, shard_count, 1, &[], now),
-            epoch: 1,
-            frames: Vec::new(),
-            durable_count: 0,
-        };
-        let (catalog, access, routers, faults, mail, messages, verdicts) = Default::default();
+        let shard_count = shard_count as u32;
+        let config = ShardConfig { shard_count, validator: Some(Arc::new(Slow)), ..ShardConfig::default() };
         let mut world = World {
-            members: (0..shard_count).map(member).collect(),
+            shards: Shards::new(now, config, || vec![crate::coordinator()]),
             now,
-            catalog,
-            access,
-            routers,
+            access: Access::default(),
+            routers: Vec::new(),
             memory: Budget::new("", usize::MAX),
-            ctx: Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: CLIENT },
+            ctx: testkit::anonymous(CLIENT),
             read_count: 0,
             round_count: 0,
-            faults,
-            mail,
-            messages,
-            verdicts,
+            faults: VecDeque::new(),
             number: 100,
         };
         world.start();
@@ -195,12 +144,8 @@ impl World {
     }
 
     fn start(&mut self) {
-        let epochs: Arc<[ShardEpoch]> = self.members.iter().map(|member| member.shard.epoch()).collect();
-        for index in 0..self.members.len() {
-            self.members[index].shard.hello(self.now, epochs.clone());
-            self.members[index].shard.set_access(Arc::new(self.access.clone()));
-            self.drain(index);
-        }
+        self.shards.set_access(&Arc::new(self.access.clone()));
+        self.shards.drain_all(self.now);
         self.add_router();
     }
 
@@ -208,31 +153,26 @@ impl World {
         self.number += 1;
         let opening = Opening::plain(ShardId::META, ConnectionId(self.number), 1, self.now);
         let mut router = crate::router::open(&Opening { memory: self.memory.clone(), ..opening });
-        router.handle_timeout(self.now, &self.catalog);
+        router.handle_timeout(self.now, &self.shards.catalog);
         self.routers.push(router);
     }
 
     /// Loses the routers, and every frame that is not durable.
     pub fn crash(&mut self) {
-        (self.routers, self.mail, self.messages, self.verdicts, self.catalog) = Default::default();
-        let count = self.members.len();
-        for (index, member) in self.members.iter_mut().enumerate() {
-            member.frames.truncate(member.durable_count);
-            member.epoch += 1;
-            member.shard = open(index, count, member.epoch, &member.frames, self.now);
-        }
+        self.routers.clear();
+        self.shards.restart(self.now);
         self.start();
     }
 
     /// The frames of the namespace's home shard.
     pub fn frame_count(&self) -> usize {
-        self.members[0].frames.len()
+        self.shards.frames(ShardId::META).len()
     }
 
     /// The coordinator's key-value pairs that a replay of the home shard's log leaves.
     pub fn pair_count(&self) -> usize {
         let mut pairs = BTreeMap::new();
-        for entry in self.members[0].frames.iter().flat_map(|(_, body)| Entries::of(body)) {
+        for entry in self.shards.frames(ShardId::META).iter().flat_map(Entries::of) {
             match entry.unwrap() {
                 Entry::KvPair { which: EVENTS, pair } => pairs.extend([(pair.key, pair.value)]),
                 Entry::TopicDelete(topic) => pairs.retain(|key, _| !key[1..].starts_with(&topic.0)),
@@ -240,36 +180,6 @@ impl World {
             }
         }
         pairs.values().flatten().count()
-    }
-
-    fn drain(&mut self, index: usize) {
-        let member = &mut self.members[index];
-        member.shard.finish(self.now);
-        while let Some(effect) = member.shard.poll_effect() {
-            match effect {
-                Effect::Reply { connection, request_id, reply } => {
-                    self.mail.push_back((connection, Event::Reply(request_id, reply)))
-                }
-                Effect::Wake { connection, watch } => self.mail.push_back((connection, Event::Wake(watch))),
-                Effect::Deliver { connection, deliveries } => {
-                    self.mail.push_back((connection, Event::Records(deliveries)))
-                }
-                Effect::Notice { connection, notice } => self.mail.push_back((connection, Event::Notice(notice))),
-                Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
-                Effect::Wal(WalOp::Append { lsn, body }) => member.frames.push((lsn, body)),
-                Effect::Send { shard, message } => self.messages.push_back((ShardId(index as u32), shard, message)),
-                Effect::Validate(deferral) => {
-                    let verdicts = deferral.requests.iter().map(|(print, request)| (*print, verdict(request)));
-                    self.verdicts.push_back((
-                        index,
-                        ValidationResults { connection: deferral.connection, verdicts: verdicts.collect() },
-                    ));
-                }
-                Effect::Work(work) => member.shard.handle_work(self.now, work.run()),
-                Effect::Wal(_) | Effect::Blob(_, BlobOp::Reserve { .. }) => {}
-                other => panic!("{other:?}"),
-            }
-        }
     }
 
     fn submit(&mut self, Submission { shard, ctx, mut request_id, command }: Submission) {
@@ -282,49 +192,32 @@ impl World {
                     Fault::Overloaded => Reply::Coordinated(Err(busy)),
                     Fault::AnswerLost => Reply::in_doubt(&command).unwrap(),
                 };
-                self.mail.push_back((ctx.connection, Event::Reply(request_id, reply)));
+                self.shards.events.push_back((ctx.connection, Event::Reply(request_id, reply)));
                 let Fault::AnswerLost = fault else { return };
                 request_id = RequestId(u64::MAX);
             }
         }
-        self.members[shard.0 as usize].shard.submit(self.now, &ctx, request_id, command);
-        self.drain(shard.0 as usize);
+        self.shards[shard].submit(self.now, &ctx, request_id, command);
+        self.shards.drain(self.now, shard);
     }
 
     /// Lets every party make one move. Returns false if no party had one.
     pub fn step(&mut self) -> bool {
         let now = self.now;
-        let mut has_moved = false;
-        for index in 0..self.members.len() {
-            let member = &mut self.members[index];
-            if member.durable_count < member.frames.len() {
-                member.durable_count += 1;
-                member.shard.handle_wal(now, WalDone::Durable { through: Lsn(member.durable_count as u64) });
-            } else if member.shard.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
-                member.shard.handle_timeout(now);
-            } else {
-                continue;
-            }
-            has_moved = true;
-            self.drain(index);
-        }
-        if let Some((from, to, message)) = self.messages.pop_front() {
-            self.members[to.0 as usize].shard.handle_message(now, from, message);
-            self.drain(to.0 as usize);
-            has_moved = true;
-        }
-        if let Some((index, verdicts)) = self.verdicts.pop_front() {
-            self.members[index].shard.handle_validation(now, verdicts);
-            self.drain(index);
+        let mut has_moved = self.shards.step(now);
+        if let Some((shard, deferral)) = self.shards.validations.pop_front() {
+            let verdicts = deferral.requests.iter().map(|(print, request)| (*print, verdict(request))).collect();
+            self.shards[shard].handle_validation(now, ValidationResults { connection: deferral.connection, verdicts });
+            self.shards.drain(now, shard);
             has_moved = true;
         }
         for index in 0..self.routers.len() {
             let router = &mut self.routers[index];
-            if let Some(at) = self.mail.iter().position(|(connection, _)| *connection == router.ctx().connection) {
-                router.handle_event(now, &self.catalog, self.mail.remove(at).unwrap().1);
+            if let Some(event) = self.shards.take_event(router.ctx().connection) {
+                router.handle_event(now, &self.shards.catalog, event);
                 has_moved = true;
             } else if router.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
-                router.handle_timeout(now, &self.catalog);
+                router.handle_timeout(now, &self.shards.catalog);
                 has_moved = true;
             }
             while let Some(submission) = self.routers[index].poll_command() {
@@ -344,7 +237,7 @@ impl World {
         let end_us = self.now.mono_us + ms * 1_000;
         while self.now.mono_us < end_us {
             self.settle();
-            let shards = self.members.iter().filter_map(|member| member.shard.poll_timeout());
+            let shards = self.shards.poll_timeout().into_iter();
             let mono_us = shards.chain(self.routers.iter().filter_map(|it| it.poll_timeout())).fold(end_us, u64::min);
             self.now = Now { mono_us, wall_ms: self.now.wall_ms + (mono_us - self.now.mono_us) / 1_000 };
         }
@@ -355,8 +248,7 @@ impl World {
     pub fn ask(&mut self, shard: ShardId, command: Command) -> Reply {
         self.submit(Submission { shard, ctx: Arc::new(self.ctx.clone()), request_id: RequestId(1), command });
         loop {
-            let at = self.mail.iter().position(|(connection, _)| *connection == CLIENT);
-            if let Some((_, Event::Reply(_, reply))) = at.and_then(|at| self.mail.remove(at)) {
+            if let Some(Event::Reply(_, reply)) = self.shards.take_event(CLIENT) {
                 return reply;
             }
             assert!(self.step(), "no reply comes");
@@ -377,7 +269,7 @@ impl World {
         self.access.apply(AuthEntryKey::User("root".into()), Some(AuthEntry::User(UserDefinition::default())));
         self.access.apply(AuthEntryKey::User(name.into()), rights.map(|_| AuthEntry::User(UserDefinition::default())));
         self.access.apply(AuthEntryKey::Grant(NamespaceId::DEFAULT, name.into()), grant);
-        self.members[0].shard.set_access(Arc::new(self.access.clone()));
+        self.shards[ShardId::META].set_access(Arc::new(self.access.clone()));
     }
 
     /// Limits the keys with which a user writes one topic.
@@ -386,13 +278,13 @@ impl World {
         let Some(AuthEntry::Grant(mut grant)) = self.access.entry(&key) else { panic!("{user} has no grant") };
         grant.keys.push(KeyGrant { topic: topic.into(), write: keys.into(), read: ".*".into() });
         self.access.apply(key, Some(AuthEntry::Grant(grant)));
-        self.members[0].shard.set_access(Arc::new(self.access.clone()));
+        self.shards[ShardId::META].set_access(Arc::new(self.access.clone()));
     }
 
     pub fn limit_rate(&mut self, user: &str, bytes_per_s: f64) {
         let key = AuthEntryKey::Quota(Subject::named(Party::User, user), Measure::BytesIn);
         self.access.apply(key, Some(AuthEntry::Quota(Amount::of(bytes_per_s))));
-        self.catalog.access = Arc::new(self.access.clone());
+        self.shards.catalog.access = Arc::new(self.access.clone());
     }
 
     pub fn as_user<T>(&mut self, name: &str, work: impl FnOnce(&mut World) -> T) -> T {
@@ -426,7 +318,7 @@ impl World {
     }
 
     pub fn topic(&self, name: &str) -> Arc<Topic> {
-        self.catalog.by_name(&self.ctx.as_system(), name).unwrap().clone()
+        self.shards.catalog.by_name(&self.ctx.as_system(), name).unwrap().clone()
     }
 
     pub fn offsets(&mut self, topic: &str, by: LocateBy) -> Offsets {
@@ -450,18 +342,7 @@ impl World {
 
     pub fn append(&mut self, topic: &str, index: usize, batch: Batch) {
         let placement = self.topic(topic).partitions[index];
-        let partition = placement.partition;
-        let origin = Origin::VERBATIM;
-        let publish = Publish {
-            partition,
-            leader_epoch: None,
-            batch,
-            has_keys: false,
-            origin,
-            feeds_queues: true,
-            needs_sync: false,
-            transaction: None,
-        };
+        let publish = testkit::publish(placement.partition, batch);
         let reply = self.ask(placement.shard, Command::Publish(publish));
         assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
     }

@@ -57,7 +57,7 @@ fn the_accepting_site_can_be_the_source_and_sends_only_the_named_topics() {
     }
     world.pass(2_000);
     assert_eq!(world.bodies(A, "cloud.today", 0), ["one"]);
-    assert_eq!((world.sites[A].catalog.topic_count(), world.report(A).counts.records_in), (1, 1));
+    assert_eq!((world.sites[A].shards.catalog.topic_count(), world.report(A).counts.records_in), (1, 1));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_refused_record_holds_back_only_its_partition_and_says_why() {
         assert!(warning.contains("orders/0") && warning.contains("max.message.bytes"), "{warning}");
     }
     assert!(world.report(A).lag_records >= Some(2), "the refused record and its successor wait");
-    let topic = world.sites[B].catalog.by_name(&super::world::client(), "orders").unwrap().id;
+    let topic = world.sites[B].shards.catalog.by_name(&super::world::client(), "orders").unwrap().id;
     let settings = TopicSettings::default();
     let alter =
         AlterTopic { topic, seen: narrow, seen_partition_count: 2, settings, partition_count: 2, validate_only: false };

@@ -23,7 +23,7 @@ fn mirrored(primary: usize) -> World {
 }
 
 fn site_status(world: &World, site: usize) -> SiteStatus {
-    world.sites[site].catalog.site_status(NamespaceId::DEFAULT)
+    world.sites[site].shards.catalog.site_status(NamespaceId::DEFAULT)
 }
 
 fn roles(world: &World) -> [(SiteRole, u64); 2] {
@@ -54,7 +54,7 @@ fn promote(world: &mut World, site: usize) {
 }
 
 fn orphan_count(world: &mut World, site: usize) -> usize {
-    let shards: Vec<ShardId> = world.sites[site].catalog.shards_of(NamespaceId::DEFAULT).collect();
+    let shards: Vec<ShardId> = world.sites[site].shards.catalog.shards_of(NamespaceId::DEFAULT).collect();
     let count = |shard| match world.ask(site, shard, logs::Request::Orphans { after: None }.command()) {
         Reply::Mirror(Ok(answer)) => match *answer {
             mirror::Answer::Logs(Ok(logs::Answer::Orphans(rows))) => rows.len(),

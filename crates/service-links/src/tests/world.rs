@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Two sites with logs in memory, and one link that the first site dials.
 //!
-//! Owns: time, durability, crashes and the line between the ends. Must not know: what is being tested.
+//! Owns: time, crashes and the line between the ends. Must not know: what is being tested.
 
 use crate::definitions::{Definition, Kind, Remote};
 use crate::report::Report;
@@ -10,15 +10,14 @@ use crate::{End, Site};
 use bytes::{Bytes, BytesMut};
 use contract::{Event, Peer, Session, Stream, Submission, login};
 use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use kernel::auth::{Access, Principal};
 use kernel::mirror::SiteId;
-use kernel::shard::{Loaded, ShardConfig, ShardMessage};
-use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
+use kernel::shard::ShardConfig;
+use kernel::{Command, Ctx, Reply};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
-use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{ConnectionId, Lsn, NamespaceId, Now, Offset, RequestId, ShardEpoch, ShardId, TopicId};
+use model::{ConnectionId, Now, Offset, RequestId, ShardId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use testkit::Shards;
 
 /// The site that dials, with two shards, and the site that accepts, with three.
 pub const A: usize = 0;
@@ -40,138 +39,63 @@ pub struct World {
 
 pub struct TestSite {
     pub id: SiteId,
-    pub catalog: Catalog,
-    members: Vec<Member>,
+    pub shards: Shards,
     end: Option<End>,
     /// The bytes on their way to this site, each with its time of arrival. `None` closes the connection.
     arriving: VecDeque<(u64, Option<Bytes>)>,
     input: BytesMut,
-    mail: VecDeque<(ConnectionId, Event)>,
-    messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
-}
-
-struct Member {
-    shard: Shard,
-    frames: Vec<(Lsn, Bytes)>,
-    durable_count: usize,
-}
-
-/// The tests stay far below a spill, so the storage has no blob.
-#[derive(Default)]
-struct NoBlobs(VecDeque<BlobTag>);
-
-impl Blobs for NoBlobs {
-    fn submit(&mut self, tag: BlobTag, _: BlobOp) {
-        self.0.push_back(tag);
-    }
-
-    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
-        Some((self.0.pop_front()?, BlobDone::Listed(Ok(Vec::new()))))
-    }
-
-    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
-        self.poll_done().unwrap()
-    }
 }
 
 pub fn client() -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, connection: CLIENT }
+    testkit::anonymous(CLIENT)
 }
 
 impl TestSite {
-    fn open(id: SiteId, epoch: u32, logs: Vec<Vec<(Lsn, Bytes)>>, now: Now) -> TestSite {
-        let shard_count = logs.len() as u32;
-        let epoch = ShardEpoch(epoch);
-        let member = |(index, frames): (u32, Vec<(Lsn, Bytes)>)| {
-            let shard = ShardId(index);
-            let producer_prefix = id.0[0].into();
-            let config = ShardConfig { shard, shard_count, producer_prefix, ..ShardConfig::default() };
-            let loaded = Loaded::load(&config, &mut NoBlobs::default()).unwrap();
-            let next = Lsn(frames.len() as u64 + 1);
-            let wal = WalOpened { epoch, frames: frames.clone(), next, copied_forward: 0, torn_at: None };
-            let shard = Shard::open(config, loaded, wal, vec![crate::coordinator()], now).unwrap();
-            Member { shard, durable_count: frames.len(), frames }
-        };
-        let (catalog, end, arriving, input, mail, messages) = Default::default();
-        let members = (0..).zip(logs).map(member).collect();
-        let mut place = TestSite { id, catalog, members, end, arriving, input, mail, messages };
-        for index in 0..place.members.len() {
-            place.members[index].shard.hello(now, vec![epoch; shard_count as usize].into());
-            place.members[index].shard.set_access(Arc::new(Access::default()));
-            place.drain(now, index);
-        }
-        place
+    fn new(id: SiteId, shard_count: u32, now: Now) -> TestSite {
+        let config = ShardConfig { shard_count, producer_prefix: id.0[0].into(), ..ShardConfig::default() };
+        let shards = Shards::new(now, config, || vec![crate::coordinator()]);
+        let mut site = TestSite { id, shards, end: None, arriving: VecDeque::new(), input: BytesMut::new() };
+        site.start(now);
+        site
+    }
+
+    fn start(&mut self, now: Now) {
+        self.shards.set_access(&Arc::default());
+        self.shards.drain_all(now);
+    }
+
+    fn crash(&mut self, now: Now) {
+        (self.end, self.arriving, self.input) = Default::default();
+        self.shards.restart(now);
+        self.start(now);
     }
 
     pub fn frame_count(&self) -> usize {
-        self.members.iter().map(|member| member.frames.len()).sum()
+        self.shards.ids().map(|shard| self.shards.frames(shard).len()).sum()
     }
 
-    fn drain(&mut self, now: Now, index: usize) {
-        let member = &mut self.members[index];
-        member.shard.finish(now);
-        while let Some(effect) = member.shard.poll_effect() {
-            match effect {
-                Effect::Reply { connection, request_id, reply } => {
-                    self.mail.push_back((connection, Event::Reply(request_id, reply)))
-                }
-                Effect::Wake { connection, watch } => self.mail.push_back((connection, Event::Wake(watch))),
-                Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
-                Effect::Wal(WalOp::Append { lsn, body }) => member.frames.push((lsn, body)),
-                Effect::Send { shard, message } => self.messages.push_back((ShardId(index as u32), shard, message)),
-                Effect::Work(work) => member.shard.handle_work(now, work.run()),
-                Effect::Wal(_) | Effect::Blob(_, BlobOp::Reserve { .. }) => {}
-                other => panic!("{other:?}"),
-            }
-        }
-    }
-
-    fn submit(&mut self, now: Now, Submission { shard, ctx, request_id, command }: Submission) {
-        self.members[shard.0 as usize].shard.submit(now, &ctx, request_id, command);
-        self.drain(now, shard.0 as usize);
+    fn submit(&mut self, now: Now, submission: Submission) {
+        let shard = submission.shard;
+        self.shards.submit(now, submission);
+        self.shards.drain(now, shard);
     }
 
     fn drop_end(&mut self, now: Now) {
         let Some(mut end) = self.end.take() else { return };
         end.handle_end().into_iter().for_each(|submission| self.submit(now, submission));
-        for shard in (0..self.members.len() as u32).map(ShardId) {
-            self.submit(
-                now,
-                Submission { shard, ctx: end.ctx().clone(), request_id: RequestId(0), command: Command::Gone },
-            );
-        }
-    }
-
-    fn step_shards(&mut self, now: Now) -> bool {
-        let mut has_moved = false;
-        for index in 0..self.members.len() {
-            let member = &mut self.members[index];
-            if member.durable_count < member.frames.len() {
-                member.durable_count += 1;
-                member.shard.handle_wal(now, WalDone::Durable { through: Lsn(member.durable_count as u64) });
-            } else if member.shard.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
-                member.shard.handle_timeout(now);
-            } else {
-                continue;
-            }
-            has_moved = true;
-            self.drain(now, index);
-        }
-        let Some((from, to, message)) = self.messages.pop_front() else { return has_moved };
-        self.members[to.0 as usize].shard.handle_message(now, from, message);
-        self.drain(now, to.0 as usize);
-        true
+        self.shards.disconnect(now, end.ctx());
+        self.shards.drain_all(now);
     }
 
     /// Gives the end one event, and adds its output to `leaving`.
     fn step_end(&mut self, now: Now, leaving: &mut Vec<Option<Bytes>>) -> bool {
         let Some(end) = &mut self.end else { return false };
         let connection = end.ctx().connection;
-        self.mail.retain(|(other, _)| [connection, CLIENT].contains(other));
-        if let Some(at) = self.mail.iter().position(|(other, _)| *other == connection) {
-            end.handle_event(now, &self.catalog, self.mail.remove(at).unwrap().1);
+        self.shards.events.retain(|(other, _)| [connection, CLIENT].contains(other));
+        if let Some(event) = self.shards.take_event(connection) {
+            end.handle_event(now, &self.shards.catalog, event);
         } else if end.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
-            end.handle_timeout(now, &self.catalog);
+            end.handle_timeout(now, &self.shards.catalog);
         } else if let Some((_, bytes)) = self.arriving.pop_front_if(|(at_us, _)| *at_us <= now.mono_us) {
             let Some(bytes) = bytes else {
                 self.drop_end(now);
@@ -183,12 +107,16 @@ impl TestSite {
             while let Some((_, Some(more))) = self.arriving.pop_front_if(is_due) {
                 self.input.extend_from_slice(&more);
             }
-            end.handle_input(now, &self.catalog, &mut self.input);
+            end.handle_input(now, &self.shards.catalog, &mut self.input);
         } else {
             return false;
         }
         while let Some(request) = end.poll_driver_request() {
-            end.handle_event(now, &self.catalog, Event::DriverReply(login::trust(&request, end.ctx(), &self.catalog)));
+            end.handle_event(
+                now,
+                &self.shards.catalog,
+                Event::Verdict(login::trust(&request, end.ctx(), &self.shards.catalog)),
+            );
         }
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));
         let commands: Vec<_> = std::iter::from_fn(|| end.poll_command()).collect();
@@ -204,14 +132,14 @@ impl TestSite {
     fn due_us(&self) -> Option<u64> {
         let of_end =
             self.end.iter().flat_map(|end| end.poll_timeout().into_iter().chain(self.arriving.front().map(|it| it.0)));
-        self.members.iter().filter_map(|member| member.shard.poll_timeout()).chain(of_end).min()
+        self.shards.poll_timeout().into_iter().chain(of_end).min()
     }
 }
 
 impl World {
     pub fn new() -> World {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        let sites = [1, 2].map(|id| TestSite::open(SiteId([id; 16]), 1, vec![Vec::new(); usize::from(id) + 1], now));
+        let sites = [1, 2].map(|id| TestSite::new(SiteId([id; 16]), u32::from(id) + 1, now));
         let mut world = World { now, sites, is_cut: false, crossed_bytes: 0, dial_us: u64::MAX, number: 100 };
         world.pass(10);
         world
@@ -239,9 +167,7 @@ impl World {
 
     /// Loses the site's end, and every frame that is not durable.
     pub fn crash(&mut self, site: usize) {
-        let TestSite { id, members, .. } = &self.sites[site];
-        let logs = members.iter().map(|member| member.frames[..member.durable_count].to_vec()).collect();
-        self.sites[site] = TestSite::open(*id, members[0].shard.epoch().0 + 1, logs, self.now);
+        self.sites[site].crash(self.now);
         self.sites[1 - site].arriving.push_back((self.now.mono_us + LATENCY_US, None));
     }
 
@@ -270,7 +196,7 @@ impl World {
         let mut has_moved = false;
         for site in [A, B] {
             let mut leaving = Vec::new();
-            has_moved |= self.sites[site].step_shards(now) | self.sites[site].step_end(now, &mut leaving);
+            has_moved |= self.sites[site].shards.step(now) | self.sites[site].step_end(now, &mut leaving);
             for bytes in leaving.into_iter().filter(|_| !self.is_cut) {
                 self.crossed_bytes += bytes.as_ref().map_or(0, Bytes::len);
                 self.sites[1 - site].arriving.push_back((now.mono_us + LATENCY_US, bytes));
@@ -301,7 +227,7 @@ impl World {
         let request_id = RequestId(self.number);
         self.sites[site].submit(self.now, Submission { shard, ctx: Arc::new(client()), request_id, command });
         for _ in 0..100_000 {
-            let mail = &mut self.sites[site].mail;
+            let mail = &mut self.sites[site].shards.events;
             let at = mail.iter().position(|it| matches!(it, (CLIENT, Event::Reply(other, _)) if *other == request_id));
             if let Some((_, Event::Reply(_, reply))) = at.and_then(|at| mail.remove(at)) {
                 return reply;
@@ -319,7 +245,7 @@ impl World {
     }
 
     pub fn placement(&self, site: usize, topic: &str, index: usize) -> Option<kernel::catalog::Placement> {
-        self.sites[site].catalog.by_name(&client(), topic)?.partitions.get(index).copied()
+        self.sites[site].shards.catalog.by_name(&client(), topic)?.partitions.get(index).copied()
     }
 
     /// Returns the record's offset. `None` if the site refuses.
@@ -333,18 +259,7 @@ impl World {
         let record =
             |body: &str| NewRecord { value: Some(body.to_owned().into()), timestamp_ms, ..NewRecord::default() };
         let batch = batch::build(&Vec::from_iter(bodies.iter().copied().map(record)), Numbering::NONE);
-        let partition = at.partition;
-        let origin = Origin(0);
-        let publish = Publish {
-            partition,
-            leader_epoch: None,
-            batch,
-            has_keys: true,
-            origin,
-            feeds_queues: true,
-            needs_sync: false,
-            transaction: None,
-        };
+        let publish = Publish { has_keys: true, origin: Origin(0), ..testkit::publish(at.partition, batch) };
         match self.ask(site, at.shard, Command::Publish(publish)) {
             Reply::Published(published) => published.ok().map(|published| published.base_offset.0),
             other => panic!("{other:?}"),
