@@ -21,6 +21,7 @@ const QUICK: &[(&str, &str)] = &[
     ("crates/node crates/polylog crates/tls-config", "clippy unit:{name} it"),
     ("crates/model crates/kernel crates/storage crates/cluster crates/contract", "clippy unit:{name} sim"),
     ("crates/sim crates/checker", "clippy unit:{name} sim"),
+    ("crates/testkit", "clippy unit"),
     ("crates/rig torture", "clippy unit:{name} torture"),
     ("crates/* bench specs", "clippy unit:{name} it:{name}"),
     ("sql/*.md", ""),
