@@ -113,7 +113,9 @@ impl Subject {
     fn change(&self, api: &Api, verb: &str, limits: &NewLimits) -> Result<(), CommandError> {
         let Subject { user, client_id, namespace, address } = self;
         let name = [user, client_id, namespace, address].into_iter().flatten().cloned().collect::<Vec<_>>().join(" ");
-        let body = json!({ "user": user, "client_id": client_id, "namespace": namespace, "address": address, "limits": limits });
+        let body = json!({
+            "user": user, "client_id": client_id, "namespace": namespace, "address": address, "limits": limits,
+        });
         api.call(&name, "POST", "quotas", Some(&body))?;
         api.say(verb, &[name])
     }

@@ -88,8 +88,17 @@ impl Rig {
         let open = || {
             let memory = self.memory.open([127, 0, 0, 1].into(), "mqtt");
             let connection = self.head.open(&Peer { memory, ..Peer::local(connection_id, connection_id.0, self.now) });
-            let (input, output) = Default::default();
-            (name.to_owned(), Client { connection, reads: true, level: self.level, user: "".into(), input, output })
+            (
+                name.to_owned(),
+                Client {
+                    connection,
+                    reads: true,
+                    level: self.level,
+                    user: "".into(),
+                    input: Default::default(),
+                    output: Default::default(),
+                },
+            )
         };
         &mut self.clients.entry(connection_id).or_insert_with(open).1
     }

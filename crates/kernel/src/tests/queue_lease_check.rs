@@ -248,7 +248,9 @@ proptest! {
         let mut system = System::new(1, 1 << 22);
         let limited = ruled(Settings { records_max, ..Settings::default() });
         system.call_all([queue("q", limited), queue("dead", Default::default())]);
-        let mut pair = Pair { system, ttl_ms, records_max, plain: Default::default(), end: 0, dead_count: 0, receipts: Default::default() };
+        let plain = Default::default();
+        let receipts = Default::default();
+        let mut pair = Pair { system, ttl_ms, records_max, plain, end: 0, dead_count: 0, receipts };
         ops.into_iter().for_each(|op| pair.run(op));
         prop_assert_eq!(pair.system.replayed_hash(0), pair.system.members[0].shard.state_hash());
     }

@@ -115,7 +115,7 @@ impl TestSite {
             end.handle_event(
                 now,
                 &self.shards.catalog,
-                Event::Verdict(login::trust(&request, end.ctx(), &self.shards.catalog)),
+                Event::DriverReply(login::trust(&request, end.ctx(), &self.shards.catalog)),
             );
         }
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));

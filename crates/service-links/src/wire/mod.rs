@@ -252,7 +252,7 @@ choice!(Purpose { 0 => Mirror(mirroring), 1 => Copy(copying) });
 choice!(Prepared { 0 => Positions(offsets), 1 => Refused(why) });
 choice!(Direction { 0 => Out, 1 => In, 2 => Both });
 choice!(SiteRole { 0 => Primary, 1 => Stopped, 2 => Mirror });
-choice!(TargetShard { 0 => Cell, 1 => Partition(topic, index) });
+choice!(TargetShard { 0 => HomeShard, 1 => Partition(topic, index) });
 record!(Hello { magic, version_min, version_max, namespace, login });
 record!(Site { id, key_fingerprint, version });
 record!(Open { site, namespace, name, purpose });

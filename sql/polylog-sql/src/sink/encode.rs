@@ -402,7 +402,11 @@ fn write_time(out: &mut Vec<u8>, micros: i64) {
     }
     if fraction > 0 {
         out.push(b'.');
-        if fraction % 1000 == 0 { write_digits(out, fraction / 1000, 3) } else { write_digits(out, fraction, 6) }
+        if fraction.is_multiple_of(1000) {
+            write_digits(out, fraction / 1000, 3)
+        } else {
+            write_digits(out, fraction, 6)
+        }
     }
 }
 

@@ -114,7 +114,8 @@ impl Create {
             _ => None,
         };
         let body = json!({
-            "kind": self.kind, "direction": direction, "addresses": addresses, "remote_namespace": self.remote_namespace,
+            "kind": self.kind, "direction": direction, "addresses": addresses,
+            "remote_namespace": self.remote_namespace,
             "remote_user": self.remote_user, "remote_password": password, "mechanism": self.sasl,
             "tls": (self.plaintext || self.remote_tls).then_some(self.remote_tls), "tls_ca": ca,
             "tls_server_name": self.remote_name, "tls_certificate": certificate, "tls_key": key,

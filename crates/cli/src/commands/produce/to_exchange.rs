@@ -35,7 +35,8 @@ pub struct ExchangeFlags {
     #[arg(long, short = 'k', value_name = "KEY", conflicts_with_all = ["topic", "queue"], help_heading = HEADING)]
     routing_key: Option<String>,
     /// The namespace
-    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/", conflicts_with = "topic", help_heading = HEADING)]
+    #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
+    #[arg(conflicts_with = "topic", help_heading = HEADING)]
     namespace: String,
     /// AMQP address [default: the host of --server with port 5672, or 5671 for TLS]
     #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_AMQP_SERVER", hide_env_values = true, help_heading = HEADING)]

@@ -289,7 +289,7 @@ impl Client {
                 session.handle_event(
                     now,
                     &shards.kernel.catalog,
-                    Event::Verdict(login::trust(&driver_request, &ctx, &shards.kernel.catalog)),
+                    Event::DriverReply(login::trust(&driver_request, &ctx, &shards.kernel.catalog)),
                 );
             }
             operator.observe(now, &shards.kernel.catalog);
