@@ -24,7 +24,7 @@ use kernel::api::command::{
 };
 use kernel::api::error::PublishError;
 use kernel::api::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
-use kernel::api::transaction::{Identity, InTransaction};
+use kernel::api::transaction::{InTransaction, ProducerIdAndEpoch};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Command, Ctx, catalog::pools};
@@ -704,8 +704,8 @@ pub fn producer(ready: ProducerReady) -> (i64, i16) {
 // Transactions
 
 /// Converts a request's producer id and epoch.
-pub fn identity((id, epoch): (i64, i16)) -> Identity {
-    Identity { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+pub fn identity((id, epoch): (i64, i16)) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
 /// Whether the client may perform `action` on a transactional id.
@@ -718,13 +718,13 @@ pub fn ask_in(
     catalog: &Catalog,
     who: &Ctx,
     in_transaction: InTransaction,
-    producer: Identity,
+    producer: ProducerIdAndEpoch,
     ask: &Ask,
 ) -> (ShardId, Command) {
     let transaction = Box::new(in_transaction);
     let which = CoordinatorNumber::KafkaGroups as u8;
     let input = ask.encode();
-    (catalog.home_shard(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
+    (catalog.home_shard(who.namespace), Command::StageInTransaction { transaction, producer, which, input })
 }
 
 // Groups

@@ -27,7 +27,7 @@ use contract::login::{self, DriverReply, DriverRequest};
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::{self, ClientStats, ClientView};
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
-use kernel::api::transaction::Identity;
+use kernel::api::transaction::ProducerIdAndEpoch;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, PartitionId, RequestId, ShardId};
@@ -72,7 +72,7 @@ pub struct Session {
     charge: Charge,
     throttled_until_us: u64,
     connected_us: u64,
-    unopened: Option<Identity>,
+    unopened: Option<ProducerIdAndEpoch>,
     commands: VecDeque<(ShardId, RequestId, Command, verbs::Sender)>,
     output: Output,
     served: VecDeque<Served>,

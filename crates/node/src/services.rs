@@ -33,7 +33,7 @@ const OWNER: &str = "<services>";
 
 /// One kind of session on one shard.
 #[derive(Clone)]
-struct Post {
+struct SessionRunner {
     shared: Arc<Shared>,
     open: Open,
     shard: ShardId,
@@ -67,35 +67,35 @@ pub fn start(shared: &Arc<Shared>, values: &Values) -> Result<(), String> {
             let shared = shared.clone();
             let values = values.clone();
             let slots = slots.clone();
-            let posts = numbers.map(move |number| Post {
+            let runners = numbers.map(move |number| SessionRunner {
                 shared: shared.clone(),
                 open,
                 shard: ShardId(number as u32),
                 values: values.clone(),
                 slots: slots.clone(),
             });
-            start_thread(posts).map_err(|error| format!("cannot start threads: {error}"))?;
+            start_thread(runners).map_err(|error| format!("cannot start threads: {error}"))?;
         }
     }
     Ok(())
 }
 
 /// The thread ends with the process, because alerts may still use the connections that its runtime drives.
-fn start_thread(posts: impl Iterator<Item = Post> + Send + 'static) -> std::io::Result<()> {
+fn start_thread(runners: impl Iterator<Item = SessionRunner> + Send + 'static) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().thread_name("polylog-lookup").enable_all().build()?;
     runtime.spawn(async move {
-        for post in posts {
-            post.shared.node.shards.reach(post.shard).await;
-            tokio::spawn(post.keep_filled());
+        for runner in runners {
+            runner.shared.node.shards.reach(runner.shard).await;
+            tokio::spawn(runner.supervise());
         }
     });
     let run = move || runtime.block_on(std::future::pending::<()>());
     std::thread::Builder::new().name("polylog-service".to_owned()).spawn(run).map(drop)
 }
 
-impl Post {
+impl SessionRunner {
     /// Runs a session whenever the node serves the shard, until the node stops.
-    async fn keep_filled(self) {
+    async fn supervise(self) {
         let mut is_served = self.shared.node.shards[self.shard.0 as usize].is_served.subscribe();
         while is_served.wait_for(|is_served| *is_served).await.is_ok() && !*self.shared.stop.borrow() {
             match tokio::spawn(self.clone().run(is_served.clone())).await {

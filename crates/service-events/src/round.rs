@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The request with which the router hands copies to the coordinator.
 //!
-//! A *round* is a commit request, a *copy* is an output record for one target, and a *parcel* is a batch of copies. A
-//! *cursor* is a trigger's committed offset. `router/mod.rs` shows the whole path, and `coordinator/rounds.rs` decides.
+//! A *round* is a commit request, and a *copy* is an output record for one target. A *cursor* is a trigger's
+//! committed offset. `router/mod.rs` shows the whole path, and `coordinator/rounds.rs` decides.
 //!
 //! ```text
-//! Round { for each trigger: from, to, parcels } -> one frame { the parcels, cursor = to }, if the cursor was `from`
+//! Round { for each trigger: from, to, batches } -> one frame { the batches, cursor = to }, if the cursor was `from`
 //! ```
 //! Owns: the shape of that request. Must not know: how either side decides.
 //!
@@ -32,16 +32,16 @@ pub(crate) struct TriggerRound {
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Step {
-    /// Names the trigger, and the definition from which the parcels come.
+    /// Names the trigger, and the definition from which the batches come.
     pub revision: u64,
     pub advance: Advance,
-    pub parcels: Vec<Parcel>,
+    pub batches: Vec<RoutedBatch>,
     pub matched_count: u64,
     pub lost_count: u64,
     pub error: Option<String>,
 }
 
-/// The progress that shares the frame of the parcels.
+/// The progress that shares the frame of the batches.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) enum Advance {
     Cursor {
@@ -54,7 +54,7 @@ pub(crate) enum Advance {
 
 /// Copies that take the same route.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
-pub(crate) struct Parcel {
+pub(crate) struct RoutedBatch {
     /// The index of the target. `None` stands for the dead letters.
     pub target: Option<u8>,
     /// The routing key, for a topic or an exchange.
@@ -72,7 +72,7 @@ pub(crate) enum Outcome {
     Moved(Position),
     /// The trigger has changed or pauses. An update follows.
     Outdated,
-    /// These parcels cannot reach their destinations.
+    /// These batches cannot reach their destinations.
     Refused(Vec<FailedRoute>),
     /// The step does not fit into a frame.
     TooLarge,

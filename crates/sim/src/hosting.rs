@@ -26,7 +26,7 @@ const TURNS_MAX: u32 = 10_000;
 
 /// The place of a session. `service` is an index into the list of services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Post {
+struct Assignment {
     seat: Seat,
     shard: ShardId,
     service: usize,
@@ -40,7 +40,7 @@ pub struct Twin {
 }
 
 struct Hosted {
-    post: Post,
+    assignment: Assignment,
     twin: Option<Twin>,
     session: Box<dyn Service>,
     /// The users and grants that the session has seen. `None` before its first timeout.
@@ -86,7 +86,7 @@ impl Hosting {
         let seats = world.seats();
         for service in (0..self.services.len()).filter(|_| !seats.is_empty()) {
             let seat = self.rng.pick(&seats);
-            self.open(world, Post { seat, shard, service }, Some(twin));
+            self.open(world, Assignment { seat, shard, service }, Some(twin));
         }
     }
 
@@ -111,9 +111,9 @@ impl Hosting {
         let Some(hosted) = self.sessions.get_mut(&connection).filter(|hosted| !hosted.has_lost_its_shard) else {
             return;
         };
-        let Some(broker) = world.broker(hosted.post.seat) else { return };
+        let Some(broker) = world.broker(hosted.assignment.seat) else { return };
         if let Event::ShardLost(shard) = event {
-            if shard == hosted.post.shard {
+            if shard == hosted.assignment.shard {
                 hosted.has_lost_its_shard = true;
                 return;
             }
@@ -128,7 +128,7 @@ impl Hosting {
     pub fn respond(&mut self, world: &mut World, Caller(connection, call): Caller, outcome: Outcome) -> bool {
         let now = world.clock.now();
         let Some(hosted) = self.sessions.get_mut(&connection) else { return false };
-        let Some(broker) = world.broker(hosted.post.seat) else { return false };
+        let Some(broker) = world.broker(hosted.assignment.seat) else { return false };
         hosted.session.handle_response(now, broker.catalog(), call, outcome);
         true
     }
@@ -138,16 +138,16 @@ impl Hosting {
     /// # Errors
     /// A session violated its contract.
     pub fn serve(&mut self, world: &mut World) -> Result<bool, Violation> {
-        let posts = self.posts(world);
-        let mut busy = self.end_sessions(world, &posts);
-        for post in posts {
-            if !self.sessions.values().any(|hosted| hosted.post == post && hosted.twin.is_none()) {
+        let assignments = self.assignments(world);
+        let mut busy = self.end_sessions(world, &assignments);
+        for assignment in assignments {
+            if !self.sessions.values().any(|hosted| hosted.assignment == assignment && hosted.twin.is_none()) {
                 world.sightings.saw_if(world.lives() > 1, "service reopened");
-                self.open(world, post, None);
+                self.open(world, assignment, None);
             }
         }
         for (connection, hosted) in &mut self.sessions {
-            if !is_paused(world, hosted.post.seat) {
+            if !is_paused(world, hosted.assignment.seat) {
                 busy |= hosted.serve(world)?;
                 while let Some((call, request)) = hosted.session.poll_request() {
                     self.requests.push((Caller(*connection, call), request));
@@ -159,28 +159,29 @@ impl Hosting {
     }
 
     /// The sessions that should run.
-    fn posts(&self, world: &World) -> Vec<Post> {
-        let mut posts = Vec::new();
+    fn assignments(&self, world: &World) -> Vec<Assignment> {
+        let mut assignments = Vec::new();
         for shard in (0..self.shard_count).map(ShardId) {
             for seat in world.fleet.as_ref().map_or_else(|| world.seats(), |fleet| fleet.owners(shard)) {
-                posts.extend((0..self.services.len()).map(|service| Post { seat, shard, service }));
+                assignments.extend((0..self.services.len()).map(|service| Assignment { seat, shard, service }));
             }
         }
-        posts
+        assignments
     }
 
-    fn end_sessions(&mut self, world: &mut World, posts: &[Post]) -> bool {
+    fn end_sessions(&mut self, world: &mut World, assignments: &[Assignment]) -> bool {
         let now_us = world.clock.us();
         let is_over = |_: &ConnectionId, hosted: &mut Hosted| {
-            let is_due = hosted.twin.map_or_else(|| !posts.contains(&hosted.post), |twin| twin.until_us <= now_us);
+            let is_due =
+                hosted.twin.map_or_else(|| !assignments.contains(&hosted.assignment), |twin| twin.until_us <= now_us);
             let has_ended = is_due || hosted.has_lost_its_shard || hosted.session.poll_close().is_some();
-            has_ended && !is_paused(world, hosted.post.seat)
+            has_ended && !is_paused(world, hosted.assignment.seat)
         };
         let ended: Vec<(ConnectionId, Hosted)> = self.sessions.extract_if(.., is_over).collect();
         let busy = !ended.is_empty();
         for (connection, mut hosted) in ended {
             world.clock.record(46, [connection.0, 0, 0], format_args!("service session {} ends", connection.0));
-            let Some(broker) = world.broker(hosted.post.seat) else { continue };
+            let Some(broker) = world.broker(hosted.assignment.seat) else { continue };
             let late = hosted.commands.into_iter().map(|(_, submission)| submission);
             for Submission { shard, ctx, request_id, command } in late.chain(hosted.session.handle_end()) {
                 broker.submit(shard, &ctx, request_id, command);
@@ -190,21 +191,22 @@ impl Hosting {
         busy
     }
 
-    fn open(&mut self, world: &World, post: Post, twin: Option<Twin>) {
+    fn open(&mut self, world: &World, assignment: Assignment, twin: Option<Twin>) {
         self.opened_count += 1;
         let connection = ConnectionId(FIRST_CONNECTION + self.opened_count);
         world.clock.record(
             45,
             [connection.0, 0, 0],
-            format_args!("service session {} opens: {post:?} {twin:?}", connection.0),
+            format_args!("service session {} opens: {assignment:?} {twin:?}", connection.0),
         );
-        let slots = self.slots.entry(post.seat.node).or_default().clone();
-        let opening = Opening { slots, ..Opening::plain(post.shard, connection, self.rng.bits(), world.clock.now()) };
-        let session = self.services[post.service](&opening);
+        let slots = self.slots.entry(assignment.seat.node).or_default().clone();
+        let opening =
+            Opening { slots, ..Opening::plain(assignment.shard, connection, self.rng.bits(), world.clock.now()) };
+        let session = self.services[assignment.service](&opening);
         let commands = VecDeque::new();
         self.sessions.insert(
             connection,
-            Hosted { post, twin, session, access: None, commands, has_lost_its_shard: false, turn_count: 0 },
+            Hosted { assignment, twin, session, access: None, commands, has_lost_its_shard: false, turn_count: 0 },
         );
     }
 }
@@ -212,7 +214,7 @@ impl Hosting {
 impl Hosted {
     fn serve(&mut self, world: &mut World) -> Result<bool, Violation> {
         let now = world.clock.now();
-        let Some(broker) = world.broker(self.post.seat) else { return Ok(false) };
+        let Some(broker) = world.broker(self.assignment.seat) else { return Ok(false) };
         let is_due = |session: &dyn Service| session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us);
         let knows_access = self.access.as_ref().is_some_and(|known| Arc::ptr_eq(known, &broker.catalog().access));
         let has_timeout = is_due(&*self.session) || !knows_access;

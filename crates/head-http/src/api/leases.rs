@@ -122,7 +122,7 @@ pub(super) async fn receive(call: &Call, place: &LeasePath, request: &Request) -
     let invisible_ms = query.time_ms("invisible_s", 1..=INVISIBLE_S_MAX)?;
     let found = place.find(call).await?;
     let (rules, topic) = match found {
-        Found::Queue(queue) => (queue.poll(call), None),
+        Found::Queue(queue) => (queue.acquire_request(call), None),
         Found::Topic(topic) => (Acquire::plain(place.group(), Vec::new(), USUAL_INVISIBLE_MS), Some(topic)),
     };
     let lease_ms = invisible_ms.unwrap_or(rules.lease_ms);

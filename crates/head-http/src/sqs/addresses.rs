@@ -16,13 +16,13 @@ pub const FIFO_SUFFIX: &str = ".fifo";
 
 /// The broker as one request has named it.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct PublicEndpoint {
     /// Scheme and host, without a slash at the end.
     pub base_url: String,
     pub region: String,
 }
 
-impl Site {
+impl PublicEndpoint {
     /// Other protocols allow any name, so the URL escapes the name.
     pub fn url(&self, name: &str) -> String {
         format!("{}/{ACCOUNT}/{}", self.base_url, percent::encoded(name, |byte| is_plain(byte) || byte == b'.'))
@@ -76,10 +76,10 @@ mod tests {
     proptest! {
         #[test]
         fn every_name_comes_back_from_its_addresses(name in ".{1,20}") {
-            let site = Site { base_url: "http://localhost:7080".to_owned(), region: "eu-west-1".to_owned() };
-            let arn = site.arn(&name);
+            let endpoint = PublicEndpoint { base_url: "http://localhost:7080".to_owned(), region: "eu-west-1".to_owned() };
+            let arn = endpoint.arn(&name);
             prop_assert_eq!(name_in_arn(&arn), Some(&*name));
-            prop_assert_eq!(name_in_url(&site.url(&name)), Ok(name));
+            prop_assert_eq!(name_in_url(&endpoint.url(&name)), Ok(name));
         }
     }
 }

@@ -23,7 +23,7 @@ pub use wire::is_sqs;
 
 use crate::errors::{Kind, Refusal};
 use crate::{Call, Request, Response, sigv4};
-use addresses::Site;
+use addresses::PublicEndpoint;
 use operations::Service;
 
 /// The region of a request without a signature.
@@ -39,8 +39,8 @@ pub async fn serve(call: Call, mut request: Request) -> Response {
     // The operation has its own copy of the messages.
     request.body = Default::default();
     let name = operation.name();
-    let site = site(&call, &request);
-    let service = Service { call, site };
+    let endpoint = endpoint(&call, &request);
+    let service = Service { call, endpoint };
     match service.run(operation).await {
         Ok(output) => wire::encode(&request, name, &output, request_id),
         Err(error) => wire::encode_error(&request, &error, request_id).named(name),
@@ -57,9 +57,12 @@ pub fn refusal(request: &Request, why: &Refusal) -> Response {
 }
 
 /// Some clients dial a queue's URL, so the URL repeats the way by which this client came.
-fn site(call: &Call, request: &Request) -> Site {
+fn endpoint(call: &Call, request: &Request) -> PublicEndpoint {
     let is_encrypted = call.is_encrypted || request.header("x-forwarded-proto") == Some("https");
     let scheme = if is_encrypted { "https" } else { "http" };
     let host = request.header("host").unwrap_or("localhost");
-    Site { base_url: format!("{scheme}://{host}"), region: sigv4::region(request).unwrap_or(REGION_DEFAULT).to_owned() }
+    PublicEndpoint {
+        base_url: format!("{scheme}://{host}"),
+        region: sigv4::region(request).unwrap_or(REGION_DEFAULT).to_owned(),
+    }
 }

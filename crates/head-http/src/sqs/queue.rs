@@ -91,7 +91,7 @@ impl Queue {
     ///
     /// A dead letter needs the right to send to the dead-letter queue, which the receiver or else the policy's author
     /// must have at each poll. Without that right the queue keeps delivering the message.
-    pub fn poll(&self, receiver: &Task) -> Acquire {
+    pub fn acquire_request(&self, receiver: &Task) -> Acquire {
         let source = Source::Queue(self.name().clone());
         let policy = self.attributes.redrive_policy();
         let redrive = policy.and_then(|policy| Some((policy.receives_max, self.dead_letters(receiver, policy)?)));

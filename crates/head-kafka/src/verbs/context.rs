@@ -14,7 +14,7 @@ use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
 use contract::memory::ClientMemory;
-use kernel::api::transaction::Identity;
+use kernel::api::transaction::ProducerIdAndEpoch;
 use kernel::{Catalog, Command, Ctx};
 use model::random::Random;
 use model::{Now, RequestId, ShardId};
@@ -33,7 +33,7 @@ pub struct Cx<'a> {
     /// The monotonic time at which the connection was accepted.
     pub connected_us: u64,
     /// The producer that has begun a transaction whose partitions were refused.
-    pub unopened: &'a mut Option<Identity>,
+    pub unopened: &'a mut Option<ProducerIdAndEpoch>,
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,

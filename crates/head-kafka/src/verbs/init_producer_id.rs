@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! InitProducerId. An idempotent producer always gets a new id with epoch 0. With a transactional id, the request
-//! becomes `Request::Begin`, which fences the id's earlier producers and aborts their open transaction. It opens no
+//! becomes `Request::InitProducer`, which fences the id's earlier producers and aborts their open transaction. It opens no
 //! transaction. `kernel/src/shard/transactions/mod.rs` decides it, and `transaction.rs` has the next requests.
 
 use super::task::{self, Finish, VerbTask};
@@ -29,7 +29,7 @@ pub async fn run(task: VerbTask, request: InitProducerIdRequest) -> Finish {
         return refuse(ErrorCode::InvalidTransactionTimeout);
     };
     let seen = (request.producer_id != -1).then(|| map::identity((request.producer_id, request.producer_epoch)));
-    match task.transact(Request::Begin { name: name.into(), timeout_ms, seen }).await {
+    match task.transact(Request::InitProducer { name: name.into(), timeout_ms, seen }).await {
         Reply::Transaction(Ok(Answer::Done(producer))) => answer(ErrorCode::None, producer.id.0, producer.epoch.0),
         Reply::Transaction(Err(error)) => refuse(errors::fenced_in(errors::transaction(&error), task.version >= 4)),
         _ => task::unexpected_reply(),

@@ -15,7 +15,7 @@ use crate::wire::messages::transactions::{
 };
 use crate::{errors, map};
 use kernel::Catalog;
-use kernel::api::transaction::{Identity, InTransaction};
+use kernel::api::transaction::{InTransaction, ProducerIdAndEpoch};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub async fn run_in_transaction(task: VerbTask, request: TxnOffsetCommitRequest)
 async fn commit(
     task: &VerbTask,
     request: OffsetCommitRequest,
-    transaction: Option<(InTransaction, Identity)>,
+    transaction: Option<(InTransaction, ProducerIdAndEpoch)>,
 ) -> Finish {
     let catalog = task.catalog();
     let who = task.who();

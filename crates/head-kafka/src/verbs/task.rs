@@ -16,7 +16,7 @@ use crate::brokers::Brokers;
 use crate::wire::Field;
 use contract::login::DriverReply;
 use contract::tasks::{Asked, REQUEST_ID_MIN, Shared, Task, TaskId, Tasks};
-use kernel::api::transaction::{self, Identity};
+use kernel::api::transaction::{self, ProducerIdAndEpoch};
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::RequestId;
@@ -42,7 +42,7 @@ pub struct VerbTask {
 struct SessionState {
     who: Arc<Ctx>,
     random: Random,
-    unopened: Option<Identity>,
+    unopened: Option<ProducerIdAndEpoch>,
 }
 
 /// A task in flight.
@@ -100,7 +100,7 @@ impl VerbTask {
     }
 
     /// Sets [`Cx::unopened`], and returns the previous value.
-    pub fn replace_unopened(&self, producer: Option<Identity>) -> Option<Identity> {
+    pub fn replace_unopened(&self, producer: Option<ProducerIdAndEpoch>) -> Option<ProducerIdAndEpoch> {
         std::mem::replace(&mut self.session.lock().unopened, producer)
     }
 

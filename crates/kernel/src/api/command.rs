@@ -12,7 +12,7 @@ use crate::api::queue::{
     Alter, Atomic, Bind, Consume, Credit, DeclareExchange, DeclareQueue, ExchangeSettings, Handshake, QueueSettings,
     Recall, Route, Settle,
 };
-use crate::api::transaction::{self, Identity, InTransaction};
+use crate::api::transaction::{self, InTransaction, ProducerIdAndEpoch};
 use crate::auth::{self, Action, AuthDecision, Principal, Resource};
 use crate::ledger::queue::ConsumerId;
 use crate::mirror::{self, logs, state};
@@ -162,7 +162,7 @@ pub enum Command {
     /// the coordinator may get the request after the connection's `Gone`.
     PublishVia { which: u8, input: Bytes },
     /// Like `Coordinator`, but the coordinator stages its key-value pairs until this writer's transaction ends.
-    CoordinatorIn { transaction: Box<InTransaction>, producer: Identity, which: u8, input: Bytes },
+    StageInTransaction { transaction: Box<InTransaction>, producer: ProducerIdAndEpoch, which: u8, input: Bytes },
     /// Begins, joins, ends or lists transactions, in the namespace's home shard.
     /// Replies with [`crate::Reply::Transaction`].
     Transaction(Box<transaction::Request>),
@@ -317,7 +317,7 @@ impl Command {
             | Command::AlterTopic(_)
             | Command::DeleteTopic { .. }
             | Command::Coordinator { .. }
-            | Command::CoordinatorIn { .. }
+            | Command::StageInTransaction { .. }
             | Command::Transaction(_)
             | Command::DeclareExchange(_)
             | Command::DeclareQueue(_)

@@ -5,7 +5,7 @@ use crate::api::account::Account;
 use crate::api::check::Deferral;
 use crate::api::queue::{Delivery, Notice};
 use crate::api::reply::Reply;
-use crate::api::transaction::{Identity, TransactionError};
+use crate::api::transaction::{ProducerIdAndEpoch, TransactionError};
 use crate::auth::home_shards::HomeShards;
 use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
@@ -81,9 +81,15 @@ pub enum ShardMessage {
     Stored { sums: Vec<(model::NamespaceId, u64)> },
     /// Owner to home shard: a batch waits until its partition, given by id and by topic and index,
     /// joins this transaction.
-    Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), account: Account },
+    Join {
+        name: Arc<str>,
+        producer: ProducerIdAndEpoch,
+        partition: PartitionId,
+        place: (model::TopicId, u32),
+        account: Account,
+    },
     /// Home shard to owner: the partition has not joined.
-    JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
+    JoinRefused { producer: ProducerIdAndEpoch, partition: PartitionId, error: TransactionError },
     /// To every sibling: the sender's declared bytes for each namespace and each owner that has such a quota.
     Declared { sums: Vec<(model::NamespaceId, Option<Arc<str>>, u64)> },
     /// Home shard to every sibling: the latest order about a role. A `request` asks for `Obeyed`.

@@ -75,7 +75,7 @@ impl Reply {
             Command::Describe(_) => Reply::Described(Err(DescribeError::NotOwner)),
             Command::InitProducer => Reply::Producer(Err(ProducerError::NotOwner)),
             Command::Transaction(_) => Reply::Transaction(Err(TransactionError::NotOwner)),
-            Command::Coordinator { .. } | Command::CoordinatorIn { .. } | Command::PublishVia { .. } => {
+            Command::Coordinator { .. } | Command::StageInTransaction { .. } | Command::PublishVia { .. } => {
                 Reply::Coordinated(Err(CoordinatorError::NotOwner))
             }
             Command::DeclareExchange(_) => Reply::Exchange(Err(QueueError::NotOwner)),

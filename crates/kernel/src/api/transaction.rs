@@ -6,7 +6,7 @@
 //! `docs/internals/transactions.md`.
 //!
 //! ```text
-//! Begin -> { Publish with a transactional id | Join | Command::CoordinatorIn } ... -> every reply has come -> End
+//! InitProducer -> { Publish with a transactional id | Join | Command::StageInTransaction } ... -> every reply has come -> End
 //! ```
 //! An `End` that leaves before those replies can overtake a publish that waits for room.
 
@@ -28,14 +28,14 @@ pub const STAGED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A producer id with its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
-pub struct Identity {
+pub struct ProducerIdAndEpoch {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-impl Identity {
-    pub fn of(header: &Header) -> Identity {
-        Identity { id: header.producer_id, epoch: header.producer_epoch }
+impl ProducerIdAndEpoch {
+    pub fn of(header: &Header) -> ProducerIdAndEpoch {
+        ProducerIdAndEpoch { id: header.producer_id, epoch: header.producer_epoch }
     }
 }
 
@@ -57,13 +57,13 @@ pub enum Request {
     /// id's identity, once every partition holds the transactional id's last marker.
     ///
     /// `seen` is the caller's own identity. Such a request fails if a successor has begun, and is safe to repeat.
-    Begin { name: Arc<str>, timeout_ms: u32, seen: Option<Identity> },
+    InitProducer { name: Arc<str>, timeout_ms: u32, seen: Option<ProducerIdAndEpoch> },
     /// Opens the transaction, and adds partitions by topic and index. Answers once each partition takes batches.
-    Join { name: Arc<str>, producer: Identity, partitions: Vec<(TopicId, u32)> },
+    Join { name: Arc<str>, producer: ProducerIdAndEpoch, partitions: Vec<(TopicId, u32)> },
     /// Decides the open transaction, and is safe to repeat. Answers once the decision is durable.
     ///
     /// With `bumps`, the answer has the identity for the next transaction, whose sequences start at 0.
-    End { name: Arc<str>, producer: Identity, marker: Marker, bumps: bool },
+    End { name: Arc<str>, producer: ProducerIdAndEpoch, marker: Marker, bumps: bool },
     /// Aborts an open transaction as its timeout would. Answers once every partition holds the marker.
     ///
     /// The caller needs the right to alter the namespace, or the right to write the name.
@@ -81,7 +81,7 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Target {
     Name(Arc<str>),
-    Producer(Identity),
+    Producer(ProducerIdAndEpoch),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -95,14 +95,14 @@ pub enum Selection {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Answer {
     /// The transactional id's identity after the request.
-    Done(Identity),
+    Done(ProducerIdAndEpoch),
     Listed(Vec<TransactionDescription>),
 }
 
 /// The state of a transactional id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Status {
-    /// The transactional id has had no transaction since its `Begin`.
+    /// The transactional id has had no transaction since its `InitProducer`.
     Fresh,
     Open,
     Ended(Marker),
@@ -111,7 +111,7 @@ pub enum Status {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TransactionDescription {
     pub name: Arc<str>,
-    pub producer: Identity,
+    pub producer: ProducerIdAndEpoch,
     pub timeout_ms: u32,
     pub status: Status,
     /// Wall-clock time at which the transactional id got its status.

@@ -13,7 +13,7 @@
 //! `DRAIN_BYTES_MAX` from each link.
 
 use crate::api::command::{Origin, Publish};
-use crate::api::transaction::Identity;
+use crate::api::transaction::ProducerIdAndEpoch;
 use crate::journal::{Journal, step_bytes};
 use crate::shard::placements::Placements;
 use crate::shard::queues::{Queues, Validation};
@@ -72,7 +72,7 @@ impl Inbox {
         journal: &mut Journal,
         queues: &mut Queues,
         placements: &Placements,
-    ) -> Vec<(PartitionId, Identity)> {
+    ) -> Vec<(PartitionId, ProducerIdAndEpoch)> {
         let mut opened = Vec::new();
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;

@@ -29,7 +29,7 @@ use crate::api::lease::Source;
 use crate::api::pending::Pending;
 use crate::api::queue::{DeclareExchange, QueueError};
 use crate::api::reply::Reply;
-use crate::api::transaction::{Identity, TransactionError};
+use crate::api::transaction::{ProducerIdAndEpoch, TransactionError};
 use crate::journal::{Journal, Reservation, Starved};
 use crate::limits::backpressure::{Refusal, Stream, batch_bytes};
 use crate::log::scan::{Scan, ScanFor};
@@ -408,7 +408,7 @@ impl Shard {
             }
             Command::Publish(publish) => self.join_transaction(now, ctx, request_id, publish),
             Command::Transaction(request) => self.transactions(now).handle(ctx, request_id, request),
-            Command::CoordinatorIn { transaction, producer, which, input } => {
+            Command::StageInTransaction { transaction, producer, which, input } => {
                 self.transactions(now).stage(ctx, request_id, &transaction, producer, which, &input);
             }
             Command::PublishIf { condition: Condition::Stored, publish } => {
@@ -546,7 +546,7 @@ impl Shard {
             let account = Account::of(ctx);
             let home = partition.hosted.home(partition.id);
             let name = transaction.name.clone();
-            let producer = Identity::of(publish.batch.header());
+            let producer = ProducerIdAndEpoch::of(publish.batch.header());
             if self.journal.state().topics.get(place.0).is_some() {
                 return match self.transactions(now).join_for_batch(&name, producer, place, &account) {
                     Ok(()) => self.producers().publish(now, ctx, request_id, &publish),
@@ -564,7 +564,7 @@ impl Shard {
     }
 
     /// Resumes a producer's batches for a partition on which its transaction has just opened.
-    pub(super) fn wake_join_transaction(&mut self, now: Now, partition: PartitionId, producer: Identity) {
+    pub(super) fn wake_join_transaction(&mut self, now: Now, partition: PartitionId, producer: ProducerIdAndEpoch) {
         for pending in self.pending.join_transaction.take(partition, producer) {
             self.resume(now, CommandStage::JoinTransaction, pending);
         }

@@ -27,7 +27,7 @@ pub(super) struct WaitQueues {
 
 fn weight_bytes(command: &Command) -> u64 {
     let other_bytes = match command {
-        Command::Coordinator { input, .. } | Command::CoordinatorIn { input, .. } => input.len(),
+        Command::Coordinator { input, .. } | Command::StageInTransaction { input, .. } => input.len(),
         Command::PublishIf { publish, .. } => publish.batch.bytes().len(),
         _ => 0,
     };

@@ -74,7 +74,7 @@ impl QueueNames {
     }
 
     /// Reserves capacity. The index must be empty.
-    pub(super) fn free_capacity(&mut self, count: usize) {
+    pub(super) fn reserve(&mut self, count: usize) {
         self.ids.reserve(count, |_| 0);
     }
 

@@ -16,7 +16,7 @@
 
 use crate::api::coordinator::{KvPair, Mirroring, StateStore};
 use crate::api::error::TransactionalIdError;
-use crate::api::transaction::{Identity, Marker, Status};
+use crate::api::transaction::{Marker, ProducerIdAndEpoch, Status};
 use crate::format::v1::fields::Fields;
 use crate::log::transactions::OPEN_BYTES;
 use bytes::Bytes;
@@ -46,19 +46,19 @@ pub struct TransactionalId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionMetadata {
-    pub producer: Identity,
+    pub producer: ProducerIdAndEpoch,
     pub timeout_ms: u32,
     pub status: Status,
     /// Wall-clock time at which the transactional id got its status.
     pub since_ms: u64,
     /// The identity before the last raise of the epoch, if its owner may still repeat a request.
-    pub previous: Option<(Identity, Cause)>,
+    pub previous: Option<(ProducerIdAndEpoch, Cause)>,
 }
 
 /// The request that has raised a transactional id's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    Begin = 0,
+    InitProducer = 0,
     /// A timeout and an operator's abort count as an end.
     End = 1,
 }
@@ -81,7 +81,7 @@ pub(crate) enum Ending {
 
 impl TransactionMetadata {
     /// Checks that `producer` is the transactional id's present identity.
-    pub(crate) fn check(&self, producer: Identity) -> Result<(), TransactionalIdError> {
+    pub(crate) fn check(&self, producer: ProducerIdAndEpoch) -> Result<(), TransactionalIdError> {
         if producer == self.producer {
             return Ok(());
         }
@@ -95,7 +95,7 @@ impl TransactionMetadata {
 
     pub(crate) fn ending(
         &self,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         marker: Marker,
         bumps: bool,
     ) -> Result<Ending, TransactionalIdError> {
@@ -143,20 +143,20 @@ impl TransactionMetadata {
         };
         let mut previous = None;
         if !fields.is_empty() {
-            let cause = *[Cause::Begin, Cause::End].get(usize::from(fields.u8()))?;
+            let cause = *[Cause::InitProducer, Cause::End].get(usize::from(fields.u8()))?;
             previous = Some((read_identity(&mut fields), cause));
         }
         fields.end().ok().map(|()| TransactionMetadata { producer, timeout_ms, status, since_ms, previous })
     }
 }
 
-fn put_identity(out: &mut Vec<u8>, identity: Identity) {
+fn put_identity(out: &mut Vec<u8>, identity: ProducerIdAndEpoch) {
     out.extend_from_slice(&identity.id.0.to_le_bytes());
     out.extend_from_slice(&identity.epoch.0.to_le_bytes());
 }
 
-fn read_identity(fields: &mut Fields<'_>) -> Identity {
-    Identity { id: ProducerId(fields.u64() as i64), epoch: ProducerEpoch(fields.i16()) }
+fn read_identity(fields: &mut Fields<'_>) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id: ProducerId(fields.u64() as i64), epoch: ProducerEpoch(fields.i16()) }
 }
 
 impl Joined {

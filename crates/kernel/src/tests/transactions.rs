@@ -12,7 +12,7 @@ use crate::api::lease::{
 use crate::api::queue::QueueSettings;
 use crate::api::reply::{ReadReply, Reply};
 use crate::api::transaction::{
-    Answer, Identity, InTransaction, Marker, Request, Selection, Status, Target, TransactionError,
+    Answer, InTransaction, Marker, ProducerIdAndEpoch, Request, Selection, Status, Target, TransactionError,
 };
 use crate::catalog::Placement;
 use crate::format::v1::entry::Entry;
@@ -30,12 +30,12 @@ const TOPIC: TopicId = TopicId([b't'; 16]);
 pub(super) struct Client {
     name: &'static str,
     connection: u64,
-    producer: Identity,
+    producer: ProducerIdAndEpoch,
     bumps: bool,
     sequences: BTreeMap<u64, i32>,
 }
 
-fn request(system: &mut System, connection: u64, request: Request) -> Result<Identity, TransactionError> {
+fn request(system: &mut System, connection: u64, request: Request) -> Result<ProducerIdAndEpoch, TransactionError> {
     match ask_as(system, &ctx(connection), ShardId::META, Command::Transaction(Box::new(request))) {
         Reply::Transaction(Ok(Answer::Done(producer))) => Ok(producer),
         Reply::Transaction(Err(error)) => Err(error),
@@ -43,8 +43,8 @@ fn request(system: &mut System, connection: u64, request: Request) -> Result<Ide
     }
 }
 
-fn begin(name: &str, seen: Option<Identity>) -> Request {
-    Request::Begin { name: name.into(), timeout_ms: TIMEOUT_MS, seen }
+fn begin(name: &str, seen: Option<ProducerIdAndEpoch>) -> Request {
+    Request::InitProducer { name: name.into(), timeout_ms: TIMEOUT_MS, seen }
 }
 
 impl Client {
@@ -56,7 +56,7 @@ impl Client {
     /// The command for one record. A text `key=value` has a key of its own, and `key=` is a tombstone.
     fn batch(&mut self, to: Placement, text: &str) -> Command {
         let sequence = self.sequences.entry(to.partition.0).or_default();
-        let Identity { id: producer_id, epoch: producer_epoch } = self.producer;
+        let ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch } = self.producer;
         let numbering = Numbering { producer_id, producer_epoch, base_sequence: *sequence };
         *sequence += 1;
         let metadata = Some(Box::new(InTransaction { name: self.name.into(), joins: self.bumps }));
@@ -191,7 +191,7 @@ fn bound_system(shard_count: u32) -> System {
     system
 }
 
-fn refused(error: TransactionalIdError) -> Result<Identity, TransactionError> {
+fn refused(error: TransactionalIdError) -> Result<ProducerIdAndEpoch, TransactionError> {
     Err(error.into())
 }
 
@@ -436,7 +436,7 @@ fn a_zombie_never_learns_its_successors_epoch() {
     let mut zombie = Client::begin(&mut system, "a", true);
     zombie.write(&mut system, 0, "x");
     let successor = Client::begin(&mut system, "a", true);
-    assert_eq!(successor.producer, Identity { epoch: ProducerEpoch(1), ..zombie.producer });
+    assert_eq!(successor.producer, ProducerIdAndEpoch { epoch: ProducerEpoch(1), ..zombie.producer });
     for stale in [zombie.ending(Marker::Abort), zombie.ending(Marker::Commit), begin("a", Some(zombie.producer))] {
         assert_eq!(request(&mut system, 1, stale), refused(TransactionalIdError::Fenced));
     }

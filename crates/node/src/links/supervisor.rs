@@ -31,7 +31,7 @@ const GOODBYE_TIME: Duration = Duration::from_secs(1);
 type Threads = BTreeMap<requests::Runner, watch::Sender<()>>;
 
 /// One revision of one link, on its own thread.
-struct Post {
+struct LinkRunner {
     shared: Arc<Shared>,
     wanted: requests::Runner,
     import: Import,
@@ -73,8 +73,8 @@ async fn supervise(shared: &Arc<Shared>, import: Import) {
             wanted.retain(|wanted| !threads.contains_key(wanted));
             for wanted in wanted {
                 let (sender, stop) = watch::channel(());
-                let post = Post { shared: shared.clone(), wanted: wanted.clone(), import, stop };
-                match std::thread::Builder::new().name("polylog-link".to_owned()).spawn(move || post.keep_filled()) {
+                let runner = LinkRunner { shared: shared.clone(), wanted: wanted.clone(), import, stop };
+                match std::thread::Builder::new().name("polylog-link".to_owned()).spawn(move || runner.supervise()) {
                     Ok(_) => drop(threads.insert(wanted, sender)),
                     Err(error) => tracing::warn!(link = wanted.name, %error, "cannot start a link's thread"),
                 }
@@ -94,8 +94,8 @@ fn served_home_shards(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
     home_shards.filter(|(home_shard, _)| node.format.get() >= Format::V4 && is_served(*home_shard)).collect()
 }
 
-impl Post {
-    fn keep_filled(self) {
+impl LinkRunner {
+    fn supervise(self) {
         let mut backoff = ReconnectDelay::default();
         let mut last_error = None;
         for number in 0.. {

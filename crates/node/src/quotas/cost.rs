@@ -68,7 +68,7 @@ impl Cost {
             | Command::DeleteTopic { .. }
             | Command::Describe(_)
             | Command::InitProducer
-            | Command::CoordinatorIn { .. }
+            | Command::StageInTransaction { .. }
             | Command::Transaction(_)
             | Command::Gone
             | Command::CancelPoll { .. }

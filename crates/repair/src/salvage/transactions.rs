@@ -13,7 +13,7 @@ use crate::Finding;
 use crate::batches::IntactBatch;
 use crate::fsck::partition_name;
 use kernel::api::coordinator::StateStore;
-use kernel::api::transaction::{Identity, Marker};
+use kernel::api::transaction::{Marker, ProducerIdAndEpoch};
 use kernel::log::partition::Partition;
 use kernel::log::transactions::{Open, Transactions};
 use kernel::tables::outbox::{OUTBOX, Stage, Step, Transfer, untaken};
@@ -77,7 +77,7 @@ pub(super) fn mend_home_shards(shards: &mut [ShardSalvage], report: &mut Salvage
 }
 
 /// An abort marker for this offset.
-fn abort_at(partition: &Partition, producer: Identity, offset: Offset) -> (Header, IntactBatch) {
+fn abort_at(partition: &Partition, producer: ProducerIdAndEpoch, offset: Offset) -> (Header, IntactBatch) {
     let marker = Marker::Abort.batch(producer.id, producer.epoch, -1);
     let mut bytes = marker.bytes().to_vec();
     let leader_epoch = partition.epochs.last().map_or(LeaderEpoch(0), |of| of.0);
@@ -106,7 +106,7 @@ impl ShardSalvage {
                 let at = aborted.marker;
                 let is_lost = at >= partition.start && !covered.missing(id, at, at.plus(1)).is_empty();
                 if is_lost && covered.take(id, at, at.plus(1)) {
-                    let producer = Identity { id: aborted.producer, epoch: ProducerEpoch(0) };
+                    let producer = ProducerIdAndEpoch { id: aborted.producer, epoch: ProducerEpoch(0) };
                     markers.push((id, abort_at(partition, producer, at).1));
                 }
             }
@@ -137,7 +137,7 @@ impl ShardSalvage {
                     .flat_map(|(from, to)| from.0..to.0);
                 // A lost marker took one of these offsets, so each such producer finds a free one.
                 if let Some(at) = lost.find(|at| covered.take(id, Offset(*at), Offset(at + 1))).map(Offset) {
-                    let (abort, batch) = abort_at(partition, Identity::of(&previous), at);
+                    let (abort, batch) = abort_at(partition, ProducerIdAndEpoch::of(&previous), at);
                     report.findings.push(aborted(&name, previous.producer_id, at));
                     batches.insert(at, (abort, Some(Marker::Abort)));
                     markers.push((id, batch));
@@ -155,7 +155,7 @@ impl ShardSalvage {
         };
         let open = self.state.partitions.iter().flat_map(|partition| {
             let open = partition.transactions.iter().flat_map(|lists| lists.open());
-            open.map(|(id, open)| (partition.id, Identity { id: *id, epoch: open.epoch }))
+            open.map(|(id, open)| (partition.id, ProducerIdAndEpoch { id: *id, epoch: open.epoch }))
         });
         for (id, producer) in open.filter(|(id, of)| !ended_by_home_shards.contains(&(*id, of.id))).collect::<Vec<_>>()
         {

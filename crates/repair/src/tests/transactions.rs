@@ -2,11 +2,11 @@
 //! Damages directories that hold transactions. After a salvage no aborted record shows, and no partition stays blocked.
 
 use super::*;
-use kernel::api::transaction::{Answer, Identity, InTransaction, Marker, Request, Selection, Target};
+use kernel::api::transaction::{Answer, InTransaction, Marker, ProducerIdAndEpoch, Request, Selection, Target};
 use model::batch::transactional;
 
 /// A writer that joins by itself, with one record in each transaction.
-struct Writer(&'static str, Identity);
+struct Writer(&'static str, ProducerIdAndEpoch);
 
 fn transact(broker: &mut Broker, request: Request) -> Answer {
     match broker.ask(ShardId::META, Command::Transaction(Box::new(request))) {
@@ -17,7 +17,7 @@ fn transact(broker: &mut Broker, request: Request) -> Answer {
 
 impl Writer {
     fn begin(broker: &mut Broker, name: &'static str) -> Writer {
-        let begin = Request::Begin { name: name.into(), timeout_ms: 60_000, seen: None };
+        let begin = Request::InitProducer { name: name.into(), timeout_ms: 60_000, seen: None };
         let Answer::Done(producer) = transact(broker, begin) else { panic!("no identity") };
         Writer(name, producer)
     }

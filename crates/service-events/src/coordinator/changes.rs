@@ -173,7 +173,8 @@ impl Events {
     pub(super) fn resume(&mut self, call: &Call, Resume(kind, name): Resume) -> Decided {
         let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
         let mut definition = entry.definition.clone();
-        let causes = [definition.pause.take(), entry.fitness.clone().err()].map(|pause| pause.map(|it| it.cause));
+        let causes =
+            [definition.pause.take(), entry.authorized_owner.clone().err()].map(|pause| pause.map(|it| it.cause));
         match causes {
             [None, None] => Ok(call.answer::<Resume>((), Decision::default())),
             [_, Some(Cause::Partitions)] => {

@@ -43,7 +43,13 @@ impl Maintenance {
     }
 
     /// The owner with the rights of today, or the reason why the definition cannot work.
-    pub fn fitness(&self, access: &Access, catalog: &Catalog, id: &Id, definition: &Definition) -> Result<Ctx, Pause> {
+    pub fn authorized_owner(
+        &self,
+        access: &Access,
+        catalog: &Catalog,
+        id: &Id,
+        definition: &Definition,
+    ) -> Result<Ctx, Pause> {
         if self.suspended.contains(&id.namespace) {
             let reason = format!("this site is a mirror, and the {} runs at the home site", id.kind);
             return Err(Pause { cause: Cause::Mirror, reason });
@@ -110,11 +116,12 @@ impl Events {
             return;
         }
         for (id, entry) in &mut self.store.entries {
-            let fitness = self.maintenance.fitness(&self.access, &self.catalog, id, &entry.definition);
-            if fitness.is_ok() != entry.fitness.is_ok() {
+            let authorized_owner =
+                self.maintenance.authorized_owner(&self.access, &self.catalog, id, &entry.definition);
+            if authorized_owner.is_ok() != entry.authorized_owner.is_ok() {
                 self.followers.tell(id);
             }
-            entry.fitness = fitness;
+            entry.authorized_owner = authorized_owner;
         }
     }
 
@@ -174,7 +181,8 @@ impl Events {
         let entry = self.store.entries.get_mut(id)?;
         let count = partition_count(&self.catalog, id, &entry.definition);
         if count > PARTITIONS_MAX {
-            entry.fitness = self.maintenance.fitness(&self.access, &self.catalog, id, &entry.definition);
+            entry.authorized_owner =
+                self.maintenance.authorized_owner(&self.access, &self.catalog, id, &entry.definition);
             self.followers.tell(id);
             return None;
         }

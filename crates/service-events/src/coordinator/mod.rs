@@ -248,7 +248,8 @@ impl StateStore for Events {
             None => None,
         };
         self.maintenance.topics.extend(known);
-        let key = store.apply(pair, |id, definition| self.maintenance.fitness(access, catalog, id, definition));
+        let key =
+            store.apply(pair, |id, definition| self.maintenance.authorized_owner(access, catalog, id, definition));
         if let Some(Key::Definition(id)) = key {
             self.maintenance.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
             self.followers.tell(&id);

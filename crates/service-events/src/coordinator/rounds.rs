@@ -15,7 +15,7 @@ use super::store::{Entry, Id, cursors_pair};
 use super::{Acting, Call, Events, cut};
 use crate::definitions::{Destination, Kind, ORIGIN, Trigger};
 use crate::requests::Position;
-use crate::round::{Advance, Outcome, Parcel, Step, TriggerRound};
+use crate::round::{Advance, Outcome, RoutedBatch, Step, TriggerRound};
 use kernel::api::coordinator::{Decision, InlineCommand, InlineResult, PaidBy};
 use kernel::api::queue::{Atomic, Attributes, QueueError, Route, Settle, SettleAction};
 use kernel::{Command, Ctx, Reply};
@@ -32,7 +32,7 @@ pub(super) struct OpenRound {
     call: Call,
     topic: TopicId,
     partition: u32,
-    /// The steps without their parcels.
+    /// The steps without their batches.
     steps: Vec<OpenStep>,
 }
 
@@ -45,8 +45,8 @@ struct OpenStep {
 
 /// The route for one batch. A queue is addressed through the default exchange `""`, as in AMQP. A webhook's events go
 /// to the queue `webhook.NAME`, where the trigger's work ends and `service-events/src/sender/hook.rs` takes over.
-fn route_of(trigger: &Trigger, parcel: Parcel) -> Option<Route> {
-    let Parcel { target, key, partition, batch } = parcel;
+fn route_of(trigger: &Trigger, routed: RoutedBatch) -> Option<Route> {
+    let RoutedBatch { target, key, partition, batch } = routed;
     let to_queue = |name: String, batch| Route::plain("".into(), vec![name.into()], batch, ORIGIN);
     let Some(target) = target else { return Some(to_queue(Kind::Trigger.dead_queue(&trigger.name), batch)) };
     let to = &trigger.targets.get(usize::from(target))?.to;
@@ -86,15 +86,15 @@ impl Events {
         let mut round = OpenRound { call: call.clone(), topic, partition, steps: Vec::new() };
         let mut inline_commands = Vec::new();
         for mut step in steps {
-            let parcels = std::mem::take(&mut step.parcels);
+            let batches = std::mem::take(&mut step.batches);
             let count = |is_dead: bool| {
-                let chosen = parcels.iter().filter(|parcel| parcel.target.is_none() == is_dead);
-                chosen.map(|parcel| parcel.batch.header().record_count as u64).sum()
+                let chosen = batches.iter().filter(|routed| routed.target.is_none() == is_dead);
+                chosen.map(|routed| routed.batch.header().record_count as u64).sum()
             };
             let delivered_count = count(false);
             let dead_count = count(true);
             let outcome =
-                self.add_inline_commands(&round, &step, parcels, &mut inline_commands).unwrap_or(Outcome::Outdated);
+                self.add_inline_commands(&round, &step, batches, &mut inline_commands).unwrap_or(Outcome::Outdated);
             round.steps.push(OpenStep { step, outcome, delivered_count, dead_count });
         }
         if inline_commands.is_empty() {
@@ -109,7 +109,7 @@ impl Events {
         &self,
         round: &OpenRound,
         step: &Step,
-        parcels: Vec<Parcel>,
+        batches: Vec<RoutedBatch>,
         inline_commands: &mut Vec<InlineCommand>,
     ) -> Option<Outcome> {
         let (id, entry) = self.trigger_of(round, step.revision)?;
@@ -126,12 +126,12 @@ impl Events {
             Advance::Letters(_) if !self.followers.has(round.call.ctx.connection, Kind::Trigger) => return None,
             Advance::Cursor { .. } | Advance::Letters(_) => {}
         }
-        if parcels.is_empty() {
+        if batches.is_empty() {
             return Some(Outcome::Done);
         }
         // Unchecked: `working_ctx` returns the owner only while that user may write to every target.
         let ctx = Ctx { connection: round.call.ctx.connection, ..owner.unchecked() };
-        if parcels.iter().any(|parcel| parcel.target.is_none()) {
+        if batches.iter().any(|routed| routed.target.is_none()) {
             // A user may have deleted the trigger's queues.
             for (name, settings) in queues_of(id, &entry.definition.body) {
                 inline_commands.push(InlineCommand {
@@ -141,7 +141,7 @@ impl Events {
                 });
             }
         }
-        let routes = parcels.into_iter().map(|parcel| route_of(trigger, parcel)).collect::<Option<_>>()?;
+        let routes = batches.into_iter().map(|routed| route_of(trigger, routed)).collect::<Option<_>>()?;
         let command = Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() }));
         inline_commands.push(InlineCommand { ctx, request_id: RequestId(round.steps.len() as u64), command });
         // A placeholder, which `end_round` replaces with the result of the inline command.

@@ -82,7 +82,7 @@ pub(super) struct Run {
 pub(super) struct Entry {
     pub definition: Definition,
     /// The owner, or the reason why the definition cannot work.
-    pub fitness: Result<Ctx, Pause>,
+    pub authorized_owner: Result<Ctx, Pause>,
     pub trigger_stats: TriggerStats,
     pub webhook_counts: WebhookCounts,
     pub failure_streak: u32,
@@ -224,17 +224,17 @@ impl Definition {
 
 impl Entry {
     pub fn pause(&self) -> Option<&Pause> {
-        self.definition.pause.as_ref().or(self.fitness.as_ref().err())
+        self.definition.pause.as_ref().or(self.authorized_owner.as_ref().err())
     }
 
     /// The owner, unless the definition is paused.
     pub fn working_ctx(&self) -> Option<&Ctx> {
-        self.fitness.as_ref().ok().filter(|_| self.definition.pause.is_none())
+        self.authorized_owner.as_ref().ok().filter(|_| self.definition.pause.is_none())
     }
 }
 
 impl Store {
-    /// Folds a key-value pair. `judge` gives [`Entry::fitness`]. Returns the pair's key.
+    /// Folds a key-value pair. `judge` gives [`Entry::authorized_owner`]. Returns the pair's key.
     pub fn apply(&mut self, pair: &KvPair, judge: impl FnOnce(&Id, &Definition) -> Result<Ctx, Pause>) -> Option<Key> {
         let key = Key::decode(&pair.key)?;
         let before = match &pair.value {
@@ -256,8 +256,8 @@ impl Store {
             Key::Definition(id) => {
                 let before = self.remove(id);
                 if let Some(definition) = pair.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
-                    let fitness = judge(id, &definition);
-                    self.insert(id, definition, fitness, before);
+                    let authorized_owner = judge(id, &definition);
+                    self.insert(id, definition, authorized_owner, before);
                 }
             }
         }
@@ -273,17 +273,17 @@ impl Store {
         Some(entry)
     }
 
-    fn insert(&mut self, id: &Id, definition: Definition, fitness: Result<Ctx, Pause>, before: Option<Entry>) {
+    fn insert(&mut self, id: &Id, definition: Definition, authorized_owner: Result<Ctx, Pause>, before: Option<Entry>) {
         self.revision_max = self.revision_max.max(definition.revision);
         self.by_revision.insert((id.namespace, definition.revision), id.clone());
         if let Some(topic) = definition.topic() {
             self.buses.entry(topic).or_default().triggers.insert(id.clone());
         }
         let entry = match before {
-            Some(before) => Entry { definition, fitness, ..before },
+            Some(before) => Entry { definition, authorized_owner, ..before },
             None => Entry {
                 definition,
-                fitness,
+                authorized_owner,
                 trigger_stats: Default::default(),
                 webhook_counts: Default::default(),
                 failure_streak: Default::default(),

@@ -112,12 +112,12 @@ impl TriggerLane {
 
     /// The lane's part of a round: its next copies as batches, and the move of the cursor past those copies.
     pub fn step(&mut self, place: RoundContext<'_>) -> Step {
-        let (parcels, error) = self.pending.pack(place);
+        let (batches, error) = self.pending.pack(place);
         let is_first = |copy: &&EventCopy| matches!(copy.source, Source::Log(Position { target: 0, .. }));
         Step {
             revision: self.pending.rule.revision,
             advance: Advance::Cursor { from: self.stored, to: self.step_end() },
-            parcels,
+            batches,
             matched_count: self.pending.next().iter().filter(is_first).count() as u64,
             lost_count: self.lost_count,
             error,

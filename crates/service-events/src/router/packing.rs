@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Packs a trigger's copies into as few batches as their routes allow. A *parcel* is one batch with its route.
+//! Packs a trigger's copies into as few batches as their routes allow.
 //!
 //! Owns: the partition of a copy, the size limit of a topic, and the history of a dead letter.
-//! Must not know: what becomes of a parcel.
+//! Must not know: what becomes of a batch.
 //!
-//! Invariant: the parcels of one target keep the order of the copies.
+//! Invariant: the batches of one target keep the order of the copies.
 
 use super::copies::{EventCopy, Failure, Rule};
 use crate::definitions::{Destination, Kind, ORIGIN};
-use crate::round::Parcel;
+use crate::round::RoutedBatch;
 use bytes::Bytes;
 use kernel::api::queue::{DeadLetterRoute, Death};
 use kernel::api::record_meta::RecordMeta;
@@ -30,10 +30,10 @@ pub(super) struct RoundContext<'a> {
     pub partition: u32,
 }
 
-/// The parcels, and for each parcel the indexes of its copies.
+/// The batches, and for each batch the indexes of its copies.
 #[derive(Default)]
 pub(super) struct Packed {
-    pub parcels: Vec<Parcel>,
+    pub batches: Vec<RoutedBatch>,
     pub members: Vec<Vec<usize>>,
 }
 
@@ -44,7 +44,7 @@ enum Way {
     Dead(SettleReason),
 }
 
-struct OpenParcel {
+struct OpenBatch {
     way: Way,
     records: Builder,
     members: Vec<usize>,
@@ -87,8 +87,8 @@ impl Shape {
 /// Packs `copies`. A copy beyond its topic's size limit becomes a dead letter.
 pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: RoundContext<'_>) -> Packed {
     let shapes: Vec<Shape> = rule.targets.iter().map(|(to, _)| Shape::of(to, place)).collect();
-    // One open parcel for each target, and the last one for the dead letters.
-    let mut open: Vec<Option<OpenParcel>> = (0..=shapes.len()).map(|_| None).collect();
+    // One open batch for each target, and the last one for the dead letters.
+    let mut open: Vec<Option<OpenBatch>> = (0..=shapes.len()).map(|_| None).collect();
     let mut packed = Packed::default();
     let mut headers = Vec::new();
     for (member, copy) in copies.iter_mut().enumerate() {
@@ -111,19 +111,19 @@ pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: RoundContext<'_
                 (shapes.len(), Way::Dead(failure.as_ref().map_or(SettleReason::Rejected, |it| it.why)), BATCH_BYTES)
             }
         };
-        let is_over = |it: &mut OpenParcel| it.way != way || it.records.bytes() + copy.record_bytes() > bytes_max;
-        if let Some(parcel) = open[slot].take_if(is_over) {
-            packed.close(rule, parcel);
+        let is_over = |it: &mut OpenBatch| it.way != way || it.records.bytes() + copy.record_bytes() > bytes_max;
+        if let Some(batch) = open[slot].take_if(is_over) {
+            packed.close(rule, batch);
         }
         let made_ms = copy.made_ms;
-        let parcel = open[slot].get_or_insert_with(|| {
+        let batch = open[slot].get_or_insert_with(|| {
             let records = Builder::with_spare_capacity(HEADER_BYTES + copy.record_bytes());
-            OpenParcel { way, records, members: Vec::new(), made_ms }
+            OpenBatch { way, records, members: Vec::new(), made_ms }
         });
-        copy.write(rule, &routing_key, &mut headers, &mut parcel.records);
-        parcel.members.push(member);
+        copy.write(rule, &routing_key, &mut headers, &mut batch.records);
+        batch.members.push(member);
     }
-    open.into_iter().flatten().for_each(|parcel| packed.close(rule, parcel));
+    open.into_iter().flatten().for_each(|batch| packed.close(rule, batch));
     packed
 }
 
@@ -146,14 +146,14 @@ fn check_size(rule: &Rule, copy: &mut EventCopy, shapes: &[Shape], headers: &mut
 }
 
 impl Packed {
-    fn close(&mut self, rule: &Rule, OpenParcel { way, records, members, made_ms }: OpenParcel) {
+    fn close(&mut self, rule: &Rule, OpenBatch { way, records, members, made_ms }: OpenBatch) {
         let batch = records.finish(ORIGIN.numbering());
         if planted(Bug::RefusedCopyDropped) && way == Way::Dead(SettleReason::Dropped) {
             return;
         }
-        self.parcels.push(match way {
-            Way::Target { index, key, partition } => Parcel { target: Some(index), key, partition, batch },
-            Way::Dead(why) => Parcel {
+        self.batches.push(match way {
+            Way::Target { index, key, partition } => RoutedBatch { target: Some(index), key, partition, batch },
+            Way::Dead(why) => RoutedBatch {
                 target: None,
                 key: Bytes::new(),
                 partition: None,

@@ -294,7 +294,7 @@ impl Partition {
             }
             round_bytes += bytes;
             let step = lane.step(place);
-            let batch_bytes = step.parcels.iter().map(|parcel| parcel.batch.bytes().len()).sum();
+            let batch_bytes = step.batches.iter().map(|routed| routed.batch.bytes().len()).sum();
             sent.push(SentStep { lane_index, batch_bytes });
             steps.push(step);
         }

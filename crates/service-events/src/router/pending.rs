@@ -12,7 +12,7 @@
 
 use super::copies::{EventCopy, Failure, Rule};
 use super::packing::{self, RoundContext};
-use crate::round::{Outcome, Parcel};
+use crate::round::{Outcome, RoutedBatch};
 use contract::memory::{Charge, Exhausted};
 use kernel::api::queue::{FailedRoute, QueueError, RouteFailure};
 use kernel::ledger::queue::SettleReason;
@@ -74,7 +74,7 @@ impl Pending {
     }
 
     /// Packs [`Pending::next`] into batches. Also returns the latest error, for the trigger's status.
-    pub fn pack(&mut self, place: RoundContext<'_>) -> (Vec<Parcel>, Option<String>) {
+    pub fn pack(&mut self, place: RoundContext<'_>) -> (Vec<RoutedBatch>, Option<String>) {
         let count = self.next().len();
         if count == 0 {
             return (Vec::new(), self.error.take());
@@ -83,7 +83,7 @@ impl Pending {
         self.sent = packed.members;
         let failure = self.next().iter().rev().find_map(|copy| copy.failure.as_ref());
         let reason = failure.map(|failure| failure.reason.to_string());
-        (packed.parcels, self.error.take().or(reason))
+        (packed.batches, self.error.take().or(reason))
     }
 
     /// Takes the outcome of the step from [`Pending::pack`]. `Moved` and `Outdated` are the caller's concern.

@@ -138,10 +138,10 @@ impl Redrive {
     /// only if the shard was lost, and that loss ends the session with its leases.
     async fn commit_round(&mut self) {
         let advance = Advance::Letters(leases_of(self.pending.next()).collect());
-        let (parcels, error) =
+        let (batches, error) =
             self.pending.pack(RoundContext { catalog: &self.task.catalog(), ctx: &self.task.ctx, partition: 0 });
         let revision = self.pending.rule.revision;
-        let step = Step { revision, advance, parcels, matched_count: 0, lost_count: 0, error };
+        let step = Step { revision, advance, batches, matched_count: 0, lost_count: 0, error };
         let round = TriggerRound { topic: self.topic, partition: 0, steps: vec![step] };
         match &round.commit(&self.task, self.router.shard).await[0] {
             // The trigger has changed, and the update that stops this task is on its way.

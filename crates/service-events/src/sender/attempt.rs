@@ -3,8 +3,8 @@
 //!
 //! Owns: the order of these steps. Invariant: a record is acknowledged only after its reply events are durable.
 
-use super::endpoint::{Death, Endpoint, Identity};
-use super::outbox::{DeadLetter, pause};
+use super::endpoint::{Death, Endpoint, EventMeta};
+use super::output::{DeadLetter, pause};
 use super::pace;
 use super::state::{ATTEMPT_ENDED, Call, State};
 use super::verdict::{self, DeliveryResult};
@@ -87,10 +87,10 @@ impl Answered {
     /// # Errors
     /// The verdict for a response whose events cannot be stored.
     fn publish_replies(&mut self, state: &Shared<State>, response: HttpResponse) -> Result<Vec<Asked>, DeliveryResult> {
-        let Call { endpoint, identity, .. } = &self.call;
+        let Call { endpoint, meta, .. } = &self.call;
         let Some(name) = &endpoint.webhook.reply_topic else { return Ok(Vec::new()) };
         let now = self.task.now();
-        let records = verdict::replies(&response, identity.hops, now.wall_ms)?;
+        let records = verdict::replies(&response, meta.hops, now.wall_ms)?;
         if records.is_empty() {
             return Ok(Vec::new());
         }
@@ -161,7 +161,7 @@ impl Answered {
             DeliveryResult::Dead(why) => why,
         };
         let death = Death { status: self.status, error: &error, attempt_count: call.number, at_ms };
-        state.out.reject(&call.endpoint, call.receipt, call.endpoint.dead_letter(&call.identity, &death));
+        state.out.reject(&call.endpoint, call.receipt, call.endpoint.dead_letter(&call.meta, &death));
         (AttemptOutcome::Dead, Some(error))
     }
 
@@ -179,7 +179,7 @@ impl Answered {
         if attempts.len() == ATTEMPTS_MAX {
             attempts.remove(0);
         }
-        let Identity { id, event_id, .. } = call.identity;
+        let EventMeta { id, event_id, .. } = call.meta;
         let at_ms = call.started.wall_ms;
         attempts.push(Attempt { at_ms, id, event_id, number: call.number, status, error, took_us, outcome });
     }

@@ -46,7 +46,7 @@ pub struct Endpoint {
 
 /// The facts about a record that outlast its body.
 #[derive(Clone, Debug, Default)]
-pub struct Identity {
+pub struct EventMeta {
     pub id: String,
     pub event_id: String,
     pub first_offset: u64,
@@ -97,7 +97,7 @@ impl Endpoint {
     }
 
     /// `None` if the stored record is malformed.
-    pub fn read<'a>(&self, leased: &'a Leased) -> Option<(Identity, Event<'a>)> {
+    pub fn read<'a>(&self, leased: &'a Leased) -> Option<(EventMeta, Event<'a>)> {
         let record = Record::of(&leased.record, leased.timestamp_ms)?;
         let timestamp_ms = leased.timestamp_ms;
         let stated = record.headers().find(|(name, _)| *name == FIRST_OFFSET.as_bytes());
@@ -119,7 +119,7 @@ impl Endpoint {
         let id = format!("msg_{}", base64::write_id(&digest.finalize()[..18]));
         let event_id = event.attribute("id").unwrap_or_default();
         let event_id = event_id[..event_id.floor_char_boundary(EVENT_ID_BYTES_MAX)].to_owned();
-        Some((Identity { id, event_id, first_offset: offset, hops: event.hops() }, event))
+        Some((EventMeta { id, event_id, first_offset: offset, hops: event.hops() }, event))
     }
 
     /// # Errors
@@ -152,11 +152,11 @@ impl Endpoint {
     }
 
     /// Every letter gets all headers, which replace those of an earlier death.
-    pub fn dead_letter(&self, identity: &Identity, death: &Death<'_>) -> DeadLetters {
+    pub fn dead_letter(&self, meta: &EventMeta, death: &Death<'_>) -> DeadLetters {
         let time = DateTime::from_timestamp_millis(death.at_ms as i64).unwrap_or_default();
         let headers = [
-            (signature::ID, identity.id.clone()),
-            (FIRST_OFFSET, identity.first_offset.to_string()),
+            (signature::ID, meta.id.clone()),
+            (FIRST_OFFSET, meta.first_offset.to_string()),
             ("webhook-status", death.status.map_or("none".to_owned(), |status| status.to_string())),
             ("webhook-error", death.error.to_owned()),
             ("webhook-attempts", death.attempt_count.to_string()),

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The task of one active webhook: leases records from its queue, and starts a request for each record.
 //!
-//! Owns: the one poll, and the prefetched records ("at hand"). Must not know: the answer to a request.
+//! Owns: the one poll, and the prefetched records. Must not know: the answer to a request.
 //! Invariants:
 //! - A request starts only while its lease outlasts its timeout. A record that waits longer goes back uncounted.
-//! - The owner's memory pays for every record at hand and for every open request.
+//! - The owner's memory pays for every prefetched record and for every open request.
 
 use super::endpoint::{Death, Endpoint};
-use super::outbox::{Outbox, UNTRIED};
+use super::output::{PendingOutput, UNTRIED};
 use super::state::{ATTEMPT_ENDED, Call, HookState, OUTPUT_WANTED, RECONFIGURED, State};
 use contract::memory::{self, Budget, Charge, ClientMemory};
 use contract::service::Slot;
@@ -21,12 +21,12 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-/// A record waits at hand for at most this time.
-const AT_HAND_MS_MAX: u64 = 5_000;
+/// A prefetched record waits for at most this time.
+const PREFETCH_MS_MAX: u64 = 5_000;
 /// The part of a lease for the way to and from the shard, and for storing a reply.
 const LEASE_MARGIN_MS: u64 = 5_000;
-/// The hook asks for no further record while this much is at hand.
-const AT_HAND_BYTES_MAX: usize = 1024 * 1024;
+/// The hook asks for no further record while this much is prefetched.
+const PREFETCH_BYTES_MAX: usize = 1024 * 1024;
 /// The headers and the buffers of a connection.
 const REQUEST_BYTES: usize = 16 * 1024;
 const RECORD_BYTES: usize = 256;
@@ -43,10 +43,10 @@ const SWEEP_MAX: usize = 256;
 pub struct Hook {
     task: Task,
     shared: Shared<HookState>,
-    /// The revision under which the open poll and the records at hand were leased.
+    /// The revision under which the open poll and the prefetched records were leased.
     endpoint: Arc<Endpoint>,
     memory: ClientMemory,
-    at_hand: VecDeque<AtHand>,
+    prefetched: VecDeque<Prefetched>,
     poll: Option<Asked>,
     /// The monotonic time before which no poll leaves.
     poll_us: u64,
@@ -56,7 +56,7 @@ pub struct Hook {
     sweep_count: usize,
 }
 
-struct AtHand {
+struct Prefetched {
     leased: Leased,
     until_us: u64,
     charge: Charge,
@@ -70,7 +70,7 @@ impl Hook {
             shared,
             endpoint,
             memory: ClientMemory::default(),
-            at_hand: VecDeque::new(),
+            prefetched: VecDeque::new(),
             poll: None,
             poll_us: 0,
             is_crowded_out: false,
@@ -111,12 +111,12 @@ impl Hook {
             let now = self.task.now();
             let due_us = {
                 let state = &mut *state.lock();
-                while let Some(late) = self.at_hand.pop_front_if(|first| first.until_us <= now.mono_us) {
+                while let Some(late) = self.prefetched.pop_front_if(|first| first.until_us <= now.mono_us) {
                     state.out.resolve(self.endpoint.namespace, late.leased.receipt, UNTRIED);
                 }
                 let request_us = self.start_requests(now, state);
                 let poll_us = self.start_poll(now, owner, state);
-                let expiry_us = self.at_hand.front().map(|first| first.until_us);
+                let expiry_us = self.prefetched.front().map(|first| first.until_us);
                 [request_us, poll_us, expiry_us].into_iter().flatten().min()
             };
             self.await_records_or(pin!(owner.wait_for_wake(ATTEMPT_ENDED, due_us)), state).await;
@@ -132,10 +132,10 @@ impl Hook {
         }
     }
 
-    /// Releases the records at hand, and any records that the cancelled poll still brings. Open requests go on.
+    /// Releases the prefetched records, and any records that the cancelled poll still brings. Open requests go on.
     async fn give_back(&mut self, state: &Shared<State>) {
         let release = |leased: Leased| state.lock().out.resolve(self.endpoint.namespace, leased.receipt, UNTRIED);
-        self.at_hand.drain(..).for_each(|record| release(record.leased));
+        self.prefetched.drain(..).for_each(|record| release(record.leased));
         if let Some(poll) = self.poll.take() {
             self.task.tell(state.lock().opening.shard, Command::CancelPoll { poll: self.task.id().0 });
             records_of(poll.await).into_iter().flatten().for_each(release);
@@ -156,7 +156,7 @@ impl Hook {
     }
 
     /// Takes the reply to the hook's poll.
-    fn handle_records(&mut self, now: Now, polled: Result<Vec<Leased>, LeaseError>, out: &mut Outbox) {
+    fn handle_records(&mut self, now: Now, polled: Result<Vec<Leased>, LeaseError>, out: &mut PendingOutput) {
         self.is_crowded_out = polled == Err(LeaseError::Overloaded);
         let records = polled.unwrap_or_else(|error| {
             self.poll_us = now.mono_us_after_ms(RETRY_MS);
@@ -169,7 +169,11 @@ impl Hook {
             if self.endpoint.deadline_ms(&leased) <= now.wall_ms {
                 self.give_up(now, &leased, "the record is older than the webhook's greatest age", out);
             } else if let Ok(charge) = self.memory.try_charge(leased.record.len() + RECORD_BYTES) {
-                self.at_hand.push_back(AtHand { leased, until_us: now.mono_us_after_ms(AT_HAND_MS_MAX), charge });
+                self.prefetched.push_back(Prefetched {
+                    leased,
+                    until_us: now.mono_us_after_ms(PREFETCH_MS_MAX),
+                    charge,
+                });
             } else {
                 self.poll_us = now.mono_us_after_ms(RETRY_MS);
                 let later = Resolution::Release { delay_ms: RETRY_MS, counts: false };
@@ -188,7 +192,7 @@ impl Hook {
             hook.pace.hold(until_us);
         }
         while hook.open_count < hook.pace.window(webhook) {
-            let first = self.at_hand.front_mut()?;
+            let first = self.prefetched.front_mut()?;
             if now.mono_us < hook.pace.start_us() {
                 return Some(hook.pace.start_us());
             }
@@ -204,21 +208,21 @@ impl Hook {
             if first.charge.try_grow(REQUEST_BYTES + self.endpoint.answer_bytes_max()).is_err() {
                 return Some(now.mono_us_after_ms(RETRY_MS));
             }
-            let first = self.at_hand.pop_front()?;
+            let first = self.prefetched.pop_front()?;
             self.start(now, first, slot, hook, state);
         }
         None
     }
 
     /// Signs a request, and hands it to the driver. `attempt.rs` continues with the response.
-    fn start(&self, now: Now, record: AtHand, slot: Slot, hook: &mut HookState, state: &mut State) {
-        let AtHand { leased, mut charge, .. } = record;
+    fn start(&self, now: Now, record: Prefetched, slot: Slot, hook: &mut HookState, state: &mut State) {
+        let Prefetched { leased, mut charge, .. } = record;
         let State { calls, out, .. } = state;
         let endpoint = self.endpoint.clone();
-        let Some((identity, event)) = endpoint.read(&leased) else {
+        let Some((meta, event)) = endpoint.read(&leased) else {
             return self.give_up(now, &leased, "the stored record is malformed", out);
         };
-        let request = match endpoint.request(&identity.id, &event, now.wall_ms) {
+        let request = match endpoint.request(&meta.id, &event, now.wall_ms) {
             Ok(request) => request,
             Err(violation) => return self.give_up(now, &leased, &violation.to_string(), out),
         };
@@ -233,7 +237,7 @@ impl Hook {
             hook: self.shared.clone(),
             deadline_ms: endpoint.deadline_ms(&leased),
             endpoint,
-            identity,
+            meta,
             receipt: leased.receipt,
             number: leased.deliveries,
             started: now,
@@ -250,9 +254,9 @@ impl Hook {
         }
         let HookState { pace, open_count, .. } = &*self.shared.lock();
         let webhook = &self.endpoint.webhook;
-        let count = pace.wanted_count(webhook, *open_count).saturating_sub(open_count + self.at_hand.len());
-        let held_bytes: usize = self.at_hand.iter().map(|record| record.leased.record.len()).sum();
-        if count == 0 || held_bytes >= AT_HAND_BYTES_MAX {
+        let count = pace.wanted_count(webhook, *open_count).saturating_sub(open_count + self.prefetched.len());
+        let held_bytes: usize = self.prefetched.iter().map(|record| record.leased.record.len()).sum();
+        if count == 0 || held_bytes >= PREFETCH_BYTES_MAX {
             return None;
         }
         let due_us = self.poll_us.max(pace.start_us().saturating_sub(POLL_LEAD_US));
@@ -262,7 +266,7 @@ impl Hook {
         let is_ordered = webhook.is_ordered && !planted(Bug::WebhookKeysUnordered);
         let acquire = Acquire {
             records_max: count.max(self.sweep_count) as u32,
-            bytes_max: (AT_HAND_BYTES_MAX - held_bytes) as u32,
+            bytes_max: (PREFETCH_BYTES_MAX - held_bytes) as u32,
             wait_ms: if self.is_crowded_out { 0 } else { POLL_WAIT_MS },
             poll: self.task.id().0,
             order: if is_ordered { Order::KeyAlone } else { Order::None },
@@ -274,15 +278,15 @@ impl Hook {
     }
 
     fn lease_ms(&self) -> u64 {
-        AT_HAND_MS_MAX + self.endpoint.webhook.timeout_ms + LEASE_MARGIN_MS
+        PREFETCH_MS_MAX + self.endpoint.webhook.timeout_ms + LEASE_MARGIN_MS
     }
 
     /// Makes a dead letter of a record without a request.
-    fn give_up(&self, now: Now, leased: &Leased, error: &str, out: &mut Outbox) {
-        let identity = self.endpoint.read(leased).map(|(identity, _)| identity).unwrap_or_default();
+    fn give_up(&self, now: Now, leased: &Leased, error: &str, out: &mut PendingOutput) {
+        let meta = self.endpoint.read(leased).map(|(meta, _)| meta).unwrap_or_default();
         let death =
             Death { status: None, error, attempt_count: leased.deliveries.saturating_sub(1), at_ms: now.wall_ms };
-        out.reject(&self.endpoint, leased.receipt, self.endpoint.dead_letter(&identity, &death));
+        out.reject(&self.endpoint, leased.receipt, self.endpoint.dead_letter(&meta, &death));
     }
 
     fn explain(&self, error: LeaseError) {

@@ -19,7 +19,7 @@
 mod attempt;
 mod endpoint;
 mod hook;
-mod outbox;
+mod output;
 mod pace;
 mod state;
 mod verdict;
@@ -37,7 +37,7 @@ use kernel::api::lease::Resolution;
 use kernel::{Catalog, Command, Ctx};
 use model::random::Random;
 use model::{NamespaceId, Now};
-use outbox::Outbox;
+use output::PendingOutput;
 use pace::Pace;
 use state::{ATTEMPT_ENDED, Calls, HookState, OUTPUT_WANTED, RECONFIGURED, State};
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +65,7 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
         hooks: BTreeMap::new(),
         starved: VecDeque::new(),
         calls: Calls::default(),
-        out: Outbox::new(opening.shard, opening.connection),
+        out: PendingOutput::new(opening.shard, opening.connection),
         random: Random::new(opening.seed),
         debts: Debts::default(),
     });
@@ -94,7 +94,7 @@ impl Sender {
             endpoint = Endpoint::open(namespace, &active, &opening.unseal).map(Arc::new);
             if endpoint.is_none() {
                 let reason = "the master key does not open the secret or a header; set them again";
-                self.tasks.tell(opening.shard, ctx.clone(), outbox::pause(&name, active.revision, reason));
+                self.tasks.tell(opening.shard, ctx.clone(), output::pause(&name, active.revision, reason));
             }
         }
         let key = (namespace, name);

@@ -17,7 +17,7 @@ const RECORD_DELAY_MS_MAX: u64 = 10 * 60 * 1_000;
 const PROBE_DELAY_MS_MAX: u64 = 30_000;
 /// A limited endpoint may catch up this much, because timers fire late.
 const BURST_NS: u64 = 20_000_000;
-/// Each lease waits for a sync, so a quick endpoint has further records at hand: one more for each quick success.
+/// Each lease waits for a sync, so a quick endpoint prefetches further records: one more for each quick success.
 const QUICK_US: u64 = 100_000;
 const AHEAD_MAX: usize = 256;
 /// A failure that takes this long wastes a slot.
@@ -51,7 +51,7 @@ impl Pace {
         if self.is_probing() { 1 } else { webhook.in_flight_max as usize }
     }
 
-    /// The most records with an open request or at hand. A limited endpoint has at most one second's records at hand.
+    /// The most records in flight or prefetched. A limited endpoint prefetches at most one second's records.
     pub fn wanted_count(&self, webhook: &Webhook, open_count: usize) -> usize {
         let limit = webhook.rate_max.map_or(usize::MAX, |rate| open_count + rate as usize);
         let window = self.window(webhook);

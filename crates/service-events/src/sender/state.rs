@@ -3,8 +3,8 @@
 //!
 //! Bound: every entry stands for an active webhook or for a leased record.
 
-use super::endpoint::{Endpoint, Identity};
-use super::outbox::Outbox;
+use super::endpoint::{Endpoint, EventMeta};
+use super::output::PendingOutput;
 use super::pace::Pace;
 use crate::debts::Debts;
 use crate::requests::WebhookReport;
@@ -33,7 +33,7 @@ pub struct State {
     /// The webhooks that have a record and no open request, but found no slot. They get the freed slots in order.
     pub starved: VecDeque<Shared<HookState>>,
     pub calls: Calls,
-    pub out: Outbox,
+    pub out: PendingOutput,
     pub random: Random,
     /// For the stored replies.
     pub debts: Debts,
@@ -57,7 +57,7 @@ pub struct HookState {
 pub struct Call {
     pub hook: Shared<HookState>,
     pub endpoint: Arc<Endpoint>,
-    pub identity: Identity,
+    pub meta: EventMeta,
     pub receipt: Receipt,
     /// 1 for the record's first attempt.
     pub number: u32,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives the sender with scripted shards and endpoints.
 
-use super::outbox::UNTRIED;
+use super::output::UNTRIED;
 use super::*;
 use crate::definitions::{Mode, Owner, Sealed, Secrets, Webhook};
 use crate::requests::{ActiveWebhook, AttemptOutcome, EventsError, Follow, Report, Request, SetPause};

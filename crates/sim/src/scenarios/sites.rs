@@ -272,7 +272,7 @@ pub async fn transact(
     marker: Option<Marker>,
 ) -> SendOutcome {
     let ask = async |request| client.ask_home_shard(Command::Transaction(Box::new(request))).await;
-    let begin = transaction::Request::Begin { name: name.into(), timeout_ms: TRANSACTION_MS, seen: None };
+    let begin = transaction::Request::InitProducer { name: name.into(), timeout_ms: TRANSACTION_MS, seen: None };
     let Some(Reply::Transaction(Ok(transaction::Answer::Done(producer)))) = ask(begin).await else {
         return SendOutcome::Void;
     };

@@ -5,7 +5,7 @@
 //! Bound: a walk holds one chunk of the home shard's queues, and the names of one page.
 
 use super::{Outcome, Service, invalid, within};
-use crate::sqs::addresses::Site;
+use crate::sqs::addresses::PublicEndpoint;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
 use crate::sqs::wire::{ListDeadLetterSourceQueues, ListQueues, Output};
@@ -47,9 +47,9 @@ impl Page {
     }
 
     /// Returns the URLs and the next token.
-    fn finish(self, site: &Site) -> (Vec<String>, Option<String>) {
+    fn finish(self, endpoint: &PublicEndpoint) -> (Vec<String>, Option<String>) {
         let last = self.names.last().filter(|_| self.has_more && self.count_max.is_some());
-        (self.names.iter().map(|name| site.url(name)).collect(), last.map(|name| base64::write_id(name.as_bytes())))
+        (self.names.iter().map(|name| endpoint.url(name)).collect(), last.map(|name| base64::write_id(name.as_bytes())))
     }
 }
 
@@ -63,7 +63,7 @@ impl Service {
             next_page.index.iter().filter(|(name, _)| name.starts_with(&prefix)).for_each(|(name, _)| page.offer(name));
             next = next_page.next;
         }
-        let (queue_urls, next_token) = page.finish(&self.site);
+        let (queue_urls, next_token) = page.finish(&self.endpoint);
         Ok(Output::Queues { queue_urls, next_token })
     }
 
@@ -80,7 +80,7 @@ impl Service {
             }
             next = next_page.next;
         }
-        let (queue_urls, next_token) = page.finish(&self.site);
+        let (queue_urls, next_token) = page.finish(&self.endpoint);
         Ok(Output::SourceQueues { queue_urls, next_token })
     }
 

@@ -10,7 +10,7 @@ mod receipts;
 mod receive;
 mod send;
 
-use super::addresses::{Site, name_in_url};
+use super::addresses::{PublicEndpoint, name_in_url};
 use super::errors;
 use super::queue::{Queue, Use};
 use super::wire::{Batch, BatchResult, Code, Entry, Operation, Output, Single, SqsError};
@@ -23,7 +23,7 @@ type Outcome<T> = Result<T, SqsError>;
 /// One request's access to the broker.
 pub struct Service {
     pub call: Call,
-    pub site: Site,
+    pub endpoint: PublicEndpoint,
 }
 
 impl Service {
@@ -58,7 +58,7 @@ impl Service {
             Operation::CreateQueue(request) => Box::pin(self.create_queue(request)).await,
             Operation::GetQueueUrl(request) => {
                 let queue = self.queue_named(&request.queue_name, Use::See).await?;
-                Ok(Output::QueueUrl { queue_url: self.site.url(queue.name()) })
+                Ok(Output::QueueUrl { queue_url: self.endpoint.url(queue.name()) })
             }
             Operation::GetQueueAttributes(request) => self.queue_attributes(request).await,
             Operation::SetQueueAttributes(request) => Box::pin(self.set_attributes(request)).await,

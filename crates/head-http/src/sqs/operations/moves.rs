@@ -47,7 +47,7 @@ impl Service {
                 RedriveState::Failed(_) => "FAILED",
             },
             source_arn: request.source_arn.clone(),
-            destination_arn: job.to.map(|name| self.site.arn(&name)),
+            destination_arn: job.to.map(|name| self.endpoint.arn(&name)),
             max_number_of_messages_per_second: Some(job.rate.into()).filter(|rate| *rate <= RATE_MAX),
             approximate_number_of_messages_moved: job.moved_count,
             approximate_number_of_messages_to_move: Some(job.expected_count),

@@ -51,7 +51,7 @@ impl Service {
                 return Err(Code::QueueNameExists.because(why));
             }
         }
-        Ok(Output::QueueUrl { queue_url: self.site.url(&name) })
+        Ok(Output::QueueUrl { queue_url: self.endpoint.url(&name) })
     }
 
     pub(super) async fn queue_attributes(&self, request: GetQueueAttributes) -> Outcome<Output> {
@@ -64,7 +64,7 @@ impl Service {
             ("ApproximateNumberOfMessagesDelayed", stats.delayed),
         ];
         all.extend(counts.map(|(name, count)| (name.to_owned(), count.to_string())));
-        all.insert("QueueArn".to_owned(), self.site.arn(queue.name()));
+        all.insert("QueueArn".to_owned(), self.endpoint.arn(queue.name()));
         let asked = &request.attribute_names;
         if let Some(unknown) =
             asked.iter().find(|it| *it != "All" && !all.contains_key(*it) && !Attributes::is_known(it))

@@ -36,7 +36,7 @@ impl Service {
         let attempt = request.receive_request_attempt_id.clone().filter(|_| is_fifo).map(Bytes::from);
         let task = &self.call;
         // This only builds the command from the queue's attributes. `task.ask` below sends it.
-        let acquire = queue.poll(&self.call);
+        let acquire = queue.acquire_request(&self.call);
         let lease_ms = visibility_s.map_or(acquire.lease_ms, |seconds| seconds * 1000);
         // A long poll may wait for many seconds. Free the queue's tags and policy, or each receiver would keep them.
         drop(queue);
@@ -85,7 +85,10 @@ impl Service {
             ("ApproximateFirstReceiveTimestamp", leased.first_leased_ms.map(|ms| ms.to_string())),
             ("ApproximateReceiveCount", Some(leased.deliveries.to_string())),
             (TRACE_HEADER, trace),
-            ("DeadLetterQueueSourceArn", source.map(|death| self.site.arn(&death.queue)).filter(|arn| is_text(arn))),
+            (
+                "DeadLetterQueueSourceArn",
+                source.map(|death| self.endpoint.arn(&death.queue)).filter(|arn| is_text(arn)),
+            ),
             ("MessageDeduplicationId", deduplication_id),
             ("MessageGroupId", group),
             ("SenderId", sender),

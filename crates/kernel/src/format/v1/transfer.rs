@@ -15,7 +15,7 @@
 //! ```
 
 use crate::api::origin::Origin;
-use crate::api::transaction::{Identity, Marker};
+use crate::api::transaction::{Marker, ProducerIdAndEpoch};
 use crate::format::v1::fields::{Fields, put_text};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub enum Transfer {
     /// Any shard to owner: store records and feed the topic's bindings.
     Publish { namespace: NamespaceId, partition: PartitionId, batch: Batch },
     /// Home shard to owner: open or end a transaction on these partitions.
-    Transaction { producer: Identity, partitions: Vec<PartitionId>, step: Step },
+    Transaction { producer: ProducerIdAndEpoch, partitions: Vec<PartitionId>, step: Step },
 }
 
 /// One of the two steps of a transaction on a partition. Both travel on one link, which keeps them in order.
@@ -144,7 +144,8 @@ impl Transfer {
                 Transfer::Publish { namespace, partition, batch: batch(&mut fields)? }
             }
             Stage::Transaction => {
-                let producer = Identity { id: ProducerId(fields.u64() as i64), epoch: ProducerEpoch(fields.i16()) };
+                let producer =
+                    ProducerIdAndEpoch { id: ProducerId(fields.u64() as i64), epoch: ProducerEpoch(fields.i16()) };
                 let partitions = (0..fields.count(8)).map(|_| PartitionId(fields.u64())).collect();
                 let step = match fields.u8() {
                     OPEN => Step::Open { name: fields.text() },
@@ -168,7 +169,7 @@ mod tests {
         let namespace = NamespaceId(3);
         let partition = PartitionId(5);
         let origin = Origin(7);
-        let producer = Identity { id: ProducerId(9), epoch: ProducerEpoch(2) };
+        let producer = ProducerIdAndEpoch { id: ProducerId(9), epoch: ProducerEpoch(2) };
         for transfer in [
             Transfer::Transaction { producer, partitions: vec![partition], step: Step::Open { name: "w".into() } },
             Transfer::Transaction { producer, partitions: vec![partition], step: Step::End(Marker::Commit) },

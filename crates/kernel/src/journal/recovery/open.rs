@@ -62,7 +62,7 @@ pub(crate) fn open(
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()
     });
-    state.free_capacity(&checkpoints.objects);
+    state.reserve(&checkpoints.objects);
     // Each object is freed at once, so that the growing state reuses its memory.
     for (key, value) in std::mem::take(&mut checkpoints.objects) {
         let object = Object::decode(&key, &value).map_err(|error| error.named(&name))?;

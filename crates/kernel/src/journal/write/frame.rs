@@ -93,7 +93,7 @@ impl Journal {
     }
 
     /// Closes the open frame if `bytes` more would exceed the size target, or if a large batch would move the body.
-    fn free_capacity(&mut self, bytes: usize) {
+    fn reserve(&mut self, bytes: usize) {
         // Inside an atomic group, keep the frame open as long as the entry fits at all. A group's size estimate can
         // miss copies that a feed makes; such a group is split across frames rather than overflowing one.
         if self.is_in_group() && bytes <= self.frame_capacity_bytes() {
@@ -120,7 +120,7 @@ impl Journal {
     /// When `bytes` is more than a frame holds. The caller checks that first.
     pub(crate) fn begin_group(&mut self, bytes: usize) {
         assert!(bytes <= FRAME_BODY_BYTES_MAX, "a group is bounded before it is logged");
-        self.free_capacity(bytes);
+        self.reserve(bytes);
         self.frame.group_depth += 1;
     }
 
@@ -152,7 +152,7 @@ impl Journal {
         batch: &Batch,
         place: (Offset, LeaderEpoch),
     ) -> Lsn {
-        self.free_capacity(entry::entry_bytes(batch.bytes().len()));
+        self.reserve(entry::entry_bytes(batch.bytes().len()));
         let lsn = self.tail.next();
         let entry = entry::put_append(&mut self.frame.body, partition, from, now.wall_ms, batch, place);
         let header = batch.header();
@@ -200,7 +200,7 @@ impl Journal {
     /// Appends a batch to several queues, storing it once.
     pub(crate) fn log_share(&mut self, now: Now, places: Vec<ShareTarget>, origin: Origin, batch: &Batch) -> Lsn {
         let count = places.len() as u64;
-        self.free_capacity(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
+        self.reserve(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
         let lsn = self.tail.next();
         let leader_epoch = LeaderEpoch(i32::try_from(self.epoch.0).unwrap_or(i32::MAX));
         let entry = entry::put_share(&mut self.frame.body, places, origin, now.wall_ms, batch, leader_epoch);
@@ -215,7 +215,7 @@ impl Journal {
 
     pub(crate) fn log(&mut self, entry: Entry) -> Lsn {
         debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");
-        self.free_capacity(entry::put_bytes(&entry));
+        self.reserve(entry::put_bytes(&entry));
         let lsn = self.tail.next();
         entry::put(&mut self.frame.body, &entry);
         self.state.apply(lsn, &entry);
@@ -230,7 +230,7 @@ impl Journal {
 
     /// Logs an entry that has already been applied to the state.
     pub(crate) fn log_folded(&mut self, entry: &Entry) -> Lsn {
-        self.free_capacity(entry::put_bytes(entry));
+        self.reserve(entry::put_bytes(entry));
         entry::put(&mut self.frame.body, entry);
         self.tail.next()
     }
@@ -238,7 +238,7 @@ impl Journal {
     /// Logs several entries in one frame.
     pub(crate) fn log_group(&mut self, entries: Vec<Entry>) -> Lsn {
         let bytes = entries.iter().map(entry::put_bytes).sum();
-        self.free_capacity(bytes);
+        self.reserve(bytes);
         let lsn = self.tail.next();
         for entry in entries {
             debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");

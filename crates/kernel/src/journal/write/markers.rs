@@ -4,7 +4,7 @@
 //! Owns: the entries of both steps. Must not know: who decides a step (`shard/transactions/`).
 
 use crate::api::origin::Origin;
-use crate::api::transaction::Identity;
+use crate::api::transaction::ProducerIdAndEpoch;
 use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::journal::Journal;
 use crate::log::transactions::Change;
@@ -24,7 +24,7 @@ pub(crate) fn step_bytes(step: &Step) -> usize {
 
 impl Journal {
     /// Logs a step of a transaction on each of these partitions that still exists.
-    pub(crate) fn log_step(&mut self, now: Now, producer: Identity, partitions: &[PartitionId], step: &Step) {
+    pub(crate) fn log_step(&mut self, now: Now, producer: ProducerIdAndEpoch, partitions: &[PartitionId], step: &Step) {
         let marker = match step {
             Step::Open { name } => {
                 for id in partitions {

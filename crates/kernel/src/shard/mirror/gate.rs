@@ -72,7 +72,7 @@ fn is_served_away(state: &State, ctx: &Ctx, command: &Command) -> bool {
         | Command::DeleteTopic { .. }
         | Command::InitProducer
         | Command::PublishVia { .. }
-        | Command::CoordinatorIn { .. }
+        | Command::StageInTransaction { .. }
         | Command::Acquire(_)
         | Command::Resolve(_)
         | Command::DeclareExchange(_)

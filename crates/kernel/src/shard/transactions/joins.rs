@@ -16,7 +16,7 @@ use super::WAIT_MS_MAX;
 use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::{PublishError, TransactionalIdError};
 use crate::api::pending::Pending;
-use crate::api::transaction::{Identity, TransactionError};
+use crate::api::transaction::{ProducerIdAndEpoch, TransactionError};
 use model::{Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
 
@@ -33,14 +33,14 @@ struct JoinQueue {
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Joins {
-    wait_queues: BTreeMap<(PartitionId, Identity), JoinQueue>,
+    wait_queues: BTreeMap<(PartitionId, ProducerIdAndEpoch), JoinQueue>,
     bytes: u64,
     /// No wait queue ends before this monotonic time.
     check_us: Option<u64>,
 }
 
-fn key_of(publish: &Publish) -> (PartitionId, Identity) {
-    (publish.partition, Identity::of(publish.batch.header()))
+fn key_of(publish: &Publish) -> (PartitionId, ProducerIdAndEpoch) {
+    (publish.partition, ProducerIdAndEpoch::of(publish.batch.header()))
 }
 
 fn bytes_of(publish: &Publish) -> u64 {
@@ -68,7 +68,7 @@ impl Joins {
     }
 
     /// Removes one wait queue.
-    pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: Identity) -> Vec<Pending> {
+    pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: ProducerIdAndEpoch) -> Vec<Pending> {
         let Some(JoinQueue { batches, bytes, .. }) = self.wait_queues.remove(&(partition, producer)) else {
             return Vec::new();
         };

@@ -3,7 +3,7 @@
 //!
 //! | function | Kafka's request | effect |
 //! |---|---|---|
-//! | `begin` | InitProducerId | issues the producer id and epoch, together an `Identity` |
+//! | `begin` | InitProducerId | issues the producer id and epoch, together an `ProducerIdAndEpoch` |
 //! | `join` | AddPartitionsToTxn, AddOffsetsToTxn | opens the transaction, and adds partitions |
 //! | `stage` | TxnOffsetCommit | gives a coordinator changes that count only after a commit |
 //! | `end` | EndTxn | commits or aborts |
@@ -38,7 +38,8 @@ use crate::api::error::{CoordinatorError, TransactionalIdError};
 use crate::api::live_state::Arrival;
 use crate::api::reply::Reply;
 use crate::api::transaction::{
-    Answer, Identity, InTransaction, Marker, NAME_BYTES_MAX, PARTITIONS_MAX, Request, Status, Target, TransactionError,
+    Answer, InTransaction, Marker, NAME_BYTES_MAX, PARTITIONS_MAX, ProducerIdAndEpoch, Request, Status, Target,
+    TransactionError,
 };
 use crate::auth::{Action, Resource};
 use crate::format::v1::entry::{Entry, put_bytes};
@@ -109,12 +110,12 @@ struct Held {
     number: u64,
     until_us: u64,
     to: (ConnectionId, RequestId),
-    producer: Identity,
+    producer: ProducerIdAndEpoch,
 }
 
 /// A request that has had its effect.
 struct Done {
-    producer: Identity,
+    producer: ProducerIdAndEpoch,
     /// The reply waits for these shards.
     awaits: Vec<ShardId>,
 }
@@ -164,7 +165,7 @@ impl TransactionOps<'_> {
     pub(super) fn handle(&mut self, ctx: &Ctx, request_id: RequestId, request: Box<Request>) {
         let done = match &*request {
             _ if self.journal().has_failed() => Err(TransactionError::LogFailed),
-            Request::Begin { name, timeout_ms, seen } => self.begin(ctx, name, *timeout_ms, *seen),
+            Request::InitProducer { name, timeout_ms, seen } => self.init_producer(ctx, name, *timeout_ms, *seen),
             Request::Join { name, producer, partitions } => self.join_explicitly(ctx, name, *producer, partitions),
             Request::End { name, producer, marker, bumps } => self.end(ctx, name, *producer, *marker, *bumps),
             Request::Abort(target) => self.abort(ctx, target),
@@ -201,7 +202,7 @@ impl TransactionOps<'_> {
     fn reply(
         &mut self,
         (connection, request_id): (ConnectionId, RequestId),
-        result: Result<Identity, TransactionError>,
+        result: Result<ProducerIdAndEpoch, TransactionError>,
     ) {
         let after = self.last_lsn();
         self.journal().reply_after(after, connection, request_id, Reply::Transaction(result.map(Answer::Done)));
@@ -228,12 +229,12 @@ impl TransactionOps<'_> {
 
     /// Starts a producer epoch (InitProducerId); only `join` opens a transaction. `seen` is the id and epoch that the
     /// client already has (KIP-360). It tells a retry, which must not bump the epoch twice, from a fenced producer.
-    fn begin(
+    fn init_producer(
         &mut self,
         ctx: &Ctx,
         name: &Arc<str>,
         timeout_ms: u32,
-        seen: Option<Identity>,
+        seen: Option<ProducerIdAndEpoch>,
     ) -> Result<Done, TransactionError> {
         let name = own_name(ctx, name)?;
         if name.name.is_empty() || name.name.len() > NAME_BYTES_MAX {
@@ -260,7 +261,7 @@ impl TransactionOps<'_> {
         // After a restart, we no longer know which shards the previous transaction touched. The reply therefore waits
         // for every shard that has not yet confirmed its transaction transfers.
         let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
-        let previous = seen.map(|seen| (seen, Cause::Begin));
+        let previous = seen.map(|seen| (seen, Cause::InitProducer));
         let is_repeated = seen.is_some() && seen == metadata.previous.map(|(previous, _)| previous);
         if is_repeated && !matches!(metadata.status, Status::Ended(_)) {
             return Ok(Done { producer: metadata.producer, awaits });
@@ -276,24 +277,24 @@ impl TransactionOps<'_> {
             }
             return Ok(Done { producer: metadata.producer, awaits });
         }
-        let (marked, producer) = self.raise(metadata.producer);
+        let (marked, producer) = self.bump_epoch(metadata.producer);
         self.decide(&name, &metadata, marked, Marker::Abort, fresh(producer, previous));
         Ok(self.begun(producer, awaits))
     }
 
-    fn begun(&mut self, producer: Identity, awaits: Vec<ShardId>) -> Done {
+    fn begun(&mut self, producer: ProducerIdAndEpoch, awaits: Vec<ShardId>) -> Done {
         self.transactions.live.insert(producer.id, Live { is_first_transaction: true, ..Live::default() });
         Done { producer, awaits }
     }
 
-    fn new_identity(&mut self) -> Identity {
-        Identity { id: self.producers.issue_id(self.coordinators.journal), epoch: ProducerEpoch(0) }
+    fn new_identity(&mut self) -> ProducerIdAndEpoch {
+        ProducerIdAndEpoch { id: self.producers.issue_id(self.coordinators.journal), epoch: ProducerEpoch(0) }
     }
 
     /// Bumps the epoch. Returns the identity to write into the markers, and the identity for the next transaction. They
     /// differ only at `i16::MAX`: that epoch is reserved for markers, so the producer gets a new id.
-    fn raise(&mut self, producer: Identity) -> (Identity, Identity) {
-        let raised = Identity { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer };
+    fn bump_epoch(&mut self, producer: ProducerIdAndEpoch) -> (ProducerIdAndEpoch, ProducerIdAndEpoch) {
+        let raised = ProducerIdAndEpoch { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer };
         (raised, if raised.epoch.0 == i16::MAX { self.new_identity() } else { raised })
     }
 
@@ -313,12 +314,16 @@ impl TransactionOps<'_> {
         key
     }
 
-    fn current(&self, name: &TransactionalId, producer: Identity) -> Result<TransactionMetadata, TransactionalIdError> {
+    fn current(
+        &self,
+        name: &TransactionalId,
+        producer: ProducerIdAndEpoch,
+    ) -> Result<TransactionMetadata, TransactionalIdError> {
         let metadata = self.transaction_table().get(name).ok_or(TransactionalIdError::Unknown)?;
         metadata.check(producer).map(|()| metadata)
     }
 
-    fn live(&mut self, producer: Identity) -> &mut Live {
+    fn live(&mut self, producer: ProducerIdAndEpoch) -> &mut Live {
         self.transactions.live.entry(producer.id).or_default()
     }
 
@@ -326,7 +331,7 @@ impl TransactionOps<'_> {
         &mut self,
         ctx: &Ctx,
         name: &Arc<str>,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         partitions: &[(TopicId, u32)],
     ) -> Result<Done, TransactionError> {
         let name = own_name(ctx, name)?;
@@ -350,7 +355,7 @@ impl TransactionOps<'_> {
     pub(super) fn join_for_batch(
         &mut self,
         name: &Arc<str>,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         partition: (TopicId, u32),
         account: &Account,
     ) -> Result<(), TransactionError> {
@@ -366,7 +371,7 @@ impl TransactionOps<'_> {
     fn join(
         &mut self,
         name: &TransactionalId,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         partitions: &[(TopicId, u32)],
         account: &Account,
         capacity: &Capacity,
@@ -434,7 +439,7 @@ impl TransactionOps<'_> {
             self.journal().log(Entry::KvPair { which: TRANSACTIONS, pair });
             self.journal().charge_pair(TRANSACTIONS, &key, account);
         }
-        self.take_step(producer, new.into_iter(), &step);
+        self.notify_partitions(producer, new.into_iter(), &step);
         self.journal().end_group();
         Ok(others.into_iter().collect())
     }
@@ -446,7 +451,12 @@ impl TransactionOps<'_> {
 
     /// Tells partitions that the transaction opens or ends (for an end, Kafka's WriteTxnMarkers). Logs that step for
     /// the partitions on this shard, and one transfer for each other shard.
-    fn take_step(&mut self, producer: Identity, partitions: impl Iterator<Item = (PartitionId, Joined)>, step: &Step) {
+    fn notify_partitions(
+        &mut self,
+        producer: ProducerIdAndEpoch,
+        partitions: impl Iterator<Item = (PartitionId, Joined)>,
+        step: &Step,
+    ) {
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         partitions.for_each(|(id, joined)| by_shard.entry(joined.shard).or_default().push(id));
         let now = self.now;
@@ -460,14 +470,14 @@ impl TransactionOps<'_> {
         }
     }
 
-    /// Handles [`Command::CoordinatorIn`] (TxnOffsetCommit): checks the producer's transaction, and passes `input` to
+    /// Handles [`Command::StageInTransaction`] (TxnOffsetCommit): checks the producer's transaction, and passes `input` to
     /// the coordinator with the id `which`. That coordinator keeps the changes pending until the transaction ends.
     pub(super) fn stage(
         &mut self,
         ctx: &Ctx,
         request_id: RequestId,
         transaction: &InTransaction,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         which: u8,
         input: &Bytes,
     ) {
@@ -496,7 +506,7 @@ impl TransactionOps<'_> {
         &mut self,
         ctx: &Ctx,
         transaction: &InTransaction,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
     ) -> Result<(), TransactionError> {
         let name = own_name(ctx, &transaction.name)?;
         if self.journal().has_failed() {
@@ -521,7 +531,7 @@ impl TransactionOps<'_> {
         &mut self,
         ctx: &Ctx,
         name: &Arc<str>,
-        producer: Identity,
+        producer: ProducerIdAndEpoch,
         marker: Marker,
         bumps: bool,
     ) -> Result<Done, TransactionError> {
@@ -581,9 +591,9 @@ impl TransactionOps<'_> {
         metadata: &TransactionMetadata,
         marker: Marker,
         bumps: bool,
-    ) -> Identity {
+    ) -> ProducerIdAndEpoch {
         let (marked, producer) =
-            if bumps { self.raise(metadata.producer) } else { (metadata.producer, metadata.producer) };
+            if bumps { self.bump_epoch(metadata.producer) } else { (metadata.producer, metadata.producer) };
         let previous = if bumps { Some((metadata.producer, Cause::End)) } else { metadata.previous };
         let next = TransactionMetadata {
             producer,
@@ -602,7 +612,7 @@ impl TransactionOps<'_> {
         &mut self,
         name: &TransactionalId,
         metadata: &TransactionMetadata,
-        marked: Identity,
+        marked: ProducerIdAndEpoch,
         marker: Marker,
         next: TransactionMetadata,
     ) {
@@ -622,7 +632,7 @@ impl TransactionOps<'_> {
         self.journal().log_group(joined.iter().map(|(partition, _)| removal(*partition)).collect());
         let is_overdue = |live: &Live| live.deadline_us <= now.mono_us;
         if !(planted(Bug::TimeoutLeavesNoMarker) && self.transactions.live.get(&id).is_some_and(is_overdue)) {
-            self.take_step(marked, joined.into_iter(), &step);
+            self.notify_partitions(marked, joined.into_iter(), &step);
         }
         self.coordinators.log_staged(now, staged);
         self.journal().end_group();

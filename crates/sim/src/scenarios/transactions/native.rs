@@ -38,8 +38,8 @@ fn in_transaction(name: usize) -> Box<InTransaction> {
     Box::new(InTransaction { name: writer_name(name), joins: true })
 }
 
-fn producer_of(identity: Identity) -> transaction::Identity {
-    transaction::Identity { id: ProducerId(identity.producer), epoch: ProducerEpoch(identity.epoch) }
+fn producer_of(identity: Identity) -> transaction::ProducerIdAndEpoch {
+    transaction::ProducerIdAndEpoch { id: ProducerId(identity.producer), epoch: ProducerEpoch(identity.epoch) }
 }
 
 fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
@@ -47,9 +47,11 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
     let decide = |request| to_home_shard(Command::Transaction(Box::new(request)));
     let isolation = Isolation::Committed;
     match *request {
-        Request::Begin { name, timeout_ms, seen } => {
-            decide(transaction::Request::Begin { name: writer_name(name), timeout_ms, seen: seen.map(producer_of) })
-        }
+        Request::Begin { name, timeout_ms, seen } => decide(transaction::Request::InitProducer {
+            name: writer_name(name),
+            timeout_ms,
+            seen: seen.map(producer_of),
+        }),
         Request::Join { .. } | Request::JoinGroup { .. } => unreachable!("only the old Kafka protocol joins"),
         Request::Publish { writer, partition, ref batches } => {
             let place = scene.places[partition as usize];
@@ -69,7 +71,7 @@ fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
             let input = [&[name as u8][..], &offset.to_le_bytes(), &staged_by.to_le_bytes()].concat().into();
             let transaction = in_transaction(name);
             let producer = producer_of(writer);
-            to_home_shard(Command::CoordinatorIn { transaction, producer, which: POSITIONS, input })
+            to_home_shard(Command::StageInTransaction { transaction, producer, which: POSITIONS, input })
         }
         Request::End { name, writer, commits } => {
             let name = writer_name(name);

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gathers the sender's commands and requests, so that many records share one command.
 //!
-//! This is a buffer in memory. It is unrelated to the kernel's durable outbox between shards.
-//!
 //! Owns: the resolutions of one step, and the news for the coordinator. Must not know: any decision.
 //! Bound: a command stands for leased records or for a webhook, and the shard grants no lease while it lags.
 //!
@@ -38,7 +36,7 @@ pub struct DeadLetter {
     pub letter: DeadLetters,
 }
 
-pub struct Outbox {
+pub struct PendingOutput {
     shard: ShardId,
     connection: ConnectionId,
     pub group: Arc<str>,
@@ -57,9 +55,9 @@ pub fn pause(name: &str, revision: u64, reason: &str) -> Command {
     SetPause { kind: Kind::Webhook, name: name.to_owned(), pause, revision: Some(revision) }.command()
 }
 
-impl Outbox {
-    pub fn new(shard: ShardId, connection: ConnectionId) -> Outbox {
-        Outbox {
+impl PendingOutput {
+    pub fn new(shard: ShardId, connection: ConnectionId) -> PendingOutput {
+        PendingOutput {
             shard,
             connection,
             group: QUEUE_GROUP.into(),
