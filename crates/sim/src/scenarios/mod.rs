@@ -209,6 +209,3 @@ pub fn suited(bug: Bug) -> &'static str {
 pub fn costs_only(bug: Bug) -> bool {
     matches!(bug, Bug::RecoveryReadsAll | Bug::AnnouncedLengthReserved)
 }
-
-#[cfg(test)]
-mod tests;

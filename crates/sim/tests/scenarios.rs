@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs a few seeds of every scenario and checks determinism. The optimized `polylog-sim` runs many more.
+//! Runs a few seeds of every scenario and checks determinism. `polylog-sim` runs many more.
+//!
+//! These tests stand outside `src/`, so that they use the optimised library. Unit tests compile without optimisation.
 
-use super::*;
+use model::planted::Bug;
+use sim::scenarios::{Setup, kernel, meta, named, streams, suited};
 
 #[track_caller]
 fn clean(name: &str, seeds: std::ops::Range<u64>, shard_count: u32) {
@@ -169,7 +172,7 @@ fn a_run_without_some_operations_is_the_same_run_without_them() {
 
 #[test]
 fn the_page_on_reliability_has_a_row_for_every_planted_bug_and_no_other() {
-    let page = include_str!("../../../../docs/reliability.md");
+    let page = include_str!("../../../docs/reliability.md");
     let (_, table) = page.split_once("<!-- planted -->").expect("the table begins");
     let (table, _) = table.split_once("<!-- /planted -->").expect("the table ends");
     let rows: Vec<String> =
