@@ -259,3 +259,24 @@ fn commands_in_flight_yield_their_own_replies_in_the_order_of_arrival() {
     let state = tasks.state.lock();
     assert!(state.in_flight.is_empty() && state.arrived.is_empty(), "a dropped set leaves nothing behind");
 }
+
+#[test]
+fn commands_beyond_the_window_leave_in_order_as_replies_arrive() {
+    const WINDOW: u64 = in_flight::WINDOW as u64;
+    let mut tasks = Tasks::new(1, at(0));
+    tasks.spawn(ctx(), async |task| {
+        let mut in_flight = InFlight::new(&task);
+        (0..WINDOW + 2).for_each(|number| in_flight.send(number, SHARD, numbered(number)));
+        let mut reply_count = 0;
+        while in_flight.next_reply().await.is_some() {
+            reply_count += 1;
+        }
+        reply_count
+    });
+    for numbers in [0..WINDOW, WINDOW..WINDOW + 2] {
+        let sent = submissions(&mut tasks);
+        assert_eq!(commands(&sent), Vec::from_iter(numbers.map(numbered)));
+        sent.iter().for_each(|submission| tasks.handle_reply(submission.request_id, Reply::Done(Ok(0))));
+    }
+    assert_eq!(outcomes(&mut tasks), [WINDOW + 2]);
+}
