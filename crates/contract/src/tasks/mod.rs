@@ -172,8 +172,16 @@ impl<T> Tasks<T> {
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let id = TaskId(self.state.lock().next_number());
-        let future = Box::pin(start(Task { ctx, id, state: self.state.clone() }));
+        // The compiler copies this function for each verb of each head, so the work is in two shared functions.
+        let task = self.new_task(ctx);
+        self.schedule(task.id, Box::pin(start(task)))
+    }
+
+    fn new_task(&self, ctx: Arc<Ctx>) -> Task {
+        Task { ctx, id: TaskId(self.state.lock().next_number()), state: self.state.clone() }
+    }
+
+    fn schedule(&mut self, id: TaskId, future: Pin<Box<dyn Future<Output = T> + Send>>) -> TaskId {
         self.running.insert(id, Running { future, taken_bytes: 0 });
         self.state.lock().ready.insert(id);
         id

@@ -54,22 +54,15 @@ pub struct Running {
 }
 
 /// Runs a verb up to its first wait.
+///
+/// Each verb has its own copy of this function. Inlined, those copies would add 200 KB to the session's hot loop.
+#[inline(never)]
 pub fn start<F>(cx: &mut Cx<'_>, verb: impl FnOnce(VerbTask) -> F) -> Started<Running>
 where
     F: Future<Output = Finish> + Send + 'static,
 {
-    let session = Shared::new(SessionState::of(cx));
-    let mut tasks = Box::new(Tasks::with_catalog(cx.sequence.into(), cx.now, Arc::new(cx.catalog.clone())));
-    tasks.spawn(cx.who.clone(), |task| {
-        verb(VerbTask {
-            version: cx.format.version,
-            settings: cx.settings.clone(),
-            connected_us: cx.connected_us,
-            session: session.clone(),
-            task,
-        })
-    });
-    let mut running = Running { tasks, session, awaits_driver: None };
+    let mut running = Running::new(cx);
+    running.tasks.spawn(cx.who.clone(), |task| verb(VerbTask::new(cx, &running.session, task)));
     match running.advance(cx) {
         None => Started::Running(running),
         Some(outcome) => Started::Done(outcome),
@@ -87,6 +80,16 @@ pub fn unexpected_reply() -> Finish {
 }
 
 impl VerbTask {
+    fn new(cx: &Cx<'_>, session: &Shared<SessionState>, task: Task) -> VerbTask {
+        VerbTask {
+            version: cx.format.version,
+            settings: cx.settings.clone(),
+            connected_us: cx.connected_us,
+            session: session.clone(),
+            task,
+        }
+    }
+
     /// The client with its present rights. [`Task::ctx`] keeps the rights from the start of the request, and so misses
     /// a right that an administrator revokes while the verb waits.
     pub fn who(&self) -> Arc<Ctx> {
@@ -139,6 +142,11 @@ impl SessionState {
 }
 
 impl Running {
+    fn new(cx: &Cx<'_>) -> Running {
+        let tasks = Box::new(Tasks::with_catalog(cx.sequence.into(), cx.now, Arc::new(cx.catalog.clone())));
+        Running { tasks, session: Shared::new(SessionState::of(cx)), awaits_driver: None }
+    }
+
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
         self.tasks.handle_reply(RequestId(REQUEST_ID_MIN + u64::from(part)), reply);
         self.advance(cx)
