@@ -158,6 +158,10 @@ impl RuleCommand {
 impl RuleScope {
     /// The query parameter that selects the namespace. `names_object` tells of a flag such as `--topic`.
     fn parameter(&self, names_object: bool) -> Result<String, CommandError> {
+        // An empty shell variable after `--namespace` must not grant rights in the default namespace.
+        if self.cluster && self.namespace == Some(None) {
+            return Err(CommandError::usage("--namespace needs a name beside --cluster"));
+        }
         let is_cluster = self.cluster || self.namespace == Some(None);
         if is_cluster == names_object {
             return Err(CommandError::usage(

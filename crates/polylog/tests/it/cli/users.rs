@@ -78,6 +78,7 @@ fn a_rule_on_the_namespace_itself_takes_the_new_spelling_and_the_former_one() {
         cli.run(&format!("rule remove ann --allow alter {removing}")).ok();
         assert_eq!(cli.run(&format!("rule check ann alter {adding}")).code, 1);
     }
+    cli.run("rule add ann --allow alter --cluster --namespace").fails(2, "needs a name");
     cli.run("rule add ann --allow alter --namespace shop").fails(2, "exactly one");
     cli.run("rule add ann --allow alter --topic t --namespace").fails(2, "exactly one");
     cli.run("rule add ann --allow alter --topic t --namespace shop --vhost /").fails(2, "both");
