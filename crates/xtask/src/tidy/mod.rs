@@ -15,6 +15,7 @@ mod names;
 mod neutral;
 mod paths;
 mod places;
+mod profiles;
 mod prose;
 mod reasons;
 mod source;
@@ -57,6 +58,7 @@ const CHECKS: &[(&str, Check)] = &[
         in_both(workspace, &|metadata| reasons::check(metadata, texts))
     }),
     ("one Arrow", |workspace, _| Ok(one_arrow(&workspace.read("sql/Cargo.lock")?))),
+    ("full optimisation in dist", |workspace, _| Ok(profiles::check(&workspace.read("Cargo.toml")?))),
     ("links, and the index of pages", |_, texts| Ok(links::check(texts))),
     ("source paths in pages and comments", |workspace, texts| Ok(paths::check(&workspace.files()?, texts))),
     ("readme blocks are run", |_, texts| {
