@@ -159,8 +159,16 @@ pub fn is_compiler_wrapper() -> bool {
 /// Becomes the compiler, and turns optimisation off for unit tests.
 ///
 /// Unit tests compile their crate a second time, and then run for seconds. A cargo profile cannot tell both apart.
+///
+/// A crate's first compilation is also not incremental. Incremental state costs time and gigabytes, and pays only if
+/// somebody edits the crate. The first edit then builds that state.
 pub fn run_compiler() -> ExitCode {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if dependency_file(&arguments).is_some_and(|file| !file.exists())
+        && let Some(option) = arguments.iter_mut().find(|word| word.to_string_lossy().starts_with("incremental="))
+    {
+        *option = "codegen-units=1".into();
+    }
     let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
     let is_unoptimised = arguments.contains(&"--test".into()) && !OPTIMISED_TESTS.contains(&package.as_str());
     let why = Command::new(&arguments[0]).args(&arguments[1..]).args(is_unoptimised.then_some("-Copt-level=0")).exec();
@@ -168,9 +176,23 @@ pub fn run_compiler() -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// The list of source files that the compiler writes for these `arguments`, and leaves behind.
+fn dependency_file(arguments: &[OsString]) -> Option<PathBuf> {
+    let value_of = |flag: &str| arguments.iter().skip_while(|word| *word != flag).nth(1);
+    let suffix = arguments.iter().find_map(|word| word.to_str()?.strip_prefix("extra-filename="))?;
+    Some(Path::new(value_of("--out-dir")?).join(format!("{}{suffix}.d", value_of("--crate-name")?.display())))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_compilers_arguments_name_its_dependency_file() {
+        let file = |line: &str| dependency_file(&Vec::from_iter(line.split(' ').map(OsString::from)));
+        assert_eq!(file("rustc --crate-name ops -C extra-filename=-1f --out-dir /x"), Some("/x/ops-1f.d".into()));
+        assert_eq!(file("rustc -vV"), None);
+    }
 
     #[test]
     fn test_programs_are_found_among_cargos_messages() {
