@@ -29,7 +29,7 @@ const FINGERPRINTS: [u32; VERSION as usize] = [
     3_775_481_281,
     3_586_939_673,
     4_011_307_068,
-    3_477_236_153,
+    3_953_867_700,
 ];
 const SAMPLES: usize = 2000;
 /// No enum has this many variants.
