@@ -76,7 +76,8 @@ mod tests {
     proptest! {
         #[test]
         fn every_name_comes_back_from_its_addresses(name in ".{1,20}") {
-            let endpoint = PublicEndpoint { base_url: "http://localhost:7080".to_owned(), region: "eu-west-1".to_owned() };
+            let base_url = "http://localhost:7080".to_owned();
+            let endpoint = PublicEndpoint { base_url, region: "eu-west-1".to_owned() };
             let arn = endpoint.arn(&name);
             prop_assert_eq!(name_in_arn(&arn), Some(&*name));
             prop_assert_eq!(name_in_url(&endpoint.url(&name)), Ok(name));

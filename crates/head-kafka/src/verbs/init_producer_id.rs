@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! InitProducerId. An idempotent producer always gets a new id with epoch 0. With a transactional id, the request
-//! becomes `Request::InitProducer`, which fences the id's earlier producers and aborts their open transaction. It opens no
-//! transaction. `kernel/src/shard/transactions/mod.rs` decides it, and `transaction.rs` has the next requests.
+//! becomes `Request::InitProducer`, which fences the id's earlier producers and aborts their open transaction. It opens
+//! no transaction. `kernel/src/shard/transactions/mod.rs` decides it, and `transaction.rs` has the next requests.
 
 use super::task::{self, Finish, VerbTask};
 use crate::errors;

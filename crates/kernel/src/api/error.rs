@@ -217,7 +217,8 @@ pub enum CoordinatorError {
     Denied,
     /// This shard hosts no coordinator with that number.
     NotFound,
-    /// The writer of a [`crate::Command::StageInTransaction`] has no such transaction, so the coordinator was not called.
+    /// The writer of a [`crate::Command::StageInTransaction`] has no such transaction, so the coordinator was not
+    /// called.
     TransactionalId(TransactionalIdError),
     /// The decision exceeds [`crate::api::coordinator::DECISION_BYTES_MAX`].
     TooLarge,

@@ -6,7 +6,8 @@
 //! `docs/internals/transactions.md`.
 //!
 //! ```text
-//! InitProducer -> { Publish with a transactional id | Join | Command::StageInTransaction } ... -> every reply has come -> End
+//! InitProducer -> { Publish with a transactional id | Join | Command::StageInTransaction } ...
+//!              -> every reply has come -> End
 //! ```
 //! An `End` that leaves before those replies can overtake a publish that waits for room.
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The task that delivers the events of one partition for all triggers of its topic. Start at [`Partition::run`].
 //!
+//! A *lane* is one trigger's progress in this partition (`lane.rs`). A *round* is one commit request (`round.rs`).
+//!
 //! Owns: the order of reading, matching and committing, and the offset of the next read.
 //!
 //! Each trigger has its own offset, as a consumer group has, but one read serves every trigger whose offset lies within

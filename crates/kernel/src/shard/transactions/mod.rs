@@ -3,7 +3,7 @@
 //!
 //! | function | Kafka's request | effect |
 //! |---|---|---|
-//! | `begin` | InitProducerId | issues the producer id and epoch, together an `ProducerIdAndEpoch` |
+//! | `init_producer` | InitProducerId | issues the producer id and epoch, together a `ProducerIdAndEpoch` |
 //! | `join` | AddPartitionsToTxn, AddOffsetsToTxn | opens the transaction, and adds partitions |
 //! | `stage` | TxnOffsetCommit | gives a coordinator changes that count only after a commit |
 //! | `end` | EndTxn | commits or aborts |
@@ -470,8 +470,8 @@ impl TransactionOps<'_> {
         }
     }
 
-    /// Handles [`Command::StageInTransaction`] (TxnOffsetCommit): checks the producer's transaction, and passes `input` to
-    /// the coordinator with the id `which`. That coordinator keeps the changes pending until the transaction ends.
+    /// Handles [`Command::StageInTransaction`] (TxnOffsetCommit): checks the producer's transaction, and passes `input`
+    /// to the coordinator with the id `which`. That coordinator keeps the changes pending until the transaction ends.
     pub(super) fn stage(
         &mut self,
         ctx: &Ctx,
