@@ -502,8 +502,15 @@ fn remoting() -> [(&'static str, &'static str, Vec<u8>); 5] {
     let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"t"}]}]}"#;
     let record = batch::Record::of(b"\x02k\x02v\0", 0).expect("a key, a value and no header");
     let place = stored::StoredPosition { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
+    let store_host = ([127, 0, 0, 1], 10911).into();
     let mut message = Vec::new();
-    stored::write(&mut message, &Default::default(), place, &View::of(record, head_rocketmq::ORIGIN), &[]);
+    stored::write(
+        &mut message,
+        (&Default::default(), store_host),
+        place,
+        &View::of(record, head_rocketmq::ORIGIN),
+        &[],
+    );
     [
         ("rocketmq_frame", "send", send.to_bytes()),
         ("rocketmq_frame", "batch", Frame { code: 320, encoding: Encoding::Binary, ..send }.to_bytes()),

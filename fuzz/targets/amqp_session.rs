@@ -160,6 +160,7 @@ impl Kernel {
             origin: if self.count % 3 == 0 { Origin::VERBATIM } else { head_amqp::ORIGIN },
             topic: None,
             deaths: None,
+            remaining: None,
         })
     }
 }

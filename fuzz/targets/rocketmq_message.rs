@@ -32,6 +32,6 @@ fuzz_target!(|data: &[u8]| {
 fn deliver(view: &View<'_>) -> Message {
     let place = StoredPosition { topic: "t", queue: 0, offset: 0, physical_offset: 0 };
     let mut out = Vec::new();
-    stored::write(&mut out, &Settings::default(), place, view, &[]);
+    stored::write(&mut out, (&Settings::default(), UNKNOWN_HOST), place, view, &[]);
     stored::read(&out.into()).unwrap().remove(0).message
 }
