@@ -55,7 +55,7 @@ pub struct Running {
 
 /// Runs a verb up to its first wait.
 ///
-/// Each verb has its own copy of this function. Inlined, those copies would add 200 KB to the session's hot loop.
+/// Each verb has its own copy of this function. Inlined, those copies would bloat the session's hot loop.
 #[inline(never)]
 pub fn start<F>(cx: &mut Cx<'_>, verb: impl FnOnce(VerbTask) -> F) -> Started<Running>
 where
