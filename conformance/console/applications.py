@@ -9,7 +9,7 @@ import paho.mqtt.client as mqtt
 import paho_loop
 import pika
 import rocketmq
-from rocketmq.v5.client.connection import RpcClient
+import rocketmq_loop  # noqa: F401
 
 from case import until
 
@@ -57,17 +57,6 @@ def amqp(broker, stack):
         channel.basic_publish("", "parcels", json.dumps({"parcel": number}), properties)
     channel.basic_reject(channel.basic_get("parcels")[0].delivery_tag, requeue=False)
     channel.basic_get("parcels")
-
-
-def query_route(*arguments, query=RpcClient.query_topic_route_async, **options):
-    """Avoids a race in the client: after a quick answer its callback runs on the caller's thread, which has no loop."""
-    future = query(*arguments, **options)
-    add = future.add_done_callback
-    future.add_done_callback = lambda callback: RpcClient.get_channel_io_loop().call_soon_threadsafe(add, callback)
-    return future
-
-
-RpcClient.query_topic_route_async = query_route
 
 
 def rocket(broker, stack):

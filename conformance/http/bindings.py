@@ -291,6 +291,7 @@ class Clients(contextlib.ExitStack):
 
     def grpc(self, kind, *arguments, **more):
         import rocketmq
+        import rocketmq_loop  # noqa: F401
 
         credentials = rocketmq.Credentials(USER, SECRET)
         configuration = rocketmq.ClientConfiguration(self.broker.served_at("rocketmq"), credentials, request_timeout=WAIT_S)

@@ -18,6 +18,7 @@ import paho.mqtt.client as mqtt
 import paho_loop
 import pika
 import rocketmq
+import rocketmq_loop  # noqa: F401
 
 from broker import Broker
 from case import expect

@@ -3,12 +3,17 @@
 
 import json
 import os
+import pathlib
 import sys
 import threading
 import uuid
 
 import rocketmq
 from rocketmq.grpc_protocol import FilterType
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
+
+import rocketmq_loop  # noqa: F401
 
 clients, received, output = {}, {}, threading.Lock()
 
