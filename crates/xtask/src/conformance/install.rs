@@ -170,7 +170,10 @@ fn go_tests(place: &SuiteDirs, module: &str, tag: &str) -> InstallResult {
 
 fn go_command(place: &SuiteDirs, verb: &str) -> Command {
     let mut command = Command::new("go");
-    command.args([verb, "-mod=readonly", "-buildvcs=false"]).current_dir(place.source.join("go"));
+    // The drivers mostly wait for the broker, so optimising them would take longer than it saves.
+    command
+        .args([verb, "-mod=readonly", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false"])
+        .current_dir(place.source.join("go"));
     command
 }
 
