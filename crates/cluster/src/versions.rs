@@ -20,7 +20,7 @@ pub struct Versions {
 impl Versions {
     pub const CURRENT: Versions = Versions { link: VERSION, format: Format::NEWEST };
     /// The version that can share a cluster with this one.
-    pub const PREVIOUS: Versions = Versions { link: VERSION - 1, format: Format::V3 };
+    pub const PREVIOUS: Versions = Versions { link: VERSION - 1, format: Format::V4 };
 
     /// Checks the link version that a peer proposes, in a cluster that has allowed the format `allowed`.
     ///
@@ -66,8 +66,10 @@ mod tests {
         let admitted = |own: Versions, allowed| -> Vec<u32> {
             (0..VERSION + 3).filter(|proposed| own.admit_link(*proposed, allowed).is_ok()).collect()
         };
-        assert_eq!(admitted(Versions::CURRENT, Format::V3), [VERSION - 1, VERSION]);
-        assert_eq!(admitted(Versions::PREVIOUS, Format::V3), [VERSION - 1]);
+        for allowed in [Format::V3, Format::V4] {
+            assert_eq!(admitted(Versions::CURRENT, allowed), [VERSION - 1, VERSION]);
+            assert_eq!(admitted(Versions::PREVIOUS, allowed), [VERSION - 1]);
+        }
         assert_eq!(admitted(Versions::CURRENT, Format::NEWEST), [VERSION]);
     }
 }

@@ -21,7 +21,9 @@ impl Format {
     pub const V3: Format = Format(3);
     /// Release 0.2.0: added shards, pools, log stores and planned moves. Every node speaks link version 9.
     pub const V4: Format = Format(4);
-    pub const NEWEST: Format = Format::V4;
+    /// Release 0.3.0. Every node speaks link version 10.
+    pub const V5: Format = Format(5);
+    pub const NEWEST: Format = Format::V5;
 }
 
 impl fmt::Display for Format {

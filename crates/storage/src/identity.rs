@@ -255,7 +255,7 @@ mod tests {
             assert!(matches!(decode(&bad), Err(IdentityError::Corrupt(_))), "bit {bit}");
         }
         assert!(matches!(decode(&good[..63]), Err(IdentityError::Corrupt(Corrupt { at: 63, .. }))));
-        for (at, value, name) in [(4, 5, "identity format 5"), (8, 2, "directory feature bit 1")] {
+        for (at, value, name) in [(4, 6, "identity format 6"), (8, 2, "directory feature bit 1")] {
             let mut newer = good.clone();
             newer[at] = value;
             let crc = crc32c(&newer[..CRC_AT]);

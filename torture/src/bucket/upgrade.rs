@@ -110,7 +110,7 @@ fn finalize(nodes: &Nodes, node_count: u64) -> Outcome {
     (0..node_count).try_for_each(|id| expect_state(nodes, id, "finalized"))?;
     match start(nodes, node_count, Version::Previous) {
         Ok(()) => Err("the previous version joined after the upgrade was finalized".into()),
-        Err(_) if std::fs::read_to_string(nodes.data_dir(node_count).with_extension("log"))?.contains("format 4") => {
+        Err(_) if std::fs::read_to_string(nodes.data_dir(node_count).with_extension("log"))?.contains("format 5") => {
             Ok(())
         }
         Err(why) => Err(format!("the previous version failed without naming the format: {why}").into()),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// Raise the version with every change of the encoding, and of the bytes that a head exchanges with its coordinator.
 /// A version may only append variants, because nodes of the previous version link too ([`crate::Versions`]).
-pub const VERSION: u32 = 9;
+pub const VERSION: u32 = 10;
 
 /// One message on a link. A message may hold credentials and records, so never log a message.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

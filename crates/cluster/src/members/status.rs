@@ -233,10 +233,10 @@ pub fn versions_in(heartbeat: &[u8]) -> Option<(Versions, bool)> {
 }
 
 impl Profile {
-    /// A process that names no versions counts as the previous version. An even older process refuses the greeting.
+    /// A process that names no versions is older than release 0.2.0, and has at most link version 8.
     pub fn versions(&self) -> Versions {
         match self.link_version {
-            0 => Versions::PREVIOUS,
+            0 => Versions { link: 8, format: Format::V3 },
             link => Versions { link, format: Format(self.format_max) },
         }
     }

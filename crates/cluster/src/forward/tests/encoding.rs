@@ -30,6 +30,7 @@ const FINGERPRINTS: [u32; VERSION as usize] = [
     3_586_939_673,
     4_011_307_068,
     3_953_867_700,
+    3_953_867_700,
 ];
 const SAMPLES: usize = 2000;
 /// No enum has this many variants.
@@ -118,7 +119,7 @@ fn the_encoding_changes_only_with_the_link_version() {
     assert_eq!(
         FINGERPRINTS.last(),
         Some(&crc32c(&[outer, inner.concat()].concat())),
-        "raise `forward::VERSION` and append the new fingerprint; after a mere rename, replace the last fingerprint"
+        "raise `forward::VERSION` and append the new fingerprint; if the version is unreleased, replace its fingerprint"
     );
 }
 

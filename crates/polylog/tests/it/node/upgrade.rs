@@ -32,17 +32,17 @@ fn downgrade_works_until_finalized(storage: &str, env: &[(&str, String)]) {
     for (is_previous, step) in [(true, "the newest that"), (false, "a downgrade works"), (true, "the newest that")] {
         let mut node = Node::from(command(is_previous));
         let said = cli(&node, "upgrade status").1;
-        assert!(said.contains("has format 3") && said.contains(step), "{storage}: {said}");
+        assert!(said.contains("has format 4") && said.contains(step), "{storage}: {said}");
         let mut client = Client::connect(node.kafka);
         client.make_topic("kept");
         client.produce("kept", &[b"record"]);
         assert_eq!(node.terminate(), 0);
     }
     let mut node = Node::from(command(false));
-    assert!(cli(&node, "upgrade finalize").1.contains("has format 4"));
-    assert_eq!(node.stat(r#"polylog_format{kind="allowed"}"#), 4);
+    assert!(cli(&node, "upgrade finalize").1.contains("has format 5"));
+    assert_eq!(node.stat(r#"polylog_format{kind="allowed"}"#), 5);
     assert_eq!(Client::connect(node.kafka).fetch_all("kept", 0).len(), 3);
     node.kill();
     let (code, said) = refused(&command(true).output().unwrap());
-    assert!(code != 0 && said.contains("has allowed format 4"), "{storage}: {said}");
+    assert!(code != 0 && said.contains("has allowed format 5"), "{storage}: {said}");
 }
