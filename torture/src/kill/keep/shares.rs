@@ -40,8 +40,6 @@ pub struct Shares {
     in_doubt: BTreeSet<i64>,
     /// The second group's start offset, and the start offset of a change without an answer.
     idle_start: (i64, Option<i64>),
-    /// A first reset opens the partition at its end before the move, and a kill can come between both steps.
-    opened_at: Option<i64>,
 }
 
 impl Shares {
@@ -55,7 +53,6 @@ impl Shares {
             accepted: Default::default(),
             in_doubt: Default::default(),
             idle_start: (-1, None),
-            opened_at: None,
         }
     }
 
@@ -89,7 +86,6 @@ impl Shares {
         let start =
             if self.idle_start.0 >= 0 && rng.once_in(3) { -1 } else { rng.below(end.unsigned_abs() + 1) as i64 };
         self.idle_start.1 = Some(start);
-        self.opened_at = (self.idle_start.0 < 0).then_some(end);
         let answer = match start {
             -1 => connection.delete_share_start(&self.idle_group(), &self.name),
             _ => connection.set_share_start(&self.idle_group(), &self.name, start),
@@ -99,7 +95,6 @@ impl Shares {
             return answer;
         }
         let is_done = matches!(told(answer, "a change of a share group's offset", shared)?, ChangeOutcome::Done);
-        self.opened_at = None;
         self.idle_start = (if is_done { start } else { self.idle_start.0 }, None);
         Ok(())
     }
@@ -129,7 +124,7 @@ impl Keeper for Shares {
         self.floor = start;
         (self.accepted, self.in_doubt) = (self.accepted.split_off(&start), self.in_doubt.split_off(&start));
         let idle_start = connection.share_start(&self.idle_group(), &self.name)?;
-        if ![Some(self.idle_start.0), self.idle_start.1, self.opened_at.take()].contains(&Some(idle_start)) {
+        if idle_start != self.idle_start.0 && Some(idle_start) != self.idle_start.1 {
             shared.broken(format!(
                 "share group {} starts at {idle_start}, not {:?}",
                 self.idle_group(),

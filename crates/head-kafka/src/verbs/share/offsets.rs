@@ -138,7 +138,7 @@ async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partiti
     let catalog = task.catalog();
     let topic = map::topic_named(&catalog, &task.ctx, topic_name.as_str(), Action::Read);
     let prepared = match topic {
-        Ok(topic) => prepare_reset(task, group, topic).await,
+        Ok(topic) => prepare_reset(task, group, topic, &partitions).await,
         Err(_) => Ok(()),
     };
     let reset = |&AlterPartition { partition_index, start_offset }| {
@@ -168,10 +168,19 @@ async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partiti
 }
 
 /// Without this step, a group under `latest` would take the partitions above a reset partition for added partitions.
-async fn prepare_reset(task: &Task, group: &Text, topic: &kernel::catalog::Topic) -> Result<(), Refusal> {
+async fn prepare_reset(
+    task: &Task,
+    group: &Text,
+    topic: &kernel::catalog::Topic,
+    partitions: &[AlterPartition],
+) -> Result<(), Refusal> {
+    let reset = |partition: &AlterPartition| {
+        Some((partition.partition_index.try_into().ok()?, Offset(partition.start_offset.try_into().ok()?)))
+    };
+    let resets = partitions.iter().filter_map(reset).collect();
     match asks::coordinate(task, Ask::ShareRules(NamedGroup { group: group.clone() })).await {
         Ok(Answer::ShareRules(rules)) if rules.offset_reset() == OffsetReset::Latest => {
-            Opener { task, ledger: &ledger_name(group.as_str()) }.open_last(topic).await
+            Opener { task, ledger: &ledger_name(group.as_str()) }.open_last(topic, &resets).await
         }
         Ok(_) => Ok(()),
         Err(code) => Err(Refusal::new(code, "")),

@@ -16,7 +16,7 @@ use kernel::api::command::LocateBy;
 use kernel::api::lease::{self, LeaseError, LedgerAction, LedgerStats, Manage, Start};
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
-use model::{PartitionId, ShardId};
+use model::{Offset, PartitionId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -74,17 +74,21 @@ impl Opener<'_> {
         if self.find(places.iter().map(|place| (place.shard, place.partition))).await?.len() == places.len() {
             return Ok(());
         }
-        self.open_last(topic).await
+        self.open_last(topic, &BTreeMap::new()).await
     }
 
     /// Establishes the invariant for a topic, before the group opens any other of its partitions.
-    pub async fn open_last(&self, topic: &Topic) -> Result<(), Refusal> {
+    ///
+    /// `resets` holds the offsets that the caller is about to set, by partition index. Such a partition opens at that
+    /// offset, or a crash before the reset would leave the group at a position that nobody has chosen.
+    pub async fn open_last(&self, topic: &Topic, resets: &BTreeMap<usize, Offset>) -> Result<(), Refusal> {
         let found = self.find(topic.partitions.iter().map(|place| (place.shard, place.partition))).await?;
         let (start, first) = match found.iter().map(|ledger| ledger.index as usize).max() {
             Some(highest) => (Start::First, highest + 1),
             None => (Start::End, topic.partitions.len().saturating_sub(1)),
         };
-        for place in topic.partitions.iter().skip(first) {
+        for (index, place) in topic.partitions.iter().enumerate().skip(first) {
+            let start = resets.get(&index).copied().map_or(start, Start::At);
             self.open(place.shard, place.partition, start).await?;
         }
         Ok(())
