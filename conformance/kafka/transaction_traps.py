@@ -16,7 +16,7 @@ from transaction_rules import NEW, OLD
 from transaction_wire import (
     CONCURRENT, FENCED, ILLEGAL_GENERATION, INVALID_EPOCH, INVALID_STATE, UNKNOWN_MEMBER, UNSTABLE,
 )
-from wire import DELETE_TOPICS, string
+from wire import API_VERSIONS, DELETE_TOPICS, string
 
 TOPIC = 2
 
@@ -53,8 +53,22 @@ def a_new_connection_ends_a_transaction_at_the_first_try(place):
     writer = place.writer()
     for number, commits in enumerate((True, False, True)):
         writer.write(place.name, EVERY, b"%d" % number)
-        equal(writer.but(wire=place.connect()).end_once(commits), [0], "the error of EndTxn")
+        wire = place.connect()
+        wire.ask(API_VERSIONS, 0, b"")
+        equal(writer.but(wire=wire).end_once(commits), [0], "the error of EndTxn")
     place.shows(b"0", b"2")
+
+
+@wire_case(only=OLD, peer=False)
+def a_delayed_connection_does_not_end_the_next_transaction(place):
+    """A proxy has held up a connection whose first request is EndTxn. Apache Kafka commits half a transaction."""
+    writer = place.writer()
+    writer.write(place.name, EVERY, b"first")
+    writer.commit()
+    writer.write(place.name, EVERY, b"half")
+    equal(writer.but(wire=place.connect()).end_once(True), [CONCURRENT], "the error of the delayed EndTxn")
+    writer.abort()
+    place.shows(b"first")
 
 
 @wire_case()

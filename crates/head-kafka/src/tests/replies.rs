@@ -83,9 +83,13 @@ fn a_contended_change_is_tried_ten_times_and_each_time_with_the_present_rights()
 }
 
 #[test]
-fn a_challenged_end_is_repeated_only_on_a_connection_younger_than_the_transaction() {
-    for (open_us, is_repeated) in [(1_000, false), (1_001, true)] {
+fn a_challenged_end_is_repeated_only_after_a_handshake_younger_than_the_transaction() {
+    for (has_handshake, open_us, is_repeated) in [(true, 1_000, false), (true, 1_001, true), (false, 1_001, false)] {
         let mut client = Client::new();
+        if has_handshake {
+            start(&mut client, 0, &ApiVersionsRequest::default());
+            response::<ApiVersionsRequest>(&mut client, 0);
+        }
         client.advance_ms(1);
         let end = start(&mut client, 3, &EndTxnRequest::default().with_transactional_id(text("t").into()));
         let challenged = Reply::Transaction(Err(TransactionError::TransactionalId(TransactionalIdError::Challenged)));
