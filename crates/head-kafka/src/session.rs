@@ -71,7 +71,7 @@ pub struct Session {
     /// Pays for the requests in `queue`.
     charge: Charge,
     throttled_until_us: u64,
-    connected_us: u64,
+    handshake_us: Option<u64>,
     unopened: Option<ProducerIdAndEpoch>,
     commands: VecDeque<(ShardId, RequestId, Command, verbs::Sender)>,
     output: Output,
@@ -317,7 +317,7 @@ impl Session {
             output: Output::default(),
             served: VecDeque::new(),
             arriving: None,
-            connected_us: now.mono_us,
+            handshake_us: None,
             unopened: None,
             active_us: now.mono_us,
             closing: None,
@@ -587,7 +587,7 @@ impl Session {
     fn cx<'a>(&'a mut self, now: Now, catalog: &'a Catalog, at: usize) -> (Cx<'a>, &'a mut State) {
         let queued = &mut self.queue[at];
         let cx = Cx {
-            connected_us: self.connected_us,
+            handshake_us: &mut self.handshake_us,
             unopened: &mut self.unopened,
             now,
             catalog,

@@ -32,7 +32,7 @@ pub struct VerbTask {
     /// The request's API version.
     pub version: i16,
     pub settings: Arc<Settings>,
-    connected_us: u64,
+    handshake_us: Option<u64>,
     session: Shared<SessionState>,
     task: Task,
 }
@@ -84,7 +84,7 @@ impl VerbTask {
         VerbTask {
             version: cx.format.version,
             settings: cx.settings.clone(),
-            connected_us: cx.connected_us,
+            handshake_us: *cx.handshake_us,
             session: session.clone(),
             task,
         }
@@ -107,8 +107,9 @@ impl VerbTask {
         std::mem::replace(&mut self.session.lock().unopened, producer)
     }
 
-    pub fn connection_age_us(&self) -> u64 {
-        self.now().mono_us.saturating_sub(self.connected_us)
+    /// The time since [`Cx::handshake_us`]. The client has written the present request within that time.
+    pub fn handshake_age_us(&self) -> Option<u64> {
+        self.handshake_us.map(|at_us| self.now().mono_us.saturating_sub(at_us))
     }
 
     /// True on the one broker that lists the namespace's groups and transactions ([`Brokers::reports`]).
