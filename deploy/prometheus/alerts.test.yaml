@@ -9,6 +9,8 @@ tests:
       - { series: 'polylog_queue_unattended_backlog{name="a"}', values: 1+5x30 }
       - { series: 'polylog_queue_unattended_backlog{name="b"}', values: 7+0x30 }
       - { series: 'polylog_recent_dead_letters{name="a"}', values: 2+0x30 }
+      - { series: 'polylog_recent_queue_drops{name="a"}', values: 2+0x30 }
+      - { series: 'polylog_recent_node_drops{instance="a"}', values: 2+0x30 }
       - { series: 'polylog_traffic_of_yesterday_percent{name="a"}', values: 400+0x30 }
       - { series: 'polylog_traffic_of_yesterday_percent{name="b"}', values: 300+0x30 }
       - { series: 'polylog_user_throttled{user="a"}', values: 1+0x30 }
@@ -71,6 +73,16 @@ tests:
         exp_alerts:
           - exp_labels: { rule: dead-letters, severity: warning, name: a }
             exp_annotations: { summary: "a got new dead letters" }
+      - alertname: PolylogQueueDropping
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: queue-dropping, severity: warning, name: a }
+            exp_annotations: { summary: "Queue a drops or refuses messages" }
+      - alertname: PolylogNodeDropping
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: node-dropping, severity: warning, instance: a }
+            exp_annotations: { summary: "a drops messages" }
       - alertname: PolylogTrafficSurge
         eval_time: 20m
         exp_alerts:

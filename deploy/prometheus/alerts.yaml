@@ -22,6 +22,18 @@ groups:
         labels: { rule: dead-letters, severity: warning }
         annotations:
           summary: "{{ $labels.name }} got new dead letters"
+      - alert: PolylogQueueDropping
+        expr: polylog_recent_queue_drops > 0
+        for: 0s
+        labels: { rule: queue-dropping, severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.name }} drops or refuses messages"
+      - alert: PolylogNodeDropping
+        expr: polylog_recent_node_drops > 0
+        for: 0s
+        labels: { rule: node-dropping, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} drops messages"
       - alert: PolylogTrafficSurge
         expr: polylog_traffic_of_yesterday_percent > 300
         for: 300s

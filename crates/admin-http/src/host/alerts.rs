@@ -171,6 +171,7 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
         throttled.look(&node).await;
         let log_stores = node.metrics.log_stores.seen.lock().clone();
         let details = NodeDetails {
+            drops: crate::about::stats(&node).values().map(|stats| stats.drops).collect(),
             // A hung file system must not stop the other alerts.
             disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
             is_disk_full: about::is_disk_full(&pages),

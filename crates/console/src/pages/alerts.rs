@@ -166,6 +166,8 @@ fn detail(view: &View, alert: &Alert) -> String {
         AlertSeries::InRate => say!(view, "{value} messages a second", "每秒 {value} 条消息"),
         AlertSeries::TrafficPercent => say!(view, "{value} % of yesterday's traffic", "流量为昨天的 {value}%"),
         AlertSeries::DeadLetters => say!(view, "New dead letters: {value}", "新增 {value} 条死信"),
+        AlertSeries::QueueDrops => say!(view, "Dropped or refused messages: {value}", "丢弃或拒绝了 {value} 条消息"),
+        AlertSeries::NodeDrops => say!(view, "Dropped messages: {value}", "丢弃了 {value} 条消息"),
         AlertSeries::SqlJobFailed => view.t(("The job has failed", "作业已失败")).to_owned(),
         AlertSeries::SqlJobWaiting => view.t(("The job does not run", "作业未在运行")).to_owned(),
         AlertSeries::TriggerStopped | AlertSeries::WebhookStopped => {

@@ -83,6 +83,12 @@ reasons! {
 }
 
 impl DropReason {
+    /// False if a client or an operator has asked for the drop, or has promised no delivery. Alerts watch the rest.
+    pub fn is_loss(self) -> bool {
+        use DropReason::{Deleted, Expired, Purged, Recalled, Rejected, Shed};
+        !matches!(self, Deleted | Expired | Purged | Recalled | Rejected | Shed)
+    }
+
     /// `None` if a consumer has processed the record.
     pub(crate) fn of_settled(why: SettleReason) -> Option<DropReason> {
         match why {

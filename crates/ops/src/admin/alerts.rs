@@ -236,6 +236,9 @@ impl Admin {
         if matches!(rule.series, AlertSeries::LogStoresFailing | AlertSeries::InstantAge) {
             self.require_format(model::format::Format::V4, "a rule with this series")?;
         }
+        if matches!(rule.series, AlertSeries::QueueDrops | AlertSeries::NodeDrops) {
+            self.require_format(model::format::Format::V5, "a rule with this series")?;
+        }
         if rule.pattern.is_empty() {
             return Err(AdminError::invalid("the pattern is empty; * matches every name"));
         }

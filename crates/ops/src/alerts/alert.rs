@@ -104,6 +104,8 @@ impl State {
             InRate => format!("gets {value} messages a second"),
             TrafficPercent => format!("has {value} % of yesterday's traffic"),
             DeadLetters => format!("got new dead letters: {value}"),
+            QueueDrops => format!("dropped or refused messages: {value}"),
+            NodeDrops => format!("dropped messages: {value}. Its log names the objects and the reasons"),
             SqlJobFailed => "has failed".to_owned(),
             SqlJobWaiting => "does not run".to_owned(),
             TriggerStopped | WebhookStopped => "has stopped".to_owned(),

@@ -10,10 +10,12 @@ use crate::metrics::page::{Measure, Page, Samples, labelled, one};
 use std::collections::BTreeMap;
 use std::fmt;
 
-const FAMILIES: [(AlertSeries, &str, &str); 9] = [
+const FAMILIES: [(AlertSeries, &str, &str); 11] = [
     (AlertSeries::LagSeconds, "group_lag_seconds", "Age of a group's oldest unread record; absent while 0"),
     (AlertSeries::Unattended, "queue_unattended_backlog", "Ready messages of a queue without consumers"),
     (AlertSeries::DeadLetters, "recent_dead_letters", "Dead letters that a topic or queue got in five minutes"),
+    (AlertSeries::QueueDrops, "recent_queue_drops", "Messages that a queue dropped or refused, until a quiet hour"),
+    (AlertSeries::NodeDrops, "recent_node_drops", "Messages dropped apart from queues' limits, until a quiet hour"),
     (AlertSeries::TrafficPercent, "traffic_of_yesterday_percent", "A busy object's rate against 24 hours earlier"),
     (AlertSeries::TakeOvers, "recent_take_overs", "Unplanned changes of a shard's owner in ten minutes"),
     (AlertSeries::Throttled, "user_throttled", "1 while a quota or the fair share slows the user on this node"),
@@ -69,7 +71,9 @@ impl AlertLevels {
     pub fn example() -> AlertLevels {
         use ObjectKind::{Group, Node, Queue, Shard, Topic, User};
         let mut readings = Readings::default();
-        for (family, kind) in FAMILIES.iter().zip([Group, Queue, Topic, Topic, Shard, User, Node, Node, Node]) {
+        for (family, kind) in
+            FAMILIES.iter().zip([Group, Queue, Topic, Queue, Node, Topic, Shard, User, Node, Node, Node])
+        {
             readings.add(family.0, &Object::new(kind, "/", "name"), Value::Exactly(1.0), 1);
         }
         AlertLevels { readings: vec![readings], ..AlertLevels::default() }

@@ -52,6 +52,10 @@ series! {
     TrafficPercent "traffic_percent" false,
     /// The dead letters that a topic or a queue got in five minutes.
     DeadLetters "dead_letters" false,
+    /// The messages that a queue has dropped or refused, until an hour passes without another.
+    QueueDrops "queue_dropped_messages" false,
+    /// The same for all topics, queues and delayed messages of a node, apart from the limits of queues.
+    NodeDrops "node_dropped_messages" true,
     /// 1 while a SQL job or the job of a table has failed.
     SqlJobFailed "sql_job_failed" false,
     /// 1 while a SQL job or the job of a table waits or starts.
@@ -209,6 +213,8 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("group-lagging", LagSeconds, 300.0, 60, Warning),
         ("queue-unattended", Unattended, 0.0, 300, Warning),
         ("dead-letters", DeadLetters, 0.0, 0, Warning),
+        ("queue-dropping", QueueDrops, 0.0, 0, Warning),
+        ("node-dropping", NodeDrops, 0.0, 0, Warning),
         ("traffic-surge", TrafficPercent, 300.0, 300, Warning),
         ("user-throttled", Throttled, 0.0, 300, Warning),
         ("sql-job-failed", SqlJobFailed, 0.0, 0, Warning),

@@ -5,7 +5,7 @@
 
 use super::machine::{Object, ObjectKind, Value};
 use super::rules::AlertSeries as Series;
-use super::trends::{DiskTrend, TakeOvers};
+use super::trends::{DiskTrend, LOSS_MS, RecentDrops, TakeOvers};
 use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
 use crate::admin::events::Census;
 use crate::admin::events::shapes::DeliveryState;
@@ -17,8 +17,10 @@ use crate::admin::sql_jobs::HomeShards;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
 use kernel::api::browse::Browse;
+use kernel::telemetry::drops::{DropReason, Drops};
 use kernel::{Command, Reply};
 use model::ShardId;
+use model::format::Format;
 use sql_api::job::{self, Definition, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,8 +31,6 @@ const SURGE_PER_S_MIN: f64 = 10.0;
 const DEAD_LETTER_QUEUES_MAX: usize = 256;
 /// An alert stores the names of its group's topics up to this size. Beyond, only administrators see the alert.
 const TOPICS_BYTES_MAX: usize = 1_000;
-/// A loss to retention is news for this long.
-const LOSS_MS: u64 = 3_600_000;
 /// A failure after this time was a timeout.
 const SILENCE_US: u64 = 2_000_000;
 
@@ -52,6 +52,8 @@ pub struct NodeDetails {
     /// The node lacks links or a current catalog.
     pub is_unfit: bool,
     pub throttled_users: Vec<Arc<str>>,
+    /// The drops of each shard on this node.
+    pub drops: Vec<Drops>,
 }
 
 fn flag(is_so: bool) -> Value {
@@ -102,6 +104,34 @@ pub(super) fn read_node(
     }
 }
 
+/// Leaves out the limits of queues. The series of each queue covers those, so that an operator can silence one queue.
+pub(super) fn read_node_drops(
+    host: &dyn Host,
+    id: u32,
+    details: &NodeDetails,
+    recent: &mut RecentDrops,
+    observe: Observer<'_>,
+) {
+    let is_limit = |reason| matches!(reason, DropReason::Overflow | DropReason::Refused | DropReason::DeliveryLimit);
+    let drops = details.drops.iter().flat_map(Drops::iter).filter(|(reason, _)| !is_limit(*reason));
+    let node = Object::new(ObjectKind::Node, "", &id.to_string());
+    observe(Series::NodeDrops, &node, recent_losses(host, &node, drops, recent));
+}
+
+fn recent_losses(
+    host: &dyn Host,
+    object: &Object,
+    drops: impl Iterator<Item = (DropReason, u64)>,
+    recent: &mut RecentDrops,
+) -> Value {
+    let total = drops.filter(|(reason, _)| reason.is_loss()).map(|(_, count)| count).sum();
+    match recent.count(host.now().mono_us / 1000, object, total) {
+        // A firing alert is stored with its series, which the previous version could not read.
+        1.. if !host.catalog().format().allows(Format::V5) => Value::Unknown,
+        losses => count(losses),
+    }
+}
+
 pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: Observer<'_>) {
     for node in &cluster.nodes {
         let is_lost = matches!(node.state, NodeWord::Dead | NodeWord::CutOff | NodeWord::Isolated);
@@ -118,6 +148,7 @@ pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: O
 pub(super) async fn read_objects(
     host: &Arc<dyn Host>,
     cluster: &Cluster,
+    drops: &mut RecentDrops,
     observe: Observer<'_>,
 ) -> BTreeSet<(ObjectKind, String)> {
     // Any shard may hold a partition of a topic or of a group's topic.
@@ -125,6 +156,7 @@ pub(super) async fn read_objects(
     let catalog = host.catalog();
     let mut hidden = BTreeSet::new();
     let mut silent = BTreeSet::new();
+    drops.forget_deleted(host.now().mono_us / 1000);
     let names: Vec<Arc<str>> = catalog.access.namespaces().map(|(name, _)| name.clone()).collect();
     for name in names {
         let Ok(scope) = Scope::system(host, &name) else { continue };
@@ -134,7 +166,7 @@ pub(super) async fn read_objects(
         let has_waited = || host.now().mono_us > began_us + SILENCE_US;
         if !is_served(cluster, home_shard)
             || silent.contains(&home_shard)
-            || read_home_shard(&scope, observe).await.is_err()
+            || read_home_shard(&scope, drops, observe).await.is_err()
         {
             if has_waited() {
                 silent.insert(home_shard);
@@ -170,8 +202,8 @@ pub(super) async fn read_objects(
 }
 
 /// Reads the objects that a namespace's own shard holds.
-async fn read_home_shard(scope: &Scope, observe: Observer<'_>) -> Result<()> {
-    read_queues(scope, observe).await?;
+async fn read_home_shard(scope: &Scope, drops: &mut RecentDrops, observe: Observer<'_>) -> Result<()> {
+    read_queues(scope, drops, observe).await?;
     read_links(scope, observe).await?;
     let Census { triggers, webhooks, .. } = Census::of(&scope.host, &scope.name).await?;
     let now_ms = scope.host.now().wall_ms;
@@ -262,7 +294,7 @@ fn names_dead_letters(topic: &str) -> bool {
     topic.starts_with("%DLQ%") || ["dlt", "dlq"].iter().any(|word| suffix.eq_ignore_ascii_case(word))
 }
 
-async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+async fn read_queues(scope: &Scope, drops: &mut RecentDrops, observe: Observer<'_>) -> Result<()> {
     let (arrivals, busy) = {
         let history = scope.host.history().lock();
         (history.arrivals(Kind::Queue, scope.ctx.namespace), history.busy(Kind::Queue, scope.ctx.namespace))
@@ -278,6 +310,8 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
             let arrivals = arrivals.of(name);
             observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
             read_traffic(&object, arrivals, observe);
+            let dropped = stats.drops.as_deref().into_iter().flat_map(Drops::iter);
+            observe(Series::QueueDrops, &object, recent_losses(&*scope.host, &object, dropped, drops));
             let dead_letter = stats.queue.settings.dead_letter.as_ref();
             has_source |= dead_letter.is_some();
             // A client that polls is no consumer, and the queue of an offline device is meant to wait.

@@ -211,3 +211,12 @@ fn a_planned_move_is_no_take_over_and_an_old_take_over_is_forgotten() {
     assert_eq!(looks.map(|(minute, epoch, state)| look(minute, epoch, state)), [0, 0, 1, 1, 1]);
     assert_eq!([look(3, 4, Serving), look(12, 4, Serving)], [2, 1]);
 }
+
+#[test]
+fn drops_add_up_across_a_restart_of_their_shard_until_a_quiet_hour() {
+    let mut drops = super::trends::RecentDrops::default();
+    let queue = Object::new(ObjectKind::Queue, "/", "q");
+    for (minute, total, recent) in [(0, 0, 0), (1, 5, 5), (2, 0, 5), (3, 2, 7), (62, 2, 7), (63, 2, 0), (64, 3, 1)] {
+        assert_eq!(drops.count(minute * 60_000, &queue, total), recent, "minute {minute}");
+    }
+}

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The two series that need a memory of their own: the pace at which a disk fills, and the take-overs of shards.
+//! The series that need a memory of their own: the pace at which a disk fills, the take-overs of shards, and drops.
 //!
-//! Must not know: rules. Both memories end with the process.
+//! Must not know: rules. These memories end with the process.
 
-use super::machine::Value;
+use super::machine::{Object, Value};
 use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,6 +14,10 @@ const DISK_MINUTES_MIN: usize = 10;
 /// A disk that does not fill has this much time left.
 const HOURS_MAX: f64 = 10_000.0;
 const TAKE_OVER_MS: u64 = 10 * MINUTE_MS;
+/// A loss is news for this long.
+pub(super) const LOSS_MS: u64 = 60 * MINUTE_MS;
+/// The drops of further objects count from their shard's start, so their alerts do not end by themselves.
+const DROPPING_MAX: usize = 10_000;
 
 /// The free bytes at the start of each recent minute.
 #[derive(Default)]
@@ -29,6 +33,41 @@ struct Ownership {
     is_leaving: bool,
     /// At most one entry for each look.
     times_ms: VecDeque<u64>,
+}
+
+/// Turns the counters of dropped messages into the drops since the last quiet hour.
+#[derive(Default)]
+pub(super) struct RecentDrops(BTreeMap<Object, DropCount>);
+
+#[derive(Default)]
+struct DropCount {
+    total: u64,
+    recent: u64,
+    rose_ms: u64,
+    seen_ms: u64,
+}
+
+impl RecentDrops {
+    /// `total` counts from the start of the object's shard, so a restart or a move lowers that number.
+    pub fn count(&mut self, now_ms: u64, object: &Object, total: u64) -> u64 {
+        if !self.0.contains_key(object) && (total == 0 || self.0.len() >= DROPPING_MAX) {
+            return total;
+        }
+        let known = self.0.entry(object.clone()).or_default();
+        if total > known.total {
+            known.recent += total - known.total;
+            known.rose_ms = now_ms;
+        } else if now_ms >= known.rose_ms + LOSS_MS {
+            known.recent = 0;
+        }
+        known.total = total;
+        known.seen_ms = now_ms;
+        known.recent
+    }
+
+    pub fn forget_deleted(&mut self, now_ms: u64) {
+        self.0.retain(|_, known| now_ms < known.seen_ms + LOSS_MS);
+    }
 }
 
 impl DiskTrend {

@@ -11,7 +11,7 @@ use super::outlet::Posted;
 use super::rules::AlertSilence;
 use super::sources::{self, NodeDetails};
 use super::store::{self, Channel, Stored};
-use super::trends::{DiskTrend, TakeOvers};
+use super::trends::{DiskTrend, RecentDrops, TakeOvers};
 use crate::admin::host::{Host, Pending};
 use kernel::auth::registry::Change;
 use std::sync::Arc;
@@ -35,6 +35,7 @@ pub struct Watch {
     round_count: u64,
     disk: DiskTrend,
     take_overs: TakeOvers,
+    drops: RecentDrops,
     /// The monotonic time of the next walk, and the rounds since the last walk.
     walk: (u64, u32),
     /// The readings of the last walk, and the objects that the walk left out.
@@ -50,6 +51,7 @@ impl Watch {
             round_count: 0,
             disk: Default::default(),
             take_overs: Default::default(),
+            drops: Default::default(),
             walk: Default::default(),
             walked: Default::default(),
         }
@@ -90,7 +92,8 @@ impl Watch {
         };
         match self.assignment {
             Assignment::Node(id) => {
-                sources::read_node(id, details, &cluster, now.wall_ms, &mut self.disk, &mut observe)
+                sources::read_node(id, details, &cluster, now.wall_ms, &mut self.disk, &mut observe);
+                sources::read_node_drops(&*host, id, details, &mut self.drops, &mut observe);
             }
             Assignment::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
         }
@@ -103,7 +106,7 @@ impl Watch {
                 machine.observe(series, object, value);
                 readings.add(series, object, value, samples_max);
             };
-            let lost = sources::read_objects(&host, &cluster, &mut observe).await;
+            let lost = sources::read_objects(&host, &cluster, &mut self.drops, &mut observe).await;
             // With a lost shard, the time went into waiting, so a pause would spare no work.
             let took_us = if lost.is_empty() { host.now().mono_us.saturating_sub(now.mono_us) } else { 0 };
             self.walk = (now.mono_us + took_us * WALK_PAUSE_FACTOR, 0);

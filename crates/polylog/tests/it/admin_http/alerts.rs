@@ -251,6 +251,22 @@ fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
 }
 
 #[test]
+fn an_overflowing_queue_and_an_unroutable_delayed_message_fire_the_rules_for_drops() {
+    let dir = TestDir::new();
+    let receiver = Receiver::start();
+    let broker = Broker { node: Node::start_with(&dir.data(), &QUICK), dir };
+    receiver.subscribe(&broker, "hook", "webhook", None);
+    broker.ok(r#"PUT /v1/queues/short {"arguments":{"x-max-length":0}}"#);
+    broker.ok(r#"PUT /v1/exchanges/unbound {"type":"direct"}"#);
+    let mut client = crate::support::web_client::WebClient::connect(&broker.node);
+    client.ok("POST /queues/short x");
+    receiver.expect("firing queue-dropping short");
+    assert_eq!(receiver.events().len(), 1, "{:?}", receiver.events());
+    client.ok("POST /exchanges/unbound?delay_s=1 x");
+    receiver.expect("firing node-dropping 0");
+}
+
+#[test]
 fn a_take_over_repeats_nothing_and_a_node_without_its_bucket_notifies_from_memory() {
     let Some(bucket) = Bucket::new() else { return };
     let proxy = bucket.proxy();
