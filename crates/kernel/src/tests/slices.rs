@@ -119,15 +119,15 @@ fn a_command_on_a_queue_sees_a_confirmed_copy_and_a_full_queue_answers_at_once()
     let mut system = bound(config());
     let ledger = Arc::new(Settings { records_max: Some(0), overflow: Overflow::Reject, ..Settings::default() });
     system.call_all([queue("full", QueueSettings { ledger, ..QueueSettings::default() })]);
-    system.call_all([Command::Bind(binding("t", "full"))]);
-    system.submit(ShardId::META, 1, 1, commit(route("t", "x")));
+    system.call_all([Command::Bind(binding("r", "full"))]);
+    system.submit(ShardId::META, 1, 1, commit(route("r", "x")));
     while system.sync(usize::MAX) {}
-    assert_eq!(system.last_reply(), Some(Reply::Committed(Ok(vec![Routed { queues: 7, refused: 1 }]))));
+    assert_eq!(system.last_reply(), Some(Reply::Committed(Ok(vec![Routed { queues: 6, refused: 1 }]))));
     system.submit(ShardId::META, 2, 2, Command::Purge { queue: "e".into() });
     while system.sync(usize::MAX) {}
     assert_eq!((system.last_reply(), appended_count(&system)), (Some(Reply::Done(Ok(1))), 1));
     system.submit(ShardId::META, 2, 3, Command::DeleteQueue { name: "d".into(), if_unused: false, if_empty: false });
-    system.call_all([queue("d", QueueSettings::default()), Command::Bind(binding("t", "d"))]);
+    system.call_all([queue("d", QueueSettings::default()), Command::Bind(binding("r", "d"))]);
     assert_eq!(QUEUES.map(|name| system.take_all(name).len()), [1, 1, 1, 0, 0, 1]);
 }
 
