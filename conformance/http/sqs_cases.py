@@ -297,6 +297,10 @@ def deduplication(fixture):
     queue = create(sqs, queue.name)
     queue.send("anew", MessageGroupId="a", MessageDeduplicationId="x")
     equal(bodies(queue.take()), ["anew"], "a known id in a new queue")
+    for purge in (queue.purge_queue, lambda: fixture.broker.operate("DELETE", f"queues/{queue.name}/messages", None)):
+        purge()
+        queue.send("again", "duplicate", MessageGroupId="a", MessageDeduplicationId="x")
+        equal(queue.counts(), (1, 0, 0), "the counts of a known id after a purge")
 
 
 def dead_letters(fixture):

@@ -88,6 +88,8 @@ pub struct Deduplicator {
     pairs: BTreeMap<u64, Box<[u8]>>,
     /// The latest sequence number of each fingerprint.
     index: BTreeMap<Fingerprint, u64>,
+    /// The generation of each queue that has been purged. The kernel stores these, and charges their memory.
+    generations: BTreeMap<PartitionId, u64>,
     sequence_next: u64,
     bytes: u64,
     log_capacity: LogCapacity,
@@ -107,13 +109,18 @@ struct Plan {
 }
 
 impl Request {
-    fn fingerprint(&self, ctx: &Ctx, message: &Outgoing) -> Fingerprint {
+    /// Covers the queue's `generation`, so that a purged message keeps no later message out, as on AWS.
+    fn fingerprint(&self, ctx: &Ctx, generation: Option<&u64>, message: &Outgoing) -> Fingerprint {
         let group = message.group.as_deref().filter(|_| self.deduplicates_by_group);
         let hash =
             Sha256::new().chain_update(ctx.namespace.0.to_le_bytes()).chain_update(self.queue_id.0.to_le_bytes());
         // Neither id contains a space.
         let hash = hash.chain_update(group.unwrap_or_default()).chain_update(" ");
-        let digest = hash.chain_update(message.deduplication_id.as_deref().unwrap_or_default()).finalize();
+        let mut hash = hash.chain_update(message.deduplication_id.as_deref().unwrap_or_default());
+        if let Some(generation) = generation {
+            hash = hash.chain_update(" ").chain_update(generation.to_le_bytes());
+        }
+        let digest = hash.finalize();
         std::array::from_fn(|at| digest[at])
     }
 }
@@ -143,7 +150,7 @@ impl Deduplicator {
         let first = self.sequence_next.max(now.wall_ms << SEQUENCE_SHIFT).max(1);
         let mut plan = Plan { accepted: Vec::new(), first, new: Vec::new() };
         for (at, message) in request.messages.iter().enumerate() {
-            let fingerprint = request.fingerprint(ctx, message);
+            let fingerprint = request.fingerprint(ctx, self.generations.get(&request.queue_id), message);
             let twin = plan.new.iter().find(|(_, other)| *other == fingerprint).map(|(at, _)| plan.accepted[*at]);
             let accepted = twin.or_else(|| self.earlier(now, &fingerprint)).unwrap_or_else(|| {
                 plan.new.push((at, fingerprint));
@@ -239,8 +246,11 @@ impl Coordinator for Deduplicator {
     }
 
     fn observe(&mut self, change: ShardChange<'_>) {
-        if let ShardChange::LogCapacity(capacity) = change {
-            self.log_capacity = capacity;
+        match change {
+            ShardChange::LogCapacity(capacity) => self.log_capacity = capacity,
+            ShardChange::Purged { queue, generation: 0 } => drop(self.generations.remove(&queue)),
+            ShardChange::Purged { queue, generation } => drop(self.generations.insert(queue, generation)),
+            _ => {}
         }
     }
 }

@@ -341,6 +341,9 @@ pub enum ShardChange<'a> {
     /// A pair of the coordinator whose [`Properties::follower`] this one is. The rules of [`StateStore::apply`] hold,
     /// but the follower's snapshot leaves the pair out.
     Followed(&'a KvPair),
+    /// A purge has begun this generation of a durable queue. Recovery repeats the latest change of each queue. The
+    /// deletion of a queue returns it to generation 0.
+    Purged { queue: model::PartitionId, generation: u64 },
 }
 
 /// The owner of a key-value pair, as far as mirrors are concerned.

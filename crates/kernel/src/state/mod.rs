@@ -43,6 +43,7 @@ use crate::mirror::SiteRole;
 use crate::mirror::table::{SITES, SiteTable};
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use crate::tables::copy_positions::COPY_POSITIONS;
+use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCount, DelayCounts};
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -594,6 +595,12 @@ impl State {
 
     /// Passes a key-value pair to its store, and to that store's follower.
     fn fold_pair(&mut self, lsn: Lsn, which: u8, pair: &KvPair) {
+        if which == DELAY_COUNTS {
+            let (queue, DelayCount { generation, .. }) = delay_counts::read(pair);
+            if self.machine::<DelayCounts>(which).is_some_and(|all| all.of(queue).generation != generation) {
+                self.coordinators_mut().for_each(|each| each.observe(ShardChange::Purged { queue, generation }));
+            }
+        }
         let Some(hosted) = self.stores.get_mut(&which) else { return };
         hosted.store_mut().apply(pair);
         let follower = hosted.properties.follower;

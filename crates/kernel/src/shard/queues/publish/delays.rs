@@ -267,10 +267,14 @@ impl QueueOps<'_> {
         self.queue(queue).is_some() && self.delay_count(queue).generation == generation
     }
 
-    /// Gives up a queue's delayed records. Returns their number, and the frame that the reply must wait for.
+    /// Begins a queue's next generation, which gives up its delayed records. Returns their number, and the frame that
+    /// the reply must wait for.
     pub(in crate::shard::queues) fn purge_delayed(&mut self, queue: PartitionId) -> (u64, Lsn) {
         let DelayCount { waiting, generation } = self.delay_count(queue);
-        if waiting == 0 {
+        // A coordinator may remember the messages of a queue that clients poll, and must learn of every purge.
+        let is_polled =
+            queue.0 < VOLATILE_FROM && self.queue(queue).is_some_and(|it| !it.queue.settings.consumers_only);
+        if waiting == 0 && !(is_polled && self.journal.has_capacity_for_consumers()) {
             return (0, self.journal.coordinator_depends_on(DELAY_COUNTS, Lsn(0)));
         }
         self.count_drop(queue, DropReason::Purged, waiting);
