@@ -209,6 +209,7 @@ impl From<PublishError> for Refusal {
             }
             PublishError::Invalid(rejection) => Kind::InvalidMessage.because(rejection.to_string()),
             PublishError::Overloaded { retry_after_ms } => overloaded(Kind::busy_for(retry_after_ms)),
+            PublishError::QueueFull => Kind::QueueFull.because(PublishError::QUEUE_FULL),
             PublishError::Full(full) => Kind::StorageFull.because(full.to_string()),
             PublishError::StorageFull => disk_full(),
             PublishError::LogFailed => in_doubt(),

@@ -63,7 +63,7 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
         PublishError::UnknownTransactionalId => ErrorCode::InvalidProducerIdMapping,
         // Every client retries this code as "not appended". The response's throttle time sets the backoff.
-        PublishError::Overloaded { .. } => ErrorCode::NotEnoughReplicas,
+        PublishError::Overloaded { .. } | PublishError::QueueFull => ErrorCode::NotEnoughReplicas,
         // Clients give up at once and show the text. A retry would only hide the quota behind a timeout.
         PublishError::Full(_) => ErrorCode::PolicyViolation,
         PublishError::StorageFull => ErrorCode::KafkaStorageError,

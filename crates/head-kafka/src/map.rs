@@ -304,6 +304,7 @@ pub fn published(
                 }
                 PublishError::OutOfSequence { expected } => Some(format!("the next sequence number is {expected}")),
                 PublishError::Full(full) => Some(full.to_string()),
+                PublishError::QueueFull => Some(PublishError::QUEUE_FULL.to_owned()),
                 PublishError::StorageFull => Some("the disk is full".to_owned()),
                 PublishError::Overloaded { .. } => Some("the broker is busy, nothing was appended".to_owned()),
                 PublishError::NotInTransaction => Some("no transaction is open on this partition".to_owned()),

@@ -16,7 +16,8 @@ pub fn of_reply(reply: &Reply) -> Reason {
         // An acknowledgement cannot say that the server is busy.
         _ if kernel::limits::overload::is_refusal(reply) => Reason::QUOTA_EXCEEDED,
         Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) => Reason::NO_MATCHING_SUBSCRIBERS,
-        // One full queue among several is that subscriber's loss. A refusal would make the publisher send duplicates.
+        // A queue at its length limit refuses the publish for all queues. A queue without memory loses only its own
+        // copy, because a refusal would make the publisher send duplicates to the other queues.
         Reply::Routed(Ok(Routed { queues: 0, .. })) => Reason::QUOTA_EXCEEDED,
         Reply::Committed(Ok(routes)) if routes.iter().any(|routed| routed.queues == 0) => Reason::QUOTA_EXCEEDED,
         Reply::Routed(outcome) => of_outcome(outcome),

@@ -120,7 +120,7 @@ impl From<PublishError> for Error {
                 Error::IllegalMessage("a compaction topic needs a key in every message".to_owned())
             }
             PublishError::Invalid(rejection) => Error::IllegalMessage(rejection.to_string()),
-            PublishError::Overloaded { .. } | PublishError::NotOwner => Error::Busy,
+            PublishError::Overloaded { .. } | PublishError::QueueFull | PublishError::NotOwner => Error::Busy,
             PublishError::Full(full) => full.into(),
             PublishError::StorageFull => Error::StorageFull,
             PublishError::Epoch(_)

@@ -656,6 +656,8 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::JoinRefused { .. } => "join refused",
         ShardMessage::Obey { .. } => "obey",
         ShardMessage::Obeyed { .. } => "obeyed",
+        ShardMessage::QueueFull { .. } => "queue full",
+        ShardMessage::AbortTransaction { .. } => "abort transaction",
     }
 }
 

@@ -82,6 +82,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         PublishError::Denied => QueueError::Denied { what: Denied::Queue { name, action: Action::Write } },
         PublishError::TooLarge { bytes_max } => QueueError::TooLarge { bytes_max },
         PublishError::Overloaded { retry_after_ms } => QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
+        PublishError::QueueFull => QueueError::Overloaded { retry_after_ms: None },
         PublishError::Full(full) => QueueError::Full(full),
         PublishError::Invalid(rejection) => QueueError::Invalid(rejection),
         PublishError::StorageFull => QueueError::StorageFull,

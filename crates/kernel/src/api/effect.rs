@@ -97,6 +97,11 @@ pub enum ShardMessage {
     /// Owner to home shard: the owner has done its part of the order, durably.
     /// `asked` repeats the request with its epoch.
     Obeyed { scope: Scope, asked: (ShardEpoch, u64), histories: Vec<(PartitionId, History)> },
+    /// Home shard to owner: whether a full queue refuses the topic's writers for the next seconds. Needs format 5.
+    QueueFull { topic: model::TopicId, is_full: bool },
+    /// Owner to home shard: the producer's open transaction may hold a stray batch, and must not commit.
+    /// Needs format 5.
+    AbortTransaction { producer: ProducerIdAndEpoch },
 }
 
 impl ShardMessage {
@@ -117,6 +122,8 @@ impl ShardMessage {
             | Self::Join { .. }
             | Self::JoinRefused { .. }
             | Self::Obeyed { .. }
+            | Self::QueueFull { .. }
+            | Self::AbortTransaction { .. }
             | Self::Declared { .. }
             | Self::Stored { .. } => None,
         }

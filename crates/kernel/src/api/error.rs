@@ -95,6 +95,13 @@ pub enum PublishError {
     NotOwner,
     /// The topic's check has refused records, and nothing was appended.
     Invalid(Box<Rejection>),
+    /// A bound queue is full and rejects publishes, so nothing was appended. A retry may succeed. Needs format 5.
+    QueueFull,
+}
+
+impl PublishError {
+    /// The words for [`PublishError::QueueFull`] in every protocol.
+    pub const QUEUE_FULL: &str = "a queue that is bound to the topic is full, and nothing was stored";
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -268,9 +275,10 @@ impl PublishError {
             | PublishError::NotStored
             | PublishError::UnknownTransactionalId
             | PublishError::NotInTransaction => ErrorKind::Invalid,
-            PublishError::Overloaded { .. } | PublishError::KeysUnknown | PublishError::NotOwner => {
-                ErrorKind::Unavailable
-            }
+            PublishError::Overloaded { .. }
+            | PublishError::QueueFull
+            | PublishError::KeysUnknown
+            | PublishError::NotOwner => ErrorKind::Unavailable,
             PublishError::Full(_) | PublishError::StorageFull | PublishError::LogFailed => ErrorKind::Storage,
         }
     }

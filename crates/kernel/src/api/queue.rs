@@ -224,7 +224,8 @@ pub struct Route {
     /// The client that asked for this publish, if the command runs under another identity. That client's denials apply
     /// when the records are routed. Delayed records without a sender take the command's user.
     pub sender: Option<Box<Sender>>,
-    /// The publisher's own name in its protocol, for [`crate::api::coordinator::Converter::convert`].
+    /// The publisher's own name in its protocol, for [`crate::api::coordinator::Converter::convert`]. Such a
+    /// protocol cannot report that only some queues have refused, so its publishes are refused as a whole.
     pub client: Option<Arc<str>>,
     pub promise: Promise,
 }

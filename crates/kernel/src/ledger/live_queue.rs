@@ -62,6 +62,10 @@ impl RefusingQueues {
         self.0.remove(&id);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn contains(&self, id: PartitionId) -> bool {
         self.0.contains(&id)
     }

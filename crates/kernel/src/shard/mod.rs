@@ -253,6 +253,10 @@ impl Shard {
                 }
                 return;
             }
+            ShardMessage::QueueFull { topic, is_full } => return self.queues.handle_queue_full(now, *topic, *is_full),
+            ShardMessage::AbortTransaction { producer } if !self.is_quiescing => {
+                return self.transactions(now).abort_ambiguous(*producer);
+            }
             ShardMessage::Obey { epoch, scope, order, request } => {
                 return self.handle_order(now, *scope, *order, request.map(|number| (*epoch, number)));
             }

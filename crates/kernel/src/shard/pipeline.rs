@@ -38,6 +38,7 @@ use crate::tables::transactions::TRANSACTIONS;
 use crate::telemetry::drops::DropReason;
 use crate::telemetry::trace;
 use model::batch::Keys;
+use model::format::Format;
 use model::{Lsn, Now, PartitionId, RequestId};
 
 /// The retry delay for a publish that is refused because too many key checks are running.
@@ -537,6 +538,17 @@ impl Shard {
     /// The home shard coordinates the transaction. If that is this shard, the partition joins at once. Otherwise the
     /// first batch asks the home shard and waits, and the producer's later batches for the partition wait behind it.
     fn join_transaction(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: Publish) {
+        if let Some(partition) = producers::partition_in_conflict(&self.journal, ctx, &publish) {
+            let home = partition.hosted.home(partition.id);
+            let producer = ProducerIdAndEpoch::of(publish.batch.header());
+            if home == self.journal.config().shard {
+                self.transactions(now).abort_ambiguous(producer);
+            } else if self.journal.config().format.allows(Format::V5) {
+                let message = ShardMessage::AbortTransaction { producer };
+                self.journal.emit_after(Lsn(0), Effect::Send { shard: home, message });
+            }
+            return self.refuse_join(ctx, request_id, &Command::Publish(publish), PublishError::ProducerFenced);
+        }
         if !self.pending.join_transaction.has_wait_queue_for(&publish) {
             let partition = producers::partition_to_join(&self.journal, ctx, &publish);
             let Some((partition, transaction)) = partition.zip(publish.transaction.as_ref()) else {

@@ -11,14 +11,14 @@ use crate::auth::{Action, Resource};
 use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds, producer_id};
 use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, Receipt};
-use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::log::append;
 use crate::log::partition::Partition;
 use crate::log::producers::Gaps;
 use crate::shard::queues::Queues;
 use crate::state::State;
+use model::batch::{Batch, HEADER_BYTES, Header, Records};
 use model::planted::{Bug, planted};
-use model::{LeaderEpoch, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, RequestId};
+use model::{Lsn, Now, PartitionId, ProducerEpoch, ProducerId, RequestId};
 
 /// A shard's volatile knowledge of producers.
 #[derive(Debug, Default)]
@@ -110,20 +110,23 @@ impl ProducerOps<'_> {
             append::Decision::Append(base_offset, leader_epoch) => {
                 debug_assert_eq!(base_offset, partition.next, "the offsets of a partition are dense");
                 debug_assert!(!partition.hosted.is_mirror, "no client appends to a mirror topic");
-                if !self.queues.with(self.journal).can_feed(now, publish) {
-                    self.producers.record_sequence_gap(self.journal.state(), publish);
-                    self.journal.track_refusal(Refusal::Stalled);
-                    let error = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
-                    return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
-                }
+                let feed = match self.queues.with(self.journal).admit_feed(now, publish) {
+                    Ok(feed) => feed,
+                    Err(error) => {
+                        self.producers.record_sequence_gap(self.journal.state(), publish);
+                        return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
+                    }
+                };
                 if begins {
                     self.journal.charge_transactions(ctx, publish.partition);
                 }
                 let published = Published { base_offset, start, duplicate: false };
+                let place = (base_offset, leader_epoch);
                 if ack == Ack::Written {
-                    return self.publish_written(now, ctx, request_id, publish, published, leader_epoch);
+                    let (lsn, ack) = self.queues.with(self.journal).append_written(now, publish, place, &feed);
+                    return self.acknowledge(ctx, request_id, publish, published, lsn, ack);
                 }
-                let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
+                let lsn = self.queues.with(self.journal).append_and_feed(now, publish, place, &feed);
                 let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };
                 self.journal.published_after(after, ctx.connection, request_id, published);
             }
@@ -149,20 +152,20 @@ impl ProducerOps<'_> {
         }
     }
 
-    /// Appends a batch to a topic with [`Ack::Written`].
+    /// Replies to a publish once the frame `lsn` is written or synced.
     #[inline(never)]
-    fn publish_written(
+    fn acknowledge(
         &mut self,
-        now: Now,
         ctx: &Ctx,
         request_id: RequestId,
         publish: &Publish,
         published: Published,
-        leader_epoch: LeaderEpoch,
+        lsn: Lsn,
+        ack: Ack,
     ) {
-        match self.queues.with(self.journal).append_written(now, publish, (published.base_offset, leader_epoch)) {
-            (lsn, Ack::Synced) => self.journal.published_after(lsn, ctx.connection, request_id, published),
-            (lsn, Ack::Written) => {
+        match ack {
+            Ack::Synced => self.journal.published_after(lsn, ctx.connection, request_id, published),
+            Ack::Written => {
                 let receipt = Receipt::Published(published);
                 let bytes = publish.batch.bytes().len();
                 self.journal.reply_when_written(lsn, (ctx.connection, request_id), receipt, bytes);
@@ -257,6 +260,42 @@ pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &P
     let lacks_join = append::Decision::Refuse(PublishError::NotInTransaction);
     let partition = journal.state().partitions.get(publish.partition)?;
     (append::decide(partition, journal.epoch(), ctx, publish) == lacks_join).then_some(partition)
+}
+
+/// The batch's partition, if the open transaction has other records there under the batch's sequence number.
+///
+/// Before KIP-890, consecutive transactions share an epoch. A client that gives up on a batch and aborts may use that
+/// batch's sequence number again in its next transaction. If the abandoned batch arrives after all, one of the two is
+/// stored, and the other would be acknowledged as its duplicate. The broker cannot tell which one is live.
+pub(super) fn partition_in_conflict<'a>(journal: &'a Journal, ctx: &Ctx, publish: &Publish) -> Option<&'a Partition> {
+    let header = publish.batch.header();
+    let transaction = publish.transaction.as_ref().filter(|transaction| !transaction.joins)?;
+    let partition = journal.state().partitions.get(publish.partition)?;
+    let producer = partition.producers.get(header.producer_id).filter(|known| known.epoch == header.producer_epoch)?;
+    let earlier = producer.sequenced().iter().find(|batch| batch.first == header.base_sequence)?;
+    let open = partition.transactions.as_ref()?.open().get(&header.producer_id)?;
+    let is_in_transaction = open.name == transaction.name && open.first? <= earlier.base_offset;
+    let is_own = matches!(
+        append::decide(partition, journal.epoch(), ctx, publish),
+        append::Decision::Repeat(_) | append::Decision::Refuse(PublishError::OutOfSequence { .. })
+    );
+    // A batch that has left the tail is compared by its length alone.
+    let has_other_records = || {
+        let stored = journal.batch_in_tail(partition, earlier.base_offset);
+        earlier.last != header.last_sequence() || stored.is_some_and(|stored| !is_retry(&stored, &publish.batch))
+    };
+    (is_in_transaction && is_own && has_other_records()).then_some(partition)
+}
+
+/// True if two batches have the same records. KafkaJS gives a retry new timestamps, so the checksums may differ.
+/// Compressed batches must be equal, because inflating them here would block the shard.
+fn is_retry(stored: &[u8], batch: &Batch) -> bool {
+    fn fields<'a>(bytes: &'a [u8], header: &Header) -> Option<Vec<&'a [u8]>> {
+        Records::of(&bytes[HEADER_BYTES..], header).map(|record| Some(record.ok()?.fields)).collect()
+    }
+    let stored_fields = || fields(stored, &Header::read(stored)?);
+    stored[HEADER_BYTES..] == batch.bytes()[HEADER_BYTES..]
+        || stored_fields().is_some_and(|stored| Some(stored) == fields(batch.bytes(), batch.header()))
 }
 
 /// True if the publish is a duplicate or too large, and so needs no tail space. A parked duplicate could fall out of

@@ -28,6 +28,7 @@ mod mirrors;
 mod model_check;
 mod origins;
 mod outbox;
+mod overflow;
 mod overload;
 mod owners;
 mod queue_check;

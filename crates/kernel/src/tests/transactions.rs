@@ -392,6 +392,21 @@ fn a_delayed_end_never_ends_the_next_transaction() {
 }
 
 #[test]
+fn two_batches_with_one_sequence_number_fail_the_commit_unless_they_have_the_same_records() {
+    for (index, second) in [(0, "first"), (0, "other"), (1, "first"), (1, "other")] {
+        let mut system = system_with(2, ShardConfig::default(), None);
+        let mut client = Client::begin(&mut system, "a", false);
+        client.write(&mut system, index, "first");
+        client.sequences.clear();
+        let to = system.placement("t", index);
+        let is_acknowledged = matches!(ask(&mut system, to.shard, client.batch(to, second)), Reply::Published(Ok(_)));
+        let is_committed = request(&mut system, 1, client.ending(Marker::Commit)).is_ok();
+        let is_readable = committed(&mut system, index) == ["first"];
+        assert_eq!([is_acknowledged, is_committed, is_readable], [second == "first"; 3], "{index}, {second}");
+    }
+}
+
+#[test]
 fn a_join_waits_for_the_previous_end_on_a_stalled_link() {
     let mut system = system_with(2, ShardConfig::default(), None);
     let mut client = Client::begin(&mut system, "a", false);

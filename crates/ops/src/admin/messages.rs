@@ -502,6 +502,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         Reply::Published(Err(PublishError::Denied)) => Err(denied("write to")),
         Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
         Reply::Published(Err(PublishError::Invalid(rejection))) => Err(QueueError::Invalid(rejection).into()),
+        Reply::Published(Err(PublishError::QueueFull)) => Err(AdminError::conflict(PublishError::QUEUE_FULL)),
         Reply::Published(Err(PublishError::Full(full))) => Err(QueueError::Full(full).into()),
         Reply::Published(Err(error)) => Err(not_now(&error)),
         _ => Err(AdminError::wrong_reply()),

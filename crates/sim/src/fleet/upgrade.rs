@@ -52,7 +52,10 @@ impl Surroundings {
             Message::Shard { from, message: ShardMessage::Reconcile { .. } | ShardMessage::Place { .. }, .. } => {
                 from.shard != ShardId::META
             }
-            Message::Keeping { .. }
+            Message::Shard {
+                message: ShardMessage::QueueFull { .. } | ShardMessage::AbortTransaction { .. }, ..
+            }
+            | Message::Keeping { .. }
             | Message::SharedRead(_)
             | Message::Moving(_)
             | Message::Paused(_)

@@ -334,7 +334,7 @@ fn outcome_of(reply: Reply) -> Result<JobOutcome> {
         Ok(_) => Ok(JobOutcome::Sent),
         Err(NotFound) => Ok(JobOutcome::NoDestination),
         Err(Denied) => Ok(JobOutcome::Denied),
-        Err(Full(_)) => Ok(JobOutcome::Full),
+        Err(Full(_) | QueueFull) => Ok(JobOutcome::Full),
         Err(error @ (Epoch(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner)) => {
             Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
         }

@@ -7,9 +7,11 @@ use crate::api::origin::Origin;
 use crate::api::transaction::ProducerIdAndEpoch;
 use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::journal::Journal;
+use crate::log::partition::Partition;
 use crate::log::transactions::Change;
 use crate::tables::outbox::Step;
-use model::{Now, PartitionId};
+use bytes::Bytes;
+use model::{Now, Offset, PartitionId};
 
 /// A marker's batch has 78 bytes.
 const MARKER_BYTES: usize = entry_bytes(80);
@@ -45,6 +47,14 @@ impl Journal {
                 self.log_append(now, *id, (Origin::VERBATIM, 0), &marker, place);
             }
         }
+    }
+
+    /// The batch that holds an offset, durable or not. `None` if the batch has left the tail.
+    pub(crate) fn batch_in_tail(&self, partition: &Partition, offset: Offset) -> Option<Bytes> {
+        let entry = partition.tail.get((offset >= partition.tail_start()).then(|| partition.tail_index(offset))?)?;
+        let pos = entry.pos() as usize;
+        let in_open_frame = || self.open_frame().get(pos..pos + entry.bytes as usize).map(Bytes::copy_from_slice);
+        self.tail().batch(entry).or_else(in_open_frame)
     }
 
     /// Removes and returns the next partition whose pending feed may be ready, starting at `from` and wrapping around.

@@ -650,6 +650,11 @@ impl Ledger {
         }
     }
 
+    /// True if a consumer has the credit for another record.
+    pub fn has_idle_consumer(&mut self) -> bool {
+        self.turn().is_some()
+    }
+
     /// True if the ready records exceed a length limit.
     pub fn exceeds_limit(&self) -> bool {
         let depth = self.depth();

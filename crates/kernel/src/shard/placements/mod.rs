@@ -503,6 +503,8 @@ impl PlacementOps<'_> {
             | ShardMessage::JoinRefused { .. }
             | ShardMessage::Obey { .. }
             | ShardMessage::Obeyed { .. }
+            | ShardMessage::QueueFull { .. }
+            | ShardMessage::AbortTransaction { .. }
             | ShardMessage::Declared { .. }
             | ShardMessage::Stored { .. } => {}
             ShardMessage::Epoch { epoch } => {

@@ -121,6 +121,7 @@ pub(super) struct Queues {
     reservations: Reservations,
     /// Reusable buffer for the grants of one turn.
     granted: Vec<(Grant, FoundRecord)>,
+    full: publish::overflow::FullQueues,
     /// Records that wait to be dead-lettered.
     leaving: DeadLetterBacklog,
     /// Publishes that full queues rejected and that must be dead-lettered.
@@ -634,6 +635,7 @@ impl QueueOps<'_> {
         self.queues.totals.churn.deleted += 1;
         self.queues.chunks.remove(id);
         self.queues.leaving.remove(id);
+        self.queues.full.forget(id);
         for consumer_id in consumer_ids {
             if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_id) {
                 let notice = Notice::ConsumerGone(consumer_entry.consumer);

@@ -111,6 +111,7 @@ impl QueueOps<'_> {
             awaiting_validation: _,
             // Caches, and work that has ended by now.
             chunks: _,
+            full: _,
             moving: _,
             granted: _,
             destinations: _,

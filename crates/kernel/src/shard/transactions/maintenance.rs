@@ -12,7 +12,9 @@ use crate::api::account::Account;
 use crate::api::command::Ctx;
 use crate::api::error::TransactionalIdError;
 use crate::api::stats::TransactionStats;
-use crate::api::transaction::{Answer, Marker, Selection, Status, TransactionDescription, TransactionError};
+use crate::api::transaction::{
+    Answer, Marker, ProducerIdAndEpoch, Selection, Status, TransactionDescription, TransactionError,
+};
 use crate::auth::{Action, Resource};
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
@@ -106,14 +108,29 @@ impl TransactionOps<'_> {
             self.transactions.forget(producer);
             return;
         };
-        let state = self.coordinators.journal.state();
-        let user = self.account_of(&name).and_then(|account| account.user.as_deref());
-        let vhost = state.published_access.namespace_name(name.namespace).map(|vhost| &**vhost);
         let outcome = format_args!("aborted: the transaction was open for more than {} ms", metadata.timeout_ms);
-        let requester = Requester { user, vhost, ..Requester::default() };
-        requester.refused(format_args!("transaction {}", name.name), "transaction.timeout.ms", outcome);
+        self.log_abort(&name, "transaction.timeout.ms", outcome);
         self.transactions.timed_out_count += 1;
         self.conclude(&name, &metadata, Marker::Abort, true);
+    }
+
+    /// Aborts a transaction in which two different batches have claimed one sequence number, and bumps the epoch.
+    pub(in crate::shard) fn abort_ambiguous(&mut self, producer: ProducerIdAndEpoch) {
+        let Some((name, metadata)) = self.transaction_table().with_id(producer.id) else { return };
+        let is_open = metadata.producer == producer && metadata.status == Status::Open;
+        if is_open && self.is_primary(&name) && self.journal().has_capacity_for_consumers() {
+            let outcome = format_args!("aborted: two different batches have the same sequence number");
+            self.log_abort(&name, "sequence numbers", outcome);
+            self.conclude(&name, &metadata, Marker::Abort, true);
+        }
+    }
+
+    fn log_abort(&self, name: &TransactionalId, setting: &'static str, outcome: std::fmt::Arguments<'_>) {
+        let state = self.coordinators.journal.state();
+        let user = self.account_of(name).and_then(|account| account.user.as_deref());
+        let vhost = state.published_access.namespace_name(name.namespace).map(|vhost| &**vhost);
+        let requester = Requester { user, vhost, ..Requester::default() };
+        requester.refused(format_args!("transaction {}", name.name), setting, outcome);
     }
 
     /// Aborts a slice of the namespace's open transactions, as their timeouts would. Returns true if none is left.

@@ -130,6 +130,7 @@ async fn append(
         Err(PublishError::Invalid(rejection)) => Err(AdminError::invalid(rejection.to_string())),
         Err(PublishError::KeysUnknown) => Err(AdminError::invalid("a record of a compacted topic needs a key")),
         Err(PublishError::TooLarge { bytes_max }) => Err(QueueError::TooLarge { bytes_max }.into()),
+        Err(PublishError::QueueFull) => Err(AdminError::conflict(PublishError::QUEUE_FULL)),
         Err(PublishError::Full(full)) => Err(QueueError::Full(full).into()),
         Err(error) => Err(not_now(&error)),
     }

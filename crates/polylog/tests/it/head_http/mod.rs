@@ -3,6 +3,7 @@
 
 mod access;
 mod events;
+mod full_queues;
 mod messages;
 
 use crate::node::rights::administer;

@@ -7,7 +7,7 @@ use head_rocketmq::remoting::wire::{Frame, RESPONSE, code};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-const SEND: i32 = 10;
+pub const SEND: i32 = 10;
 const PULL: i32 = 11;
 const POP: i32 = 200_050;
 

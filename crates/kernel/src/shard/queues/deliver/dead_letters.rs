@@ -11,8 +11,8 @@
 //! `build_dead_letter` chooses the destinations. The dead-letter topic is an exchange (`routing/`), not a log.
 //! Delayed records (`publish/delays.rs`) leave their internal queues through the same backlog.
 //!
-//! A dead letter is dropped if the topic is missing, no binding matches, or the target queue is full. It is also
-//! dropped if it cycles without a consumer rejecting it.
+//! A dead letter is dropped if the topic is missing, if no binding matches, or if the letter cycles without a consumer
+//! rejecting it. A full queue that rejects publishes takes the letter beyond its limit (`publish/overflow.rs`).
 //!
 //! The ledger leases backlog records to itself, so no consumer gets them. After a restart they are ready again, and
 //! limits and TTLs apply anew.
@@ -30,7 +30,8 @@ use crate::journal::RecordBytes;
 use crate::ledger::queue::{Handle, RecordLookup, SettleReason};
 use crate::shard::queues::publish::copies::{ChosenPartition, Conversions, Passing, QueueCopy};
 use crate::shard::queues::publish::delays::{self, DelayTarget};
-use crate::shard::queues::publish::intake::{OUTCOME_BYTES, QUEUED_BYTES_MAX, QueueBatch, WhenFull, batch_of_one};
+use crate::shard::queues::publish::intake::{OUTCOME_BYTES, QUEUED_BYTES_MAX, QueueBatch, batch_of_one};
+use crate::shard::queues::publish::overflow::WhenFull;
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::store::records::FoundRecord;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
@@ -205,7 +206,7 @@ impl QueueOps<'_> {
             let bytes = sized.map_or(0, |(letter, origin)| self.frame_bytes_of_letter(letter, origin));
             let append = |ops: &mut Self| {
                 if let (Some(letter), Some(origin)) = (&letter, origin) {
-                    ops.append_letter(now, letter, origin, WhenFull::Reject);
+                    ops.append_letter(now, letter, origin, WhenFull::Exceed);
                 }
                 if let Some(queue) = counted_by {
                     ops.count_delayed(queue, -1);
@@ -254,7 +255,7 @@ impl QueueOps<'_> {
                 }
                 let bytes = self.frame_bytes_of_letter(&letter, origin) + settle_bytes;
                 self.journal.begin_group(bytes.min(FRAME_BODY_BYTES_MAX));
-                self.append_letter(now, &letter, origin, WhenFull::Reject);
+                self.append_letter(now, &letter, origin, WhenFull::Exceed);
             }
             Some(Disposition::Dropped(reason)) => {
                 self.count_drop(id, reason, 1);

@@ -91,6 +91,7 @@ impl QueueOps<'_> {
                 } else if let Some(live) = self.queue_uncaptured(id) {
                     live.has_turn = false;
                     live.ledger.shrink();
+                    self.update_full_notices(now, id);
                 }
             }
             can_deliver = self.can_deliver();
@@ -552,7 +553,7 @@ impl QueueOps<'_> {
         }
     }
 
-    pub(super) fn set_queue_timer(&mut self, id: PartitionId, due_us: u64) {
+    pub(in crate::shard::queues) fn set_queue_timer(&mut self, id: PartitionId, due_us: u64) {
         if let Some(live) = self.queue_uncaptured(id).filter(|live| live.timer_us == 0 || live.timer_us > due_us) {
             live.timer_us = due_us;
             self.journal.set_alarm(due_us, Alarm::Queue(id));

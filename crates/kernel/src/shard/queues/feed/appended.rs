@@ -22,20 +22,24 @@
 //! batches later.
 
 use crate::api::command::{Ack, Origin, Publish};
+use crate::api::error::PublishError;
 use crate::api::provenance;
 use crate::api::queue::{Attributes, Route};
 use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::journal::Journal;
+use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::log::hosted::Hosted;
 use crate::log::transactions::Change;
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::publish::copies::{Conversions, Passing, QueueCopy, Validation, is_conversion};
-use crate::shard::queues::publish::intake::{WhenFull, numbered_batch_of_one};
+use crate::shard::queues::publish::intake::numbered_batch_of_one;
+use crate::shard::queues::publish::overflow::{WhenFull, destinations};
 use crate::tables::outbox::{Link, PAIR_BYTES, Stage, Transfer};
 use crate::telemetry::drops::DropReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Numbering, Record, Records};
+use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
@@ -78,6 +82,18 @@ enum Feed {
     ToHomeShard(ShardId, Transfer),
 }
 
+/// The feed of an append that every binding has admitted. Empty if there is nothing to feed now.
+pub(in crate::shard) struct AdmittedFeed(Option<Feed>);
+
+/// The reason why a topic's bindings take no batch now.
+#[derive(Clone, Copy, Debug)]
+enum FeedError {
+    /// The outbox has no capacity for the batch's transfers.
+    Stalled,
+    /// A full queue refuses the topic's writers. Only the home shard knows the queue.
+    QueueFull(Option<PartitionId>),
+}
+
 impl Feed {
     fn nothing() -> Feed {
         Feed::Copies(Vec::new(), Conversions::default())
@@ -95,19 +111,20 @@ impl QueueOps<'_> {
         now: Now,
         publish: &Publish,
         place: (Offset, LeaderEpoch),
+        feed: &AdmittedFeed,
     ) -> Lsn {
         if self.is_pending_feed(publish) {
             return self.append_and_feed_with(now, publish, place, 0, |_| {});
         }
         let Publish { partition, origin, batch, .. } = publish;
         let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
-        let Some(feed) = self.feed_of(now, publish) else { return append(self.journal) };
+        let Some(feed) = &feed.0 else { return append(self.journal) };
         if planted(Bug::FedLater) {
             let lsn = append(self.journal);
             self.journal.close_frame();
-            return self.log_feed(now, &feed, 0, |_| lsn);
+            return self.log_feed(now, feed, 0, |_| lsn);
         }
-        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append)
+        self.log_feed(now, feed, entry_bytes(batch.bytes().len()), append)
     }
 
     /// Like `append_and_feed` for a topic with [`Ack::Written`]. Also tells if the reply may be early.
@@ -116,18 +133,19 @@ impl QueueOps<'_> {
         now: Now,
         publish: &Publish,
         place: (Offset, LeaderEpoch),
+        feed: &AdmittedFeed,
     ) -> (Lsn, Ack) {
         if !self.may_answer_early(publish) {
-            return (self.append_and_feed(now, publish, place), Ack::Synced);
+            return (self.append_and_feed(now, publish, place, feed), Ack::Synced);
         }
         let Publish { partition, origin, batch, .. } = publish;
         let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
-        let Some(feed) = self.feed_of(now, publish) else { return (append(self.journal), Ack::Written) };
-        let ack = match &feed {
+        let Some(feed) = &feed.0 else { return (append(self.journal), Ack::Written) };
+        let ack = match feed {
             Feed::Copies(copies, conversions) if self.are_all_written(&[], copies, Some(conversions)) => Ack::Written,
             Feed::Copies(..) | Feed::ToHomeShard(..) => Ack::Synced,
         };
-        (self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append), ack)
+        (self.log_feed(now, feed, entry_bytes(batch.bytes().len()), append), ack)
     }
 
     /// Like `append_and_feed`, and lets `mark` log up to `mark_bytes` in the batch's frame.
@@ -195,6 +213,11 @@ impl QueueOps<'_> {
             return false;
         }
         self.log_feed(now, &feed, PAIR_BYTES, mark);
+        if let Some(queue) = self.refusing_queue(namespace, name, &feed)
+            && let Some(topic) = self.journal.state().topics.catalog.named(namespace, name)
+        {
+            self.announce_full(queue, topic.id);
+        }
         true
     }
 
@@ -208,17 +231,71 @@ impl QueueOps<'_> {
         }
     }
 
-    /// True if the outbox has capacity for the transfers that this publish causes.
-    pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
-        if self.journal.has_stage_capacity(Stage::Feed) && self.journal.has_stage_capacity(Stage::Append) {
-            return true;
+    /// Routes a client's batch before its append.
+    ///
+    /// # Errors
+    /// The outbox or a bound queue is full. The client may retry.
+    #[inline]
+    pub(in crate::shard) fn admit_feed(&mut self, now: Now, publish: &Publish) -> Result<AdmittedFeed, PublishError> {
+        if self.is_pending_feed(publish) && !self.may_refuse_feeds() {
+            return Ok(AdmittedFeed(None));
         }
-        self.feed_of(now, publish).is_none_or(|feed| match feed {
-            Feed::Copies(copies, conversions) => {
-                copies.iter().all(|copy| self.can_reach(&copy.queues)) && self.can_reach_conversions(&conversions)
+        let Some(feed) = self.feed_of(now, publish) else { return Ok(AdmittedFeed(None)) };
+        let overloaded = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
+        match self.check_feed(now, publish.partition, &feed) {
+            Ok(()) => Ok(AdmittedFeed(Some(feed))),
+            Err(FeedError::Stalled) => {
+                self.journal.track_refusal(Refusal::Stalled);
+                Err(overloaded)
             }
-            Feed::ToHomeShard(sibling, _) => self.journal.has_outbox_capacity(Link { sibling, stage: Stage::Feed }),
-        })
+            Err(FeedError::QueueFull(queue)) => {
+                let count = publish.batch.header().record_count.max(0) as u64;
+                match queue {
+                    Some(queue) => self.count_drop(queue, DropReason::Refused, count),
+                    None => self.journal.count_partition_drop(publish.partition, DropReason::Refused, count),
+                }
+                Err(if self.journal.config().format.allows(Format::V5) { PublishError::QueueFull } else { overloaded })
+            }
+        }
+    }
+
+    /// Like `admit_feed`, for a batch that the broker keeps and offers again.
+    pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
+        !self.may_refuse_feeds()
+            || self.feed_of(now, publish).is_none_or(|feed| self.check_feed(now, publish.partition, &feed).is_ok())
+    }
+
+    fn may_refuse_feeds(&self) -> bool {
+        self.has_refusing_queues()
+            || !(self.journal.has_stage_capacity(Stage::Feed) && self.journal.has_stage_capacity(Stage::Append))
+    }
+
+    fn check_feed(&mut self, now: Now, partition: PartitionId, feed: &Feed) -> Result<(), FeedError> {
+        if !self.may_refuse_feeds() {
+            return Ok(());
+        }
+        let has_capacity = match feed {
+            Feed::Copies(copies, conversions) => {
+                copies.iter().all(|copy| self.can_reach(&copy.queues)) && self.can_reach_conversions(conversions)
+            }
+            &Feed::ToHomeShard(sibling, _) => self.journal.has_outbox_capacity(Link { sibling, stage: Stage::Feed }),
+        };
+        if !has_capacity {
+            return Err(FeedError::Stalled);
+        }
+        let Some(hosted) = self.journal.state().partitions.get(partition).map(|found| found.hosted.clone()) else {
+            return Ok(());
+        };
+        match self.refusing_queue(hosted.namespace, &hosted.name, feed) {
+            None if !self.is_refused_by_home_shard(now, hosted.topic) => Ok(()),
+            queue => Err(FeedError::QueueFull(queue)),
+        }
+    }
+
+    fn refusing_queue(&mut self, namespace: NamespaceId, topic: &Arc<str>, feed: &Feed) -> Option<PartitionId> {
+        let Feed::Copies(copies, conversions) = feed else { return None };
+        let queues = destinations(copies).chain(destinations(&conversions.copies));
+        self.has_refusing_queues().then(|| self.find_refusing(namespace, topic, queues))?
     }
 
     /// Logs a feed, and then lets `cause` log up to `cause_bytes`, usually the append itself. Both share one frame if
@@ -250,7 +327,7 @@ impl QueueOps<'_> {
     }
 
     fn append_copy(&mut self, now: Now, copy: &QueueCopy) {
-        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.batch(), WhenFull::Reject);
+        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.batch(), WhenFull::Exceed);
         self.received(&copy.batch, routed);
     }
 

@@ -108,12 +108,7 @@ impl QueueOps<'_> {
             self.read_pending_feed(id, from);
             return 0;
         }
-        let Some(entry) = partition.tail.get(partition.tail_index(from)) else { return 0 };
-        let in_open_frame = || {
-            let pos = entry.pos() as usize;
-            self.journal.open_frame().get(pos..pos + entry.bytes as usize).map(Bytes::copy_from_slice)
-        };
-        let Some(batch) = self.journal.tail().batch(entry).or_else(in_open_frame) else { return 0 };
+        let Some(batch) = self.journal.batch_in_tail(partition, from) else { return 0 };
         match Header::read(&batch).map(|header| self.feed_batch(now, id, &header, &batch)) {
             Some(Fed::Bytes(bytes)) => bytes,
             Some(Fed::Paused) => TURN_BYTES_MAX,

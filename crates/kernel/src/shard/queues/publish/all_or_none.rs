@@ -8,6 +8,7 @@
 //! So is a volatile queue that has no memory left when its slice of a wide copy arrives.
 
 use super::intake::{Plan, QUEUED_BYTES_MAX};
+use super::overflow::{Admission, RoutedBy};
 use crate::api::check::Rejection;
 use crate::api::command::Ctx;
 use crate::api::queue::{FailedRoute, QueueError, Route, RouteFailure, VOLATILE_FROM};
@@ -47,7 +48,7 @@ impl QueueOps<'_> {
         let mut busy = None;
         for (index, route) in (0..).zip(routes) {
             let planned = self.plan_checked(now, ctx, route).map_err(RouteFailure::Error);
-            match planned.and_then(|plan| self.take_capacity(now, &plan, &mut taken).map(|()| plan)) {
+            match planned.and_then(|plan| self.take_capacity(now, ctx, route, &plan, &mut taken).map(|()| plan)) {
                 Ok(plan) => plans.push(plan),
                 // Keep planning the other routes, so that this one attempt starts all the validations that are needed.
                 Err(RouteFailure::Error(error @ QueueError::Overloaded { .. })) => busy = Some(error),
@@ -62,7 +63,7 @@ impl QueueOps<'_> {
     }
 
     fn plan_checked<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
-        let plan = self.plan(now, ctx, route)?;
+        let plan = self.plan(now, ctx, route, RoutedBy::InlineCommand)?;
         if route.topic.is_empty() && plan.queues.is_empty() {
             return Err(QueueError::NoQueue);
         }
@@ -82,7 +83,17 @@ impl QueueOps<'_> {
     }
 
     /// Adds a plan to `taken` if every destination accepts all its records.
-    fn take_capacity(&mut self, now: Now, plan: &Plan<'_>, taken: &mut Taken) -> Result<(), RouteFailure> {
+    fn take_capacity(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        route: &Route,
+        plan: &Plan<'_>,
+        taken: &mut Taken,
+    ) -> Result<(), RouteFailure> {
+        if plan.admission == Admission::Refused {
+            return Err(RouteFailure::Full { fitting_count: 0 });
+        }
         let batch = &*plan.batch;
         let mut limited = Vec::new();
         let mut volatile_bytes = taken.volatile_bytes;
@@ -97,7 +108,9 @@ impl QueueOps<'_> {
                 }
                 continue;
             };
-            if live.ledger.settings().overflow != Overflow::DropHead {
+            let may_refuse =
+                || !self.is_topic(ctx.namespace, route) || self.may_refuse(ctx.namespace, &route.topic, id);
+            if live.ledger.settings().overflow != Overflow::DropHead && may_refuse() {
                 limited.push(id);
             }
             if id.0 >= VOLATILE_FROM {

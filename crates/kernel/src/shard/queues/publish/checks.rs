@@ -9,6 +9,7 @@
 //!   a drop (`without_invalid`).
 
 use super::copies::{Conversions, Passing, QueueCopy, Validation};
+use super::overflow::RoutedBy;
 use crate::api::check::{self, Rejection, VALIDATION, VIOLATIONS_MAX, ValidationRequest, ValidationResult, Violation};
 use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::PublishError;
@@ -178,7 +179,7 @@ impl QueueOps<'_> {
         let mut after = Lsn(0);
         if let Some(batch) = without(&route.batch, route.origin, &rejection.violations) {
             let route = Route { batch, ..route };
-            let (routed, lsn) = match self.plan(now, ctx, &route) {
+            let (routed, lsn) = match self.plan(now, ctx, &route, RoutedBy::Publish) {
                 Ok(plan) => self.execute_whole(now, &plan),
                 Err(error) => return self.journal.reply_now(ctx.connection, request_id, Reply::Routed(Err(error))),
             };

@@ -17,7 +17,7 @@
 
 use super::checks::log_violation;
 use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
-use super::intake::WhenFull;
+use super::overflow::WhenFull;
 use crate::api::account::Account;
 use crate::api::coordinator::{Converted, Converter, Unconverted};
 use crate::api::provenance::Provenance;
@@ -216,12 +216,11 @@ impl QueueOps<'_> {
     }
 
     /// Stores the copies and key-value pairs, and counts the drops.
-    /// A queue that refuses a copy counts that drop itself.
     pub(in crate::shard::queues) fn log_conversions(&mut self, now: Now, conversions: &Conversions) -> (Routed, Lsn) {
         let mut queues = 0;
         let mut last = Lsn(0);
         for copy in &conversions.copies {
-            let (routed, lsn) = self.append_to_each(now, &copy.queues, copy.batch(), WhenFull::Reject);
+            let (routed, lsn) = self.append_to_each(now, &copy.queues, copy.batch(), WhenFull::Exceed);
             (queues, last) = (queues + routed.queues, last.max(lsn));
         }
         for (which, pair, account) in &conversions.pairs {

@@ -38,7 +38,8 @@
 //! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
 //! interval queues.
 
-use super::intake::{QueueBatch, WhenFull};
+use super::intake::QueueBatch;
+use super::overflow::WhenFull;
 use crate::api::account::Account;
 use crate::api::command::Ctx;
 use crate::api::coordinator::KvPair;
@@ -285,7 +286,7 @@ impl QueueOps<'_> {
     pub(super) fn append_delayed(&mut self, now: Now, target: DelayTarget, incoming: QueueBatch<'_>) -> (Routed, Lsn) {
         let (routed, lsn) = match target.due_ms {
             Some(due_ms) => self.append_held(now, target.queue, due_ms, incoming),
-            None => self.append_to_each(now, &[target.queue], incoming, WhenFull::Reject),
+            None => self.append_to_each(now, &[target.queue], incoming, WhenFull::Exceed),
         };
         match target.counted_by.filter(|_| routed.queues > 0) {
             Some(queue) => (routed, self.count_delayed(queue, incoming.batch.header().record_count.into())),
@@ -433,7 +434,7 @@ impl QueueOps<'_> {
         incoming: QueueBatch<'_>,
     ) -> (Routed, Lsn) {
         let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);
-        let (routed, _) = self.append_to_each(now, &[held], incoming, WhenFull::Reject);
+        let (routed, _) = self.append_to_each(now, &[held], incoming, WhenFull::Exceed);
         let records =
             Records::of(&incoming.batch.bytes()[batch::HEADER_BYTES..], incoming.batch.header()).map_while(Result::ok);
         if let Some(live) = self.queue_with_turn(held) {

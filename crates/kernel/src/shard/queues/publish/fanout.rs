@@ -18,7 +18,8 @@
 //! At the bound, the shard stops yielding.
 
 use super::copies::ChosenPartition;
-use super::intake::{OUTCOME_BYTES, Plan, QUEUED_BYTES_MAX, QueueBatch, WhenFull};
+use super::intake::{OUTCOME_BYTES, Plan, QUEUED_BYTES_MAX, QueueBatch};
+use super::overflow::WhenFull;
 use super::shedding::Intake;
 use crate::api::command::Ctx;
 use crate::api::config::ShardConfig;
@@ -50,6 +51,7 @@ struct Publisher {
     request_id: RequestId,
     route: Route,
     chosen: Option<ChosenPartition>,
+    when_full: WhenFull,
     routed: Routed,
     lsn: Lsn,
 }
@@ -270,7 +272,8 @@ impl QueueOps<'_> {
         };
         let namespace = ctx.namespace;
         let chosen = plan.batch().chosen;
-        let publisher = Publisher { namespace, request_id, route: route.clone(), chosen, routed, lsn };
+        let when_full = plan.when_full(WhenFull::DispatchFirst);
+        let publisher = Publisher { namespace, request_id, route: route.clone(), chosen, when_full, routed, lsn };
         let fanout = self.new_fanout(Kind::Publish(Box::new(publisher)), &plan.queues, plan.batch());
         let fanouts = &mut self.queues.fanouts;
         fanouts.push(fanout);
@@ -399,7 +402,7 @@ impl QueueOps<'_> {
         let incoming = records.incoming(None);
         let bytes = self.frame_bytes_at_once(&queues, incoming) + entry.as_ref().map_or(0, put_bytes);
         self.in_one_frame(bytes.min(FRAME_BODY_BYTES_MAX), |ops| {
-            ops.append_at_once(now, &queues, incoming, WhenFull::Reject);
+            ops.append_at_once(now, &queues, incoming, WhenFull::Exceed);
             if let Some(entry) = entry {
                 ops.journal.log(entry);
             }
@@ -458,7 +461,7 @@ impl QueueOps<'_> {
         if let Kind::Publish(publisher) = &self.queues.fanouts.running[0].kind {
             let incoming = part.records.incoming(publisher.chosen);
             part.queues.retain(|id| self.queue(*id).is_some() || self.journal.state().topics.of_log(*id).is_some());
-            let (routed, lsn) = self.append_at_once(now, &part.queues, incoming, WhenFull::DispatchFirst);
+            let (routed, lsn) = self.append_at_once(now, &part.queues, incoming, publisher.when_full);
             if let Kind::Publish(publisher) = &mut self.queues.fanouts.running[0].kind {
                 publisher.routed.queues += routed.queues;
                 publisher.routed.refused = publisher.routed.refused.max(routed.refused);

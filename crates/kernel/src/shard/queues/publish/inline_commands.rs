@@ -8,6 +8,7 @@
 
 use super::all_or_none::Planned;
 use super::intake::{OUTCOME_BYTES, Plan};
+use super::overflow::RoutedBy;
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::DECISION_BYTES_MAX;
 use crate::api::error::Full;
@@ -71,7 +72,7 @@ impl QueueOps<'_> {
     }
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
-        let mut plan = self.plan(now, ctx, route)?;
+        let mut plan = self.plan(now, ctx, route, RoutedBy::InlineCommand)?;
         if !self.validate_record(now, ctx.namespace, &mut plan.queues, &plan.batch, &mut plan.conversions) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }

@@ -9,6 +9,7 @@
 
 use super::copies::{CONVERTED_BYTES_MAX, ChosenPartition, Conversions, Passing, QueueCopy};
 use super::delays::DelayTarget;
+use super::overflow::{Admission, RoutedBy, WhenFull};
 use super::shedding::Intake;
 use crate::api::command::{Ctx, Origin};
 use crate::api::provenance;
@@ -63,15 +64,6 @@ impl QueueCopy {
     }
 }
 
-/// The response of a full queue whose overflow setting rejects records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shard::queues) enum WhenFull {
-    /// The queue dispatches to its consumers, and rejects only the records that still do not fit.
-    DispatchFirst,
-    /// The queue rejects at once. A turn would log entries that the caller's frame has no space for.
-    Reject,
-}
-
 /// The destinations of a publish, decided before anything is appended.
 #[derive(Debug)]
 pub(in crate::shard::queues) struct Plan<'a> {
@@ -84,9 +76,30 @@ pub(in crate::shard::queues) struct Plan<'a> {
     /// Set if the records are delayed.
     held: Option<DelayTarget>,
     pub conversions: Option<Box<Conversions>>,
+    pub(super) admission: Admission,
 }
 
-impl Plan<'_> {
+impl<'a> Plan<'a> {
+    /// A plan without destinations.
+    fn empty(route: &'a Route, admission: Admission) -> Plan<'a> {
+        Plan {
+            queues: Vec::new(),
+            batch: Cow::Borrowed(&route.batch),
+            origin: route.origin,
+            priority: 0,
+            chosen: None,
+            is_best_effort: false,
+            held: None,
+            conversions: None,
+            admission,
+        }
+    }
+
+    /// `by_record` applies unless the plan has admitted the publish as a whole.
+    pub(super) fn when_full(&self, by_record: WhenFull) -> WhenFull {
+        if self.admission == Admission::Whole { WhenFull::Exceed } else { by_record }
+    }
+
     pub(in crate::shard::queues) fn batch(&self) -> QueueBatch<'_> {
         let Plan { origin, priority, chosen, is_best_effort, .. } = *self;
         QueueBatch { batch: &self.batch, origin, priority, chosen, is_best_effort }
@@ -118,7 +131,7 @@ pub(in crate::shard::queues) fn numbered_batch_of_one(record: &Record<'_>, numbe
 
 impl QueueOps<'_> {
     pub(in crate::shard::queues) fn route(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, route: &Route) {
-        match self.plan(now, ctx, route) {
+        match self.plan(now, ctx, route, RoutedBy::Publish) {
             Ok(plan) if plan.queues.len() > self.journal.config().whole_queues_max && !self.goes_as_copy(&plan) => {
                 self.begin_fanout(now, ctx, request_id, route, &plan)
             }
@@ -179,25 +192,28 @@ impl QueueOps<'_> {
     }
 
     /// Authorizes and routes a publish without appending it.
-    pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
+    pub(super) fn plan<'a>(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        route: &'a Route,
+        by: RoutedBy,
+    ) -> Result<Plan<'a>, QueueError> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
         let origin = route.origin;
         let priority = route.priority;
         let is_best_effort = route.is_best_effort();
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
+            if self.has_refusing_queues()
+                && let Ok(queues) = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)
+                && self.admit(ctx.namespace, route, by, &queues, None, true) == Admission::Refused
+            {
+                return Ok(Plan::empty(route, Admission::Refused));
+            }
             let queues = vec![held.queue];
             let batch = Cow::Owned(batch);
-            return Ok(Plan {
-                queues,
-                batch,
-                origin,
-                priority: 0,
-                chosen: None,
-                is_best_effort: false,
-                held: Some(held),
-                conversions: None,
-            });
+            return Ok(Plan { queues, batch, held: Some(held), ..Plan::empty(route, Admission::Whole) });
         }
         if let Some(sender) = &route.sender {
             let checked = self.check_sender(ctx.namespace, sender, &route.topic, &route.keys);
@@ -219,8 +235,15 @@ impl QueueOps<'_> {
             self.journal.track_refusal(Refusal::Stalled);
             return Err(QueueError::Overloaded { retry_after_ms: Some(STALLED_RETRY_MS) });
         }
+        let admission = match self.has_refusing_queues() {
+            true => self.admit(ctx.namespace, route, by, &queues, conversions.as_deref(), false),
+            false => Admission::Whole,
+        };
+        if admission == Admission::Refused {
+            return Ok(Plan::empty(route, admission));
+        }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
-        Ok(Plan { queues, batch, origin, priority, chosen, is_best_effort, held: None, conversions })
+        Ok(Plan { queues, batch, origin, priority, chosen, is_best_effort, held: None, conversions, admission })
     }
 
     /// True if a publish reaches only volatile queues.
@@ -256,7 +279,10 @@ impl QueueOps<'_> {
 
     #[inline]
     fn append_planned(&mut self, now: Now, plan: &Plan<'_>, when_full: WhenFull) -> (Routed, Lsn) {
-        let (routed, lsn) = self.append_to_each(now, &plan.queues, plan.batch(), when_full);
+        if plan.admission == Admission::Refused {
+            return (Routed { queues: 0, refused: plan.batch.header().record_count.max(0) as u32 }, Lsn(0));
+        }
+        let (routed, lsn) = self.append_to_each(now, &plan.queues, plan.batch(), plan.when_full(when_full));
         let Some(conversions) = &plan.conversions else { return (routed, lsn) };
         let (converted, converted_lsn) = self.log_conversions(now, conversions);
         (Routed { queues: routed.queues + converted.queues, ..routed }, lsn.max(converted_lsn))
@@ -319,7 +345,11 @@ impl QueueOps<'_> {
         let has_it = |id: &PartitionId| is_shared && shares.binary_search_by_key(id, |(shared, ..)| *shared).is_ok();
         for id in queues.iter().filter(|id| !has_it(id)) {
             let intake = self.queue(*id).map_or_else(|| self.storing(incoming), |live| self.intake_of(live, incoming));
-            let intake = if intake == Intake::Pass { self.pass(*id, incoming) } else { intake };
+            let intake = match intake {
+                Intake::Pass => self.pass(*id, incoming),
+                Intake::Offer if when_full == WhenFull::Exceed && !incoming.is_best_effort => Intake::Append,
+                intake => intake,
+            };
             let (refused, lsn) = match intake {
                 Intake::Pass => (0, Lsn(0)),
                 Intake::Append => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
@@ -370,7 +400,7 @@ impl QueueOps<'_> {
         Some((id, incoming.priority.min(live.queue.settings.priority_max), partition.next))
     }
 
-    /// Counts refused records as dropped, because there may be no publisher to tell: dead letters and feeds have none.
+    /// Counts refused records as dropped, because the publisher may have asked for no reply.
     #[cold]
     fn count_refusal(&mut self, id: PartitionId, intake: Intake, count: u32) {
         let reason = match self.queue(id) {
@@ -454,7 +484,7 @@ impl QueueOps<'_> {
     }
 
     fn try_commit(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic) -> Result<(Vec<Routed>, Lsn), QueueError> {
-        let plans = atomic.routes.iter().map(|route| self.plan(now, ctx, route));
+        let plans = atomic.routes.iter().map(|route| self.plan(now, ctx, route, RoutedBy::Commit));
         let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
         let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);

@@ -11,5 +11,6 @@ pub(super) mod fanout;
 pub(super) mod inline_commands;
 pub(super) mod intake;
 pub(super) mod logs;
+pub(super) mod overflow;
 pub(super) mod shedding;
 pub(super) mod waits;
