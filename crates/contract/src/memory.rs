@@ -8,19 +8,17 @@
 //! a [`Charge`] before it allocates, and answers a refusal with its protocol's resource error. The refusal reports
 //! itself to the log.
 //!
-//! An owner may hold a multiple of the memory that remains free. A lone owner thus gets most of the budget, each
-//! further owner gets most of the rest, and nobody gets all.
+//! An owner may hold a multiple of the memory that remains free, by the rule of [`model::shares`].
 //!
 //! Must not know: the content of the memory, or the other parts of the node's budget.
 //! Invariants:
 //! - The usage of the budget, and of each owner, equals the sum of their live charges.
 //! - Clients without a login never cause a user's refusal.
 //!   The driver evicts them ([`Budget::unauthenticated_excess_bytes`]).
-//!
-//! Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use kernel::telemetry::refusal::Requester;
+use model::shares::{Share, SharedLimit, Usage};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
@@ -31,7 +29,7 @@ pub const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// The work of parsing and answering one small request, in the bytes of [`ClientMemory::spend`].
 pub const REQUEST_WORK_BYTES: usize = 256;
 /// All users of a vhost together hold at most this multiple of the free memory, which is 15/16 of the budget.
-const GROUP_FACTOR: usize = 15;
+const GROUP_SHARE: Share = Share(15);
 
 /// The party that answers for a client's memory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -93,6 +91,8 @@ enum Party {
     Vhost(Arc<str>),
     Administrator(Arc<str>),
     Administrators,
+    /// The operator's token has the empty name and a group of its own, so users cannot fill its group's share.
+    Operator,
 }
 
 #[derive(Debug)]
@@ -131,6 +131,7 @@ impl Owner {
         match self {
             Owner::Address(address) => [Party::Address(*address), Party::UnauthenticatedClients],
             Owner::User { name, vhost } => [Party::User(name.clone()), Party::Vhost(vhost.clone())],
+            Owner::Administrator(name) if name.is_empty() => [Party::Administrator(name.clone()), Party::Operator],
             Owner::Administrator(name) => [Party::Administrator(name.clone()), Party::Administrators],
         }
     }
@@ -413,11 +414,11 @@ impl Pool {
         let evictable_bytes =
             if holding.owner.is_unauthenticated() { 0 } else { self.unauthenticated_bytes.load(Relaxed) };
         let used_bytes = self.used_bytes.load(Relaxed).saturating_sub(evictable_bytes);
-        let free_bytes = self.bytes_max.saturating_sub(used_bytes.saturating_add(bytes));
-        let is_within = |total: &AtomicUsize, factor: usize| {
-            total.load(Relaxed).saturating_add(bytes) <= free_bytes.saturating_mul(factor)
+        let is_within = |own_bytes: &AtomicUsize, share| {
+            let usage = Usage { total: used_bytes as u64, own: own_bytes.load(Relaxed) as u64 };
+            SharedLimit::new(self.bytes_max as u64).fits(share, usage, bytes as u64)
         };
-        is_within(&holding.totals[0], size as usize) && is_within(&holding.totals[1], GROUP_FACTOR)
+        is_within(&holding.totals[0], Share(size as u64)) && is_within(&holding.totals[1], GROUP_SHARE)
     }
 }
 
@@ -514,7 +515,7 @@ mod tests {
             let free_bytes =
                 MIB.saturating_sub(sum(&|other| owner.is_unauthenticated() || !other.is_unauthenticated()));
             sum(&|other| other == owner) <= size as usize * free_bytes
-                && sum(&|other| other.parties()[1] == owner.parties()[1]) <= GROUP_FACTOR * free_bytes
+                && sum(&|other| other.parties()[1] == owner.parties()[1]) <= 15 * free_bytes
         };
         let budget = Budget::new("test", MIB);
         let mut random = Random::new(1);

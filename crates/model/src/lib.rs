@@ -27,6 +27,7 @@ pub mod partitioner;
 pub mod percent;
 pub mod planted;
 pub mod random;
+pub mod shares;
 pub mod storage;
 pub mod time;
 pub mod varint;

@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! How far one request may grow the node's state, and which bound says so.
 //!
-//! Owns: the shares, and the log line of a refusal. Must not know:
+//! Owns: the tightest bound, and the log line of a refusal. Must not know:
 //! the budget's division (`journal/limits/capacity.rs`).
 //!
 //! A user may hold eight tenths of what the other users leave of a bound, and a namespace nine tenths of what the other
 //! namespaces leave. A single user thus gets most of a node, and a newcomer always finds room.
-//! Source: dynamic thresholds for shared buffers (Choudhury and Hahne, 1998).
+//! `model::shares` has the rule.
 //!
 //! Invariant: a request that adds nothing always passes.
 
 use crate::api::error::Full;
 use crate::auth::Principal;
 use crate::auth::quotas::{Measure, Party};
+use model::shares::{Share, SharedLimit, Usage};
 use std::fmt::Display;
 
 /// A limit of the whole node or shard.
@@ -59,12 +60,13 @@ impl Left {
     pub(crate) fn within(self, bound: Bound, owned: Owned, full: Full) -> Left {
         let Bound { setting, bytes_max, used_bytes } = bound;
         let mut left = self.or(Left { bytes: bytes_max.saturating_sub(used_bytes), full, setting });
-        for (party, own_bytes, tenths) in [(Party::Namespace, owned.namespace, 9), (Party::User, owned.user, 8)] {
+        let parties = [(Party::Namespace, owned.namespace, Share::NAMESPACE), (Party::User, owned.user, Share::USER)];
+        for (party, own_bytes, share) in parties {
             let Some(own_bytes) = own_bytes.map(|bytes| bytes.min(used_bytes)) else { continue };
             let others_bytes = used_bytes - own_bytes;
-            let share_bytes = bytes_max.saturating_sub(others_bytes) / 10 * tenths;
+            let bytes = SharedLimit::new(bytes_max).available(share, Usage { total: used_bytes, own: own_bytes });
             let full = if own_bytes > others_bytes { Full::Share { party } } else { full };
-            left = left.or(Left { bytes: share_bytes.saturating_sub(own_bytes), full, setting });
+            left = left.or(Left { bytes, full, setting });
         }
         left
     }
