@@ -48,8 +48,8 @@ pub fn router() -> Router<Arc<Pages>> {
 
 async fn serve(pages: &Pages, files: &TableFiles, head: &Parts) -> Result<Response> {
     let admin = pages.log_in(head).await?;
-    let caller = admin.require(Right::Connect)?.clone();
-    pages.turn(&caller, head).await?.run(answer(pages, files, &admin, head)).await
+    admin.require(Right::Connect)?;
+    pages.turn(head).await?.run(answer(pages, files, &admin, head)).await
 }
 
 async fn answer(pages: &Pages, files: &TableFiles, admin: &Admin, head: &Parts) -> Result<Response> {

@@ -8,7 +8,8 @@
 //!
 //! | files | own |
 //! |---|---|
-//! | `server.rs`, `listener.rs`, `body.rs`, `turns.rs` | the router, and the bounds on connections and requests |
+//! | `server.rs`, `listener.rs`, `body.rs` | the router, the sockets and the bodies |
+//! | `admission.rs`, `turns.rs` | the owners of connections, and their shares of the running operations |
 //! | `https.rs` | TLS over a listener |
 //! | `guard.rs`, `login.rs` | the defence against foreign web pages, and the caller's identity |
 //! | `pages.rs`, `about.rs`, `health.rs`, `metrics.rs` | the state that handlers share, and the node's own reports |
@@ -24,6 +25,7 @@
 //! Must not know: rights, or how an operation works. Both belong to `ops::admin`.
 
 mod about;
+mod admission;
 mod answer;
 mod body;
 mod console;

@@ -6,7 +6,7 @@
 use crate::exporter::Exporter;
 use crate::listener::Client;
 use crate::login;
-use crate::turns::{OperationPermit, Turns};
+use crate::turns::{OperationPermit, Pool, Turns};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use contract::memory::{Budget, ClientMemory, Owner};
@@ -65,10 +65,6 @@ pub struct Pages {
     /// The addresses that serve these pages without TLS.
     pub plain_http: Mutex<Vec<SocketAddr>>,
     turns: Turns,
-    /// Clients without a tag use the schema registry, and must not take the turns of administration.
-    registry_turns: Turns,
-    scan_turns: Turns,
-    waiting_turns: Turns,
 }
 
 impl Pages {
@@ -91,10 +87,7 @@ impl Pages {
             host: OnceLock::new(),
             listeners: OnceLock::new(),
             plain_http: Mutex::default(),
-            turns: Turns::new(),
-            registry_turns: Turns::new(),
-            scan_turns: Turns::for_scans(),
-            waiting_turns: Turns::for_waits(),
+            turns: Turns::default(),
         }
     }
 
@@ -109,7 +102,7 @@ impl Pages {
     /// Makes a verified caller the owner of the request's connection, which then pays for the caller's answers.
     pub fn on_connection(admin: Admin, head: &Parts) -> Admin {
         let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() else { return admin };
-        client.track_login(admin.caller());
+        client.track_login(&admin);
         admin.paying_from(client.buffers.clone())
     }
 
@@ -118,33 +111,23 @@ impl Pages {
         self.about.memory.open_for(Owner::Administrator(admin.caller().clone()), login::peer(head), "http")
     }
 
-    /// Waits until an operation of this caller may run. The operation holds the turn.
-    pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
-        let turns = match head.uri.path().trim_end_matches('/') {
-            path if SCAN_PATHS.contains(&path) => &self.scan_turns,
-            path if WAITING_PATHS.iter().any(|it| path == *it || path.starts_with(&format!("{it}/"))) => {
-                &self.waiting_turns
-            }
-            path if SCHEMA_PATHS.iter().any(|start| path.starts_with(start)) => &self.registry_turns,
-            _ => &self.turns,
+    /// Waits until an operation of the connection's owner may run. The operation holds the turn.
+    pub async fn turn(&self, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
+        let pool = match head.uri.path().trim_end_matches('/') {
+            path if SCAN_PATHS.contains(&path) => Pool::Scans,
+            path if WAITING_PATHS.iter().any(|it| path == *it || path.starts_with(&format!("{it}/"))) => Pool::Waits,
+            path if SCHEMA_PATHS.iter().any(|start| path.starts_with(start)) => Pool::Registry,
+            _ => Pool::Administration,
         };
-        self.take_turn(turns, caller, head).await
+        self.turn_in(pool, head).await
     }
 
-    /// Like [`Pages::turn`], for Confluent's API.
-    pub async fn registry_turn(&self, caller: &Arc<str>, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
-        self.take_turn(&self.registry_turns, caller, head).await
-    }
-
-    async fn take_turn<'a>(
-        &self,
-        turns: &'a Turns,
-        caller: &Arc<str>,
-        head: &Parts,
-    ) -> Result<OperationPermit<'a>, AdminError> {
-        turns.take(caller).await.ok_or_else(|| {
-            let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
-            client.refused("a request", "HTTP turns", "refused: too many requests are running");
+    /// Like [`Pages::turn`], where the path does not name the pool.
+    pub async fn turn_in(&self, pool: Pool, head: &Parts) -> Result<OperationPermit<'_>, AdminError> {
+        let ConnectInfo::<Client>(client) = head.extensions.get().ok_or_else(AdminError::wrong_reply)?;
+        let owner = client.connection.state.lock().owner.clone();
+        self.turns.take(pool, owner).await.filter(|_| client.connection.begin_operation()).ok_or_else(|| {
+            client.refused("HTTP turns", "refused: too many requests are running");
             AdminError::unavailable("too many requests are running; try again later")
         })
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Joins the node's endpoints and the heads' plugs into one router, and serves that router on every HTTP address.
 //!
-//! Owns: the router and the bound on requests. Must not know: which heads exist, rights, or how an operation works.
+//! Owns: the router and its middleware. Must not know: which heads exist, rights, or how an operation works.
 
 use crate::answer::Refused;
 use crate::host::NodeHost;
@@ -9,7 +9,7 @@ use crate::host::alerts;
 use crate::host::dialects::Dialects;
 use crate::host::history::Keeper;
 use crate::https::HttpsListener;
-use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client, Source};
+use crate::listener::{BoundedListener, Client, Source};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
 use crate::{body, console, guard, iceberg, login, registry, turns, v1};
@@ -32,18 +32,13 @@ use ops::{Health, Metrics};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::Semaphore;
-
-/// Further requests get 503, except health checks, which therefore always find a connection.
-const REQUESTS_MAX: usize = CONNECTIONS_MAX - 32;
 
 /// A node's HTTP server. The start of a node calls `new`, `listen`, `attach` and `show_listeners`, in this order.
 pub struct Server {
     plugs: Vec<Plug>,
     pages: Arc<Pages>,
-    /// All addresses share the routes with their state, and the permits for requests.
+    /// All addresses share the routes with their state.
     routes: Router,
-    requests: Arc<Semaphore>,
     history: OnceLock<Arc<Keeper>>,
 }
 
@@ -69,13 +64,7 @@ impl Server {
             let why = "unknown path; /v1/openapi.json lists all paths; /topics and /queues are on port 7080 by default";
             Refused::new(StatusCode::NOT_FOUND, why)
         };
-        Server {
-            plugs,
-            pages,
-            routes: routes.fallback(unknown),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            history: OnceLock::new(),
-        }
+        Server { plugs, pages, routes: routes.fallback(unknown), history: OnceLock::new() }
     }
 
     /// Serves on `address` and on the plugs' further addresses until the runtime stops. Returns the bound `address`.
@@ -146,7 +135,7 @@ impl Server {
     fn serve_visitors(&self, node: &Arc<Node>) {
         let source = Source::Visitors(node.clone());
         let listener = BoundedListener::new(source, self.pages.metrics.clone(), self.pages.about.memory.clone());
-        let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
+        let admit = middleware::from_fn_with_state(self.pages.clone(), admit);
         let router: Router = Router::new().fallback(registry::serve).with_state(self.pages.clone()).layer(admit);
         node.runtime.spawn(async move {
             if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<Client>()).await {
@@ -205,7 +194,7 @@ impl Server {
             guard::check(request.method(), request.uri().path(), request.headers(), is_local && !is_public)?;
             Ok::<_, Refused>(next.run(request).await)
         };
-        let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
+        let admit = middleware::from_fn_with_state(self.pages.clone(), admit);
         let router = routes.layer(middleware::from_fn_with_state(self.pages.clone(), guard)).layer(admit);
         let service = router.into_make_service_with_connect_info::<Client>();
         tokio::spawn(async move {
@@ -221,37 +210,30 @@ impl Server {
     }
 }
 
-/// Runs one request within the bounds on requests and connections.
+/// Runs one request on its connection's account: see `admission.rs`.
 async fn admit(
-    State((pages, requests)): State<(Arc<Pages>, Arc<Semaphore>)>,
+    State(pages): State<Arc<Pages>>,
     ConnectInfo(client): ConnectInfo<Client>,
     request: Request,
     next: Next,
 ) -> Response {
     let has_credentials = request.headers().contains_key(header::AUTHORIZATION) || console::is_login(&request);
     let refusal_time = pages.node.get().filter(|_| has_credentials).map(|node| node.logins.refusal_time());
-    let permit = requests.try_acquire();
-    let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
     // The answer to a change may carry settled messages, and operators need the metrics most when memory is full.
     let may_refuse_answer = request.method().is_safe() && request.uri().path() != "/metrics";
-    let mut response = if is_admitted {
-        client.serve(next.run(request)).await
-    } else {
-        client.refused("HTTP requests", "refused: too many requests are waiting");
-        Refused::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests are waiting; try again later").into_response()
-    };
+    let mut response = client.connection.serve(next.run(request)).await.unwrap_or_else(|| {
+        let why = "too many requests of this client are waiting; try again later";
+        Refused::new(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+    });
     if client.pay_for_buffer(response.body().size_hint().lower() as usize, may_refuse_answer).is_err() {
         response = Refused::new(StatusCode::SERVICE_UNAVAILABLE, body::NO_MEMORY).into_response();
     }
-    // A failed login waits without its permit, so that wrong tokens cannot crowd out other requests.
-    drop(permit);
     // A full login queue answers 503, and only to a secret that failed the quick check.
     let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE);
-    if let Some(time) = refusal_time.filter(|_| is_admitted && is_refused) {
+    if let Some(time) = refusal_time.filter(|_| is_refused) {
         tokio::time::sleep_until(time).await;
     }
-    if client.is_listener_full() {
-        // A client that keeps sending requests is never idle long enough for eviction.
+    if client.connection.must_close() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response

@@ -1,42 +1,63 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bounds the administrative operations that run at once, and keeps one turn free from any single user.
+//! Shares the operations that run at once among their owners, for all HTTP listeners together.
 //!
-//! A request waits first in its user's line, and then in the node's line. The node's line thus holds only a few
-//! requests of each user, and a user with many slow requests delays only itself.
-//! Searches and tails wait in a second set of lines, so they never take a turn of administration.
+//! An owner gets a turn within its share of the pool ([`model::shares`]), and waiting owners take turns in a circle.
+//! A user with many slow requests thus delays only itself. The operator and the node's SQL worker each have pools of
+//! their own, so no number of users can keep them out.
+//!
+//! Bound: each request holds a connection, which `admission.rs` can evict while the request waits here.
 //! Must not know: the operations.
 
-use crate::listener::CONNECTIONS_MAX;
+use crate::admission::Owner;
+use model::shares::{SharedLimit, Usage};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 
-const TURNS_MAX: usize = 4;
-const USER_TURNS_MAX: usize = TURNS_MAX - 1;
-/// A user's further request is refused at once, because a waiting request keeps its connection from eviction.
-const USER_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
-const SCAN_TURNS_MAX: usize = 2;
-const USER_SCAN_REQUESTS_MAX: usize = 16;
-const WAITING_TURNS_MAX: usize = 64;
-const USER_WAITING_TURNS_MAX: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-pub struct Turns {
-    node: Semaphore,
-    user_turns_max: usize,
-    user_requests_max: usize,
-    /// The lines of the users that have requests. Each request holds its user's line.
-    users: Mutex<HashMap<Arc<str>, Weak<Semaphore>>>,
+/// Operations of different pools never wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pool {
+    Administration,
+    /// Clients without a tag use the schema registry.
+    Registry,
+    /// Searches and tails, which walk through records.
+    Scans,
+    /// Operations that mostly wait, for a SQL worker or for a password check.
+    Waits,
+    Metrics,
+}
+
+#[derive(Default)]
+pub struct Turns(Mutex<BTreeMap<QueueKey, Queue>>);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct QueueKey {
+    pool: Pool,
+    reserved_for: Option<Owner>,
+}
+
+#[derive(Default)]
+struct Queue {
+    running: Vec<Arc<Request>>,
+    waiting: Vec<Arc<Request>>,
+}
+
+struct Request {
+    owner: Owner,
+    granted: Notify,
 }
 
 /// The right to run one operation. Dropping the value passes the turn on.
 pub struct OperationPermit<'a> {
-    _user: OwnedSemaphorePermit,
-    _node: SemaphorePermit<'a>,
+    turns: &'a Turns,
+    key: QueueKey,
+    request: Arc<Request>,
 }
 
 impl OperationPermit<'_> {
@@ -52,45 +73,55 @@ pub async fn aside<T>(operation: impl Future<Output = T>) -> T {
     poll_fn(|context| tokio::task::block_in_place(|| operation.as_mut().poll(context))).await
 }
 
-impl Turns {
-    pub fn new() -> Turns {
-        let user_turns_max = USER_TURNS_MAX;
-        let user_requests_max = USER_REQUESTS_MAX;
-        Turns { node: Semaphore::new(TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
-    }
-
-    pub fn for_scans() -> Turns {
-        let user_turns_max = SCAN_TURNS_MAX - 1;
-        let user_requests_max = USER_SCAN_REQUESTS_MAX;
-        Turns { node: Semaphore::new(SCAN_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
-    }
-
-    pub fn for_waits() -> Turns {
-        let user_turns_max = USER_WAITING_TURNS_MAX;
-        let user_requests_max = 4 * USER_WAITING_TURNS_MAX;
-        Turns { node: Semaphore::new(WAITING_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
-    }
-
-    /// Waits for a turn. Returns `None` after `WAIT_MAX`, or if the user's line is full.
-    pub async fn take(&self, user: &Arc<str>) -> Option<OperationPermit<'_>> {
-        let line = self.line_of(user);
-        if Arc::strong_count(&line) > self.user_requests_max {
-            return None;
-        }
-        let turn = async {
-            Some(OperationPermit { _user: line.acquire_owned().await.ok()?, _node: self.node.acquire().await.ok()? })
-        };
-        tokio::time::timeout(WAIT_MAX, turn).await.ok()?
-    }
-
-    fn line_of(&self, user: &Arc<str>) -> Arc<Semaphore> {
-        let mut users = self.users.lock();
-        users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let line = Arc::new(Semaphore::new(self.user_turns_max));
-            users.retain(|_, line| line.strong_count() > 0);
-            users.insert(user.clone(), Arc::downgrade(&line));
-            line
+impl Pool {
+    fn limit(self) -> SharedLimit {
+        SharedLimit::new(match self {
+            Pool::Administration | Pool::Registry => 4,
+            Pool::Scans => 2,
+            Pool::Waits => 64,
+            Pool::Metrics => 8,
         })
+    }
+}
+
+impl Turns {
+    /// Waits for a turn. Returns `None` after `WAIT_MAX`.
+    pub async fn take(&self, pool: Pool, owner: Owner) -> Option<OperationPermit<'_>> {
+        let reserved_for = matches!(owner, Owner::Operator | Owner::Worker).then(|| owner.clone());
+        let request = Arc::new(Request { owner, granted: Notify::new() });
+        // The permit exists from here on, so a request that gives up leaves the queue.
+        let permit = OperationPermit { turns: self, key: QueueKey { pool, reserved_for }, request: request.clone() };
+        self.change(&permit.key, |queue| queue.waiting.push(request.clone()));
+        tokio::time::timeout(WAIT_MAX, request.granted.notified()).await.ok().map(|()| permit)
+    }
+
+    /// Changes a queue, and grants the turns that are possible afterwards.
+    fn change(&self, key: &QueueKey, change: impl FnOnce(&mut Queue)) {
+        let mut queues = self.0.lock();
+        let queue = queues.entry(key.clone()).or_default();
+        change(queue);
+        while let Some(at) = queue.waiting.iter().position(|next| key.pool.limit().admits(queue.usage(&next.owner))) {
+            let next = queue.waiting.remove(at);
+            // The owner's other requests go behind those of all other owners.
+            queue.waiting.sort_by_key(|other| other.owner == next.owner);
+            next.granted.notify_one();
+            queue.running.push(next);
+        }
+    }
+}
+
+impl Queue {
+    fn usage(&self, owner: &Owner) -> Usage {
+        Usage::count(self.running.iter().map(|request| &request.owner), owner)
+    }
+}
+
+impl Drop for OperationPermit<'_> {
+    fn drop(&mut self) {
+        self.turns.change(&self.key, |queue| {
+            queue.running.retain(|other| !Arc::ptr_eq(other, &self.request));
+            queue.waiting.retain(|other| !Arc::ptr_eq(other, &self.request));
+        });
     }
 }
 
@@ -102,9 +133,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn an_operation_that_computes_leaves_the_runtime_to_other_tasks() {
         let operation = tokio::spawn(async {
-            let turns = Turns::new();
+            let turns = Turns::default();
             let (sender, receiver) = std::sync::mpsc::channel();
-            let turn = turns.take(&Arc::from("eve")).await.unwrap();
+            let turn = turns.take(Pool::Administration, Owner::Operator).await.unwrap();
             tokio::spawn(async move { sender.send(()) });
             turn.run(async move { receiver.recv_timeout(WAIT_MAX) }).await
         });
@@ -112,21 +143,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_with_a_full_line_delays_no_other_user() {
-        let turns = Turns::new();
-        let eve = Arc::from("eve");
-        let ann = Arc::from("ann");
-        let mut requests: Vec<_> = (0..USER_REQUESTS_MAX).map(|_| Box::pin(turns.take(&eve))).collect();
-        let mut running = Vec::new();
-        for request in &mut requests {
-            // Unconstrained, because Tokio's budget for one poll would make the later requests wait.
-            let request = pin!(tokio::task::unconstrained(request));
-            if let Poll::Ready(turn) = request.poll(&mut Context::from_waker(Waker::noop())) {
-                running.push(turn.expect("the line has room"));
-            }
-        }
-        assert_eq!(running.len(), USER_TURNS_MAX);
-        assert!(turns.take(&eve).await.is_none());
-        assert!(turns.take(&ann).await.is_some());
+    async fn a_greedy_user_delays_only_itself_and_no_users_delay_the_operator() {
+        let turns = Turns::default();
+        let take = |name: &str| Box::pin(turns.take(Pool::Administration, Owner::User(name.into())));
+        let context = &mut Context::from_waker(Waker::noop());
+        let mut requests: Vec<_> = ["eve"; 20].into_iter().chain(["ann", "bob"]).map(take).collect();
+        let mut polled: Vec<_> = requests.iter_mut().map(|request| request.as_mut().poll(context)).collect();
+        let running = (0..polled.len()).filter(|at| polled[*at].is_ready());
+        assert_eq!(Vec::from_iter(running), [0, 1, 2, 20]);
+        assert!(turns.take(Pool::Administration, Owner::Operator).await.is_some());
+        drop(polled.remove(0));
+        assert!(matches!(requests[21].as_mut().poll(context), Poll::Ready(Some(_))));
     }
 }

@@ -160,7 +160,7 @@ impl HttpExchange<'_> {
             listeners: pages.listeners.get().map_or(&[], Vec::as_slice),
             cluster_id: &pages.about.cluster_id,
         };
-        Ok(match pages.turn(&login.user, head).await?.run(console::serve(visit)).await {
+        Ok(match pages.turn(head).await?.run(console::serve(visit)).await {
             Outcome::Page { html, error } => (error.map_or(StatusCode::OK, status_of), Html(html)).into_response(),
             Outcome::Download { name, bytes } => {
                 let disposition = format!("attachment; filename=\"{name}\"");

@@ -8,6 +8,7 @@
 
 use crate::body;
 use contract::memory::{Budget, Charge, Owner};
+use model::shares::{SharedLimit, Usage};
 use node::Node;
 use node::process::supervisor::Presence;
 use ops::admin::host::{Pending, Queries};
@@ -25,8 +26,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Further queries are refused. The worker's own limit, `sql.sessions_max`, usually applies first.
-const QUERIES_MAX: usize = 256;
-const USER_QUERIES_MAX: usize = 8;
+const QUERIES_MAX: SharedLimit = SharedLimit::new(256);
+/// Each open query can hold a page, so a user stops long before its share.
+const USER_QUERIES_MAX: u64 = 8;
 /// A page ends with the first event that reaches this size.
 const PAGE_BYTES: usize = 256 * 1024;
 /// A query ends when nobody has fetched a page for this long.
@@ -162,12 +164,11 @@ impl Queries for OpenQueries {
 impl Table {
     fn insert(&self, id: &str, query: &Arc<Query>) -> Result<()> {
         let mut by_id = self.by_id.lock();
-        if by_id.values().filter(|other| other.owner == query.owner).count() >= USER_QUERIES_MAX {
+        let usage = Usage::count(by_id.values().map(|other| &other.owner), &query.owner);
+        if usage.own >= USER_QUERIES_MAX {
             return Err(AdminError::unavailable(format!("a user has at most {USER_QUERIES_MAX} open queries")));
         }
-        if by_id.len() >= QUERIES_MAX {
-            return Err(AdminError::unavailable(format!("a node has at most {QUERIES_MAX} open queries")));
-        }
+        QUERIES_MAX.check(usage, "open queries of a node").map_err(AdminError::unavailable)?;
         by_id.insert(id.to_owned(), query.clone());
         self.node.metrics.sql.open_queries.add(1);
         Ok(())

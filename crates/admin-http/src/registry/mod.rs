@@ -18,6 +18,7 @@ mod paths;
 
 use crate::listener::Client;
 use crate::pages::Pages;
+use crate::turns::Pool;
 use crate::{answer, body, guard, login};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::request::Parts;
@@ -100,7 +101,7 @@ async fn run(pages: &Pages, mut head: Parts, body: axum::body::Body) -> Result<p
         body::read(&pages.memory_of(&admin, &head), body).await?
     };
     let call = Call { pages, registry, parameters: &parameters, body };
-    pages.registry_turn(admin.caller(), &head).await?.run(call.answer(head.method.as_str(), names)).await
+    pages.turn_in(Pool::Registry, &head).await?.run(call.answer(head.method.as_str(), names)).await
 }
 
 /// Turns the Basic login `NAMESPACE:USER:PASSWORD` into `USER:PASSWORD`, if that namespace and that user exist.

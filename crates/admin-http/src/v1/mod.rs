@@ -17,6 +17,7 @@ pub use endpoints::ENDPOINTS;
 
 use crate::answer::Refused;
 use crate::pages::Pages;
+use crate::turns::Pool;
 use crate::{body, login};
 use axum::Router;
 use axum::extract::{Request, State};
@@ -71,6 +72,11 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         pages.log_in(&head).await?.require(Right::Monitor)?;
     }
     let Login::Needs(right) = operation.login else {
+        // A health check costs nothing and must never wait. A scrape builds a large text.
+        let _turn = match operation.login {
+            Login::Remote => Some(pages.turn_in(Pool::Metrics, &head).await?),
+            _ => None,
+        };
         return (endpoint.run)(&Call::bare(pages, operation, &head.uri)?).await;
     };
     let admin = pages.log_in(&head).await?;
@@ -80,9 +86,8 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         Content::Empty => Default::default(),
         Content::Text | Content::Json(_) => body::read(&pages.memory_of(&admin, &head), body).await?,
     };
-    let caller = admin.caller().clone();
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
-    pages.turn(&caller, &head).await?.run((endpoint.run)(&call)).await
+    pages.turn(&head).await?.run((endpoint.run)(&call)).await
 }
 
 #[cfg(test)]

@@ -168,7 +168,7 @@ impl Admin {
         self.host.catalog().format().require(format, feature).map_err(AdminError::conflict)
     }
 
-    fn is_operator(&self) -> bool {
+    pub fn is_operator(&self) -> bool {
         self.skips_permissions && self.user.is_empty()
     }
 }

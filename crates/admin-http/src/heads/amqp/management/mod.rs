@@ -61,7 +61,7 @@ async fn run(pages: &Pages, rates: &Rates, request: axum::extract::Request) -> A
     let admin = pages.log_in(&head).await?;
     admin.require(Right::Manage)?;
     let body = crate::body::read(&pages.memory_of(&admin, &head), body).await?;
-    let turn = pages.turn(admin.caller(), &head).await?;
+    let turn = pages.turn(&head).await?;
     let body = Value::Object(crate::body::parse(&body)?);
     let listing = Listing::new(head.uri.query().unwrap_or_default())?;
     let path = head.uri.path().trim_start_matches("/api/").trim_end_matches('/');
